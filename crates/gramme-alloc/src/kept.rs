@@ -9,7 +9,7 @@ use std::ptr::null_mut;
 const STEP: usize = 16;
 const CLASSES: usize = 64;
 /// The maximum number of bytes that a thread caches per class, which makes 2 MiB in total.
-const KEPT_BYTES_MAX: usize = 32 << 10;
+const CACHED_BYTES_MAX: usize = 32 << 10;
 
 /// The cached blocks of one class. Each begins with the address of the next.
 #[derive(Clone, Copy)]
@@ -20,20 +20,20 @@ struct List {
 
 /// The list of a thread that caches no blocks, because it has freed none yet or is exiting. It counts as full, so [`keep`] needs no
 /// separate check of the thread's state.
-const CLOSED: List = List { first: null_mut(), bytes: KEPT_BYTES_MAX };
+const CLOSED: List = List { first: null_mut(), bytes: CACHED_BYTES_MAX };
 
 thread_local! {
     // The first two have no destructor, so they can be used for as long as the thread runs.
     static LISTS: [Cell<List>; CLASSES] = const { [const { Cell::new(CLOSED) }; CLASSES] };
     /// Whether the thread has freed a block.
     static HAS_FREED: Cell<bool> = const { Cell::new(false) };
-    static END: End = const { End };
+    static EXIT_GUARD: ExitGuard = const { ExitGuard };
 }
 
 /// Frees the cached blocks when the thread exits.
-struct End;
+struct ExitGuard;
 
-impl Drop for End {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         for class in 0..CLASSES {
             while let Some(block) = take(class) {
@@ -82,7 +82,7 @@ pub(crate) fn take(class: usize) -> Option<*mut u8> {
 pub(crate) unsafe fn keep(class: usize, block: *mut u8) {
     LISTS.with(|lists| {
         let List { first, bytes } = lists[class].get();
-        if bytes >= KEPT_BYTES_MAX {
+        if bytes >= CACHED_BYTES_MAX {
             // SAFETY: as the caller promises.
             return unsafe { keep_or_free(class, block) };
         }
@@ -101,7 +101,7 @@ pub(crate) unsafe fn keep(class: usize, block: *mut u8) {
 unsafe fn keep_or_free(class: usize, block: *mut u8) {
     // SAFETY: as the caller promises.
     unsafe {
-        if !HAS_FREED.replace(true) && opens_lists() {
+        if !HAS_FREED.replace(true) && open_lists() {
             keep(class, block)
         } else {
             free(block, size_of(class))
@@ -110,12 +110,12 @@ unsafe fn keep_or_free(class: usize, block: *mut u8) {
 }
 
 /// Opens the lists of this thread. Returns `false` if the thread is already exiting.
-fn opens_lists() -> bool {
+fn open_lists() -> bool {
     // The standard library may allocate and free while it registers the destructor. The lists stay closed until then.
-    let is_noted = END.try_with(|_| ()).is_ok();
-    if is_noted {
+    let is_registered = EXIT_GUARD.try_with(|_| ()).is_ok();
+    if is_registered {
         LISTS.with(|lists| lists.iter().for_each(|list| list.set(List { bytes: 0, ..CLOSED })));
         usage::set_batching(true);
     }
-    is_noted
+    is_registered
 }

@@ -30,7 +30,7 @@ struct Mimalloc;
 
 /// Whether every block of this size already has this alignment: blocks begin at multiples of 8, and those of 16 bytes or more at multiples
 /// of 16.
-const fn is_plain(size: usize, align: usize) -> bool {
+const fn is_naturally_aligned(size: usize, align: usize) -> bool {
     align <= 8 || (align == 16 && size >= 16)
 }
 
@@ -48,7 +48,7 @@ unsafe impl GlobalAlloc for Mimalloc {
                     Some(block) => return block,
                     None => mi::mi_malloc(kept::size_of(class)),
                 },
-                None if is_plain(size, align) => mi::mi_malloc(size),
+                None if is_naturally_aligned(size, align) => mi::mi_malloc(size),
                 None => mi::mi_malloc_aligned(size, align),
             }
         };
@@ -62,7 +62,7 @@ unsafe impl GlobalAlloc for Mimalloc {
         let block = unsafe {
             match kept::class_of(size, align) {
                 Some(class) => mi::mi_zalloc(kept::size_of(class)),
-                None if is_plain(size, align) => mi::mi_zalloc(size),
+                None if is_naturally_aligned(size, align) => mi::mi_zalloc(size),
                 None => mi::mi_zalloc_aligned(size, align),
             }
         };
@@ -91,7 +91,7 @@ unsafe impl GlobalAlloc for Mimalloc {
         let moved = unsafe {
             match class {
                 Some(class) => mi::mi_realloc(block.cast(), kept::size_of(class)),
-                None if is_plain(size, align) => mi::mi_realloc(block.cast(), size),
+                None if is_naturally_aligned(size, align) => mi::mi_realloc(block.cast(), size),
                 None => mi::mi_realloc_aligned(block.cast(), size, align),
             }
         };

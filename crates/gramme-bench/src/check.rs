@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The maximum clock skew between nodes. Of two writes closer than this, either may win.
-const CLOCKS_AGREE: Duration = Duration::from_millis(500);
+const CLOCK_SKEW_MAX: Duration = Duration::from_millis(500);
 
 /// The writes that each key may return.
 #[derive(Debug, Default)]
 pub(crate) struct Check {
     keys: BTreeMap<u64, Vec<Write>>,
-    found: Checked,
+    result: Checked,
 }
 
 /// The result of rereading the written keys after a run.
@@ -42,7 +42,7 @@ impl Check {
     /// Records an acknowledged write.
     pub(crate) fn acknowledged(&mut self, key: u64, number: u64, began: Instant, done: Instant) {
         let writes = self.keys.entry(key).or_default();
-        writes.retain(|write| write.done.is_none_or(|done| done + CLOCKS_AGREE >= began));
+        writes.retain(|write| write.done.is_none_or(|done| done + CLOCK_SKEW_MAX >= began));
         writes.push(Write { number, done: Some(done) });
     }
 
@@ -56,29 +56,29 @@ impl Check {
     }
 
     /// Checks a key's current value: the number of a write, or `None` if there is no value.
-    pub(crate) fn shows(&mut self, key: u64, name: &str, number: Option<u64>) {
+    pub(crate) fn verify(&mut self, key: u64, name: &str, number: Option<u64>) {
         let Some(writes) = self.keys.get(&key) else { return };
         let is_kept = match number {
             Some(number) => writes.iter().any(|write| write.number == number),
             None => writes.iter().all(|write| write.done.is_none()),
         };
-        self.found.keys += 1;
+        self.result.keys += 1;
         if !is_kept {
-            self.found.lost += 1;
-            if self.found.examples.len() < EXAMPLES {
-                self.found.examples.push(name.to_owned());
+            self.result.lost += 1;
+            if self.result.examples.len() < EXAMPLES {
+                self.result.examples.push(name.to_owned());
             }
         }
     }
 
     /// Records that a key could not be read.
     pub(crate) fn unread(&mut self) {
-        self.found.keys += 1;
-        self.found.unread += 1;
+        self.result.keys += 1;
+        self.result.unread += 1;
     }
 
-    pub(crate) fn found(self) -> Checked {
-        self.found
+    pub(crate) fn finish(self) -> Checked {
+        self.result
     }
 }
 
@@ -96,8 +96,8 @@ mod tests {
             check.failed(1, 11);
             check.acknowledged(1, 12, at(1000), at(1005));
             check.acknowledged(1, 13, at(1010), at(1015));
-            check.shows(1, "k", shown);
-            check.found().lost
+            check.verify(1, "k", shown);
+            check.finish().lost
         };
         assert_eq!(lost(Some(13)), 0, "the last one");
         assert_eq!(lost(Some(12)), 0, "clocks may differ by as much");
@@ -110,8 +110,8 @@ mod tests {
     fn a_key_whose_writes_all_failed_may_be_missing() {
         let mut check = Check::default();
         check.failed(1, 1);
-        check.shows(1, "k", None);
-        check.shows(2, "of somebody else", None);
-        assert_eq!(check.found(), Checked { keys: 1, ..Checked::default() });
+        check.verify(1, "k", None);
+        check.verify(2, "of somebody else", None);
+        assert_eq!(check.finish(), Checked { keys: 1, ..Checked::default() });
     }
 }

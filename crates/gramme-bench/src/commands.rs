@@ -7,7 +7,7 @@ mod workloads;
 
 pub use workloads::CommandWorkload;
 
-use crate::cpu::{family, used};
+use crate::cpu::{used, with_descendants};
 use crate::link::Link;
 use crate::run::Load;
 use crate::speech::{Reply, command};
@@ -55,7 +55,7 @@ impl Load {
 
         let mut rng = Rng::with_seed(self.seed);
         let (mut times, mut failed, mut first_error) = (empty_histogram(), 0, None);
-        let processes = family(&self.processes);
+        let processes = with_descendants(&self.processes);
         let cpu_before = used(&processes).filter(|_| !processes.is_empty());
         let began = Instant::now();
         let mut operations_left = workload.operations_max(&self.workload);
@@ -73,8 +73,8 @@ impl Load {
             }
             for number in wait_for_any(&clients)? {
                 match clients[number].advance()? {
-                    Some(Ok(took)) if workload.is_measured(number) => {
-                        times.saturating_record((took.as_micros() as u64).max(1));
+                    Some(Ok(elapsed)) if workload.is_measured(number) => {
+                        times.saturating_record((elapsed.as_micros() as u64).max(1));
                     }
                     Some(Err(error)) => {
                         failed += 1;
@@ -109,7 +109,7 @@ impl Load {
 
 /// Returns the clients whose sockets are ready.
 fn wait_for_any(clients: &[Client]) -> Result<Vec<usize>, String> {
-    let mut sockets: Vec<PollFd<'_>> = clients.iter().map(|client| client.link.awaited()).collect();
+    let mut sockets: Vec<PollFd<'_>> = clients.iter().map(|client| client.link.poll_fd()).collect();
     if poll(&mut sockets, Timespec::try_from(REPLY_TIMEOUT).ok().as_ref()) == Ok(0) {
         return Err(format!("no node has replied for {} s", REPLY_TIMEOUT.as_secs()));
     }
@@ -124,7 +124,7 @@ impl Client {
         loop {
             self.link.wait(deadline).map_err(|e| no_reply(self.node, &e))?;
             match self.take_reply()? {
-                Some(Reply::Refusal(error)) => {
+                Some(Reply::Error(error)) => {
                     return Err(format!("{} refuses {}: {error}", self.node, request[0]));
                 }
                 Some(_) => return Ok(()),
@@ -138,7 +138,7 @@ impl Client {
         self.link.push_and_pull().map_err(|e| no_reply(self.node, &e))?;
         Ok(match self.take_reply()? {
             None => None,
-            Some(Reply::Refusal(error)) => self.began.take().map(|_| Err(error)),
+            Some(Reply::Error(error)) => self.began.take().map(|_| Err(error)),
             Some(_) if self.send_next()? => None,
             Some(_) => self.began.take().map(|began| Ok(began.elapsed())),
         })

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 /// Returns these processes and all their descendants.
-pub(crate) fn family(processes: &[u32]) -> BTreeSet<u32> {
+pub(crate) fn with_descendants(processes: &[u32]) -> BTreeSet<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let parents: BTreeMap<u32, u32> =
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn a_process_is_of_its_parents_family_and_has_used_some_time() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().expect("a process");
-        let family = family(&[std::process::id()]);
+        let family = with_descendants(&[std::process::id()]);
         assert!(family.contains(&child.id()));
         assert!(used(&family).is_some());
         child.kill().expect("it lives");

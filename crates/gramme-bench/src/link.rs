@@ -73,7 +73,7 @@ impl Link {
     }
 
     /// Returns the socket with the events to poll for.
-    pub(crate) fn awaited(&self) -> PollFd<'_> {
+    pub(crate) fn poll_fd(&self) -> PollFd<'_> {
         PollFd::new(
             &self.socket,
             if self.is_sending() { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN },
@@ -81,19 +81,19 @@ impl Link {
     }
 
     /// Opens a connection, and waits until it can carry requests.
-    pub(crate) fn ready(to: SocketAddr, tls: Option<&Tls>, until: Instant) -> io::Result<Link> {
+    pub(crate) fn ready(to: SocketAddr, tls: Option<&Tls>, deadline: Instant) -> io::Result<Link> {
         let mut link = Link::open(to, tls)?;
         while link.is_sending() || link.tls.as_ref().is_some_and(|tls| tls.is_handshaking()) {
-            link.wait(until)?;
+            link.wait(deadline)?;
         }
         Ok(link)
     }
 
     /// Polls this connection alone, and then sends and receives what it can.
-    pub(crate) fn wait(&mut self, until: Instant) -> io::Result<()> {
-        let left = until.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
+    pub(crate) fn wait(&mut self, deadline: Instant) -> io::Result<()> {
+        let remaining = deadline.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
         // If the wait is interrupted, the caller loops.
-        let _ = poll(&mut [self.awaited()], Timespec::try_from(left).ok().as_ref());
+        let _ = poll(&mut [self.poll_fd()], Timespec::try_from(remaining).ok().as_ref());
         self.push_and_pull()
     }
 
@@ -139,14 +139,14 @@ impl Link {
     /// Reads what has arrived. Fails if the other side has closed the connection.
     fn pull(&mut self) -> io::Result<()> {
         loop {
-            let had = self.input.len();
-            self.input.resize(had + READ_BYTES, 0);
-            let got = self.socket.read(&mut self.input[had..]);
-            self.input.truncate(had + *got.as_ref().unwrap_or(&0));
-            self.decrypt(had)?;
-            match got {
+            let start = self.input.len();
+            self.input.resize(start + READ_BYTES, 0);
+            let result = self.socket.read(&mut self.input[start..]);
+            self.input.truncate(start + *result.as_ref().unwrap_or(&0));
+            self.decrypt(start)?;
+            match result {
                 Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed")),
-                Ok(got) if got < READ_BYTES => return Ok(()),
+                Ok(count) if count < READ_BYTES => return Ok(()),
                 Ok(_) => {}
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
@@ -163,9 +163,9 @@ impl Link {
         while !rest.is_empty() && tls.read_tls(&mut rest)? > 0 {
             let state =
                 tls.process_new_packets().map_err(|e| io::Error::other(format!("TLS failed: {e}")))?;
-            let had = self.input.len();
-            self.input.resize(had + state.plaintext_bytes_to_read(), 0);
-            tls.reader().read_exact(&mut self.input[had..])?;
+            let start = self.input.len();
+            self.input.resize(start + state.plaintext_bytes_to_read(), 0);
+            tls.reader().read_exact(&mut self.input[start..])?;
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ pub struct Workload {
 
 impl Mix {
     /// A mix with this percentage of reads, and updates for the rest.
-    pub fn of_reads(percent: u8) -> Mix {
+    pub fn with_reads(percent: u8) -> Mix {
         Mix { reads: percent, inserts: 0, modifies: 0 }
     }
 
@@ -36,9 +36,9 @@ impl Mix {
     /// needs scans.
     pub fn ycsb(letter: char) -> Option<(Mix, Spread)> {
         Some(match letter.to_ascii_lowercase() {
-            'a' => (Mix::of_reads(50), Spread::Zipfian),
-            'b' => (Mix::of_reads(95), Spread::Zipfian),
-            'c' => (Mix::of_reads(100), Spread::Zipfian),
+            'a' => (Mix::with_reads(50), Spread::Zipfian),
+            'b' => (Mix::with_reads(95), Spread::Zipfian),
+            'c' => (Mix::with_reads(100), Spread::Zipfian),
             'd' => (Mix { reads: 95, inserts: 5, modifies: 0 }, Spread::Latest),
             'f' => (Mix { reads: 50, inserts: 0, modifies: 50 }, Spread::Zipfian),
             _ => return None,
@@ -63,17 +63,17 @@ pub(crate) struct Operation {
 }
 
 /// Generates random operations.
-pub(crate) struct Draw {
+pub(crate) struct Generator {
     mix: Mix,
     keys: Keys,
     rng: Rng,
     number: u64,
 }
 
-impl Draw {
-    pub(crate) fn new(workload: &Workload, seed: u64) -> Draw {
+impl Generator {
+    pub(crate) fn new(workload: &Workload, seed: u64) -> Generator {
         let keys = Keys::new(workload.spread, workload.keys);
-        Draw { mix: workload.mix, keys, rng: Rng::with_seed(seed), number: workload.keys }
+        Generator { mix: workload.mix, keys, rng: Rng::with_seed(seed), number: workload.keys }
     }
 
     pub(crate) fn next(&mut self) -> Operation {
@@ -106,12 +106,13 @@ mod tests {
         for (letter, reads, modifies, keys) in
             [('a', 50, 0, 100), ('B', 95, 0, 100), ('c', 100, 0, 100), ('d', 95, 0, 600), ('f', 50, 50, 100)]
         {
-            let mut draw = Draw::new(&workload(letter), 1);
-            let all: Vec<Operation> = (0..10_000).map(|_| draw.next()).collect();
-            let share = |kind: Kind| (all.iter().filter(|done| done.kind == kind).count() + 50) / 100;
+            let mut generator = Generator::new(&workload(letter), 1);
+            let all: Vec<Operation> = (0..10_000).map(|_| generator.next()).collect();
+            let share =
+                |kind: Kind| (all.iter().filter(|operation| operation.kind == kind).count() + 50) / 100;
             assert!(share(Kind::Read).abs_diff(reads) <= 1, "{letter}");
             assert!(share(Kind::Modify).abs_diff(modifies) <= 1, "{letter}");
-            let last = all.iter().map(|done| done.key + 1).max().unwrap_or(0);
+            let last = all.iter().map(|operation| operation.key + 1).max().unwrap_or(0);
             assert!(last.abs_diff(keys) <= 60, "{letter}: {last} keys");
         }
         assert_eq!(Mix::ycsb('e'), None);

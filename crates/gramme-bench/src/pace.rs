@@ -25,7 +25,7 @@ impl Pace {
     }
 
     /// Returns the total number of operations that are due in a run.
-    pub(crate) fn all(self, run: Duration) -> u64 {
+    pub(crate) fn total(self, run: Duration) -> u64 {
         let mean = if self.days == 0 { 1.0 } else { (1.0 + NIGHT) / 2.0 };
         (self.rate * mean * run.as_secs_f64()) as u64
     }
@@ -54,6 +54,6 @@ mod tests {
         let load = seconds(pace, run);
         assert!((200..230).contains(&load[0]) && (200..230).contains(&load[10]), "two nights: {load:?}");
         assert!(load[4] > 950 && load[15] > 950, "two noons: {load:?}");
-        assert!(load.iter().sum::<u64>().abs_diff(pace.all(run)) < 10);
+        assert!(load.iter().sum::<u64>().abs_diff(pace.total(run)) < 10);
     }
 }

@@ -11,7 +11,7 @@ struct Panel {
     from: f64,
     to: f64,
     /// Whether the y axis is logarithmic.
-    by_tens: bool,
+    is_log_scale: bool,
 }
 
 /// A line of a panel: a value for each second, or `None` for a second without one.
@@ -41,14 +41,14 @@ pub fn svg(title: &str, results: &[(&str, &Report)]) -> String {
         top: TOP,
         from: 0.0,
         to: round_up(highest(&rates)),
-        by_tens: false,
+        is_log_scale: false,
     };
     let latency = Panel {
         title: "latency in ms: 99.9th percentile, and the median (dashed)",
         top: TOP + HEIGHT + GAP,
         from: 10f64.powf(lowest.min(1.0).log10().floor()),
         to: 10f64.powf(highest(&slowest).max(1.0).log10().ceil().max(1.0)),
-        by_tens: true,
+        is_log_scale: true,
     };
     let (width, height) = (LEFT + WIDTH + 20.0, latency.top + HEIGHT + 40.0);
     let mut out = format!(
@@ -75,7 +75,7 @@ pub fn svg(title: &str, results: &[(&str, &Report)]) -> String {
 
 impl Panel {
     fn y(&self, value: f64) -> f64 {
-        let part = if self.by_tens {
+        let part = if self.is_log_scale {
             (value.max(self.from) / self.from).log10() / (self.to / self.from).log10()
         } else {
             (value - self.from) / (self.to - self.from)
@@ -90,7 +90,7 @@ impl Panel {
             self.top - 6.0,
             self.title
         );
-        let steps: Vec<f64> = if self.by_tens {
+        let steps: Vec<f64> = if self.is_log_scale {
             let tens = (self.to / self.from).log10().round() as i32;
             (0..=tens).map(|ten| self.from * 10f64.powi(ten)).collect()
         } else {
@@ -105,7 +105,7 @@ impl Panel {
                 LEFT + WIDTH,
                 LEFT - 6.0,
                 y + 4.0,
-                shown(value)
+                axis_label(value)
             );
         }
         let every = seconds.div_ceil(10).max(1);
@@ -149,7 +149,7 @@ fn round_up(value: f64) -> f64 {
     [1.0, 2.0, 4.0, 8.0, 10.0].map(|step| step * ten).into_iter().find(|step| *step >= value).unwrap_or(ten)
 }
 
-fn shown(value: f64) -> String {
+fn axis_label(value: f64) -> String {
     if value >= 1.0 || value == 0.0 { format!("{value:.0}") } else { format!("{value}") }
 }
 
@@ -172,10 +172,10 @@ mod tests {
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut tally = Tally::begin(start);
         for ms in (0..5000).step_by(100).filter(|ms| !(2000..3000).contains(ms)) {
-            tally.turn(at(ms));
+            tally.tick(at(ms));
             tally.done(Kind::Write, at(ms), at(ms + 2));
         }
-        let workload = Workload { mix: Mix::of_reads(0), spread: Spread::Uniform, keys: 1, size: 1 };
+        let workload = Workload { mix: Mix::with_reads(0), spread: Spread::Uniform, keys: 1, size: 1 };
         let report = tally.end(at(5000), workload, Door::Resp, 1);
         let picture = svg("a < b", &[("one", &report), ("other", &report)]);
         assert!(picture.starts_with("<svg") && picture.ends_with("</svg>\n"));

@@ -3,11 +3,11 @@
 mod fleet;
 
 use crate::check::Check;
-use crate::cpu::{family, used};
+use crate::cpu::{used, with_descendants};
 use crate::link::Tls;
-use crate::mix::{Draw, Kind, Operation, Workload};
+use crate::mix::{Generator, Kind, Operation, Workload};
 use crate::pace::Pace;
-use crate::speech::{Door, Speech};
+use crate::speech::{Door, Protocol};
 use crate::tally::{Report, Second, Tally};
 use fleet::{Done, Fleet, Next, Work, name_of, number_in};
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ pub struct Load {
     /// How long the measured phase lasts.
     pub duration: Duration,
     /// How long a client waits for a reply.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The seed of all random choices.
     pub seed: u64,
     /// Whether every key is written once before the run.
@@ -64,14 +64,14 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Load {
     /// Runs the load, and calls `progress` periodically.
-    pub fn run(&self, mut told: impl FnMut(Stage<'_>)) -> Result<Report, String> {
-        let speech = Speech { door: self.door, token: self.token.clone(), wait: self.wait };
+    pub fn run(&self, mut progress: impl FnMut(Stage<'_>)) -> Result<Report, String> {
+        let protocol = Protocol { door: self.door, token: self.token.clone(), wait: self.wait };
         let mut check = self.checks.then(Check::default);
         let fleet = |clients, pipeline, timeout| {
             Fleet::new(
                 &self.nodes,
                 self.tls.clone(),
-                speech.clone(),
+                protocol.clone(),
                 clients,
                 timeout,
                 pipeline,
@@ -79,18 +79,19 @@ impl Load {
             )
         };
         if self.fills {
-            let mut fill = Each::new(Kind::Write, (0..self.workload.keys).collect(), &mut check, &mut told);
-            fleet(self.clients.max(FILLERS_MIN), 1, self.patience.max(FILL_TIMEOUT))?.go(&mut fill);
-            if let Some(why) = fill.failure {
-                return Err(format!("the keys could not be written: {why}"));
+            let mut fill =
+                KeySweep::new(Kind::Write, (0..self.workload.keys).collect(), &mut check, &mut progress);
+            fleet(self.clients.max(FILLERS_MIN), 1, self.timeout.max(FILL_TIMEOUT))?.run(&mut fill);
+            if let Some(reason) = fill.failure {
+                return Err(format!("the keys could not be written: {reason}"));
             }
         }
-        let mut fleet_at_work = fleet(self.clients, self.pipeline.max(1), self.patience)?;
-        let processes = family(&self.processes);
+        let mut measured_fleet = fleet(self.clients, self.pipeline.max(1), self.timeout)?;
+        let processes = with_descendants(&self.processes);
         let cpu_before = used(&processes);
         let began = Instant::now();
-        let mut mixed = Mixed {
-            draw: Draw::new(&self.workload, self.seed),
+        let mut mixed = MixedWork {
+            generator: Generator::new(&self.workload, self.seed),
             tally: Tally::begin(began),
             began,
             run: self.duration,
@@ -98,34 +99,36 @@ impl Load {
             due: 0.0,
             issued: 0,
             check: &mut check,
-            told: &mut told,
+            progress: &mut progress,
         };
-        fleet_at_work.go(&mut mixed);
+        measured_fleet.run(&mut mixed);
         let (tally, issued) = (mixed.tally, mixed.issued);
         let mut report = tally.end(Instant::now(), self.workload, self.door, self.clients);
         report.pipeline = self.pipeline;
         report.rate = self.pace.map(|pace| pace.rate);
         report.days = self.pace.map_or(0, |pace| pace.days);
-        report.unsent = self.pace.map_or(0, |pace| pace.all(self.duration)).saturating_sub(issued);
+        report.unsent = self.pace.map_or(0, |pace| pace.total(self.duration)).saturating_sub(issued);
         if !processes.is_empty() {
             let cpu = cpu_before.and_then(|before| Some(used(&processes)?.saturating_sub(before)));
             let done = (report.reads.count + report.writes.count).max(1) as f64;
             report.cpu_us = cpu.map(|cpu| cpu.as_secs_f64() * 1e6 / done);
         }
         if let Some(written) = check.as_ref().map(Check::keys) {
-            match fleet(self.clients.max(FILLERS_MIN), 1, self.patience.max(FILL_TIMEOUT)) {
-                Ok(mut fleet) => fleet.go(&mut Each::new(Kind::Read, written, &mut check, &mut told)),
+            match fleet(self.clients.max(FILLERS_MIN), 1, self.timeout.max(FILL_TIMEOUT)) {
+                Ok(mut fleet) => {
+                    fleet.run(&mut KeySweep::new(Kind::Read, written, &mut check, &mut progress))
+                }
                 Err(_) => written.iter().for_each(|_| check.iter_mut().for_each(Check::unread)),
             }
         }
-        report.checked = check.map(Check::found);
+        report.checked = check.map(Check::finish);
         Ok(report)
     }
 }
 
 /// The measured phase of a run.
-struct Mixed<'a> {
-    draw: Draw,
+struct MixedWork<'a> {
+    generator: Generator,
     tally: Tally,
     began: Instant,
     run: Duration,
@@ -134,21 +137,21 @@ struct Mixed<'a> {
     due: f64,
     issued: u64,
     check: &'a mut Option<Check>,
-    told: &'a mut dyn FnMut(Stage<'_>),
+    progress: &'a mut dyn FnMut(Stage<'_>),
 }
 
-impl Mixed<'_> {
-    fn turn(&mut self, now: Instant) {
+impl MixedWork<'_> {
+    fn tick(&mut self, now: Instant) {
         let passed = now.saturating_duration_since(self.began).as_secs() as usize;
-        if let Some(second) = self.tally.turn(now) {
-            (self.told)(Stage::Working(second, passed));
+        if let Some(second) = self.tally.tick(now) {
+            (self.progress)(Stage::Working(second, passed));
         }
     }
 }
 
-impl Work for Mixed<'_> {
+impl Work for MixedWork<'_> {
     fn next(&mut self, now: Instant) -> Next {
-        self.turn(now);
+        self.tick(now);
         let due = self.pace.map_or(now, |_| self.began + Duration::from_secs_f64(self.due));
         let ends = self.began + self.run;
         if now >= ends || due >= ends {
@@ -159,11 +162,11 @@ impl Work for Mixed<'_> {
         }
         self.issued += 1;
         self.due = self.pace.map_or(0.0, |pace| pace.next(self.due, self.run));
-        Next::Do(self.draw.next(), due)
+        Next::Do(self.generator.next(), due)
     }
 
     fn ended(&mut self, done: Done<'_>) {
-        self.turn(done.at);
+        self.tick(done.at);
         self.tally.retried += u64::from(done.was_retried);
         let Operation { kind, key, number } = done.operation;
         let check = self.check.as_mut().filter(|_| kind != Kind::Read);
@@ -173,8 +176,8 @@ impl Work for Mixed<'_> {
                 self.tally.missing += u64::from(kind == Kind::Read && value.is_none());
                 check.into_iter().for_each(|check| check.acknowledged(key, number, done.began, done.at));
             }
-            Err(why) => {
-                self.tally.failed(why);
+            Err(reason) => {
+                self.tally.failed(reason);
                 check.into_iter().for_each(|check| check.failed(key, number));
             }
         }
@@ -182,34 +185,34 @@ impl Work for Mixed<'_> {
 }
 
 /// One operation on each key: a write before the run, or a read after it.
-struct Each<'a> {
+struct KeySweep<'a> {
     kind: Kind,
-    all: Vec<u64>,
+    keys: Vec<u64>,
     at: usize,
     done: u64,
     check: &'a mut Option<Check>,
-    told: &'a mut dyn FnMut(Stage<'_>),
+    progress: &'a mut dyn FnMut(Stage<'_>),
     /// Why the first write failed. The remaining keys are then skipped.
     failure: Option<String>,
 }
 
 /// How many keys are written or read between two calls of `progress`.
-const BETWEEN_CALLS: u64 = 1000;
+const PROGRESS_INTERVAL: u64 = 1000;
 
-impl<'a> Each<'a> {
+impl<'a> KeySweep<'a> {
     fn new(
         kind: Kind,
-        all: Vec<u64>,
+        keys: Vec<u64>,
         check: &'a mut Option<Check>,
-        told: &'a mut dyn FnMut(Stage<'_>),
-    ) -> Each<'a> {
-        Each { kind, all, at: 0, done: 0, check, told, failure: None }
+        progress: &'a mut dyn FnMut(Stage<'_>),
+    ) -> KeySweep<'a> {
+        KeySweep { kind, keys, at: 0, done: 0, check, progress, failure: None }
     }
 }
 
-impl Work for Each<'_> {
+impl Work for KeySweep<'_> {
     fn next(&mut self, now: Instant) -> Next {
-        match self.all.get(self.at).filter(|_| self.failure.is_none()) {
+        match self.keys.get(self.at).filter(|_| self.failure.is_none()) {
             None => Next::End,
             Some(&key) => {
                 self.at += 1;
@@ -222,18 +225,18 @@ impl Work for Each<'_> {
         self.done += 1;
         let Operation { key, number, .. } = done.operation;
         match (self.kind, done.result, self.check.as_mut()) {
-            (Kind::Read, Ok(value), Some(check)) => check.shows(key, &name_of(key), value.map(number_in)),
+            (Kind::Read, Ok(value), Some(check)) => check.verify(key, &name_of(key), value.map(number_in)),
             (Kind::Read, Err(_), Some(check)) => check.unread(),
             (_, Ok(_), Some(check)) => check.acknowledged(key, number, done.began, done.at),
-            (_, Err(why), _) => self.failure = Some(why),
+            (_, Err(reason), _) => self.failure = Some(reason),
             _ => {}
         }
-        if self.done.is_multiple_of(BETWEEN_CALLS) || self.done == self.all.len() as u64 {
-            let all = self.all.len() as u64;
-            (self.told)(if self.kind == Kind::Read {
-                Stage::Checking(self.done, all)
+        if self.done.is_multiple_of(PROGRESS_INTERVAL) || self.done == self.keys.len() as u64 {
+            let total = self.keys.len() as u64;
+            (self.progress)(if self.kind == Kind::Read {
+                Stage::Checking(self.done, total)
             } else {
-                Stage::Filling(self.done, all)
+                Stage::Filling(self.done, total)
             });
         }
     }

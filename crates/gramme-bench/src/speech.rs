@@ -18,7 +18,7 @@ pub enum Door {
 
 /// The protocol and credentials that the clients use.
 #[derive(Clone, Debug)]
-pub(crate) struct Speech {
+pub(crate) struct Protocol {
     pub(crate) door: Door,
     pub(crate) token: Option<String>,
     /// The number of replicas that must confirm a write in Redis (`WAIT`).
@@ -26,10 +26,10 @@ pub(crate) struct Speech {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Done,
     /// There is no such key.
-    Nothing,
+    NotFound,
     /// The value, as a range of the input.
     Value(Range<usize>),
     /// The store refuses the request, for this reason.
@@ -39,7 +39,7 @@ pub(crate) enum Answer {
 /// How long `WAIT` waits, in milliseconds.
 const WAIT_MS: &str = "1000";
 
-impl Speech {
+impl Protocol {
     /// Writes the authentication request, if one is needed. Returns whether to expect a reply.
     pub(crate) fn hello(&self, out: &mut Vec<u8>) -> bool {
         match (self.door, &self.token) {
@@ -74,25 +74,29 @@ impl Speech {
     }
 
     fn head(&self, out: &mut Vec<u8>, method: &str, key: &str, length: Option<usize>) {
-        say(out, format_args!("{method} /v1/kv/default/{key} HTTP/1.1\r\nHost: bench\r\n"));
+        append(out, format_args!("{method} /v1/kv/default/{key} HTTP/1.1\r\nHost: bench\r\n"));
         if let Some(token) = &self.token {
-            say(out, format_args!("Authorization: Bearer {token}\r\n"));
+            append(out, format_args!("Authorization: Bearer {token}\r\n"));
         }
         if let Some(length) = length {
-            say(out, format_args!("Content-Length: {length}\r\n"));
+            append(out, format_args!("Content-Length: {length}\r\n"));
         }
         out.extend_from_slice(b"\r\n");
     }
 
     /// Parses the response to a request. Returns it with its length, or `None` if it is incomplete. Fails on a protocol error.
-    pub(crate) fn answer(&self, input: &[u8], to: Kind) -> Result<Option<(Answer, usize)>, String> {
+    pub(crate) fn parse_response(
+        &self,
+        input: &[u8],
+        kind: Kind,
+    ) -> Result<Option<(Response, usize)>, String> {
         match self.door {
             Door::Http => http(input),
             Door::Resp => match (resp(input)?, self.wait) {
-                (Some((Answer::Done, end)), Some(replicas)) if to != Kind::Read => {
+                (Some((Response::Done, end)), Some(replicas)) if kind != Kind::Read => {
                     confirmed(input, end, replicas)
                 }
-                (answer, _) => Ok(answer),
+                (response, _) => Ok(response),
             },
         }
     }
@@ -100,54 +104,54 @@ impl Speech {
 
 /// Writes a command as an array of strings.
 pub(crate) fn command(out: &mut Vec<u8>, parts: &[&[u8]]) {
-    say(out, format_args!("*{}\r\n", parts.len()));
+    append(out, format_args!("*{}\r\n", parts.len()));
     for part in parts {
-        say(out, format_args!("${}\r\n", part.len()));
+        append(out, format_args!("${}\r\n", part.len()));
         out.extend_from_slice(part);
         out.extend_from_slice(b"\r\n");
     }
 }
 
-fn say(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+fn append(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     // Writing to memory does not fail.
     let _ = out.write_fmt(text);
 }
 
 /// Parses the reply to the WAIT that follows a SET.
-fn confirmed(input: &[u8], end: usize, wanted: u32) -> Result<Option<(Answer, usize)>, String> {
+fn confirmed(input: &[u8], end: usize, wanted: u32) -> Result<Option<(Response, usize)>, String> {
     let Some((reply, after)) = Reply::read(input, end)? else { return Ok(None) };
-    let answer = match reply {
-        Reply::Number(replicas) if replicas >= i64::from(wanted) => Answer::Done,
-        Reply::Number(replicas) => {
-            Answer::Refused(format!("{replicas} of {wanted} replicas have confirmed the write"))
+    let response = match reply {
+        Reply::Integer(replicas) if replicas >= i64::from(wanted) => Response::Done,
+        Reply::Integer(replicas) => {
+            Response::Refused(format!("{replicas} of {wanted} replicas have confirmed the write"))
         }
-        other => Answer::Refused(format!("WAIT was answered with {other:?}")),
+        other => Response::Refused(format!("WAIT was answered with {other:?}")),
     };
-    Ok(Some((answer, after)))
+    Ok(Some((response, after)))
 }
 
-fn resp(input: &[u8]) -> Result<Option<(Answer, usize)>, String> {
+fn resp(input: &[u8]) -> Result<Option<(Response, usize)>, String> {
     let Some((reply, end)) = Reply::read(input, 0)? else { return Ok(None) };
-    let answer = match reply {
-        Reply::Line(_) => Answer::Done,
-        Reply::Nothing => Answer::Nothing,
-        Reply::Text(value) => Answer::Value(value),
-        Reply::Refusal(why) => Answer::Refused(why),
-        Reply::Number(_) | Reply::Array(_) => {
+    let response = match reply {
+        Reply::Status(_) => Response::Done,
+        Reply::Nil => Response::NotFound,
+        Reply::Bulk(value) => Response::Value(value),
+        Reply::Error(reason) => Response::Refused(reason),
+        Reply::Integer(_) | Reply::Array(_) => {
             return Err("the server sent an unexpected reply type".into());
         }
     };
-    Ok(Some((answer, end)))
+    Ok(Some((response, end)))
 }
 
 /// A RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    Line(String),
-    Refusal(String),
-    Number(i64),
-    Text(Range<usize>),
-    Nothing,
+    Status(String),
+    Error(String),
+    Integer(i64),
+    Bulk(Range<usize>),
+    Nil,
     Array(Vec<Reply>),
 }
 
@@ -157,43 +161,43 @@ impl Reply {
         let Some(line_len) = input[at..].windows(2).position(|two| two == b"\r\n") else { return Ok(None) };
         let (line, after) = (&input[at..at + line_len], at + line_len + 2);
         let text = || String::from_utf8_lossy(&line[1..]).into_owned();
-        let number = || text().parse::<i64>().map_err(|_| strange(line));
+        let number = || text().parse::<i64>().map_err(|_| protocol_error(line));
         let reply = match line.first() {
-            Some(b'+') => Reply::Line(text()),
-            Some(b'-') => Reply::Refusal(text()),
-            Some(b':') => Reply::Number(number()?),
-            Some(b'$' | b'*') if number()? < 0 => Reply::Nothing,
+            Some(b'+') => Reply::Status(text()),
+            Some(b'-') => Reply::Error(text()),
+            Some(b':') => Reply::Integer(number()?),
+            Some(b'$' | b'*') if number()? < 0 => Reply::Nil,
             Some(b'$') => {
                 let end = after + number()? as usize;
-                return Ok((input.len() >= end + 2).then_some((Reply::Text(after..end), end + 2)));
+                return Ok((input.len() >= end + 2).then_some((Reply::Bulk(after..end), end + 2)));
             }
             Some(b'*') => {
-                let (mut all, mut end) = (Vec::new(), after);
+                let (mut items, mut end) = (Vec::new(), after);
                 for _ in 0..number()? {
-                    let Some((one, next)) = Reply::read(input, end)? else { return Ok(None) };
-                    all.push(one);
+                    let Some((item, next)) = Reply::read(input, end)? else { return Ok(None) };
+                    items.push(item);
                     end = next;
                 }
-                return Ok(Some((Reply::Array(all), end)));
+                return Ok(Some((Reply::Array(items), end)));
             }
-            _ => return Err(strange(line)),
+            _ => return Err(protocol_error(line)),
         };
         Ok(Some((reply, after)))
     }
 }
 
-fn strange(line: &[u8]) -> String {
-    let begins = String::from_utf8_lossy(&line[..line.len().min(40)]).into_owned();
-    format!("the server does not speak this protocol; its answer begins with {begins:?}")
+fn protocol_error(line: &[u8]) -> String {
+    let prefix = String::from_utf8_lossy(&line[..line.len().min(40)]).into_owned();
+    format!("the server does not speak this protocol; its answer begins with {prefix:?}")
 }
 
-fn http(input: &[u8]) -> Result<Option<(Answer, usize)>, String> {
+fn http(input: &[u8]) -> Result<Option<(Response, usize)>, String> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut head = httparse::Response::new(&mut headers);
     let begin = match head.parse(input) {
         Ok(httparse::Status::Complete(begin)) => begin,
         Ok(httparse::Status::Partial) => return Ok(None),
-        Err(_) => return Err(strange(input)),
+        Err(_) => return Err(protocol_error(input)),
     };
     let length = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
     let length = length.and_then(|header| std::str::from_utf8(header.value).ok()?.parse::<usize>().ok());
@@ -201,18 +205,18 @@ fn http(input: &[u8]) -> Result<Option<(Answer, usize)>, String> {
     if input.len() < end {
         return Ok(None);
     }
-    let answer = match head.code.unwrap_or(0) {
-        200 | 300 => Answer::Value(begin..end),
-        201 | 204 => Answer::Done,
-        404 => Answer::Nothing,
+    let response = match head.code.unwrap_or(0) {
+        200 | 300 => Response::Value(begin..end),
+        201 | 204 => Response::Done,
+        404 => Response::NotFound,
         code => {
             let problem: serde_json::Value = serde_json::from_slice(&input[begin..end]).unwrap_or_default();
             let body = String::from_utf8_lossy(&input[begin..end.min(begin + 200)]);
-            let said = problem["detail"].as_str().unwrap_or(&body);
-            Answer::Refused(format!("status {code}: {said}"))
+            let detail = problem["detail"].as_str().unwrap_or(&body);
+            Response::Refused(format!("status {code}: {detail}"))
         }
     };
-    Ok(Some((answer, end)))
+    Ok(Some((response, end)))
 }
 
 /// A Redis Cluster's map from hash slots to nodes.
@@ -231,10 +235,10 @@ impl Slots {
         let mut slots = Slots { nodes: Vec::new(), node_of: vec![0; SLOTS] };
         for range in ranges {
             let Reply::Array(parts) = range else { return None };
-            let [Reply::Number(first), Reply::Number(last), Reply::Array(master), ..] = &parts[..] else {
+            let [Reply::Integer(first), Reply::Integer(last), Reply::Array(master), ..] = &parts[..] else {
                 return None;
             };
-            let [Reply::Text(host), Reply::Number(port), ..] = &master[..] else { return None };
+            let [Reply::Bulk(host), Reply::Integer(port), ..] = &master[..] else { return None };
             let host = std::str::from_utf8(&input[host.clone()]).ok()?;
             let node = SocketAddr::new(host.parse().ok()?, u16::try_from(*port).ok()?);
             let at = slots.nodes.iter().position(|known| *known == node).unwrap_or_else(|| {
@@ -265,72 +269,72 @@ fn crc16(bytes: &[u8]) -> u16 {
 mod tests {
     use super::*;
 
-    fn speech(door: Door, wait: Option<u32>) -> Speech {
-        Speech { door, token: Some("secret".into()), wait }
+    fn protocol(door: Door, wait: Option<u32>) -> Protocol {
+        Protocol { door, token: Some("secret".into()), wait }
     }
 
     /// Parses a response, and checks that every proper prefix of it is incomplete.
-    fn answer(speech: &Speech, to: Kind, bytes: &[u8]) -> Answer {
+    fn parse(protocol: &Protocol, kind: Kind, bytes: &[u8]) -> Response {
         for cut in 0..bytes.len() {
-            assert_eq!(speech.answer(&bytes[..cut], to), Ok(None), "cut at {cut}");
+            assert_eq!(protocol.parse_response(&bytes[..cut], kind), Ok(None), "cut at {cut}");
         }
-        let (answer, end) = speech.answer(bytes, to).expect("an answer").expect("a whole one");
+        let (response, end) = protocol.parse_response(bytes, kind).expect("an answer").expect("a whole one");
         assert_eq!(end, bytes.len());
-        answer
+        response
     }
 
     #[test]
     fn redis_answers_are_understood_however_they_are_cut() {
-        let plain = speech(Door::Resp, None);
-        assert_eq!(answer(&plain, Kind::Write, b"+OK\r\n"), Answer::Done);
-        assert_eq!(answer(&plain, Kind::Read, b"$-1\r\n"), Answer::Nothing);
-        assert_eq!(answer(&plain, Kind::Read, b"$4\r\na\r\nb\r\n"), Answer::Value(4..8));
-        assert_eq!(answer(&plain, Kind::Write, b"-ERR no\r\n"), Answer::Refused("ERR no".into()));
-        assert!(plain.answer(b"HTTP/1.1 400 Bad Request\r\n", Kind::Read).is_err());
-        let waits = speech(Door::Resp, Some(1));
-        assert_eq!(answer(&waits, Kind::Write, b"+OK\r\n:2\r\n"), Answer::Done);
-        assert!(matches!(answer(&waits, Kind::Write, b"+OK\r\n:0\r\n"), Answer::Refused(_)));
-        assert_eq!(answer(&waits, Kind::Read, b"$1\r\nx\r\n"), Answer::Value(4..5));
+        let plain = protocol(Door::Resp, None);
+        assert_eq!(parse(&plain, Kind::Write, b"+OK\r\n"), Response::Done);
+        assert_eq!(parse(&plain, Kind::Read, b"$-1\r\n"), Response::NotFound);
+        assert_eq!(parse(&plain, Kind::Read, b"$4\r\na\r\nb\r\n"), Response::Value(4..8));
+        assert_eq!(parse(&plain, Kind::Write, b"-ERR no\r\n"), Response::Refused("ERR no".into()));
+        assert!(plain.parse_response(b"HTTP/1.1 400 Bad Request\r\n", Kind::Read).is_err());
+        let waits = protocol(Door::Resp, Some(1));
+        assert_eq!(parse(&waits, Kind::Write, b"+OK\r\n:2\r\n"), Response::Done);
+        assert!(matches!(parse(&waits, Kind::Write, b"+OK\r\n:0\r\n"), Response::Refused(_)));
+        assert_eq!(parse(&waits, Kind::Read, b"$1\r\nx\r\n"), Response::Value(4..5));
     }
 
     #[test]
     fn http_answers_are_understood_however_they_are_cut() {
-        let http = speech(Door::Http, None);
+        let http = protocol(Door::Http, None);
         let value = b"HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nabc";
-        assert_eq!(answer(&http, Kind::Read, value), Answer::Value(38..41));
-        assert_eq!(answer(&http, Kind::Write, b"HTTP/1.1 204 No Content\r\n\r\n"), Answer::Done);
-        assert_eq!(answer(&http, Kind::Read, b"HTTP/1.1 404 Not Found\r\n\r\n"), Answer::Nothing);
-        let refused = answer(&http, Kind::Read, b"HTTP/1.1 503 x\r\nContent-Length: 4\r\n\r\nbusy");
-        assert_eq!(refused, Answer::Refused("status 503: busy".into()));
-        assert!(http.answer(b"-ERR unknown command\r\n", Kind::Read).is_err());
+        assert_eq!(parse(&http, Kind::Read, value), Response::Value(38..41));
+        assert_eq!(parse(&http, Kind::Write, b"HTTP/1.1 204 No Content\r\n\r\n"), Response::Done);
+        assert_eq!(parse(&http, Kind::Read, b"HTTP/1.1 404 Not Found\r\n\r\n"), Response::NotFound);
+        let refused = parse(&http, Kind::Read, b"HTTP/1.1 503 x\r\nContent-Length: 4\r\n\r\nbusy");
+        assert_eq!(refused, Response::Refused("status 503: busy".into()));
+        assert!(http.parse_response(b"-ERR unknown command\r\n", Kind::Read).is_err());
     }
 
     #[test]
     fn requests_say_who_the_client_is() {
         let mut out = Vec::new();
-        assert!(speech(Door::Resp, None).hello(&mut out));
-        speech(Door::Resp, Some(1)).write(&mut out, "k", b"v");
-        let said = "*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$4\r\n1000\r\n";
-        assert_eq!(String::from_utf8_lossy(&out), said);
+        assert!(protocol(Door::Resp, None).hello(&mut out));
+        protocol(Door::Resp, Some(1)).write(&mut out, "k", b"v");
+        let expected = "*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$4\r\n1000\r\n";
+        assert_eq!(String::from_utf8_lossy(&out), expected);
         out.clear();
-        assert!(!speech(Door::Http, None).hello(&mut out));
-        speech(Door::Http, None).write(&mut out, "k", b"v");
-        let said = "PUT /v1/kv/default/k HTTP/1.1\r\nHost: bench\r\nAuthorization: Bearer secret\r\nContent-Length: 1\r\n\r\nv";
-        assert_eq!(String::from_utf8_lossy(&out), said);
+        assert!(!protocol(Door::Http, None).hello(&mut out));
+        protocol(Door::Http, None).write(&mut out, "k", b"v");
+        let expected = "PUT /v1/kv/default/k HTTP/1.1\r\nHost: bench\r\nAuthorization: Bearer secret\r\nContent-Length: 1\r\n\r\nv";
+        assert_eq!(String::from_utf8_lossy(&out), expected);
     }
 
     #[test]
     fn keys_of_a_redis_cluster_go_to_the_nodes_that_have_them() {
         assert_eq!(crc16(b"123456789"), 0x31c3);
-        let master = |port: i64| Reply::Array(vec![Reply::Text(0..9), Reply::Number(port)]);
+        let master = |port: i64| Reply::Array(vec![Reply::Bulk(0..9), Reply::Integer(port)]);
         let range =
-            |first, last, port| Reply::Array(vec![Reply::Number(first), Reply::Number(last), master(port)]);
+            |first, last, port| Reply::Array(vec![Reply::Integer(first), Reply::Integer(last), master(port)]);
         let reply =
             Reply::Array(vec![range(0, 12_738, 1), range(12_739, 12_739, 2), range(12_740, 16_383, 1)]);
         let slots = Slots::read(b"127.0.0.1", &reply).expect("a cluster");
         assert_eq!(slots.nodes.len(), 2);
         // Redis' documentation names this slot.
         assert_eq!((slots.node_of("123456789"), slots.node_of("foo")), (1, 0));
-        assert!(Slots::read(b"", &Reply::Refusal("ERR".into())).is_none());
+        assert!(Slots::read(b"", &Reply::Error("ERR".into())).is_none());
     }
 }

@@ -81,8 +81,8 @@ pub(crate) struct Tally {
     gap: Duration,
     reads: Histogram<u64>,
     writes: Histogram<u64>,
-    now: Histogram<u64>,
-    failed_now: u64,
+    this_second: Histogram<u64>,
+    failed_this_second: u64,
     timeline: Vec<Second>,
     pub(crate) missing: u64,
     failed: u64,
@@ -107,8 +107,8 @@ impl Tally {
             gap: Duration::ZERO,
             reads: empty_histogram(),
             writes: empty_histogram(),
-            now: empty_histogram(),
-            failed_now: 0,
+            this_second: empty_histogram(),
+            failed_this_second: 0,
             timeline: Vec::new(),
             missing: 0,
             failed: 0,
@@ -118,45 +118,46 @@ impl Tally {
     }
 
     /// Closes the seconds that have elapsed. Returns the last one, if any is new.
-    pub(crate) fn turn(&mut self, now: Instant) -> Option<&Second> {
+    pub(crate) fn tick(&mut self, now: Instant) -> Option<&Second> {
         let passed = now.saturating_duration_since(self.began).as_secs() as usize;
         if passed <= self.timeline.len() {
             return None;
         }
         while self.timeline.len() < passed {
-            let at =
-                |quantile: f64| if self.now.is_empty() { 0 } else { self.now.value_at_quantile(quantile) };
+            let at = |quantile: f64| {
+                if self.this_second.is_empty() { 0 } else { self.this_second.value_at_quantile(quantile) }
+            };
             self.timeline.push(Second {
-                done: self.now.len(),
-                failed: std::mem::take(&mut self.failed_now),
+                done: self.this_second.len(),
+                failed: std::mem::take(&mut self.failed_this_second),
                 p50_us: at(0.5),
                 p99_us: at(0.99),
                 p999_us: at(0.999),
             });
-            self.now.reset();
+            self.this_second.reset();
         }
         self.timeline.last()
     }
 
     pub(crate) fn done(&mut self, kind: Kind, due: Instant, now: Instant) {
         let us = now.saturating_duration_since(due).as_micros() as u64;
-        let of_kind = if kind == Kind::Read { &mut self.reads } else { &mut self.writes };
-        of_kind.saturating_record(us.max(1));
-        self.now.saturating_record(us.max(1));
+        let histogram = if kind == Kind::Read { &mut self.reads } else { &mut self.writes };
+        histogram.saturating_record(us.max(1));
+        self.this_second.saturating_record(us.max(1));
         self.gap = self.gap.max(now.saturating_duration_since(self.last_success));
         self.last_success = now;
     }
 
-    pub(crate) fn failed(&mut self, why: String) {
+    pub(crate) fn failed(&mut self, reason: String) {
         self.failed += 1;
-        self.failed_now += 1;
-        let is_known = self.reasons.contains_key(&why) || self.reasons.len() < REASONS_MAX;
-        *self.reasons.entry(if is_known { why } else { "other reasons".into() }).or_default() += 1;
+        self.failed_this_second += 1;
+        let is_known = self.reasons.contains_key(&reason) || self.reasons.len() < REASONS_MAX;
+        *self.reasons.entry(if is_known { reason } else { "other reasons".into() }).or_default() += 1;
     }
 
     /// Summarizes the run.
     pub(crate) fn end(mut self, now: Instant, workload: Workload, door: Door, clients: usize) -> Report {
-        self.turn(now);
+        self.tick(now);
         let seconds = now.saturating_duration_since(self.began).as_secs_f64().max(0.001);
         let mut reasons: Vec<(String, u64)> = self.reasons.into_iter().collect();
         reasons.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
@@ -213,13 +214,13 @@ mod tests {
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut tally = Tally::begin(start);
         for ms in (10..1000).step_by(10) {
-            tally.turn(at(ms));
+            tally.tick(at(ms));
             tally.done(Kind::Write, at(ms - 5), at(ms));
         }
         tally.failed("it broke".into());
-        assert_eq!(tally.turn(at(2100)).map(|second| second.done), Some(0));
+        assert_eq!(tally.tick(at(2100)).map(|second| second.done), Some(0));
         tally.done(Kind::Read, at(2000), at(2500));
-        let workload = Workload { mix: Mix::of_reads(50), spread: Spread::Uniform, keys: 1, size: 1 };
+        let workload = Workload { mix: Mix::with_reads(50), spread: Spread::Uniform, keys: 1, size: 1 };
         let report = tally.end(at(3000), workload, Door::Resp, 1);
         let seconds: Vec<(u64, u64)> =
             report.timeline.iter().map(|second| (second.done, second.failed)).collect();

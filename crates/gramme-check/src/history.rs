@@ -4,7 +4,7 @@ use gramme_core::Outcome;
 use std::collections::BTreeMap;
 
 /// A write's id: unique within a history, and part of the value that the write stores.
-pub type Name = u64;
+pub type WriteId = u64;
 
 /// A key, as a number that the history's author assigns.
 pub type Key = u32;
@@ -17,7 +17,7 @@ pub struct History {
     /// Reads that got a response, in any order.
     pub reads: Vec<Read>,
     /// Each key's state after all faults were healed and every home was read.
-    pub left: BTreeMap<Key, Left>,
+    pub final_states: BTreeMap<Key, FinalState>,
 }
 
 /// How clients use a key, which decides the rules that hold for it.
@@ -29,14 +29,14 @@ pub enum Kind {
     /// the merged map never loses an entry.
     Growing,
     /// Last write wins.
-    Last,
+    LastWriteWins,
 }
 
 /// What a write does to the existing values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Replaces the values of these writes, which its client had read, and no others.
-    Replaces(Vec<Name>),
+    Replaces(Vec<WriteId>),
     /// Replaces whatever its coordinator finds: a delete without a context, or a put without a context in a last-write-wins bucket.
     Supersedes,
 }
@@ -44,7 +44,7 @@ pub enum Effect {
 /// One client's write, with all its attempts.
 #[derive(Clone, Debug)]
 pub struct Write {
-    pub name: Name,
+    pub name: WriteId,
     pub client: u32,
     /// The key that it wrote to.
     pub key: Key,
@@ -64,7 +64,7 @@ pub struct Write {
     /// The outcome that its client received, or must assume without a response.
     pub outcome: Outcome,
     /// Whether an attempt got no response. A frozen node may still have it in its sockets, and execute it later.
-    pub left_behind: bool,
+    pub has_abandoned_attempt: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -76,23 +76,23 @@ pub struct Read {
     /// When the client got the response.
     pub returned: u64,
     /// Writes that the reader's token covers. The result must include them or what replaced them.
-    pub after: Vec<Name>,
+    pub after: Vec<WriteId>,
     /// The writes whose values the read returned.
-    pub shown: Vec<Name>,
+    pub shown: Vec<WriteId>,
 }
 
 /// The final state of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Left {
+pub struct FinalState {
     /// The writes whose values the key has. If it has a value twice, the write occurs twice.
-    pub shown: Vec<Name>,
+    pub shown: Vec<WriteId>,
     /// The merged entries of those values. If two values have the same entry, the greater number wins.
     pub entries: BTreeMap<u64, u64>,
 }
 
 impl Write {
     /// Whether the write leaves no final value, even if nothing replaces it.
-    pub(crate) fn ends(&self) -> bool {
+    pub(crate) fn leaves_no_value(&self) -> bool {
         self.deletes || self.expires
     }
 
@@ -106,7 +106,7 @@ impl Write {
     }
 
     /// Whether the write replaces the value of `other`, which its client had read.
-    pub fn replaces(&self, other: Name) -> bool {
+    pub fn replaces(&self, other: WriteId) -> bool {
         matches!(&self.effect, Effect::Replaces(names) if names.contains(&other))
     }
 }

@@ -9,7 +9,7 @@
 //!   breaks this rule if it executes a write that was waiting in its sockets.
 //! - **Shrunk**: a growing map must have every entry that an acknowledged write added.
 
-use crate::history::{Effect, History, Key, Kind, Left, Name, Read, Write};
+use crate::history::{Effect, FinalState, History, Key, Kind, Read, Write, WriteId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The guarantee that the store violated.
@@ -49,35 +49,35 @@ pub struct Violation {
     /// The affected key.
     pub key: Key,
     /// A description, with write ids and times.
-    pub what: String,
+    pub description: String,
 }
 
 /// Returns all violations. Deletes and puts without a context may take effect up to `grace` microseconds after their client gave up on an
 /// attempt, because servers keep working on a request until its deadline.
 pub fn judge(history: &History, grace: u64) -> Vec<Violation> {
-    let mut of_key: BTreeMap<Key, OfKey<'_>> = BTreeMap::new();
+    let mut by_key: BTreeMap<Key, KeyHistory<'_>> = BTreeMap::new();
     for write in &history.writes {
-        of_key.entry(write.key).or_default().writes.insert(write.name, write);
+        by_key.entry(write.key).or_default().writes.insert(write.name, write);
     }
     for read in &history.reads {
-        of_key.entry(read.key).or_default().reads.push(read);
+        by_key.entry(read.key).or_default().reads.push(read);
     }
-    let nothing = Left::default();
-    let keys: BTreeSet<Key> = of_key.keys().chain(history.left.keys()).copied().collect();
-    let none = OfKey::default();
+    let empty_state = FinalState::default();
+    let keys: BTreeSet<Key> = by_key.keys().chain(history.final_states.keys()).copied().collect();
+    let no_operations = KeyHistory::default();
     let mut violations = Vec::new();
     for key in keys {
-        let of = of_key.get(&key).unwrap_or(&none);
-        let left = history.left.get(&key).unwrap_or(&nothing);
-        let mut say = |promise, what| violations.push(Violation { promise, key, what });
-        of.phantoms(left, &mut say);
-        match of.kind() {
-            Some(Kind::Last) => of.last_writer(left, &mut say),
+        let operations = by_key.get(&key).unwrap_or(&no_operations);
+        let state = history.final_states.get(&key).unwrap_or(&empty_state);
+        let mut report = |promise, description| violations.push(Violation { promise, key, description });
+        operations.phantoms(state, &mut report);
+        match operations.kind() {
+            Some(Kind::LastWriteWins) => operations.last_writer(state, &mut report),
             Some(Kind::Siblings | Kind::Growing) => {
-                of.lost(left, grace, &mut say);
-                of.resurrected(left, &mut say);
-                of.unseen(&mut say);
-                of.shrunk(left, &mut say);
+                operations.lost(state, grace, &mut report);
+                operations.resurrected(state, &mut report);
+                operations.unseen(&mut report);
+                operations.shrunk(state, &mut report);
             }
             None => {}
         }
@@ -86,48 +86,48 @@ pub fn judge(history: &History, grace: u64) -> Vec<Violation> {
 }
 
 #[derive(Default)]
-struct OfKey<'a> {
-    writes: BTreeMap<Name, &'a Write>,
+struct KeyHistory<'a> {
+    writes: BTreeMap<WriteId, &'a Write>,
     reads: Vec<&'a Read>,
 }
 
-impl OfKey<'_> {
+impl KeyHistory<'_> {
     fn kind(&self) -> Option<Kind> {
         self.writes.values().next().map(|write| write.kind)
     }
 
-    fn phantoms(&self, left: &Left, say: &mut impl FnMut(Promise, String)) {
+    fn phantoms(&self, state: &FinalState, report: &mut impl FnMut(Promise, String)) {
         let mut once = BTreeSet::new();
-        for name in &left.shown {
+        for name in &state.shown {
             if !once.insert(name) {
-                say(Promise::Phantom, format!("in the end write {name} is shown twice"));
+                report(Promise::Phantom, format!("in the end write {name} is shown twice"));
             }
         }
         let read = self.reads.iter().flat_map(|read| read.shown.iter().map(|name| (name, read.returned)));
-        for (name, at) in left.shown.iter().map(|name| (name, u64::MAX)).chain(read) {
+        for (name, at) in state.shown.iter().map(|name| (name, u64::MAX)).chain(read) {
             let when =
                 if at == u64::MAX { "in the end".to_string() } else { format!("a read at {} ms", at / 1000) };
             match self.writes.get(name) {
-                None => say(Promise::Phantom, format!("{when} shows {name}, which no client wrote here")),
+                None => report(Promise::Phantom, format!("{when} shows {name}, which no client wrote here")),
                 Some(write) if !write.may_exist() => {
-                    say(Promise::Phantom, format!("{when} shows {}, which was refused", tell(write)));
+                    report(Promise::Phantom, format!("{when} shows {}, which was refused", describe(write)));
                 }
                 Some(write) if write.invoked > at => {
-                    say(Promise::Phantom, format!("{when} shows {} before it was begun", tell(write)));
+                    report(Promise::Phantom, format!("{when} shows {} before it was begun", describe(write)));
                 }
                 Some(_) => {}
             }
         }
     }
 
-    fn lost(&self, left: &Left, grace: u64, say: &mut impl FnMut(Promise, String)) {
+    fn lost(&self, state: &FinalState, grace: u64, report: &mut impl FnMut(Promise, String)) {
         // Finds all writes that are accounted for. Starts with deletes, expired writes and those in the final state, and follows each to
         // the writes that it replaced.
-        let mut accounted: BTreeSet<Name> = left.shown.iter().copied().collect();
+        let mut accounted: BTreeSet<WriteId> = state.shown.iter().copied().collect();
         let mut next: Vec<&Write> = self
             .writes
             .values()
-            .filter(|write| write.may_exist() && (write.ends() || accounted.contains(&write.name)))
+            .filter(|write| write.may_exist() && (write.leaves_no_value() || accounted.contains(&write.name)))
             .copied()
             .collect();
         while let Some(by) = next.pop() {
@@ -147,7 +147,7 @@ impl OfKey<'_> {
             .filter(|by| by.may_exist() && by.effect == Effect::Supersedes)
             .copied()
             .collect();
-        let may_take_until = |by: &Write| by.returned + if by.left_behind { grace } else { 0 };
+        let may_take_until = |by: &Write| by.returned + if by.has_abandoned_attempt { grace } else { 0 };
         let mut excused: Vec<&Write> = self
             .writes
             .values()
@@ -165,55 +165,64 @@ impl OfKey<'_> {
                 excused.extend(more.filter(|write| !accounted.contains(&write.name)));
             }
         }
-        for write in self.writes.values().filter(|write| write.is_acknowledged() && !write.ends()) {
+        for write in self.writes.values().filter(|write| write.is_acknowledged() && !write.leaves_no_value())
+        {
             if accounted.contains(&write.name) {
                 continue;
             }
-            let late = superseders.iter().find(|by| by.left_behind && by.invoked < write.invoked);
-            let shown = &left.shown;
+            let late = superseders.iter().find(|by| by.has_abandoned_attempt && by.invoked < write.invoked);
+            let shown = &state.shown;
             match late {
-                Some(by) => say(
+                Some(by) => report(
                     Promise::LateGhost,
                     format!(
                         "{} is gone, and only {} could have taken it; left is {shown:?}",
-                        tell(write),
-                        tell(by)
+                        describe(write),
+                        describe(by)
                     ),
                 ),
-                None => say(
+                None => report(
                     Promise::Lost,
-                    format!("{} is neither there nor replaced; left is {shown:?}", tell(write)),
+                    format!("{} is neither there nor replaced; left is {shown:?}", describe(write)),
                 ),
             }
         }
     }
 
-    fn resurrected(&self, left: &Left, say: &mut impl FnMut(Promise, String)) {
-        for name in &left.shown {
+    fn resurrected(&self, state: &FinalState, report: &mut impl FnMut(Promise, String)) {
+        for name in &state.shown {
             if let Some(write) = self.writes.get(name).filter(|write| write.expires) {
-                say(Promise::Resurrected, format!("in the end {} is there, which has expired", tell(write)));
+                report(
+                    Promise::Resurrected,
+                    format!("in the end {} is there, which has expired", describe(write)),
+                );
             }
             let replaced = self.writes.values().find(|by| by.is_acknowledged() && by.replaces(*name));
             if let (Some(by), Some(write)) = (replaced, self.writes.get(name)) {
                 // If an attempt got no response, a node may have executed it later. Then the value is a late ghost.
-                let promise = if write.left_behind { Promise::LateGhost } else { Promise::Resurrected };
-                say(promise, format!("in the end {} is there, which {} had replaced", tell(write), tell(by)));
+                let promise =
+                    if write.has_abandoned_attempt { Promise::LateGhost } else { Promise::Resurrected };
+                report(
+                    promise,
+                    format!("in the end {} is there, which {} had replaced", describe(write), describe(by)),
+                );
             }
         }
     }
 
-    fn unseen(&self, say: &mut impl FnMut(Promise, String)) {
+    fn unseen(&self, report: &mut impl FnMut(Promise, String)) {
         for read in &self.reads {
             for by in read.after.iter().filter_map(|name| self.writes.get(name)) {
-                if let Some(back) = read.shown.iter().find(|name| by.is_acknowledged() && by.replaces(**name))
+                if let Some(stale) =
+                    read.shown.iter().find(|name| by.is_acknowledged() && by.replaces(**name))
                 {
-                    say(
+                    report(
                         Promise::Unseen,
                         format!(
-                            "client {} read at {} ms with a token that had seen {}, and was shown {back}",
+                            "client {} read at {} ms with a token that had seen {}, and was shown {stale}",
                             read.client,
                             read.invoked / 1000,
-                            tell(by)
+                            describe(by)
                         ),
                     );
                 }
@@ -221,40 +230,44 @@ impl OfKey<'_> {
         }
     }
 
-    fn shrunk(&self, left: &Left, say: &mut impl FnMut(Promise, String)) {
+    fn shrunk(&self, state: &FinalState, report: &mut impl FnMut(Promise, String)) {
         for write in self.writes.values().filter(|write| write.is_acknowledged()) {
             if let Some((entry, number)) = write.adds
-                && left.entries.get(&entry).is_none_or(|found| *found < number)
+                && state.entries.get(&entry).is_none_or(|found| *found < number)
             {
-                say(
+                report(
                     Promise::Shrunk,
-                    format!("{} added {entry}: {number}, and it is not among what is left", tell(write)),
+                    format!("{} added {entry}: {number}, and it is not among what is left", describe(write)),
                 );
             }
         }
     }
 
     /// The last write must win: no acknowledged write may have begun after the winner ended.
-    fn last_writer(&self, left: &Left, say: &mut impl FnMut(Promise, String)) {
+    fn last_writer(&self, state: &FinalState, report: &mut impl FnMut(Promise, String)) {
         let acknowledged = || self.writes.values().filter(|write| write.is_acknowledged());
-        if left.shown.is_empty()
+        if state.shown.is_empty()
             && let Some(write) = acknowledged().next()
         {
-            say(Promise::Lost, format!("{} is gone, and no client deletes here", tell(write)));
+            report(Promise::Lost, format!("{} is gone, and no client deletes here", describe(write)));
         }
-        for winner in left.shown.iter().filter_map(|name| self.writes.get(name)) {
+        for winner in state.shown.iter().filter_map(|name| self.writes.get(name)) {
             if let Some(newer) = acknowledged().find(|newer| newer.invoked > winner.returned) {
-                let promise = if winner.left_behind { Promise::LateGhost } else { Promise::Lost };
-                say(
+                let promise = if winner.has_abandoned_attempt { Promise::LateGhost } else { Promise::Lost };
+                report(
                     promise,
-                    format!("in the end {} wins over {}, which began later", tell(winner), tell(newer)),
+                    format!(
+                        "in the end {} wins over {}, which began later",
+                        describe(winner),
+                        describe(newer)
+                    ),
                 );
             }
         }
     }
 }
 
-fn tell(write: &Write) -> String {
+fn describe(write: &Write) -> String {
     format!(
         "{} {} by client {} ({} to {} ms, {}{})",
         if write.deletes { "delete" } else { "write" },
@@ -263,7 +276,7 @@ fn tell(write: &Write) -> String {
         write.invoked / 1000,
         write.returned / 1000,
         write.outcome,
-        if write.left_behind { ", an attempt left behind" } else { "" },
+        if write.has_abandoned_attempt { ", an attempt left behind" } else { "" },
     )
 }
 
@@ -272,7 +285,7 @@ mod tests {
     use super::*;
     use gramme_core::Outcome;
 
-    fn write(name: Name, replaces: &[Name]) -> Write {
+    fn write(name: WriteId, replaces: &[WriteId]) -> Write {
         Write {
             name,
             client: 0,
@@ -285,17 +298,17 @@ mod tests {
             invoked: name * 100,
             returned: name * 100 + 50,
             outcome: Outcome::Applied,
-            left_behind: false,
+            has_abandoned_attempt: false,
         }
     }
 
-    fn delete(name: Name, replaces: &[Name]) -> Write {
+    fn delete(name: WriteId, replaces: &[WriteId]) -> Write {
         Write { deletes: true, ..write(name, replaces) }
     }
 
-    fn broken(writes: Vec<Write>, shown: &[Name]) -> Vec<Promise> {
-        let left = Left { shown: shown.to_vec(), entries: BTreeMap::new() };
-        let history = History { writes, reads: Vec::new(), left: BTreeMap::from([(0, left)]) };
+    fn broken(writes: Vec<Write>, shown: &[WriteId]) -> Vec<Promise> {
+        let state = FinalState { shown: shown.to_vec(), entries: BTreeMap::new() };
+        let history = History { writes, reads: Vec::new(), final_states: BTreeMap::from([(0, state)]) };
         judge(&history, 1000).into_iter().map(|violation| violation.promise).collect()
     }
 
@@ -347,43 +360,48 @@ mod tests {
         let blind = || Write { effect: Effect::Supersedes, ..delete(2, &[]) };
         assert_eq!(broken(vec![write(1, &[]), blind()], &[]), []);
         assert_eq!(broken(vec![blind(), write(3, &[])], &[]), [Promise::Lost]);
-        let frozen = || Write { left_behind: true, ..blind() };
+        let frozen = || Write { has_abandoned_attempt: true, ..blind() };
         assert_eq!(broken(vec![frozen(), write(3, &[])], &[]), [], "a deadline may not have passed");
         assert_eq!(broken(vec![frozen(), write(20, &[])], &[]), [Promise::LateGhost]);
     }
 
     #[test]
     fn the_last_writer_wins_and_no_earlier_one() {
-        let last = |name| Write { kind: Kind::Last, effect: Effect::Supersedes, ..write(name, &[]) };
+        let last = |name| Write { kind: Kind::LastWriteWins, effect: Effect::Supersedes, ..write(name, &[]) };
         let side_by_side = Write { returned: 250, ..last(1) };
         assert_eq!(broken(vec![last(1), last(2)], &[2]), []);
         assert_eq!(broken(vec![side_by_side, last(2)], &[1]), []);
         assert_eq!(broken(vec![last(1), last(2)], &[1]), [Promise::Lost]);
-        let frozen = Write { left_behind: true, ..last(1) };
+        let frozen = Write { has_abandoned_attempt: true, ..last(1) };
         assert_eq!(broken(vec![frozen, last(2)], &[1]), [Promise::LateGhost]);
         assert_eq!(broken(vec![last(1)], &[]), [Promise::Lost]);
     }
 
     #[test]
     fn a_growing_map_keeps_every_entry_that_was_acknowledged() {
-        let add = |name, replaces: &[Name]| Write {
+        let add = |name, replaces: &[WriteId]| Write {
             kind: Kind::Growing,
             adds: Some((name, 1)),
             ..write(name, replaces)
         };
-        let left = Left { shown: vec![2], entries: BTreeMap::from([(2, 1)]) };
+        let state = FinalState { shown: vec![2], entries: BTreeMap::from([(2, 1)]) };
         let writes = vec![add(1, &[]), add(2, &[1])];
-        let history = History { writes, reads: Vec::new(), left: BTreeMap::from([(0, left)]) };
-        let told = judge(&history, 0);
-        assert_eq!(told.len(), 1);
-        assert_eq!(told[0].promise, Promise::Shrunk, "covered, and yet its entry is gone: {told:?}");
+        let history = History { writes, reads: Vec::new(), final_states: BTreeMap::from([(0, state)]) };
+        let violations = judge(&history, 0);
+        assert_eq!(violations.len(), 1);
+        assert_eq!(
+            violations[0].promise,
+            Promise::Shrunk,
+            "covered, and yet its entry is gone: {violations:?}"
+        );
     }
 
     #[test]
     fn a_reader_is_not_shown_what_its_own_token_had_replaced() {
         let read = Read { client: 1, key: 0, invoked: 300, returned: 310, after: vec![2], shown: vec![1] };
-        let left = BTreeMap::from([(0, Left { shown: vec![2], ..Left::default() })]);
-        let history = History { writes: vec![write(1, &[]), write(2, &[1])], reads: vec![read], left };
+        let final_states = BTreeMap::from([(0, FinalState { shown: vec![2], ..FinalState::default() })]);
+        let history =
+            History { writes: vec![write(1, &[]), write(2, &[1])], reads: vec![read], final_states };
         assert_eq!(judge(&history, 0)[0].promise, Promise::Unseen);
     }
 }

@@ -12,5 +12,5 @@ mod history;
 mod judge;
 pub mod redis;
 
-pub use history::{Effect, History, Key, Kind, Left, Name, Read, Write};
+pub use history::{Effect, FinalState, History, Key, Kind, Read, Write, WriteId};
 pub use judge::{Promise, Violation, judge};

@@ -29,13 +29,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let bucket = Bucket::new(&client, "carts").merge(merge);
     let (mut added, mut removed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     let mut longest = Duration::ZERO;
-    let mut dice = number.parse::<u64>()?.wrapping_add(1) << 32;
+    let mut rng = number.parse::<u64>()?.wrapping_add(1) << 32;
     for made in 1..=updates {
         // Pseudo-random, and the same in every run.
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let choice = dice >> 33;
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let choice = rng >> 33;
         let (name, line) = (format!("cart-{}", choice % carts), format!("{number}-{made}"));
-        let begun = Instant::now();
+        let start = Instant::now();
         let change = |cart: Option<Cart>| {
             let mut cart = cart.unwrap_or_default();
             let lines: Vec<String> =
@@ -53,7 +53,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         if let Err(error) = bucket.update(&name, change).await {
             failed.push(format!("{name}: {error}"));
         }
-        longest = longest.max(begun.elapsed());
+        longest = longest.max(start.elapsed());
         if made % REPORT == 0 {
             println!("{REPORT}");
         }

@@ -14,7 +14,7 @@ pub(crate) enum Scheme {
 impl Scheme {
     /// Returns the scheme for addresses that have none. It is `https` if any given node uses it, or if the caller gave a CA and no node
     /// uses `http`. So a client that starts with TLS never downgrades.
-    pub(crate) fn of<S: AsRef<str>>(nodes: &[S], has_authority: bool) -> Scheme {
+    pub(crate) fn infer<S: AsRef<str>>(nodes: &[S], has_authority: bool) -> Scheme {
         let any = |scheme| nodes.iter().any(|node: &S| node.as_ref().trim_start().starts_with(scheme));
         if any("https://") || has_authority && !any("http://") { Scheme::Https } else { Scheme::Http }
     }
@@ -28,11 +28,11 @@ impl Scheme {
 }
 
 /// Returns `http://host:port` or `https://host:port`. An address without a scheme gets `scheme`.
-pub(crate) fn base_of(node: &str, scheme: Scheme) -> Result<String, Error> {
+pub(crate) fn base_url(node: &str, scheme: Scheme) -> Result<String, Error> {
     let trimmed = node.trim().trim_end_matches('/');
-    let bad = |why: &str| {
+    let bad = |reason: &str| {
         Error::argument(format!(
-            "{node:?} is no node address ({why}): write http://host:port or https://host:port"
+            "{node:?} is no node address ({reason}): write http://host:port or https://host:port"
         ))
     };
     let (scheme, authority) = match trimmed.split_once("://") {
@@ -51,15 +51,15 @@ pub(crate) fn base_of(node: &str, scheme: Scheme) -> Result<String, Error> {
 
 /// Returns whether an address reported by the node at `reporter` is usable from here. Nodes that share a machine may advertise addresses
 /// such as `127.0.0.1`, which would lead a remote client to itself.
-pub(crate) fn is_of_use(base: &str, teller: &str) -> bool {
-    !is_loopback(base) || is_loopback(teller)
+pub(crate) fn is_usable(base: &str, reporter: &str) -> bool {
+    !is_loopback(base) || is_loopback(reporter)
 }
 
 fn is_loopback(base: &str) -> bool {
     let Ok(uri) = base.parse::<Uri>() else { return false };
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_here = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_here)
+    let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local)
 }
 
 #[cfg(test)]
@@ -69,16 +69,16 @@ mod tests {
     #[test]
     fn node_addresses_are_taken_as_people_write_them() {
         for good in ["http://127.0.0.1:7400", "127.0.0.1:7400", " http://127.0.0.1:7400/ "] {
-            assert_eq!(base_of(good, Scheme::Http).unwrap(), "http://127.0.0.1:7400");
+            assert_eq!(base_url(good, Scheme::Http).unwrap(), "http://127.0.0.1:7400");
         }
-        for (bad, why) in [
+        for (bad, expected) in [
             ("redis://a:1", "redis is not spoken here"),
             ("http://a", "the port is missing"),
             ("http://a:1/v1", "only host and port"),
             ("", "no node address"),
         ] {
-            let error = base_of(bad, Scheme::Http).unwrap_err().to_string();
-            assert!(error.contains(why), "{bad}: {error}");
+            let error = base_url(bad, Scheme::Http).unwrap_err().to_string();
+            assert!(error.contains(expected), "{bad}: {error}");
         }
     }
 
@@ -86,22 +86,22 @@ mod tests {
     fn a_loopback_address_is_of_use_only_on_the_machine_that_tells_it() {
         for here in ["http://127.0.0.1:1", "http://localhost:1", "https://[::1]:1", "http://0.0.0.0:1"] {
             assert!(
-                is_of_use(here, "http://127.0.0.1:7400") && !is_of_use(here, "http://10.0.0.1:7400"),
+                is_usable(here, "http://127.0.0.1:7400") && !is_usable(here, "http://10.0.0.1:7400"),
                 "{here}"
             );
         }
         for elsewhere in ["http://10.0.0.1:1", "https://n1.example:1", "http://[fe80::1]:1"] {
-            assert!(is_of_use(elsewhere, "http://10.0.0.2:7400"), "{elsewhere}");
+            assert!(is_usable(elsewhere, "http://10.0.0.2:7400"), "{elsewhere}");
         }
     }
 
     #[test]
     fn a_client_that_begins_with_tls_uses_it_for_all_nodes_without_a_scheme() {
-        let scheme = Scheme::of(&["n1:7400", "https://n2:7400"], false);
-        assert_eq!(base_of("n1:7400", scheme).unwrap(), "https://n1:7400");
-        assert_eq!(base_of("http://n1:7400", scheme).unwrap(), "http://n1:7400");
-        assert_eq!(Scheme::of(&["n1:7400"], true), Scheme::Https);
-        assert_eq!(Scheme::of(&["n1:7400"], false), Scheme::Http);
-        assert_eq!(Scheme::of(&["n1:7400", "http://n2:7400"], true), Scheme::Http);
+        let scheme = Scheme::infer(&["n1:7400", "https://n2:7400"], false);
+        assert_eq!(base_url("n1:7400", scheme).unwrap(), "https://n1:7400");
+        assert_eq!(base_url("http://n1:7400", scheme).unwrap(), "http://n1:7400");
+        assert_eq!(Scheme::infer(&["n1:7400"], true), Scheme::Https);
+        assert_eq!(Scheme::infer(&["n1:7400"], false), Scheme::Http);
+        assert_eq!(Scheme::infer(&["n1:7400", "http://n2:7400"], true), Scheme::Http);
     }
 }

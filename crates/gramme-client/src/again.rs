@@ -2,25 +2,25 @@
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::NodeRequest;
 use gramme_core::Outcome;
 use std::fmt;
 use std::sync::Arc;
 
 /// A failed write, and the client that sent it.
-pub(crate) struct Again {
+pub(crate) struct FailedWrite {
     client: Client,
-    ask: Ask,
+    ask: NodeRequest,
 }
 
 impl Error {
     /// Attaches the write to the error, so that the caller can resend it.
-    pub(crate) fn with_again(mut self, client: &Client, mut ask: Ask) -> Error {
-        if ask.once && self.outcome != Outcome::NotApplied {
+    pub(crate) fn with_write(mut self, client: &Client, mut request: NodeRequest) -> Error {
+        if request.once && self.outcome != Outcome::NotApplied {
             return self;
         }
-        ask.retry |= self.outcome != Outcome::NotApplied;
-        self.again = Some(Arc::new(Again { client: client.clone(), ask }));
+        request.retry |= self.outcome != Outcome::NotApplied;
+        self.failed_write = Some(Arc::new(FailedWrite { client: client.clone(), ask: request }));
         self
     }
 
@@ -28,14 +28,14 @@ impl Error {
     /// the id for 30 minutes. Returns this error again if it did not come from a write, or came from an addition without a request id that
     /// may have been applied.
     pub async fn again(&self) -> Result<(), Error> {
-        match &self.again {
-            Some(again) => again.client.write(again.ask.clone()).await.map(drop),
+        match &self.failed_write {
+            Some(write) => write.client.write(write.ask.clone()).await.map(drop),
             None => Err(self.clone()),
         }
     }
 }
 
-impl fmt::Debug for Again {
+impl fmt::Debug for FailedWrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.ask.method, self.ask.path)
     }

@@ -1,6 +1,6 @@
 //! Reads a node's HTTP response.
 
-use crate::patience::{ANSWER_SLACK_MS, transfer};
+use crate::patience::{RESPONSE_SLACK_MS, transfer_time};
 use crate::trust;
 use bytes::{Bytes, BytesMut};
 use gramme_core::limits::VALUE_BYTES_MAX;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 /// A response with its complete body.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct NodeResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
@@ -23,7 +23,7 @@ pub(crate) struct Answer {
 }
 
 /// A response whose body has not been read yet.
-pub(crate) struct Opened {
+pub(crate) struct StreamingResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Incoming,
@@ -32,14 +32,17 @@ pub(crate) struct Opened {
 
 /// Reads the entire body, and rejects one that is longer than any node would send. The time limit is `deadline`, plus the transfer time for
 /// a body of this length.
-pub(crate) async fn read_whole(opened: Opened, until: Instant) -> Result<Answer, String> {
-    let Opened { status, headers, mut body, node } = opened;
+pub(crate) async fn read_body(
+    response: StreamingResponse,
+    deadline: Instant,
+) -> Result<NodeResponse, String> {
+    let StreamingResponse { status, headers, mut body, node } = response;
     let expected = body.size_hint().lower();
-    if expected > ANSWER_BYTES_MAX {
+    if expected > RESPONSE_BYTES_MAX {
         return Err(format!("an answer of {expected} bytes is larger than any that a node gives"));
     }
-    let left = until.saturating_duration_since(Instant::now()) + transfer(expected as usize);
-    let whole = timeout(left.max(Duration::from_millis(ANSWER_SLACK_MS)), async {
+    let remaining = deadline.saturating_duration_since(Instant::now()) + transfer_time(expected as usize);
+    let read = timeout(remaining.max(Duration::from_millis(RESPONSE_SLACK_MS)), async {
         let mut bytes = BytesMut::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|e| format!("the connection broke: {}", root_cause(&e)))?;
@@ -48,7 +51,7 @@ pub(crate) async fn read_whole(opened: Opened, until: Instant) -> Result<Answer,
                 if bytes.is_empty() && body.is_end_stream() {
                     return Ok(part);
                 }
-                if (bytes.len() + part.len()) as u64 > ANSWER_BYTES_MAX {
+                if (bytes.len() + part.len()) as u64 > RESPONSE_BYTES_MAX {
                     return Err("the answer is larger than any that a node gives".to_string());
                 }
                 bytes.extend_from_slice(&part);
@@ -56,9 +59,9 @@ pub(crate) async fn read_whole(opened: Opened, until: Instant) -> Result<Answer,
         }
         Ok(bytes.freeze())
     });
-    match whole.await {
+    match read.await {
         Err(_) => Err("the answer stopped in its middle".to_string()),
-        Ok(bytes) => Ok(Answer { status, headers, body: bytes?, node, retried: false }),
+        Ok(bytes) => Ok(NodeResponse { status, headers, body: bytes?, node, retried: false }),
     }
 }
 
@@ -72,10 +75,10 @@ pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
         Some(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
             "connection refused".to_string()
         }
-        Some(error) => trust::fault(error).unwrap_or_else(|| error.to_string()),
+        Some(error) => trust::explain_error(error).unwrap_or_else(|| error.to_string()),
         None => cause.to_string(),
     }
 }
 
 /// The largest response that the client buffers: 100 siblings, or 4 values of the maximum size, as base64 with escapes.
-const ANSWER_BYTES_MAX: u64 = 8 * VALUE_BYTES_MAX as u64 + (64 << 20);
+const RESPONSE_BYTES_MAX: u64 = 8 * VALUE_BYTES_MAX as u64 + (64 << 20);

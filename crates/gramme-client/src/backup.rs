@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::Error;
 use crate::problem::refusal;
-use crate::request::{Ask, IDEMPOTENCY_KEY, fresh_request_id};
+use crate::request::{IDEMPOTENCY_KEY, NodeRequest, fresh_request_id};
 use bytes::Bytes;
 use gramme_core::RequestId;
 use gramme_core::limits::restore_ms;
@@ -68,18 +68,18 @@ impl Client {
         if let Some(after) = after {
             path.push_str(&format!("&after={after}"));
         }
-        let mut ask = Ask::new(Method::GET, path);
-        ask.granted = Some(COPY_TIME);
-        let answer = self.exchange.call(&ask).await?;
-        if !answer.status.is_success() {
-            return Err(refusal(&answer));
+        let mut request = NodeRequest::new(Method::GET, path);
+        request.timeout = Some(RECORDS_TIMEOUT);
+        let response = self.exchange.call(&request).await?;
+        if !response.status.is_success() {
+            return Err(refusal(&response));
         }
         let header = |name: &str| {
-            let value = answer.headers.get(name)?;
+            let value = response.headers.get(name)?;
             value.to_str().ok().map(str::to_string)
         };
         let (next, seen) = (header("gramme-next"), header("gramme-seen"));
-        Ok(Records { rows: answer.body, next, seen })
+        Ok(Records { rows: response.body, next, seen })
     }
 
     /// Restores rows of a backup (see docs/http-operators.md), and returns the rows that the cluster could not store. With `anew`, the
@@ -99,14 +99,14 @@ impl Client {
             Back::Look => "overwrite=look",
             Back::Own => "overwrite=own",
         };
-        let mut ask = Ask::new(Method::POST, format!("{RECORDS}?{query}"))
+        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}"))
             .header(IDEMPOTENCY_KEY, &restoring.run.to_string())?;
-        ask.granted = Some(COPY_TIME + Duration::from_millis(restore_ms(rows.len())));
-        ask.body = rows;
-        self.json(&ask).await
+        request.timeout = Some(RECORDS_TIMEOUT + Duration::from_millis(restore_ms(rows.len())));
+        request.body = rows;
+        self.json(&request).await
     }
 }
 
 /// How long a node may take for a page of records, since it may have to read them from disk.
-const COPY_TIME: Duration = Duration::from_secs(5);
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(5);
 const RECORDS: &str = "/v1/cluster/records";

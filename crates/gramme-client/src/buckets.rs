@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::request::{Ask, KV, bucket_path};
+use crate::request::{KV, NodeRequest, bucket_path};
 use hyper::Method;
 use serde_json::Value as Json;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use std::time::Duration;
 impl Client {
     /// Returns a bucket's settings; see docs/http-operators.md.
     pub async fn bucket(&self, bucket: &str) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, bucket_path("/v1/buckets", bucket)?)).await
+        self.json(&NodeRequest::new(Method::GET, bucket_path("/v1/buckets", bucket)?)).await
     }
 
     /// Changes the bucket settings named in `settings`, and returns all of the bucket's settings.
     pub async fn set_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
-        self.json(&Ask::object(Method::PUT, bucket_path("/v1/buckets", bucket)?, settings)?).await
+        self.json(&NodeRequest::json(Method::PUT, bucket_path("/v1/buckets", bucket)?, settings)?).await
     }
 
     /// Returns the buckets that have their own settings; see docs/http-operators.md.
     pub async fn buckets(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, "/v1/buckets".to_string())).await
+        self.json(&NodeRequest::new(Method::GET, "/v1/buckets".to_string())).await
     }
 
     /// Returns the names of all buckets that have values, or settings of their own.
     pub async fn bucket_names(&self) -> Result<Vec<String>, Error> {
-        let mut ask = Ask::new(Method::GET, KV.to_string());
-        ask.granted = Some(WALK_TIME);
-        let names = self.json(&ask).await?;
+        let mut request = NodeRequest::new(Method::GET, KV.to_string());
+        request.timeout = Some(SCAN_TIMEOUT);
+        let names = self.json(&request).await?;
         let names = names["buckets"].as_array().into_iter().flatten();
         Ok(names.filter_map(Json::as_str).map(str::to_string).collect())
     }
@@ -38,9 +38,9 @@ impl Client {
         let path = format!("{}/remove", bucket_path("/v1/buckets", bucket)?);
         let (mut deleted, mut after) = (0, "0".to_string());
         loop {
-            let mut ask = Ask::new(Method::POST, format!("{path}?after={after}"));
-            ask.granted = Some(WALK_TIME);
-            let removed = self.json(&ask).await?;
+            let mut request = NodeRequest::new(Method::POST, format!("{path}?after={after}"));
+            request.timeout = Some(SCAN_TIMEOUT);
+            let removed = self.json(&request).await?;
             deleted += removed["deleted"].as_u64().unwrap_or_default();
             match removed["next"].as_str() {
                 Some(next) => after = next.to_string(),
@@ -51,4 +51,4 @@ impl Client {
 }
 
 /// How long a node may take to scan all partitions, or to delete thousands of keys.
-const WALK_TIME: Duration = Duration::from_secs(30);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
 //! A builder for clients, with more options than [`Options`]. Programs construct `Options` with all its fields, so adding one would break
 //! them.
 
-use crate::address::{Scheme, base_of};
+use crate::address::{Scheme, base_url};
 use crate::client::{Client, Options};
 use crate::error::Error;
 use crate::exchange::Exchange;
@@ -78,8 +78,9 @@ impl Builder {
     /// Creates a client that knows only `nodes`, and sends nothing before its first call. With [`Builder::direct`], it discovers the other
     /// members in the background.
     pub fn without_asking<S: AsRef<str>>(self, nodes: &[S]) -> Result<Client, Error> {
-        let scheme = Scheme::of(nodes, self.authority.is_some());
-        let named = nodes.iter().map(|node| base_of(node.as_ref(), scheme)).collect::<Result<Vec<_>, _>>()?;
+        let scheme = Scheme::infer(nodes, self.authority.is_some());
+        let named =
+            nodes.iter().map(|node| base_url(node.as_ref(), scheme)).collect::<Result<Vec<_>, _>>()?;
         if named.is_empty() {
             return Err(Error::argument("no node was named: give at least one address"));
         }

@@ -1,14 +1,14 @@
 //! The client, with its key operations and cluster administration calls.
 
-use crate::answer::Answer;
+use crate::answer::NodeResponse;
 use crate::builder::Builder;
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::list::{List, Listing};
 use crate::problem::refusal;
-use crate::request::{Ask, Read, SIBLINGS_JSON, Write, key_path};
+use crate::request::{NodeRequest, Read, SIBLINGS_JSON, Write, key_path};
 use crate::session::Session;
-use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of, got_of};
+use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of, parse_read};
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
@@ -50,9 +50,9 @@ impl Client {
     }
 
     /// Adds the nodes that another node has reported.
-    pub(crate) fn learn<'n>(&self, told: impl IntoIterator<Item = &'n Json>) {
-        for http in told.into_iter().filter_map(|node| node["http"].as_str()) {
-            if let Ok(base) = self.exchange.base_of(http) {
+    pub(crate) fn add_nodes<'n>(&self, reported: impl IntoIterator<Item = &'n Json>) {
+        for http in reported.into_iter().filter_map(|node| node["http"].as_str()) {
+            if let Ok(base) = self.exchange.base_url(http) {
                 self.exchange.nodes().add(base);
             }
         }
@@ -61,27 +61,27 @@ impl Client {
     /// Discovers the members from the first node that responds. That node may not be a member itself, because it was removed or has only
     /// asked to join. It is then tried last from now on, and the next node is queried.
     pub(crate) async fn find_members(&self) -> Result<(), Error> {
-        let ask = Ask::new(Method::GET, STATUS.to_string());
-        let mut told = self.exchange.call(&ask).await?;
+        let request = NodeRequest::new(Method::GET, STATUS.to_string());
+        let mut response = self.exchange.call(&request).await?;
         let mut outside = BTreeSet::new();
         loop {
-            let node = told.node.clone();
-            let status = json_of(told)?;
-            self.learn(status["members"].as_array().into_iter().flatten());
+            let node = response.node.clone();
+            let status = parse_json(response)?;
+            self.add_nodes(status["members"].as_array().into_iter().flatten());
             if !is_outside(&status) || !outside.insert(node.clone()) {
                 return Ok(());
             }
-            self.exchange.nodes().ask_last(&node);
+            self.exchange.nodes().mark_outside(&node);
             // If no member responds, this node is better than none.
-            let Ok(next) = self.exchange.call(&ask).await else { return Ok(()) };
-            told = next;
+            let Ok(next) = self.exchange.call(&request).await else { return Ok(()) };
+            response = next;
         }
     }
 
     /// Fetches the ring now, rather than in the background during the first calls. Has no effect if [`Builder::direct`] was set to `false`.
     pub async fn learn_ring(&self) {
-        if self.exchange.ring().is_used {
-            self.exchange.learn().await;
+        if self.exchange.ring().is_enabled {
+            self.exchange.refresh_ring().await;
         }
     }
 
@@ -107,9 +107,9 @@ impl Client {
         key: impl AsRef<[u8]>,
         read: &Read,
     ) -> Result<(Got, Via), Error> {
-        let answer = self.read(Ask::read(Method::GET, bucket, key.as_ref(), read)?).await?;
-        let via = Via::of(&answer);
-        Ok((got_of(answer)?, via))
+        let response = self.read(NodeRequest::read(Method::GET, bucket, key.as_ref(), read)?).await?;
+        let via = Via::from_response(&response);
+        Ok((parse_read(response)?, via))
     }
 
     /// Returns every sibling of a key with its id, time and coordinator, even if there is only one. A deleted key has only tombstones.
@@ -120,14 +120,14 @@ impl Client {
         key: impl AsRef<[u8]>,
         read: &Read,
     ) -> Result<Option<Siblings>, Error> {
-        let ask = Ask::read(Method::GET, bucket, key.as_ref(), read)?.accept(SIBLINGS_JSON);
-        let answer = self.read(ask).await?;
-        let siblings = match answer.status {
-            StatusCode::OK | StatusCode::CONFLICT => value::siblings(&answer).map(Some),
-            StatusCode::NOT_FOUND => Ok(value::siblings(&answer).ok()),
-            _ => Err(refusal(&answer)),
+        let request = NodeRequest::read(Method::GET, bucket, key.as_ref(), read)?.accept(SIBLINGS_JSON);
+        let response = self.read(request).await?;
+        let siblings = match response.status {
+            StatusCode::OK | StatusCode::CONFLICT => value::siblings(&response).map(Some),
+            StatusCode::NOT_FOUND => Ok(value::siblings(&response).ok()),
+            _ => Err(refusal(&response)),
         };
-        siblings.map_err(Error::of_read)
+        siblings.map_err(Error::for_read)
     }
 
     /// Writes a key without the context of an earlier read; see [`Write::context`].
@@ -160,8 +160,9 @@ impl Client {
         write: &Write,
         meta: &BTreeMap<String, String>,
     ) -> Result<Written, Error> {
-        let ask = Ask::write(Method::PUT, bucket, key.as_ref(), write, value.into())?.meta(meta)?;
-        written(self.write(ask).await?)
+        let request =
+            NodeRequest::write(Method::PUT, bucket, key.as_ref(), write, value.into())?.meta(meta)?;
+        written(self.write(request).await?)
     }
 
     /// Deletes a key, or returns `None` if there was nothing to delete. With a context, it deletes exactly what the caller has read.
@@ -172,9 +173,9 @@ impl Client {
         key: impl AsRef<[u8]>,
         write: &Write,
     ) -> Result<Option<Written>, Error> {
-        let ask = Ask::write(Method::DELETE, bucket, key.as_ref(), write, Bytes::new())?;
-        let answer = self.write(ask).await?;
-        if answer.status == StatusCode::NOT_FOUND { Ok(None) } else { written(answer).map(Some) }
+        let request = NodeRequest::write(Method::DELETE, bucket, key.as_ref(), write, Bytes::new())?;
+        let response = self.write(request).await?;
+        if response.status == StatusCode::NOT_FOUND { Ok(None) } else { written(response).map(Some) }
     }
 
     /// Adds to the counter at a key of an `lww` bucket, and returns the new value. A missing counter counts as 0. Additions on different
@@ -189,9 +190,9 @@ impl Client {
         by: i64,
         write: &Write,
     ) -> Result<i64, Error> {
-        let answer = self.write(Ask::add(bucket, key.as_ref(), by, write)?).await?;
-        let number = std::str::from_utf8(&answer.body).ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| Error::not_understood(&answer.node, "it is no number"))
+        let response = self.write(NodeRequest::add(bucket, key.as_ref(), by, write)?).await?;
+        let number = std::str::from_utf8(&response.body).ok().and_then(|text| text.parse().ok());
+        number.ok_or_else(|| Error::not_understood(&response.node, "it is no number"))
     }
 
     /// Reads a key, calls `f` to merge its siblings (none, one or several) into one value, and writes that with their context. If another
@@ -213,7 +214,7 @@ impl Client {
                     content_type,
                 )
             }
-            Got::One(value) => (vec![value::lone(&value)], Some(value.content_type)),
+            Got::One(value) => (vec![value::to_sibling(&value)], Some(value.content_type)),
             Got::Deleted(_) | Got::Missing => (Vec::new(), None),
         };
         let write = Write { context, content_type, ..Write::default() };
@@ -227,41 +228,41 @@ impl Client {
 
     /// Returns one node's view of the cluster; see docs/http-operators.md.
     pub async fn status(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, STATUS.to_string())).await
+        self.json(&NodeRequest::new(Method::GET, STATUS.to_string())).await
     }
 
     /// Returns the health of the cluster, which one node collects from all the others; see docs/http-operators.md.
     pub async fn overview(&self) -> Result<Json, Error> {
-        let mut ask = Ask::new(Method::GET, OVERVIEW.to_string());
+        let mut request = NodeRequest::new(Method::GET, OVERVIEW.to_string());
         // The node may take longer than usual, because it waits for unresponsive members.
-        ask.granted = Some(OVERVIEW_TIME);
-        self.json(&ask).await
+        request.timeout = Some(OVERVIEW_TIMEOUT);
+        self.json(&request).await
     }
 
     /// Returns the status of `node`, which is one of [`Client::nodes`].
     pub async fn status_of(&self, node: &str) -> Result<Json, Error> {
-        let ask = Ask::new(Method::GET, STATUS.to_string());
-        json_of(self.exchange.call_at(&self.exchange.base_of(node)?, &ask).await?)
+        let request = NodeRequest::new(Method::GET, STATUS.to_string());
+        parse_json(self.exchange.call_at(&self.exchange.base_url(node)?, &request).await?)
     }
 
     /// Queries every known node for its status. Returns each node's address with its status or error.
     pub async fn statuses(&self) -> Vec<(String, Result<Json, Error>)> {
-        self.everywhere(Ask::new(Method::GET, STATUS.to_string())).await
+        self.broadcast(NodeRequest::new(Method::GET, STATUS.to_string())).await
     }
 
     /// Queries every known node for its clients' recent requests per partition; see docs/http-operators.md.
     pub async fn loads(&self) -> Vec<(String, Result<Json, Error>)> {
-        self.everywhere(Ask::new(Method::GET, LOAD.to_string())).await
+        self.broadcast(NodeRequest::new(Method::GET, LOAD.to_string())).await
     }
 
     /// Queries every known node for how its replicas compare with those of the other homes; see docs/http-operators.md.
     pub async fn repairs(&self) -> Vec<(String, Result<Json, Error>)> {
-        self.everywhere(Ask::new(Method::GET, REPAIR.to_string())).await
+        self.broadcast(NodeRequest::new(Method::GET, REPAIR.to_string())).await
     }
 
     /// Makes every known node audit all of its partitions. Does not wait, and returns the same as [`Client::repairs`].
     pub async fn repair_now(&self) -> Vec<(String, Result<Json, Error>)> {
-        self.everywhere(Ask::new(Method::POST, format!("{REPAIR}/now"))).await
+        self.broadcast(NodeRequest::new(Method::POST, format!("{REPAIR}/now"))).await
     }
 
     /// Makes every known node scrub a bucket, or all its data. Does not wait, and returns the same as [`Client::repairs`].
@@ -269,125 +270,125 @@ impl Client {
         let query = bucket
             .map(|bucket| format!("?bucket={}", crate::request::encoded(bucket.as_bytes())))
             .unwrap_or_default();
-        self.everywhere(Ask::new(Method::POST, format!("{REPAIR}/verify{query}"))).await
+        self.broadcast(NodeRequest::new(Method::POST, format!("{REPAIR}/verify{query}"))).await
     }
 
     /// Returns one node's view of the ring: the layouts, each node's progress, the staged changes, and the nodes that ask to join. See
     /// docs/http-ring.md.
     pub async fn layout(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, LAYOUT.to_string())).await
+        self.json(&NodeRequest::new(Method::GET, LAYOUT.to_string())).await
     }
 
     /// Like [`Client::layout`], for every known node. First discovers the nodes that are joining or leaving.
     pub async fn layouts(&self) -> Vec<(String, Result<Json, Error>)> {
-        self.learn_of_the_ring(&COUNTED).await;
-        self.everywhere(Ask::new(Method::GET, LAYOUT.to_string())).await
+        self.discover_nodes(&PARTICIPANTS).await;
+        self.broadcast(NodeRequest::new(Method::GET, LAYOUT.to_string())).await
     }
 
     /// Like [`Client::layout`], for the given `node`.
     pub async fn layout_of(&self, node: &str) -> Result<Json, Error> {
-        let ask = Ask::new(Method::GET, LAYOUT.to_string());
-        json_of(self.exchange.call_at(&self.exchange.base_of(node)?, &ask).await?)
+        let request = NodeRequest::new(Method::GET, LAYOUT.to_string());
+        parse_json(self.exchange.call_at(&self.exchange.base_url(node)?, &request).await?)
     }
 
     /// Returns all layouts that the cluster has had, oldest first; see docs/http-ring.md.
     pub async fn history(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, "/v1/cluster/history".to_string())).await
+        self.json(&NodeRequest::new(Method::GET, "/v1/cluster/history".to_string())).await
     }
 
     /// Stages a ring change; see docs/http-ring.md. Returns the same as [`Client::layout`].
     pub async fn stage(&self, change: &Json) -> Result<Json, Error> {
-        let mut ask = Ask::object(Method::POST, STAGED.to_string(), change)?;
+        let mut request = NodeRequest::json(Method::POST, STAGED.to_string(), change)?;
         if change["lost"] == true {
             // If the node was already removed, this change is committed at once.
-            ask.granted = Some(COMMIT_TIME);
+            request.timeout = Some(COMMIT_TIMEOUT);
         }
-        self.json(&ask).await
+        self.json(&request).await
     }
 
     /// Discards all staged changes. Returns the same as [`Client::layout`].
     pub async fn unstage(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::DELETE, STAGED.to_string())).await
+        self.json(&NodeRequest::new(Method::DELETE, STAGED.to_string())).await
     }
 
     /// Returns what committing the staged changes would do; see docs/http-ring.md.
     pub async fn plan(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, "/v1/cluster/plan".to_string())).await
+        self.json(&NodeRequest::new(Method::GET, "/v1/cluster/plan".to_string())).await
     }
 
     /// Commits the plan that has this hash, and returns its layouts. `force` begins a new lineage. It is only for a
     /// cluster that has lost a majority of its members for good.
     pub async fn commit(&self, hash: &str, force: bool) -> Result<Json, Error> {
-        let mut ask = Ask::object(
+        let mut request = NodeRequest::json(
             Method::POST,
             "/v1/cluster/commit".to_string(),
             &json!({ "hash": hash, "force": force }),
         )?;
         // A longer deadline also delays hedging. Two nodes that commit at the same time would compete.
-        ask.granted = Some(COMMIT_TIME);
-        self.json(&ask).await
+        request.timeout = Some(COMMIT_TIMEOUT);
+        self.json(&request).await
     }
 
     /// Commits a rollback to the read layout. Returns the same as [`Client::layout`].
     pub async fn abort(&self) -> Result<Json, Error> {
-        let mut ask = Ask::new(Method::POST, "/v1/cluster/abort".to_string());
-        ask.granted = Some(COMMIT_TIME);
-        self.json(&ask).await
+        let mut request = NodeRequest::new(Method::POST, "/v1/cluster/abort".to_string());
+        request.timeout = Some(COMMIT_TIMEOUT);
+        self.json(&request).await
     }
 
     /// Queries every node for the data that it is receiving or handing over in a ring change; see docs/http-ring.md.
     pub async fn transfers(&self) -> Vec<(String, Result<Json, Error>)> {
-        self.learn_of_the_ring(&COUNTED).await;
-        self.everywhere(Ask::new(Method::GET, TRANSFERS.to_string())).await
+        self.discover_nodes(&PARTICIPANTS).await;
+        self.broadcast(NodeRequest::new(Method::GET, TRANSFERS.to_string())).await
     }
 
     /// Makes every node pause or resume its transfers. This includes the nodes that ask to join: an administrator may
     /// have paused a node that was about to join. Returns the same as [`Client::transfers`].
     pub async fn pause_transfers(&self, paused: bool) -> Result<Vec<(String, Result<Json, Error>)>, Error> {
-        self.learn_of_the_ring(&ALL).await;
-        let ask = Ask::object(Method::POST, TRANSFERS.to_string(), &json!({ "paused": paused }))?;
-        Ok(self.everywhere(ask).await)
+        self.discover_nodes(&ALL).await;
+        let request = NodeRequest::json(Method::POST, TRANSFERS.to_string(), &json!({ "paused": paused }))?;
+        Ok(self.broadcast(request).await)
     }
 
     /// Adds the nodes in these lists of the layout response to the known nodes. Some are joining or leaving, and so are not in the read
     /// layout. If the request fails, the client uses the nodes that it already knows.
-    async fn learn_of_the_ring(&self, lists: &[&str]) {
+    async fn discover_nodes(&self, lists: &[&str]) {
         let Ok(layout) = self.layout().await else { return };
-        self.learn(lists.iter().flat_map(|list| layout[*list].as_array().into_iter().flatten()));
+        self.add_nodes(lists.iter().flat_map(|list| layout[*list].as_array().into_iter().flatten()));
     }
 
-    async fn everywhere(&self, ask: Ask) -> Vec<(String, Result<Json, Error>)> {
-        let ask = Arc::new(ask);
-        let asked = self.nodes().into_iter().map(|node| {
-            let (exchange, ask) = (self.exchange.clone(), ask.clone());
+    async fn broadcast(&self, request: NodeRequest) -> Vec<(String, Result<Json, Error>)> {
+        let request = Arc::new(request);
+        let tasks = self.nodes().into_iter().map(|node| {
+            let (exchange, request) = (self.exchange.clone(), request.clone());
             tokio::spawn(async move {
-                let status = exchange.call_at(&node, &ask).await.and_then(json_of);
+                let status = exchange.call_at(&node, &request).await.and_then(parse_json);
                 (node, status)
             })
         });
         let mut statuses = Vec::new();
         // `collect` starts all requests before awaiting the first. A task that panicked is omitted.
-        for answer in asked.collect::<Vec<_>>() {
-            statuses.extend(answer.await.ok());
+        for task in tasks.collect::<Vec<_>>() {
+            statuses.extend(task.await.ok());
         }
         statuses
     }
 
     /// Returns the homes of a key and what each of them stores; see docs/http-operators.md.
     pub async fn ring(&self, bucket: &str, key: impl AsRef<[u8]>) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, key_path("/v1/ring", bucket, key.as_ref())?)).await
+        self.json(&NodeRequest::new(Method::GET, key_path("/v1/ring", bucket, key.as_ref())?)).await
     }
 
-    pub(crate) async fn json(&self, ask: &Ask) -> Result<Json, Error> {
-        json_of(self.exchange.call(ask).await?)
+    pub(crate) async fn json(&self, request: &NodeRequest) -> Result<Json, Error> {
+        parse_json(self.exchange.call(request).await?)
     }
 }
 
-fn json_of(answer: Answer) -> Result<Json, Error> {
-    if !answer.status.is_success() {
-        return Err(refusal(&answer));
+fn parse_json(response: NodeResponse) -> Result<Json, Error> {
+    if !response.status.is_success() {
+        return Err(refusal(&response));
     }
-    serde_json::from_slice(&answer.body).map_err(|e| Error::not_understood(&answer.node, e))
+    serde_json::from_slice(&response.body).map_err(|e| Error::not_understood(&response.node, e))
 }
 
 /// Returns whether the node that sent this status is missing from its own member list. Users with few permissions do not get the `self`
@@ -397,13 +398,13 @@ fn is_outside(status: &Json) -> bool {
     !members.is_empty() && members.iter().all(|member| member["self"] == false)
 }
 
-fn written(answer: Answer) -> Result<Written, Error> {
-    Ok(Written { context: context_of(&answer)?, via: Via::of(&answer) })
+fn written(response: NodeResponse) -> Result<Written, Error> {
+    Ok(Written { context: context_of(&response)?, via: Via::from_response(&response) })
 }
 
-const OVERVIEW_TIME: Duration = Duration::from_secs(3);
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a commit may take: members sync before they reply, and a plan may have several layouts.
-const COMMIT_TIME: Duration = Duration::from_secs(20);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 const OVERVIEW: &str = "/v1/cluster/overview";
 const STATUS: &str = "/v1/cluster/status";
 const LOAD: &str = "/v1/cluster/load";
@@ -412,5 +413,5 @@ const STAGED: &str = "/v1/cluster/staged";
 const TRANSFERS: &str = "/v1/cluster/transfers";
 const REPAIR: &str = "/v1/cluster/repair";
 /// The lists of nodes that take part in a ring change: members, and removed nodes that still hand over data.
-const COUNTED: [&str; 2] = ["progress", "leaving"];
+const PARTICIPANTS: [&str; 2] = ["progress", "leaving"];
 const ALL: [&str; 3] = ["progress", "leaving", "asking"];

@@ -1,7 +1,7 @@
 //! The client's errors, classified by what the caller can do about them. Every error says whether the write may have been applied anyway,
 //! so that a program can decide whether to resend it.
 
-use crate::again::Again;
+use crate::again::FailedWrite;
 use crate::value::Siblings;
 use gramme_core::Outcome;
 use hyper::StatusCode;
@@ -18,7 +18,7 @@ pub struct Error {
     /// The problem type that the node reported; see `problem.rs`.
     pub(crate) problem: String,
     /// The write, if it may be resent.
-    pub(crate) again: Option<Arc<Again>>,
+    pub(crate) failed_write: Option<Arc<FailedWrite>>,
     /// The siblings of a key that was expected to have one value.
     pub(crate) siblings: Option<Arc<Siblings>>,
 }
@@ -79,13 +79,13 @@ impl Error {
             outcome,
             status,
             problem: String::new(),
-            again: None,
+            failed_write: None,
             siblings: None,
         }
     }
 
     /// Sets the outcome to `NotApplied`, because reads write nothing.
-    pub(crate) fn of_read(self) -> Error {
+    pub(crate) fn for_read(self) -> Error {
         Error { outcome: Outcome::NotApplied, ..self }
     }
 

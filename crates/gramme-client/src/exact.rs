@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::list::{List, Listing};
 use crate::problem::refusal;
-use crate::request::{Ask, Read, Write};
+use crate::request::{NodeRequest, Read, Write};
 use crate::value::{Via, Written, context_of, text};
 use bytes::Bytes;
 use gramme_core::Outcome;
@@ -32,9 +32,12 @@ impl Client {
         let timeout_ms = (REQUEST_MS + json.len() as u64 / ELEMENT_BYTES_PER_MS).min(REQUEST_MS_MAX);
         let consistency = write.consistency.clone().or_else(|| Some(format!("timeout={timeout_ms}ms")));
         let write = Write { consistency, ..write.clone() };
-        let ask = Ask::write(Method::PUT, bucket, key.as_ref(), &write, json)?.header(EXACT, "1")?;
-        match self.write(ask).await {
-            Ok(answer) => Ok(Some(Written { context: context_of(&answer)?, via: Via::of(&answer) })),
+        let request =
+            NodeRequest::write(Method::PUT, bucket, key.as_ref(), &write, json)?.header(EXACT, "1")?;
+        match self.write(request).await {
+            Ok(response) => {
+                Ok(Some(Written { context: context_of(&response)?, via: Via::from_response(&response) }))
+            }
             Err(error) if error.outcome == Outcome::NotApplied && refuses_exact(&error.detail) => Ok(None),
             Err(error) => Err(error),
         }
@@ -47,10 +50,12 @@ impl Client {
         key: impl AsRef<[u8]>,
     ) -> Result<Option<String>, Error> {
         let read = Read { consistency: Some(format!("timeout={LARGE_READ_MS}ms")), ..Read::default() };
-        let answer = self.read(Ask::read(Method::HEAD, bucket, key.as_ref(), &read)?).await?;
-        match answer.status {
-            StatusCode::OK | StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(text(&answer.headers, TYPE)),
-            _ => Err(refusal(&answer).of_read()),
+        let response = self.read(NodeRequest::read(Method::HEAD, bucket, key.as_ref(), &read)?).await?;
+        match response.status {
+            StatusCode::OK | StatusCode::CONFLICT | StatusCode::NOT_FOUND => {
+                Ok(text(&response.headers, TYPE))
+            }
+            _ => Err(refusal(&response).for_read()),
         }
     }
 }

@@ -12,12 +12,12 @@
 //! `maybe_applied` if any of its attempts may have been applied.
 
 use crate::address::{self, Scheme};
-use crate::answer::{Answer, Opened, read_whole, root_cause};
+use crate::answer::{NodeResponse, StreamingResponse, read_body, root_cause};
 use crate::error::{Error, Kind};
 use crate::nodes::Nodes;
-use crate::patience::{patience, wait};
+use crate::patience::{attempt_timeout, hedge_delay};
 use crate::problem::{Problem, is_transient};
-use crate::request::{Ask, NODE, RETRY};
+use crate::request::{NODE, NodeRequest, RETRY};
 use crate::ring::Ring;
 use crate::settings::Settings;
 use crate::value::text;
@@ -52,35 +52,35 @@ pub(crate) struct Exchange {
     limit: Option<Duration>,
 }
 
-pub(crate) enum Ended {
+pub(crate) enum AttemptResult {
     NotSent(String),
     Lost(String),
-    Answered(Answer),
+    Answered(NodeResponse),
 }
 
 /// Counts a request as in flight until dropped, which also covers cancelled calls.
-struct Open<'a> {
+struct InFlight<'a> {
     exchange: &'a Exchange,
     node: &'a str,
 }
 
-impl Drop for Open<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        self.exchange.nodes().ended(self.node);
+        self.exchange.nodes().request_ended(self.node);
     }
 }
 
-type Called = Result<Answer, Error>;
+type CallResult = Result<NodeResponse, Error>;
 
 /// An attempt in progress.
 struct Attempt<'a> {
     node: String,
-    running: Pin<Box<dyn Future<Output = Ended> + Send + 'a>>,
+    running: Pin<Box<dyn Future<Output = AttemptResult> + Send + 'a>>,
 }
 
 /// The state of a call in progress.
 #[derive(Default)]
-struct Course {
+struct CallState {
     attempts_max: usize,
     /// The attempts that reached a node, or are on their way to one.
     reached: usize,
@@ -90,28 +90,28 @@ struct Course {
     met: Vec<String>,
 }
 
-impl Course {
-    fn error(self, ask: &Ask, unserved: Option<Answer>) -> Error {
+impl CallState {
+    fn error(self, request: &NodeRequest, unserved: Option<NodeResponse>) -> Error {
         let outcome = if self.doubt { Outcome::MaybeApplied } else { Outcome::NotApplied };
-        let is_silence = self.reached == 0 && unserved.is_none();
-        let kind = if is_silence { Kind::Unreachable } else { Kind::Unavailable };
-        let status = unserved.map(|answer| answer.status);
-        Error::new(kind, sentence(kind, outcome, ask, &self.met), outcome, status)
+        let is_unreachable = self.reached == 0 && unserved.is_none();
+        let kind = if is_unreachable { Kind::Unreachable } else { Kind::Unavailable };
+        let status = unserved.map(|response| response.status);
+        Error::new(kind, error_message(kind, outcome, request, &self.met), outcome, status)
     }
 }
 
 /// Waits for the first of several attempts to end, and removes it from the list.
-async fn race(running: &mut Vec<Attempt<'_>>) -> (String, Ended) {
-    let (at, ended) = poll_fn(|context| {
+async fn race(running: &mut Vec<Attempt<'_>>) -> (String, AttemptResult) {
+    let (at, result) = poll_fn(|context| {
         for (at, attempt) in running.iter_mut().enumerate() {
-            if let Poll::Ready(ended) = attempt.running.as_mut().poll(context) {
-                return Poll::Ready((at, ended));
+            if let Poll::Ready(result) = attempt.running.as_mut().poll(context) {
+                return Poll::Ready((at, result));
             }
         }
         Poll::Pending
     })
     .await;
-    (running.swap_remove(at).node, ended)
+    (running.swap_remove(at).node, result)
 }
 
 impl Exchange {
@@ -144,8 +144,8 @@ impl Exchange {
     }
 
     /// Returns a node's address in the form that [`Nodes`] uses.
-    pub(crate) fn base_of(&self, node: &str) -> Result<String, Error> {
-        address::base_of(node, self.scheme)
+    pub(crate) fn base_url(&self, node: &str) -> Result<String, Error> {
+        address::base_url(node, self.scheme)
     }
 
     pub(crate) fn nodes(&self) -> MutexGuard<'_, Nodes> {
@@ -160,32 +160,32 @@ impl Exchange {
     /// this crate, and not again with each program that uses the client.
     pub(crate) fn call<'a>(
         self: &'a Arc<Self>,
-        ask: &'a Ask,
-    ) -> Pin<Box<dyn Future<Output = Called> + Send + 'a>> {
-        Box::pin(self.attempts(ask))
+        request: &'a NodeRequest,
+    ) -> Pin<Box<dyn Future<Output = CallResult> + Send + 'a>> {
+        Box::pin(self.attempts(request))
     }
 
-    async fn attempts(self: &Arc<Self>, ask: &Ask) -> Called {
-        if ask.key.is_some() && self.ring().is_due(Instant::now()) {
+    async fn attempts(self: &Arc<Self>, request: &NodeRequest) -> CallResult {
+        if request.key.is_some() && self.ring().is_due(Instant::now()) {
             // In the background, so that no call waits for the ring.
             let exchange = self.clone();
-            tokio::spawn(async move { exchange.learn().await });
+            tokio::spawn(async move { exchange.refresh_ring().await });
         }
-        let homes = self.homes(ask);
+        let homes = self.homes(request);
         let (order, may_retry) = {
             let mut nodes = self.nodes();
             (nodes.order(Instant::now(), &homes), nodes.reserve_retry())
         };
         let attempts_max = if may_retry { ATTEMPTS_MAX } else { 1 };
-        let mut course = Course { attempts_max, doubt: ask.retry, ..Course::default() };
-        let run = self.run(ask, order, &mut course);
+        let mut state = CallState { attempts_max, doubt: request.retry, ..CallState::default() };
+        let run = self.run(request, order, &mut state);
         let result = match self.limit {
             None => run.await,
-            Some(limit) => match timeout(limit.saturating_add(ask.held), run).await {
+            Some(limit) => match timeout(limit.saturating_add(request.long_poll), run).await {
                 Ok(result) => result,
                 Err(_) => {
-                    course.doubt |= ask.writes() && course.reached > 0;
-                    course.met.push(format!(
+                    state.doubt |= request.is_write() && state.reached > 0;
+                    state.met.push(format!(
                         "no answer within the {} ms that the caller allows",
                         limit.as_millis()
                     ));
@@ -193,22 +193,22 @@ impl Exchange {
                 }
             },
         };
-        if may_retry && course.reached < ATTEMPTS_MAX {
+        if may_retry && state.reached < ATTEMPTS_MAX {
             self.nodes().return_retry();
         }
-        result.map_err(|unserved| course.error(ask, unserved))
+        result.map_err(|unserved| state.error(request, unserved))
     }
 
     /// Returns the addresses of the key's homes in the order in which to try them, or none if they are unknown.
-    fn homes(&self, ask: &Ask) -> Vec<String> {
-        let Some(key) = &ask.key else { return Vec::new() };
+    fn homes(&self, request: &NodeRequest) -> Vec<String> {
+        let Some(key) = &request.key else { return Vec::new() };
         let (mut homes, read_at) = {
             let ring = self.ring();
-            let read_at = ask.read_at.as_ref().and_then(|id| ring.base_of(id)).map(str::to_string);
+            let read_at = request.read_at.as_ref().and_then(|id| ring.address_of(id)).map(str::to_string);
             (ring.homes(key), read_at)
         };
         // The first home checks all conditions.
-        if ask.is_conditional() {
+        if request.is_conditional() {
             return homes;
         }
         match homes.iter().position(|home| Some(home) == read_at.as_ref()) {
@@ -221,107 +221,118 @@ impl Exchange {
     /// Tries the nodes in `order`. The error is the last response of a node that could not serve the call, if any.
     async fn run(
         &self,
-        ask: &Ask,
+        request: &NodeRequest,
         order: Vec<String>,
-        course: &mut Course,
-    ) -> Result<Answer, Option<Answer>> {
+        state: &mut CallState,
+    ) -> Result<NodeResponse, Option<NodeResponse>> {
         let mut order = order.into_iter().peekable();
         let mut running: Vec<Attempt<'_>> = Vec::new();
         let mut unserved = None;
         loop {
-            let may_repeat = !ask.once || !course.doubt && running.is_empty();
-            let another = may_repeat && course.reached < course.attempts_max && order.peek().is_some();
-            let ended = match (running.first(), another) {
+            let may_repeat = !request.once || !state.doubt && running.is_empty();
+            let another = may_repeat && state.reached < state.attempts_max && order.peek().is_some();
+            let result = match (running.first(), another) {
                 (None, false) => return Err(unserved),
                 (None, true) => None,
                 (Some(_), false) => Some(race(&mut running).await),
-                (Some(_), true) => timeout(patience(ask), race(&mut running)).await.ok(),
+                (Some(_), true) => timeout(hedge_delay(request), race(&mut running)).await.ok(),
             };
-            let Some((node, ended)) = ended else {
+            let Some((node, result)) = result else {
                 if let Some(silent) = running.first() {
-                    course.doubt |= ask.writes();
+                    state.doubt |= request.is_write();
                     self.failed(&silent.node);
                 }
-                running.extend(order.next().map(|node| self.begin(node, ask, course)));
+                running.extend(order.next().map(|node| self.begin(node, request, state)));
                 continue;
             };
-            match ended {
-                Ended::NotSent(why) => {
-                    course.reached -= 1;
-                    course.met.push(format!("{node}: {why}"));
+            match result {
+                AttemptResult::NotSent(reason) => {
+                    state.reached -= 1;
+                    state.met.push(format!("{node}: {reason}"));
                 }
-                Ended::Lost(why) => {
-                    course.doubt |= ask.writes();
-                    course.met.push(format!("{node}: {why}"));
+                AttemptResult::Lost(reason) => {
+                    state.doubt |= request.is_write();
+                    state.met.push(format!("{node}: {reason}"));
                 }
-                Ended::Answered(mut answer) => {
-                    answer.retried = course.reached > 1;
-                    if !is_transient(&answer) {
-                        return Ok(answer);
+                AttemptResult::Answered(mut response) => {
+                    response.retried = state.reached > 1;
+                    if !is_transient(&response) {
+                        return Ok(response);
                     }
-                    let problem = Problem::of(&answer);
-                    course.doubt |= ask.writes() && problem.outcome != Outcome::NotApplied;
+                    let problem = Problem::from_response(&response);
+                    state.doubt |= request.is_write() && problem.outcome != Outcome::NotApplied;
                     if problem.serves_nobody() {
-                        course.reached -= 1;
+                        state.reached -= 1;
                     }
-                    course.met.push(format!("{node}: {}", problem.detail));
-                    unserved = Some(answer);
+                    state.met.push(format!("{node}: {}", problem.detail));
+                    unserved = Some(response);
                 }
             }
         }
     }
 
-    fn begin<'a>(&'a self, node: String, ask: &'a Ask, course: &mut Course) -> Attempt<'a> {
-        course.reached += 1;
-        let (at, retry) = (node.clone(), course.doubt);
-        Attempt { node, running: Box::pin(async move { self.attempt(&at, ask, retry, wait(ask)).await }) }
+    fn begin<'a>(&'a self, node: String, request: &'a NodeRequest, state: &mut CallState) -> Attempt<'a> {
+        state.reached += 1;
+        let (at, retry) = (node.clone(), state.doubt);
+        Attempt {
+            node,
+            running: Box::pin(
+                async move { self.attempt(&at, request, retry, attempt_timeout(request)).await },
+            ),
+        }
     }
 
-    async fn attempt(&self, node: &str, ask: &Ask, retry: bool, wait: Duration) -> Ended {
-        let begun = Instant::now();
+    async fn attempt(&self, node: &str, request: &NodeRequest, retry: bool, wait: Duration) -> AttemptResult {
+        let start = Instant::now();
         // A long poll says nothing about its node's load or latency.
-        let is_load = ask.held.is_zero();
-        let ended = {
-            let _open = is_load.then(|| {
-                self.nodes().begun(node);
-                Open { exchange: self, node }
+        let is_load = request.long_poll.is_zero();
+        let result = {
+            let _in_flight = is_load.then(|| {
+                self.nodes().request_started(node);
+                InFlight { exchange: self, node }
             });
-            self.attempt_once(node, ask, retry, wait).await
+            self.attempt_once(node, request, retry, wait).await
         };
-        match &ended {
-            Ended::NotSent(_) | Ended::Lost(_) => self.failed(node),
+        match &result {
+            AttemptResult::NotSent(_) | AttemptResult::Lost(_) => self.failed(node),
             // A node that is partitioned from its peers responds at once that it cannot serve. Unless the client avoids it, every call
             // would spend a retry on it.
-            Ended::Answered(answer) if is_transient(answer) => {
+            AttemptResult::Answered(response) if is_transient(response) => {
                 self.nodes().failed(node, Instant::now());
-                self.ring().doubt();
+                self.ring().mark_stale();
             }
-            Ended::Answered(answer) => {
-                self.nodes().answered(node);
-                if ask.key.is_some() && is_load {
-                    self.nodes().took(node, Instant::now(), begun.elapsed());
+            AttemptResult::Answered(response) => {
+                self.nodes().succeeded(node);
+                if request.key.is_some() && is_load {
+                    self.nodes().record_latency(node, Instant::now(), start.elapsed());
                 }
-                if ask.key.is_some()
-                    && ask.writes()
-                    && let Some(id) = text(&answer.headers, NODE)
+                if request.key.is_some()
+                    && request.is_write()
+                    && let Some(id) = text(&response.headers, NODE)
                 {
                     self.ring().coordinated(node, &id);
                 }
             }
         }
-        ended
+        result
     }
 
     /// Makes one attempt, without updating the node's statistics.
-    pub(crate) async fn attempt_once(&self, node: &str, ask: &Ask, retry: bool, wait: Duration) -> Ended {
-        let begun = Instant::now();
-        match timeout(wait, self.send(node, ask, retry)).await {
-            Err(_) => Ended::Lost(format!("no answer within {} ms", wait.as_millis())),
-            Ok(Err(error)) if error.is_connect() => Ended::NotSent(root_cause(&error)),
-            Ok(Err(error)) => Ended::Lost(format!("the connection broke: {}", root_cause(&error))),
-            Ok(Ok(opened)) => match read_whole(opened, begun + wait).await {
-                Ok(answer) => Ended::Answered(answer),
-                Err(why) => Ended::Lost(why),
+    pub(crate) async fn attempt_once(
+        &self,
+        node: &str,
+        request: &NodeRequest,
+        retry: bool,
+        wait: Duration,
+    ) -> AttemptResult {
+        let start = Instant::now();
+        match timeout(wait, self.send(node, request, retry)).await {
+            Err(_) => AttemptResult::Lost(format!("no answer within {} ms", wait.as_millis())),
+            Ok(Err(error)) if error.is_connect() => AttemptResult::NotSent(root_cause(&error)),
+            Ok(Err(error)) => AttemptResult::Lost(format!("the connection broke: {}", root_cause(&error))),
+            Ok(Ok(streaming)) => match read_body(streaming, start + wait).await {
+                Ok(response) => AttemptResult::Answered(response),
+                Err(reason) => AttemptResult::Lost(reason),
             },
         }
     }
@@ -333,70 +344,71 @@ impl Exchange {
     }
 
     /// Returns the timeout for a call with a single attempt.
-    fn wait(&self, ask: &Ask) -> Duration {
-        self.limit.map_or(wait(ask), |limit| limit.min(wait(ask)))
+    fn single_attempt_timeout(&self, request: &NodeRequest) -> Duration {
+        self.limit.map_or(attempt_timeout(request), |limit| limit.min(attempt_timeout(request)))
     }
 
     /// Sends a request to one specific node.
-    pub(crate) async fn call_at(&self, node: &str, ask: &Ask) -> Result<Answer, Error> {
-        let (kind, why) = match self.attempt(node, ask, false, self.wait(ask)).await {
-            Ended::Answered(answer) => return Ok(answer),
-            Ended::NotSent(why) => (Kind::Unreachable, why),
-            Ended::Lost(why) => (Kind::Unavailable, why),
-        };
-        Err(Error::new(kind, format!("{node}: {why}"), Outcome::NotApplied, None))
+    pub(crate) async fn call_at(&self, node: &str, request: &NodeRequest) -> Result<NodeResponse, Error> {
+        let (kind, reason) =
+            match self.attempt(node, request, false, self.single_attempt_timeout(request)).await {
+                AttemptResult::Answered(response) => return Ok(response),
+                AttemptResult::NotSent(reason) => (Kind::Unreachable, reason),
+                AttemptResult::Lost(reason) => (Kind::Unavailable, reason),
+            };
+        Err(Error::new(kind, format!("{node}: {reason}"), Outcome::NotApplied, None))
     }
 
     /// Makes one attempt at one node, and leaves the response's body for the caller to stream.
-    pub(crate) async fn open(&self, node: &str, ask: &Ask) -> Result<Opened, String> {
-        let wait = self.wait(ask);
-        let opened = match timeout(wait, self.send(node, ask, false)).await {
+    pub(crate) async fn open(&self, node: &str, request: &NodeRequest) -> Result<StreamingResponse, String> {
+        let wait = self.single_attempt_timeout(request);
+        let result = match timeout(wait, self.send(node, request, false)).await {
             Err(_) => Err(format!("no answer within {} ms", wait.as_millis())),
             Ok(Err(error)) => Err(root_cause(&error)),
-            Ok(Ok(opened)) => Ok(opened),
+            Ok(Ok(response)) => Ok(response),
         };
-        match &opened {
-            Ok(_) => self.nodes().answered(node),
+        match &result {
+            Ok(_) => self.nodes().succeeded(node),
             Err(_) => self.nodes().failed(node, Instant::now()),
         }
-        opened
+        result
     }
 
     async fn send(
         &self,
         node: &str,
-        ask: &Ask,
+        request: &NodeRequest,
         retry: bool,
-    ) -> Result<Opened, hyper_util::client::legacy::Error> {
-        let mut request = Request::new(Full::new(ask.body.clone()));
-        *request.method_mut() = ask.method.clone();
+    ) -> Result<StreamingResponse, hyper_util::client::legacy::Error> {
+        let mut http_request = Request::new(Full::new(request.body.clone()));
+        *http_request.method_mut() = request.method.clone();
         // Both parts are valid: the constructor of the client checks nodes, and the encoding makes paths valid.
-        *request.uri_mut() = format!("{node}{}", crate::request::target(&ask.path))
+        *http_request.uri_mut() = format!("{node}{}", crate::request::target(&request.path))
             .parse()
             .expect("a checked node and an encoded path");
-        *request.headers_mut() = ask.headers.clone();
+        *http_request.headers_mut() = request.headers.clone();
         if let Some(authorization) = &self.authorization {
-            request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+            http_request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
         if retry {
-            request.headers_mut().insert(RETRY, HeaderValue::from_static("1"));
+            http_request.headers_mut().insert(RETRY, HeaderValue::from_static("1"));
         }
-        let (head, body) = self.http.request(request).await?.into_parts();
-        Ok(Opened { status: head.status, headers: head.headers, body, node: node.to_string() })
+        let (head, body) = self.http.request(http_request).await?.into_parts();
+        Ok(StreamingResponse { status: head.status, headers: head.headers, body, node: node.to_string() })
     }
 }
 
-fn sentence(kind: Kind, outcome: Outcome, ask: &Ask, met: &[String]) -> String {
+fn error_message(kind: Kind, outcome: Outcome, request: &NodeRequest, failures: &[String]) -> String {
     let what = match kind {
         Kind::Unreachable => "no node could be reached",
         _ => "no node could serve the request",
     };
-    let consequence = match (ask.writes(), outcome) {
+    let consequence = match (request.is_write(), outcome) {
         (false, _) => "",
         (true, Outcome::NotApplied) => "; nothing was written",
         (true, _) => "; the write may exist and may surface later",
     };
-    format!("{what} ({}){consequence}", met.join("; "))
+    format!("{what} ({}){consequence}", failures.join("; "))
 }
 
 /// The maximum number of attempts per call that reach a node.

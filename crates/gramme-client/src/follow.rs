@@ -3,8 +3,8 @@
 
 use crate::client::Client;
 use crate::error::{Error, Kind};
-use crate::request::{Ask, MIN, Read};
-use crate::value::{Got, got_of, text};
+use crate::request::{MIN, NodeRequest, Read};
+use crate::value::{Got, parse_read, text};
 use hyper::header::{ETAG, IF_NONE_MATCH};
 use hyper::{Method, StatusCode};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 /// The successive states of a key.
 pub struct States {
     client: Client,
-    ask: Ask,
+    ask: NodeRequest,
     /// The ETag of the last state, which is empty if the key had no value.
     tag: Option<String>,
     pub(crate) every: Duration,
@@ -26,9 +26,9 @@ impl Client {
         let client = if self.session.is_some() { self.clone() } else { self.session("") };
         Ok(States {
             client,
-            ask: Ask::read(Method::GET, bucket, key.as_ref(), read)?,
+            ask: NodeRequest::read(Method::GET, bucket, key.as_ref(), read)?,
             tag: None,
-            every: EVERY,
+            every: POLL_INTERVAL,
         })
     }
 }
@@ -37,38 +37,40 @@ impl States {
     /// Waits for the next state. Fails if no node could serve the read for ten seconds. The caller may continue after an error, and may
     /// drop the future without missing a change.
     pub async fn next(&mut self) -> Result<Got, Error> {
-        let mut gives_up = None;
+        let mut deadline = None;
         loop {
-            let asked = Instant::now();
-            match self.read(gives_up.is_none()).await {
+            let start = Instant::now();
+            match self.read(deadline.is_none()).await {
                 Ok(Some(got)) => return Ok(got),
-                Ok(None) => gives_up = None,
+                Ok(None) => deadline = None,
                 Err(error) => {
-                    let may_pass = matches!(error.kind(), Kind::Unreachable | Kind::Unavailable);
-                    if !may_pass || Instant::now() > *gives_up.get_or_insert(Instant::now() + SILENCE) {
+                    let is_temporary = matches!(error.kind(), Kind::Unreachable | Kind::Unavailable);
+                    if !is_temporary
+                        || Instant::now() > *deadline.get_or_insert(Instant::now() + RETRY_TIMEOUT)
+                    {
                         return Err(error);
                     }
                 }
             }
-            sleep_until(asked + self.every).await;
+            sleep_until(start + self.every).await;
         }
     }
 
     /// Returns the key's state if it has changed.
     async fn read(&mut self, may_wait: bool) -> Result<Option<Got>, Error> {
-        let mut ask = self.ask.clone();
+        let mut request = self.ask.clone();
         if let Some(tag) = self.tag.as_ref().filter(|tag| !tag.is_empty()) {
-            ask = ask.header(IF_NONE_MATCH, tag)?;
+            request = request.header(IF_NONE_MATCH, tag)?;
         }
         if self.tag.is_some() && may_wait {
-            ask = ask.hold(WAIT)?;
+            request = request.with_long_poll(WAIT)?;
         }
-        let answer = self.client.read(ask).await?;
-        if answer.status == StatusCode::NOT_MODIFIED {
+        let response = self.client.read(request).await?;
+        if response.status == StatusCode::NOT_MODIFIED {
             return Ok(None);
         }
-        let etag = text(&answer.headers, ETAG);
-        let got = got_of(answer)?;
+        let etag = text(&response.headers, ETAG);
+        let got = parse_read(response)?;
         // From now on the session has a later context than the caller's.
         self.ask.headers.remove(MIN);
         let tag = match got.context().filter(|_| !matches!(got, Got::Deleted(_))) {
@@ -85,6 +87,6 @@ impl States {
 /// How long a node may wait for a change. A node that hangs delays a follower by as much.
 const WAIT: Duration = Duration::from_secs(10);
 /// How long a follower keeps retrying while no node can serve it.
-const SILENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval if a node fails or does not hold the read.
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,12 +3,12 @@
 //!
 //! Invariant: a list has each key once. A list that cannot be finished ends with an error, never silently.
 
-use crate::answer::{Opened, root_cause};
+use crate::answer::{StreamingResponse, root_cause};
 use crate::error::{Error, Kind};
 use crate::exact::{EXACT, LARGE_READ_MS, refuses_exact};
 use crate::exchange::Exchange;
 use crate::problem::Problem;
-use crate::request::{Ask, bucket_path, encoded};
+use crate::request::{NodeRequest, bucket_path, encoded};
 use crate::value::{ContextToken, Sibling, key_in, sibling};
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_core::Outcome;
@@ -108,26 +108,26 @@ impl List {
     /// Returns the next key, or `None` after the last. After an error the list is over; [`Listing::after`] can continue
     /// it.
     pub async fn next(&mut self) -> Result<Option<Entry>, Error> {
-        let silence = if self.exact { Duration::from_millis(LARGE_READ_MS) } else { SILENCE_MAX };
+        let idle_timeout = if self.exact { Duration::from_millis(LARGE_READ_MS) } else { IDLE_TIMEOUT };
         while !self.finished {
             let mut stream = match self.stream.take() {
                 Some(stream) => stream,
                 None => self.open().await?,
             };
-            match stream.line(silence).await {
+            match stream.line(idle_timeout).await {
                 Line::Whole(line) if line.is_empty() => self.stream = Some(stream),
-                Line::Whole(line) => match read_line(&stream.node, line, !self.exact)? {
+                Line::Whole(line) => match parse_line(&stream.node, line, !self.exact)? {
                     Ok(entry) => {
                         self.after = Some(entry.key.clone());
                         self.barren = 0;
                         self.stream = Some(stream);
                         return Ok(Some(entry));
                     }
-                    Err(problem) if problem.retryable => self.broke(stream.node, problem.detail)?,
+                    Err(problem) if problem.retryable => self.record_break(stream.node, problem.detail)?,
                     Err(problem) => return Err(self.end(Kind::Refused, problem.detail)),
                 },
                 Line::End => self.finished = true,
-                Line::Broken(why) => self.broke(stream.node, why)?,
+                Line::Broken(reason) => self.record_break(stream.node, reason)?,
             }
         }
         Ok(None)
@@ -139,25 +139,30 @@ impl List {
         if let Some(after) = &self.after {
             path.push_str(&format!("&after={}", encoded(after)));
         }
-        let plain = Ask::new(Method::GET, path);
+        let plain = NodeRequest::new(Method::GET, path);
         let mut exact =
             plain.clone().header(EXACT, "1")?.consistency(Some(&format!("timeout={LARGE_READ_MS}ms")))?;
         // The first page may have a large collection, which the node fetches before it responds.
-        exact.granted = Some(Duration::from_millis(REQUEST_MS_MAX));
+        exact.timeout = Some(Duration::from_millis(REQUEST_MS_MAX));
         loop {
             let order = self.exchange.nodes().order(Instant::now(), &[]);
             let first = if self.exact { &exact } else { &plain };
-            let mut attempts: VecDeque<(String, &Ask)> =
+            let mut attempts: VecDeque<(String, &NodeRequest)> =
                 order.into_iter().map(|node| (node, first)).collect();
-            while let Some((node, ask)) = attempts.pop_front() {
-                match self.exchange.open(&node, ask).await {
-                    Err(why) => self.broken.push(format!("{node}: {why}")),
-                    Ok(opened) if opened.status.is_success() => {
-                        return Ok(Stream { node, body: opened.body, unread: BytesMut::new(), searched: 0 });
+            while let Some((node, request)) = attempts.pop_front() {
+                match self.exchange.open(&node, request).await {
+                    Err(reason) => self.broken.push(format!("{node}: {reason}")),
+                    Ok(response) if response.status.is_success() => {
+                        return Ok(Stream {
+                            node,
+                            body: response.body,
+                            unread: BytesMut::new(),
+                            searched: 0,
+                        });
                     }
-                    Ok(opened) => {
-                        let problem = problem_of(opened).await;
-                        if ask.headers.contains_key(EXACT) && refuses_exact(&problem.detail) {
+                    Ok(response) => {
+                        let problem = read_problem(response).await;
+                        if request.headers.contains_key(EXACT) && refuses_exact(&problem.detail) {
                             attempts.push_back((node, &plain));
                             continue;
                         }
@@ -169,22 +174,22 @@ impl List {
                 }
             }
             self.barren += 1;
-            if self.barren >= BARREN_MAX {
-                return Err(self.given_up());
+            if self.barren >= FAILED_ATTEMPTS_MAX {
+                return Err(self.give_up());
             }
         }
     }
 
-    fn broke(&mut self, node: String, why: String) -> Result<(), Error> {
+    fn record_break(&mut self, node: String, reason: String) -> Result<(), Error> {
         self.exchange.nodes().failed(&node, Instant::now());
-        self.broken.push(format!("{node}: {why}"));
+        self.broken.push(format!("{node}: {reason}"));
         self.barren += 1;
         self.resumed += 1;
-        if self.barren >= BARREN_MAX { Err(self.given_up()) } else { Ok(()) }
+        if self.barren >= FAILED_ATTEMPTS_MAX { Err(self.give_up()) } else { Ok(()) }
     }
 
-    fn given_up(&mut self) -> Error {
-        let last = self.broken.split_off(self.broken.len().saturating_sub(BARREN_MAX));
+    fn give_up(&mut self) -> Error {
+        let last = self.broken.split_off(self.broken.len().saturating_sub(FAILED_ATTEMPTS_MAX));
         self.end(Kind::Unavailable, format!("the list could not be finished ({})", last.join("; ")))
     }
 
@@ -196,7 +201,7 @@ impl List {
 
 impl Stream {
     /// Reads the next line, without its line break.
-    async fn line(&mut self, silence: Duration) -> Line {
+    async fn line(&mut self, idle_timeout: Duration) -> Line {
         loop {
             if let Some(at) = self.unread[self.searched..].iter().position(|&byte| byte == b'\n') {
                 let line = self.unread.split_to(self.searched + at).freeze();
@@ -208,8 +213,8 @@ impl Stream {
             if self.unread.len() > ENTRY_BYTES_MAX {
                 return Line::Broken(format!("a line of the list is longer than {ENTRY_BYTES_MAX} bytes"));
             }
-            match timeout(silence, self.body.frame()).await {
-                Err(_) => return Line::Broken(format!("silent for {} ms", silence.as_millis())),
+            match timeout(idle_timeout, self.body.frame()).await {
+                Err(_) => return Line::Broken(format!("silent for {} ms", idle_timeout.as_millis())),
                 Ok(Some(Err(error))) => {
                     return Line::Broken(format!("the connection broke: {}", root_cause(&error)));
                 }
@@ -226,10 +231,10 @@ impl Stream {
 }
 
 /// Parses a line: either a key, or the problem that ends the stream.
-fn read_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry, Problem>, Error> {
+fn parse_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry, Problem>, Error> {
     let json: Json = serde_json::from_slice(&line).map_err(|e| Error::not_understood(node, e))?;
     if let Some(problem) = json.get("problem") {
-        return Ok(Err(Problem::read(StatusCode::SERVICE_UNAVAILABLE, problem)));
+        return Ok(Err(Problem::from_json(StatusCode::SERVICE_UNAVAILABLE, problem)));
     }
     let entry = || {
         let values = json["values"]
@@ -250,14 +255,14 @@ fn read_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry,
     Ok(Ok(entry().ok_or_else(|| Error::not_understood(node, "a line of the list is no key"))?))
 }
 
-async fn problem_of(opened: Opened) -> Problem {
-    let status = opened.status;
-    let body = timeout(SILENCE_MAX, opened.body.collect()).await;
+async fn read_problem(response: StreamingResponse) -> Problem {
+    let status = response.status;
+    let body = timeout(IDLE_TIMEOUT, response.body.collect()).await;
     let bytes = body.ok().and_then(Result::ok).map(|collected| collected.to_bytes()).unwrap_or_default();
-    Problem::read(status, &serde_json::from_slice(&bytes).unwrap_or(Json::Null))
+    Problem::from_json(status, &serde_json::from_slice(&bytes).unwrap_or(Json::Null))
 }
 
 /// The client gives up after this many consecutive attempts that return no key.
-const BARREN_MAX: usize = 4;
+const FAILED_ATTEMPTS_MAX: usize = 4;
 /// How long a node may be silent. A working node sends a page or an error at least this often.
-const SILENCE_MAX: Duration = Duration::from_millis(2 * REQUEST_MS);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(2 * REQUEST_MS);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// All nodes that this client knows, with their recent failures.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    nodes: Vec<Known>,
+    nodes: Vec<NodeState>,
     /// How many of the nodes the caller gave. They come first in `nodes`.
     named: usize,
     /// The round-robin position among the given nodes, if calls are spread.
@@ -19,7 +19,7 @@ pub(crate) struct Nodes {
 }
 
 #[derive(Debug)]
-struct Known {
+struct NodeState {
     base: String,
     failures: u32,
     avoid_until: Option<Instant>,
@@ -35,9 +35,9 @@ struct Known {
     answered: Option<Instant>,
 }
 
-impl Known {
-    fn new(base: String) -> Known {
-        Known {
+impl NodeState {
+    fn new(base: String) -> NodeState {
+        NodeState {
             base,
             failures: 0,
             avoid_until: None,
@@ -78,40 +78,40 @@ impl Nodes {
 
     /// Adds a node, unless it is known.
     pub(crate) fn add(&mut self, base: String) {
-        if self.nodes.iter().all(|known| known.base != base) {
-            self.nodes.push(Known::new(base));
+        if self.nodes.iter().all(|node| node.base != base) {
+            self.nodes.push(NodeState::new(base));
         }
     }
 
     /// Adds a member that has responded at its address in the ring.
     pub(crate) fn add_member(&mut self, base: &str) {
-        if self.place_of(base).is_none() {
-            self.nodes.push(Known { is_of_ring: true, ..Known::new(base.to_string()) });
+        if self.index_of(base).is_none() {
+            self.nodes.push(NodeState { is_of_ring: true, ..NodeState::new(base.to_string()) });
         }
     }
 
     /// Forgets the nodes that the client knows only from an older ring.
     pub(crate) fn forget_all_but(&mut self, members: &[String]) {
-        self.nodes.retain(|known| !known.is_of_ring || members.contains(&known.base));
+        self.nodes.retain(|node| !node.is_of_ring || members.contains(&node.base));
     }
 
     /// Records that a node is not a member, and tries it after all others from now on.
-    pub(crate) fn ask_last(&mut self, base: &str) {
-        let Some(at) = self.nodes.iter().position(|known| known.base == base) else { return };
-        let mut known = self.nodes.remove(at);
-        known.is_outside = true;
+    pub(crate) fn mark_outside(&mut self, base: &str) {
+        let Some(at) = self.nodes.iter().position(|node| node.base == base) else { return };
+        let mut node = self.nodes.remove(at);
+        node.is_outside = true;
         self.named -= usize::from(at < self.named);
-        self.nodes.push(known);
+        self.nodes.push(node);
     }
 
     /// Returns the nodes that are not members.
     pub(crate) fn outside(&self) -> Vec<String> {
-        self.nodes.iter().filter(|known| known.is_outside).map(|known| known.base.clone()).collect()
+        self.nodes.iter().filter(|node| node.is_outside).map(|node| node.base.clone()).collect()
     }
 
     /// Returns all nodes, starting with those that the caller gave.
     pub(crate) fn all(&self) -> Vec<String> {
-        self.nodes.iter().map(|known| known.base.clone()).collect()
+        self.nodes.iter().map(|node| node.base.clone()).collect()
     }
 
     /// Returns the order in which a call should try the nodes: `homes` first, and failed nodes last. When a failed node's backoff has
@@ -120,77 +120,77 @@ impl Nodes {
         let start = if self.spread { self.turn % self.named.max(1) } else { 0 };
         self.turn = self.turn.wrapping_add(1);
         let named = (0..self.named).map(|i| (start + i) % self.named.max(1));
-        let homes: Vec<usize> = homes.iter().filter_map(|home| self.place_of(home)).collect();
+        let homes: Vec<usize> = homes.iter().filter_map(|home| self.index_of(home)).collect();
         let others = named.chain(self.named..self.nodes.len()).filter(|at| !homes.contains(at));
         let (good, avoided): (Vec<usize>, Vec<usize>) =
             homes.iter().copied().chain(others).partition(|&at| !self.nodes[at].is_avoided(now));
         if let Some(first) = good.first().map(|&at| &mut self.nodes[at])
             && first.avoid_until.is_some()
         {
-            first.avoid_until = Some(now + avoidance(first.failures));
+            first.avoid_until = Some(now + backoff(first.failures));
         }
         good.into_iter().chain(avoided).map(|at| self.nodes[at].base.clone()).collect()
     }
 
     /// The power of two choices: picks two homes at random, and puts the cheaper one first and the other second. If the fastest home always
     /// came first, all clients would flood it.
-    pub(crate) fn choose(&self, homes: &mut [String], now: Instant, dice: u64) {
+    pub(crate) fn choose(&self, homes: &mut [String], now: Instant, random: u64) {
         if homes.len() < 2 {
             return;
         }
         let others = homes.len() - 1;
-        homes.swap(0, dice as u32 as usize % homes.len());
-        homes.swap(1, 1 + (dice >> 32) as usize % others);
-        let cost = |home: &String| self.place_of(home).map_or(0, |at| self.nodes[at].cost(now));
+        homes.swap(0, random as u32 as usize % homes.len());
+        homes.swap(1, 1 + (random >> 32) as usize % others);
+        let cost = |home: &String| self.index_of(home).map_or(0, |at| self.nodes[at].cost(now));
         if cost(&homes[1]) < cost(&homes[0]) {
             homes.swap(0, 1);
         }
     }
 
-    fn place_of(&self, base: &str) -> Option<usize> {
-        self.nodes.iter().position(|known| known.base == base)
+    fn index_of(&self, base: &str) -> Option<usize> {
+        self.nodes.iter().position(|node| node.base == base)
     }
 
     /// Records that a request to a node has started.
-    pub(crate) fn begun(&mut self, base: &str) {
-        if let Some(at) = self.place_of(base) {
+    pub(crate) fn request_started(&mut self, base: &str) {
+        if let Some(at) = self.index_of(base) {
             self.nodes[at].open += 1;
         }
     }
 
     /// Records that a request has finished or was abandoned.
-    pub(crate) fn ended(&mut self, base: &str) {
-        if let Some(at) = self.place_of(base) {
+    pub(crate) fn request_ended(&mut self, base: &str) {
+        if let Some(at) = self.index_of(base) {
             self.nodes[at].open = self.nodes[at].open.saturating_sub(1);
         }
     }
 
     /// Records a node's latency for a key operation.
-    pub(crate) fn took(&mut self, base: &str, now: Instant, time: Duration) {
-        if let Some(at) = self.place_of(base) {
-            let (known, us) = (&mut self.nodes[at], time.as_micros() as u64);
-            known.usual_us = if known.usual_us == 0 { us } else { (4 * known.usual_us + us) / 5 };
-            known.answered = Some(now);
+    pub(crate) fn record_latency(&mut self, base: &str, now: Instant, latency: Duration) {
+        if let Some(at) = self.index_of(base) {
+            let (node, us) = (&mut self.nodes[at], latency.as_micros() as u64);
+            node.usual_us = if node.usual_us == 0 { us } else { (4 * node.usual_us + us) / 5 };
+            node.answered = Some(now);
         }
     }
 
     /// Records that a node closed the connection, was silent, could not be reached, or could not serve a call that
     /// another node may serve.
     pub(crate) fn failed(&mut self, base: &str, now: Instant) {
-        if let Some(known) = self.nodes.iter_mut().find(|known| known.base == base) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.base == base) {
             // If many calls fail at the same moment, they count as one failure.
-            if known.avoid_until.is_none_or(|until| now >= until) || known.failures == 0 {
-                known.failures = known.failures.saturating_add(1);
+            if node.avoid_until.is_none_or(|until| now >= until) || node.failures == 0 {
+                node.failures = node.failures.saturating_add(1);
             }
-            known.avoid_until = Some(now + avoidance(known.failures));
+            node.avoid_until = Some(now + backoff(node.failures));
         }
     }
 
     /// Records that a node served a request, or refused one that every node would refuse.
-    pub(crate) fn answered(&mut self, base: &str) {
-        if let Some(known) = self.nodes.iter_mut().find(|known| known.base == base) {
-            known.failures = 0;
-            known.avoid_until = None;
+    pub(crate) fn succeeded(&mut self, base: &str) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.base == base) {
+            node.failures = 0;
+            node.avoid_until = None;
         }
     }
 
@@ -210,8 +210,8 @@ impl Nodes {
     }
 }
 
-fn avoidance(failures: u32) -> Duration {
-    AVOID_FIRST * 2u32.pow(failures.saturating_sub(1).min(AVOID_DOUBLINGS_MAX))
+fn backoff(failures: u32) -> Duration {
+    BACKOFF_INITIAL * 2u32.pow(failures.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX))
 }
 
 /// How many retries a client may make at once, for example when a node fails during many calls.
@@ -219,9 +219,9 @@ const RETRY_BURST: u32 = 512;
 /// The cost of a retry in the budget, in tenths of a retry. Each call earns one tenth.
 const RETRY_COST_TENTHS: u32 = 10;
 /// The backoff after a node's first failure, during which all other nodes are tried first. Each further failure doubles it.
-const AVOID_FIRST: Duration = Duration::from_millis(500);
+const BACKOFF_INITIAL: Duration = Duration::from_millis(500);
 /// How many times [`BACKOFF_INITIAL`] can double. Four doublings of 500 ms give 8 s, so a recovered node is tried again within 8 s.
-const AVOID_DOUBLINGS_MAX: u32 = 4;
+const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 
 #[cfg(test)]
 mod tests {
@@ -245,10 +245,10 @@ mod tests {
         let (mut nodes, now) = (three(), Instant::now());
         nodes.failed("a", now);
         assert_eq!(nodes.order(now, &[]), ["b", "c", "a"]);
-        let later = now + AVOID_FIRST;
+        let later = now + BACKOFF_INITIAL;
         assert_eq!(nodes.order(later, &[])[0], "a", "its time is over: one call tries it");
         assert_eq!(nodes.order(later, &[])[0], "b", "the next call does not wait for that trial");
-        nodes.answered("a");
+        nodes.succeeded("a");
         assert_eq!(nodes.order(later, &[]), ["a", "b", "c"]);
     }
 
@@ -257,7 +257,7 @@ mod tests {
         let (mut nodes, mut now) = (three(), Instant::now());
         for _ in 0..20 {
             nodes.failed("a", now);
-            now += AVOID_FIRST * 2u32.pow(AVOID_DOUBLINGS_MAX);
+            now += BACKOFF_INITIAL * 2u32.pow(BACKOFF_DOUBLINGS_MAX);
             assert_eq!(nodes.order(now, &[])[0], "a");
         }
     }
@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(nodes.order(now, &homes), ["c", "b", "a"]);
         nodes.failed("c", now);
         assert_eq!(nodes.order(now, &homes), ["b", "a", "c"]);
-        let later = now + AVOID_FIRST;
+        let later = now + BACKOFF_INITIAL;
         assert_eq!(nodes.order(later, &[])[0], "a", "a call for another key is no trial");
         assert_eq!(nodes.order(later, &homes)[0], "c");
         assert_eq!(nodes.order(later, &homes)[0], "b");
@@ -287,23 +287,23 @@ mod tests {
     fn the_dearer_of_two_homes_is_never_first_until_it_was_left_alone_for_long() {
         let (mut nodes, now) = (three(), Instant::now());
         for (base, ms) in [("a", 1), ("b", 2), ("c", 40)] {
-            nodes.took(base, now, Duration::from_millis(ms));
+            nodes.record_latency(base, now, Duration::from_millis(ms));
         }
         let firsts = |nodes: &Nodes, now| {
-            let dice = (0..9).map(|dice: u64| (dice % 3) | ((dice / 3) << 32));
-            let first = |dice| {
+            let roll = (0..9).map(|roll: u64| (roll % 3) | ((roll / 3) << 32));
+            let first = |random| {
                 let mut homes = ["a", "b", "c"].map(str::to_string);
-                nodes.choose(&mut homes, now, dice);
+                nodes.choose(&mut homes, now, random);
                 homes[0].clone()
             };
-            dice.map(first).collect::<std::collections::BTreeSet<String>>()
+            roll.map(first).collect::<std::collections::BTreeSet<String>>()
         };
         assert_eq!(Vec::from_iter(firsts(&nodes, now)), ["a", "b"]);
-        (0..99).for_each(|_| nodes.begun("a"));
+        (0..99).for_each(|_| nodes.request_started("a"));
         assert_eq!(Vec::from_iter(firsts(&nodes, now)), ["b", "c"], "a has much to do");
-        (0..99).for_each(|_| nodes.ended("a"));
+        (0..99).for_each(|_| nodes.request_ended("a"));
         let later = now + Duration::from_secs(9);
-        ["a", "b"].into_iter().for_each(|base| nodes.took(base, later, Duration::from_millis(2)));
+        ["a", "b"].into_iter().for_each(|base| nodes.record_latency(base, later, Duration::from_millis(2)));
         assert!(firsts(&nodes, later).contains("c"), "it may be fast again");
     }
 

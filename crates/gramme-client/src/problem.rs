@@ -1,6 +1,6 @@
 //! Parses a node's error responses.
 
-use crate::answer::Answer;
+use crate::answer::NodeResponse;
 use crate::error::{Error, Kind};
 use gramme_core::Outcome;
 use hyper::StatusCode;
@@ -12,20 +12,20 @@ pub(crate) struct Problem {
     pub(crate) outcome: Outcome,
     pub(crate) retryable: bool,
     /// The kind of problem, such as `unsuitable`; docs/http.md lists all.
-    pub(crate) what: String,
+    pub(crate) kind: String,
 }
 
 impl Problem {
-    pub(crate) fn of(answer: &Answer) -> Problem {
-        Problem::read(answer.status, &serde_json::from_slice(&answer.body).unwrap_or(Json::Null))
+    pub(crate) fn from_response(response: &NodeResponse) -> Problem {
+        Problem::from_json(response.status, &serde_json::from_slice(&response.body).unwrap_or(Json::Null))
     }
 
     /// Returns whether the node accepts no requests at all, and so has not started this one.
     pub(crate) fn serves_nobody(&self) -> bool {
-        self.outcome == Outcome::NotApplied && self.what == "unsuitable"
+        self.outcome == Outcome::NotApplied && self.kind == "unsuitable"
     }
 
-    pub(crate) fn read(status: StatusCode, json: &Json) -> Problem {
+    pub(crate) fn from_json(status: StatusCode, json: &Json) -> Problem {
         let text = json["detail"].as_str().or(json["title"].as_str()).map(str::to_string);
         let outcome = match json["outcome"].as_str() {
             Some("not_applied") => Outcome::NotApplied,
@@ -38,7 +38,7 @@ impl Problem {
         Problem {
             detail: text.unwrap_or_else(|| format!("answered {status}")),
             outcome,
-            what: json["type"]
+            kind: json["type"]
                 .as_str()
                 .and_then(|text| text.rsplit(':').next())
                 .unwrap_or_default()
@@ -51,16 +51,16 @@ impl Problem {
 }
 
 /// Builds the error for a failed response that is not worth retrying at another node.
-pub(crate) fn refusal(answer: &Answer) -> Error {
-    let problem = Problem::of(answer);
+pub(crate) fn refusal(response: &NodeResponse) -> Error {
+    let problem = Problem::from_response(response);
     // The first attempt may have applied the write, although the second was refused.
-    let outcome = if answer.retried { problem.outcome.max(Outcome::MaybeApplied) } else { problem.outcome };
-    let kind = if answer.status.is_server_error() { Kind::Unavailable } else { Kind::Refused };
-    Error { problem: problem.what, ..Error::new(kind, problem.detail, outcome, Some(answer.status)) }
+    let outcome = if response.retried { problem.outcome.max(Outcome::MaybeApplied) } else { problem.outcome };
+    let kind = if response.status.is_server_error() { Kind::Unavailable } else { Kind::Refused };
+    Error { problem: problem.kind, ..Error::new(kind, problem.detail, outcome, Some(response.status)) }
 }
 
 /// Returns whether another node may serve what this one could not.
-pub(crate) fn is_transient(answer: &Answer) -> bool {
-    let failing = answer.status.is_server_error() || answer.status == StatusCode::TOO_MANY_REQUESTS;
-    failing && Problem::of(answer).retryable
+pub(crate) fn is_transient(response: &NodeResponse) -> bool {
+    let failing = response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS;
+    failing && Problem::from_response(response).retryable
 }

@@ -60,13 +60,13 @@ pub enum Expected {
 
 /// One request, independent of the node that it goes to.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct NodeRequest {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     /// The server-side timeout, if it is not the default.
-    pub(crate) granted: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// The request's key. The client tries its homes first.
     pub(crate) key: Option<Key>,
     /// The id of the node that served the read before this write. It is nearly always the fastest home (section 5 of the paper).
@@ -76,48 +76,48 @@ pub(crate) struct Ask {
     /// Whether the write is not idempotent, so that a retry could apply it twice.
     pub(crate) once: bool,
     /// How long the node may hold a long poll while it waits for the key to change.
-    pub(crate) held: Duration,
+    pub(crate) long_poll: Duration,
 }
 
-impl Ask {
-    pub(crate) fn new(method: Method, path: String) -> Ask {
-        Ask {
+impl NodeRequest {
+    pub(crate) fn new(method: Method, path: String) -> NodeRequest {
+        NodeRequest {
             method,
             path,
             headers: HeaderMap::new(),
             body: Bytes::new(),
-            granted: None,
+            timeout: None,
             key: None,
             read_at: None,
             retry: false,
             once: false,
-            held: Duration::ZERO,
+            long_poll: Duration::ZERO,
         }
     }
 
     /// Creates a request for a key.
-    fn about(method: Method, bucket: &str, key: &[u8]) -> Result<Ask, Error> {
+    fn for_key(method: Method, bucket: &str, key: &[u8]) -> Result<NodeRequest, Error> {
         let path = key_path(KV, bucket, key)?;
-        Ok(Ask { key: Key::new(bucket, key).ok(), ..Ask::new(method, path) })
+        Ok(NodeRequest { key: Key::new(bucket, key).ok(), ..NodeRequest::new(method, path) })
     }
 
     /// Creates a request with a JSON body.
-    pub(crate) fn object(method: Method, path: String, object: &Json) -> Result<Ask, Error> {
-        let mut ask = Ask::new(method, path).header(CONTENT_TYPE, "application/json")?;
-        ask.body = object.to_string().into();
-        Ok(ask)
+    pub(crate) fn json(method: Method, path: String, json: &Json) -> Result<NodeRequest, Error> {
+        let mut request = NodeRequest::new(method, path).header(CONTENT_TYPE, "application/json")?;
+        request.body = json.to_string().into();
+        Ok(request)
     }
 
-    pub(crate) fn writes(&self) -> bool {
+    pub(crate) fn is_write(&self) -> bool {
         self.method != Method::GET && self.method != Method::HEAD
     }
 
     /// Returns whether the key must meet a condition for this write.
     pub(crate) fn is_conditional(&self) -> bool {
-        self.writes() && [IF_MATCH, IF_NONE_MATCH].iter().any(|name| self.headers.contains_key(name))
+        self.is_write() && [IF_MATCH, IF_NONE_MATCH].iter().any(|name| self.headers.contains_key(name))
     }
 
-    pub(crate) fn header(mut self, name: HeaderName, value: &str) -> Result<Ask, Error> {
+    pub(crate) fn header(mut self, name: HeaderName, value: &str) -> Result<NodeRequest, Error> {
         let value = HeaderValue::from_str(value).map_err(|_| {
             Error::argument(format!("{value:?} cannot be sent as {name}: use printable ASCII"))
         })?;
@@ -125,13 +125,13 @@ impl Ask {
         Ok(self)
     }
 
-    pub(crate) fn read(method: Method, bucket: &str, key: &[u8], read: &Read) -> Result<Ask, Error> {
-        let ask = Ask::about(method, bucket, key)?;
-        let mut ask = ask.consistency(read.consistency.as_deref())?.explain(read.explain);
+    pub(crate) fn read(method: Method, bucket: &str, key: &[u8], read: &Read) -> Result<NodeRequest, Error> {
+        let request = NodeRequest::for_key(method, bucket, key)?;
+        let mut request = request.consistency(read.consistency.as_deref())?.explain(read.explain);
         if let Some(min) = &read.min {
-            ask = ask.header(MIN, min.as_str())?;
+            request = request.header(MIN, min.as_str())?;
         }
-        Ok(ask)
+        Ok(request)
     }
 
     pub(crate) fn write(
@@ -140,51 +140,51 @@ impl Ask {
         key: &[u8],
         write: &Write,
         body: Bytes,
-    ) -> Result<Ask, Error> {
-        let consistency = in_proportion(write.consistency.clone(), body.len());
-        let ask = Ask::about(method, bucket, key)?;
-        let mut ask = ask.consistency(consistency.as_deref())?.explain(write.explain);
-        let request = match write.request {
-            Some(request) => request,
+    ) -> Result<NodeRequest, Error> {
+        let consistency = with_scaled_timeout(write.consistency.clone(), body.len());
+        let request = NodeRequest::for_key(method, bucket, key)?;
+        let mut request = request.consistency(consistency.as_deref())?.explain(write.explain);
+        let request_id = match write.request {
+            Some(id) => id,
             None => fresh_request_id()?,
         };
-        ask = ask.header(IDEMPOTENCY_KEY, &request.to_string())?;
+        request = request.header(IDEMPOTENCY_KEY, &request_id.to_string())?;
         if let Some(context) = &write.context {
-            ask = ask.header(CONTEXT, context.as_str())?;
-            ask.read_at = context.node.clone();
+            request = request.header(CONTEXT, context.as_str())?;
+            request.read_at = context.node.clone();
         }
-        ask = match &write.expect {
-            None => ask,
-            Some(Expected::Absent) => ask.header(IF_NONE_MATCH, "*")?,
-            Some(Expected::Present) => ask.header(IF_MATCH, "*")?,
-            Some(Expected::Tag(etag)) => ask.header(IF_MATCH, etag)?,
+        request = match &write.expect {
+            None => request,
+            Some(Expected::Absent) => request.header(IF_NONE_MATCH, "*")?,
+            Some(Expected::Present) => request.header(IF_MATCH, "*")?,
+            Some(Expected::Tag(etag)) => request.header(IF_MATCH, etag)?,
         };
         if let Some(buffered) = write.buffered {
-            ask = ask.header(BUFFERED, if buffered { "true" } else { "false" })?;
+            request = request.header(BUFFERED, if buffered { "true" } else { "false" })?;
         }
         if let Some(content_type) = &write.content_type {
-            ask = ask.header(CONTENT_TYPE, content_type)?;
+            request = request.header(CONTENT_TYPE, content_type)?;
         }
         if let Some(ttl) = write.ttl_seconds {
-            ask = ask.header(TTL, &ttl.to_string())?;
+            request = request.header(TTL, &ttl.to_string())?;
         }
-        ask.body = body;
-        Ok(ask)
+        request.body = body;
+        Ok(request)
     }
 
     /// Creates an addition to a counter. Without a request id, nodes cannot detect a retry.
-    pub(crate) fn add(bucket: &str, key: &[u8], by: i64, write: &Write) -> Result<Ask, Error> {
-        let mut ask = Ask::write(Method::POST, bucket, key, write, Bytes::new())?;
-        ask.path = format!("{}?add={by}", ask.path);
+    pub(crate) fn add(bucket: &str, key: &[u8], by: i64, write: &Write) -> Result<NodeRequest, Error> {
+        let mut request = NodeRequest::write(Method::POST, bucket, key, write, Bytes::new())?;
+        request.path = format!("{}?add={by}", request.path);
         if write.request.is_none() {
-            ask.headers.remove(IDEMPOTENCY_KEY);
-            ask.once = true;
+            request.headers.remove(IDEMPOTENCY_KEY);
+            request.once = true;
         }
-        Ok(ask)
+        Ok(request)
     }
 
     /// Adds metadata. Names must be valid in HTTP headers; a value is any text on one line.
-    pub(crate) fn meta(mut self, meta: &BTreeMap<String, String>) -> Result<Ask, Error> {
+    pub(crate) fn meta(mut self, meta: &BTreeMap<String, String>) -> Result<NodeRequest, Error> {
         for (name, value) in meta {
             let header = HeaderName::try_from(format!("{META_PREFIX}{name}")).map_err(|_| {
                 Error::argument(format!(
@@ -201,26 +201,27 @@ impl Ask {
         Ok(self)
     }
 
-    pub(crate) fn hold(self, held: Duration) -> Result<Ask, Error> {
-        Ask { held, ..self }.header(HeaderName::from_static("prefer"), &format!("wait={}", held.as_secs()))
+    pub(crate) fn with_long_poll(self, long_poll: Duration) -> Result<NodeRequest, Error> {
+        NodeRequest { long_poll, ..self }
+            .header(HeaderName::from_static("prefer"), &format!("wait={}", long_poll.as_secs()))
     }
 
-    pub(crate) fn accept(self, media_type: &'static str) -> Ask {
-        let mut ask = self;
-        ask.headers.insert(ACCEPT, HeaderValue::from_static(media_type));
-        ask
+    pub(crate) fn accept(self, media_type: &'static str) -> NodeRequest {
+        let mut request = self;
+        request.headers.insert(ACCEPT, HeaderValue::from_static(media_type));
+        request
     }
 
-    fn explain(mut self, explain: bool) -> Ask {
+    fn explain(mut self, explain: bool) -> NodeRequest {
         if explain {
             self.headers.insert(EXPLAIN, HeaderValue::from_static("1"));
         }
         self
     }
 
-    pub(crate) fn consistency(mut self, consistency: Option<&str>) -> Result<Ask, Error> {
+    pub(crate) fn consistency(mut self, consistency: Option<&str>) -> Result<NodeRequest, Error> {
         if let Some(text) = consistency {
-            self.granted = timeout_in(text);
+            self.timeout = timeout_in(text);
             self = self.header(CONSISTENCY, text)?;
         }
         Ok(self)
@@ -229,8 +230,8 @@ impl Ask {
 
 /// Returns `/v1/kv/{bucket}/{key}` or a similar path. A key of any bytes is percent-encoded.
 pub(crate) fn key_path(prefix: &str, bucket: &str, key: &[u8]) -> Result<String, Error> {
-    Key::new(bucket, key).map_err(|bad| Error::argument(bad.to_string()))?;
-    Ok(format!("{prefix}/{bucket}/{}", percent_encode(key, PLAIN)))
+    Key::new(bucket, key).map_err(|error| Error::argument(error.to_string()))?;
+    Ok(format!("{prefix}/{bucket}/{}", percent_encode(key, ESCAPED)))
 }
 
 /// Moves the key of a [`key_path`] into the query if it has slashes or consists only of dots. In the path, a proxy would decode and
@@ -248,13 +249,13 @@ pub(crate) fn target(path: &str) -> String {
 
 /// Returns a path that ends with a bucket's name.
 pub(crate) fn bucket_path(prefix: &str, bucket: &str) -> Result<String, Error> {
-    gramme_core::id::check_bucket(bucket).map_err(|bad| Error::argument(bad.to_string()))?;
+    gramme_core::id::check_bucket(bucket).map_err(|error| Error::argument(error.to_string()))?;
     Ok(format!("{prefix}/{bucket}"))
 }
 
 /// Encodes any bytes as a part of a path or query.
 pub(crate) fn encoded(bytes: &[u8]) -> String {
-    percent_encode(bytes, PLAIN).to_string()
+    percent_encode(bytes, ESCAPED).to_string()
 }
 
 pub(crate) fn fresh_request_id() -> Result<RequestId, Error> {
@@ -267,7 +268,7 @@ pub(crate) fn fresh_request_id() -> Result<RequestId, Error> {
 
 /// Adds a longer timeout for a large value, unless the caller has set one. Every node that stores the value has to
 /// receive, hash and sync it, and for a large value that takes longer than the usual deadline allows.
-fn in_proportion(consistency: Option<String>, bytes: usize) -> Option<String> {
+fn with_scaled_timeout(consistency: Option<String>, bytes: usize) -> Option<String> {
     let text = consistency.as_deref().unwrap_or_default();
     if bytes <= VALUE_BYTES_DEFAULT_MAX || text.contains("timeout") {
         return consistency;
@@ -291,7 +292,7 @@ fn timeout_in(consistency: &str) -> Option<Duration> {
 
 /// The characters to percent-encode: all except RFC 3986's unreserved ones. The dot is encoded too, so that a key of "." or ".." is not
 /// treated as a path segment.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
 
 /// How many bytes of one value a modest cluster stores in a second: a value of 16 MiB gets 4 s more.
 const LARGE_BYTES_PER_S: u64 = 4 << 20;
@@ -331,17 +332,17 @@ mod tests {
         assert!(key_path("/v1/kv", "b", b"").unwrap_err().to_string().contains("empty"));
         assert!(key_path("/v1/kv", "no/slash", b"k").unwrap_err().to_string().contains("bucket name"));
         let bad = Write { content_type: Some("text/plain\r\nx: y".into()), ..Write::default() };
-        assert!(Ask::write(Method::PUT, "b", b"k", &bad, Bytes::new()).is_err());
+        assert!(NodeRequest::write(Method::PUT, "b", b"k", &bad, Bytes::new()).is_err());
     }
 
     #[test]
     fn large_values_are_given_time_in_proportion_and_small_ones_what_is_usual() {
-        let asked = |text: Option<&str>, bytes| in_proportion(text.map(str::to_string), bytes);
-        assert_eq!(asked(None, 1 << 20), None);
-        assert_eq!(asked(Some("w=all"), 10), Some("w=all".to_string()));
-        assert_eq!(asked(None, 16 << 20), Some("timeout=5000ms".to_string()));
-        assert_eq!(asked(Some("w=all"), 2 << 20), Some("w=all; timeout=1500ms".to_string()));
-        assert_eq!(asked(Some("timeout=1s"), 16 << 20), Some("timeout=1s".to_string()));
+        let scaled = |text: Option<&str>, bytes| with_scaled_timeout(text.map(str::to_string), bytes);
+        assert_eq!(scaled(None, 1 << 20), None);
+        assert_eq!(scaled(Some("w=all"), 10), Some("w=all".to_string()));
+        assert_eq!(scaled(None, 16 << 20), Some("timeout=5000ms".to_string()));
+        assert_eq!(scaled(Some("w=all"), 2 << 20), Some("w=all; timeout=1500ms".to_string()));
+        assert_eq!(scaled(Some("timeout=1s"), 16 << 20), Some("timeout=1s".to_string()));
     }
 
     #[test]

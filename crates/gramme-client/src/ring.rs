@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Default)]
 pub(crate) struct Ring {
     /// Whether the client fetches the ring at all.
-    pub(crate) is_used: bool,
+    pub(crate) is_enabled: bool,
     /// The ETag of the ring response.
     pub(crate) tag: Option<String>,
     members: Vec<Member>,
@@ -31,12 +31,12 @@ pub(crate) struct Ring {
 struct Member {
     id: String,
     base: String,
-    met: Met,
+    met: Verified,
 }
 
 /// Whether a member has responded at its address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Met {
+enum Verified {
     Never,
     /// It has, but a call to it has failed since.
     Lost,
@@ -44,50 +44,50 @@ enum Met {
 }
 
 impl Ring {
-    pub(crate) fn new(is_used: bool) -> Ring {
-        Ring { is_used, ..Ring::default() }
+    pub(crate) fn new(is_enabled: bool) -> Ring {
+        Ring { is_enabled, ..Ring::default() }
     }
 
     /// Returns whether a call should also fetch the ring, and records that it does. A client's first call never does, because many programs
     /// make only one.
     pub(crate) fn is_due(&mut self, now: Instant) -> bool {
-        let is_due = self.is_used && self.due.is_some_and(|due| now >= due);
+        let is_due = self.is_enabled && self.due.is_some_and(|due| now >= due);
         if is_due {
             self.asked = Some(now);
-            self.due = Some(now + AGE);
+            self.due = Some(now + REFRESH_INTERVAL);
         }
         self.due.get_or_insert(now);
         is_due
     }
 
     /// Schedules an early fetch, because a call has shown that the ring may be stale.
-    pub(crate) fn doubt(&mut self) {
+    pub(crate) fn mark_stale(&mut self) {
         if let (Some(asked), Some(due)) = (self.asked, self.due) {
-            self.due = Some(due.min(asked + HURRY));
+            self.due = Some(due.min(asked + REFRESH_INTERVAL_MIN));
         }
     }
 
     /// Replaces the ring with a node's response. `base_url` returns a member's address as the client uses it, or `None` if it is unusable
     /// from here. Older releases send no addresses; the ring is then empty, and the client uses any node.
-    pub(crate) fn learn(
+    pub(crate) fn update(
         &mut self,
-        told: &Json,
+        response: &Json,
         tag: Option<String>,
-        base_of: impl Fn(&str) -> Option<String>,
+        base_url: impl Fn(&str) -> Option<String>,
     ) {
         let before = std::mem::take(&mut self.members);
         let member = |json: &Json| {
             let id = json["id"].as_str()?.to_string();
-            let base = json["http"].as_str().and_then(&base_of).unwrap_or_default();
+            let base = json["http"].as_str().and_then(&base_url).unwrap_or_default();
             let known = before.iter().find(|known| known.id == id && known.base == base);
-            let met = known.map_or(Met::Never, |known| known.met);
+            let met = known.map_or(Verified::Never, |known| known.met);
             Some(Member { id, base, met })
         };
         let read = || {
-            let members = told["members"].as_array()?.iter().map(member).collect::<Option<Vec<_>>>()?;
-            let place = |place: &Json| place.as_u64().map(|at| at as usize).filter(|at| *at < members.len());
-            let places = |homes: &Json| homes.as_array()?.iter().map(place).collect::<Option<Vec<_>>>();
-            let homes = told["homes"].as_array()?.iter().map(places).collect::<Option<Vec<_>>>()?;
+            let members = response["members"].as_array()?.iter().map(member).collect::<Option<Vec<_>>>()?;
+            let index = |index: &Json| index.as_u64().map(|at| at as usize).filter(|at| *at < members.len());
+            let indexes = |homes: &Json| homes.as_array()?.iter().map(index).collect::<Option<Vec<_>>>();
+            let homes = response["homes"].as_array()?.iter().map(indexes).collect::<Option<Vec<_>>>()?;
             homes.len().is_power_of_two().then_some((members, homes))
         };
         (self.members, self.homes) = read().unwrap_or_default();
@@ -100,49 +100,52 @@ impl Ring {
     }
 
     /// Returns the addresses of the members that need to be verified.
-    pub(crate) fn strangers(&self) -> Vec<String> {
-        let strangers =
-            self.members.iter().filter(|member| member.met != Met::Now && !member.base.is_empty());
-        strangers.map(|member| member.base.clone()).collect()
+    pub(crate) fn unverified(&self) -> Vec<String> {
+        let unverified =
+            self.members.iter().filter(|member| member.met != Verified::Now && !member.base.is_empty());
+        unverified.map(|member| member.base.clone()).collect()
     }
 
     /// Records that the node with this id responded at this address.
-    pub(crate) fn meet(&mut self, base: &str, id: &str) {
+    pub(crate) fn verify(&mut self, base: &str, id: &str) {
         for member in self.members.iter_mut().filter(|member| member.base == base) {
-            member.met = if member.id == id { Met::Now } else { Met::Never };
+            member.met = if member.id == id { Verified::Now } else { Verified::Never };
         }
     }
 
     /// Records that a call to this address failed. The client prefers the other homes until the member responds to a ring request.
     pub(crate) fn lost(&mut self, base: &str) {
-        let of_it = |member: &&mut Member| member.base == base && member.met == Met::Now;
-        self.members.iter_mut().filter(of_it).for_each(|member| member.met = Met::Lost);
-        self.doubt();
+        let is_affected = |member: &&mut Member| member.base == base && member.met == Verified::Now;
+        self.members.iter_mut().filter(is_affected).for_each(|member| member.met = Verified::Lost);
+        self.mark_stale();
     }
 
     /// Records which node coordinated a write that was sent to this address. If it was a different node, the addressed one is no longer a
     /// home of the key.
     pub(crate) fn coordinated(&mut self, base: &str, id: &str) {
-        if self.members.iter().any(|member| member.met == Met::Now && member.base == base && member.id != id)
+        if self
+            .members
+            .iter()
+            .any(|member| member.met == Verified::Now && member.base == base && member.id != id)
         {
-            self.doubt();
+            self.mark_stale();
         }
     }
 
     /// Returns the addresses of all verified members.
-    pub(crate) fn met(&self) -> Vec<String> {
+    pub(crate) fn verified(&self) -> Vec<String> {
         self.members
             .iter()
-            .filter(|member| member.met == Met::Now)
+            .filter(|member| member.met == Verified::Now)
             .map(|member| member.base.clone())
             .collect()
     }
 
     /// Returns the address of a verified member.
-    pub(crate) fn base_of(&self, id: &str) -> Option<&str> {
+    pub(crate) fn address_of(&self, id: &str) -> Option<&str> {
         self.members
             .iter()
-            .find(|member| member.met == Met::Now && member.id == id)
+            .find(|member| member.met == Verified::Now && member.id == id)
             .map(|member| &*member.base)
     }
 
@@ -153,26 +156,26 @@ impl Ring {
             return Vec::new();
         }
         let homes = &self.homes[usize::from(partition_of(key, self.homes.len()).0)];
-        let that_are = |met| {
-            let homes = homes.iter().map(|&at| &self.members[at]).filter(move |home| home.met == met);
+        let homes_in = |state| {
+            let homes = homes.iter().map(|&at| &self.members[at]).filter(move |home| home.met == state);
             homes.map(|home| home.base.clone()).collect::<Vec<_>>()
         };
-        let answering = that_are(Met::Now);
-        if answering.is_empty() { that_are(Met::Lost) } else { answering }
+        let responsive = homes_in(Verified::Now);
+        if responsive.is_empty() { homes_in(Verified::Lost) } else { responsive }
     }
 }
 
 /// How long the client uses a ring before it fetches it again.
-const AGE: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between two fetches.
-const HURRY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
 
-    fn told() -> Json {
+    fn ring_json() -> Json {
         let member = |id: &str| json!({ "id": id, "http": format!("{id}:1"), "resp": null });
         json!({
             "version": 1, "partitions": 4,
@@ -183,7 +186,7 @@ mod tests {
 
     fn ring() -> Ring {
         let mut ring = Ring::new(true);
-        ring.learn(&told(), Some("tag".into()), |http| Some(http.to_string()));
+        ring.update(&ring_json(), Some("tag".into()), |http| Some(http.to_string()));
         ring
     }
 
@@ -195,19 +198,22 @@ mod tests {
     fn a_home_counts_once_it_has_answered_with_its_own_id_and_until_a_call_to_it_fails() {
         let mut ring = ring();
         assert_eq!(partition_of(&key(), 256).0, 233, "as docs/http-ring.md says");
-        assert!(ring.homes(&key()).is_empty() && ring.strangers().len() == 3);
-        ring.meet("b:1", "b");
-        ring.meet("c:1", "another");
+        assert!(ring.homes(&key()).is_empty() && ring.unverified().len() == 3);
+        ring.verify("b:1", "b");
+        ring.verify("c:1", "another");
         assert_eq!(ring.homes(&key()), ["b:1"]);
-        ring.meet("c:1", "c");
-        assert_eq!((ring.homes(&key()), ring.base_of("c")), (vec!["c:1".into(), "b:1".into()], Some("c:1")));
-        ring.learn(&told(), Some("next".into()), |http| Some(http.to_string()));
+        ring.verify("c:1", "c");
+        assert_eq!(
+            (ring.homes(&key()), ring.address_of("c")),
+            (vec!["c:1".into(), "b:1".into()], Some("c:1"))
+        );
+        ring.update(&ring_json(), Some("next".into()), |http| Some(http.to_string()));
         assert_eq!(ring.homes(&key()), ["c:1", "b:1"], "a new ring does not forget who has answered");
         ring.lost("c:1");
         assert_eq!(ring.homes(&key()), ["b:1"]);
         ring.lost("b:1");
         assert_eq!(ring.homes(&key()), ["c:1", "b:1"], "all are better than a node that is no home");
-        ring.meet("c:1", "another");
+        ring.verify("c:1", "another");
         assert_eq!(ring.homes(&key()), ["b:1"]);
     }
 
@@ -217,7 +223,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         assert!(!ring.is_due(at(0)), "a program that makes one call needs no ring");
         assert!(ring.is_due(at(1)) && !ring.is_due(at(9_000)) && ring.is_due(at(10_001)));
-        ring.doubt();
+        ring.mark_stale();
         assert!(!ring.is_due(at(11_000)) && ring.is_due(at(11_001)) && !ring.is_due(at(12_001)));
         assert!(!Ring::new(false).is_due(at(0)) && !Ring::new(false).is_due(at(60_000)));
     }
@@ -227,12 +233,12 @@ mod tests {
         let (mut ring, now) = (ring(), Instant::now());
         ring.is_due(now);
         ring.is_due(now);
-        ring.meet("a:1", "a");
+        ring.verify("a:1", "a");
         ring.coordinated("a:1", "a");
         ring.coordinated("balancer:1", "b");
-        assert!(!ring.is_due(now + HURRY));
+        assert!(!ring.is_due(now + REFRESH_INTERVAL_MIN));
         ring.coordinated("a:1", "b");
-        assert!(ring.is_due(now + HURRY));
+        assert!(ring.is_due(now + REFRESH_INTERVAL_MIN));
     }
 
     #[test]
@@ -240,11 +246,11 @@ mod tests {
         let older = json!({ "partitions": 1, "members": [{ "id": "a", "name": "n1" }], "homes": [[0]] });
         let odd = json!({ "members": [{ "id": "a", "http": "a:1" }], "homes": [[0], [0], [0]] });
         let beyond = json!({ "members": [{ "id": "a", "http": "a:1" }], "homes": [[1]] });
-        for told in [older, odd, beyond, json!({ "detail": "no" }), Json::Null] {
+        for response in [older, odd, beyond, json!({ "detail": "no" }), Json::Null] {
             let mut ring = ring();
-            ring.meet("a:1", "a");
-            ring.learn(&told, Some("tag".into()), |http| Some(http.to_string()));
-            assert!(ring.homes(&key()).is_empty() && ring.strangers().is_empty(), "{told}");
+            ring.verify("a:1", "a");
+            ring.update(&response, Some("tag".into()), |http| Some(http.to_string()));
+            assert!(ring.homes(&key()).is_empty() && ring.unverified().is_empty(), "{response}");
         }
     }
 }

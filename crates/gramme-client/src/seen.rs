@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 /// The contexts of the keys that a session most recently read or wrote, newest last. A key is named by the end of its path, such as
 /// `carts/ann`.
 #[derive(Debug, Default)]
-pub(crate) struct Seen(VecDeque<(String, String)>);
+pub(crate) struct RecentContexts(VecDeque<(String, String)>);
 
-impl Seen {
+impl RecentContexts {
     /// Parses a token, and skips invalid parts: the text may come from a cookie, which can contain anything.
-    pub(crate) fn of(token: &str) -> Seen {
-        let mut seen = Seen::default();
+    pub(crate) fn parse(token: &str) -> RecentContexts {
+        let mut contexts = RecentContexts::default();
         for (key, context) in token.split('&').filter_map(|part| part.split_once('=')) {
             let is_plain = |text: &str, others: &str| {
                 !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
@@ -19,10 +19,10 @@ impl Seen {
                 .split_once('/')
                 .is_some_and(|(bucket, key)| is_plain(bucket, "_-.") && is_plain(key, "_-~%"));
             if is_key && is_plain(context, "_-") {
-                seen.note(key, context);
+                contexts.insert(key, context);
             }
         }
-        seen
+        contexts
     }
 
     /// Returns the contexts as text. If it would be too long for a cookie, the oldest are left out.
@@ -45,7 +45,7 @@ impl Seen {
         self.0.iter().find(|(known, _)| known == key).map(|(_, context)| &**context)
     }
 
-    pub(crate) fn note(&mut self, key: &str, context: &str) {
+    pub(crate) fn insert(&mut self, key: &str, context: &str) {
         self.forget(key);
         self.0.push_back((key.to_string(), context.to_string()));
         if self.0.len() > KEYS_MAX {
@@ -69,15 +69,15 @@ mod tests {
 
     #[test]
     fn a_token_has_the_latest_keys_and_goes_on_elsewhere() {
-        let mut seen = Seen::default();
-        (0..20).for_each(|at| seen.note(&format!("carts/u{at}"), &format!("c{at}")));
-        seen.note("carts/u4", "newer");
-        let other = Seen::of(&seen.token());
+        let mut contexts = RecentContexts::default();
+        (0..20).for_each(|at| contexts.insert(&format!("carts/u{at}"), &format!("c{at}")));
+        contexts.insert("carts/u4", "newer");
+        let other = RecentContexts::parse(&contexts.token());
         assert_eq!((other.get("carts/u3"), other.get("carts/u4")), (None, Some("newer")));
-        assert_eq!(other.token(), seen.token());
-        assert!(seen.token().ends_with("&carts/u19=c19&carts/u4=newer"), "{}", seen.token());
-        seen.note("carts/long", &"x".repeat(TOKEN_MAX - 30));
-        assert_eq!(Seen::of(&seen.token()).0.len(), 2);
+        assert_eq!(other.token(), contexts.token());
+        assert!(contexts.token().ends_with("&carts/u19=c19&carts/u4=newer"), "{}", contexts.token());
+        contexts.insert("carts/long", &"x".repeat(TOKEN_MAX - 30));
+        assert_eq!(RecentContexts::parse(&contexts.token()).0.len(), 2);
     }
 
     #[test]
@@ -85,8 +85,8 @@ mod tests {
         for odd in
             ["", "&&", "carts=x", "carts/ann", "carts/ann=", "carts/ann=x y", "a/b/c=x", "\r\n/a=b", "ä/b=c"]
         {
-            assert_eq!(Seen::of(odd).token(), "", "{odd}");
+            assert_eq!(RecentContexts::parse(odd).token(), "", "{odd}");
         }
-        assert_eq!(Seen::of("odd&carts/a%2Fb=x-_1&=").get("carts/a%2Fb"), Some("x-_1"));
+        assert_eq!(RecentContexts::parse("odd&carts/a%2Fb=x-_1&=").get("carts/a%2Fb"), Some("x-_1"));
     }
 }

@@ -1,31 +1,31 @@
 //! Sends key requests through the client's session, if it has one. A session's reads require a state that includes what the user has seen.
 
-use crate::answer::Answer;
+use crate::answer::NodeResponse;
 use crate::client::Client;
 use crate::error::Error;
 use crate::problem::{Problem, refusal};
-use crate::request::{Ask, CONTEXT, KV, MIN};
-use crate::seen::Seen;
+use crate::request::{CONTEXT, KV, MIN, NodeRequest};
+use crate::seen::RecentContexts;
 use crate::value::text;
 use hyper::{Method, StatusCode};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The contexts that a client's session has seen, or `None` for a client without a session.
 #[derive(Clone, Default)]
-pub(crate) struct Session(Option<Arc<Mutex<Seen>>>);
+pub(crate) struct Session(Option<Arc<Mutex<RecentContexts>>>);
 
 impl Session {
-    fn seen(&self) -> Option<MutexGuard<'_, Seen>> {
-        self.0.as_ref().map(|seen| seen.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
+    fn contexts(&self) -> Option<MutexGuard<'_, RecentContexts>> {
+        self.0.as_ref().map(|contexts| contexts.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
     }
 
     pub(crate) fn is_some(&self) -> bool {
         self.0.is_some()
     }
 
-    fn note(&self, ask: &Ask, answer: &Answer) {
-        if let (Some(mut seen), Some(context)) = (self.seen(), text(&answer.headers, CONTEXT)) {
-            seen.note(name_of(ask), &context);
+    fn record(&self, request: &NodeRequest, response: &NodeResponse) {
+        if let (Some(mut contexts), Some(context)) = (self.contexts(), text(&response.headers, CONTEXT)) {
+            contexts.insert(name_of(request), &context);
         }
     }
 }
@@ -35,58 +35,59 @@ impl Client {
     /// another process or from the Python client, or is `""` for a new session. Keys that the session has not read or written recently are
     /// read as usual.
     pub fn session(&self, token: &str) -> Client {
-        let seen = Arc::new(Mutex::new(Seen::of(token)));
-        Client { exchange: self.exchange.clone(), session: Session(Some(seen)) }
+        let contexts = Arc::new(Mutex::new(RecentContexts::parse(token)));
+        Client { exchange: self.exchange.clone(), session: Session(Some(contexts)) }
     }
 
     /// Returns the session's contexts for the last 16 keys that it read or wrote, as text that fits in a cookie. Empty if the client has no
     /// session.
     pub fn session_token(&self) -> String {
-        self.session.seen().map_or_else(String::new, |seen| seen.token())
+        self.session.contexts().map_or_else(String::new, |contexts| contexts.token())
     }
 
     /// Sends a read of a key.
-    pub(crate) async fn read(&self, mut ask: Ask) -> Result<Answer, Error> {
-        let seen = self.session.seen().and_then(|seen| seen.get(name_of(&ask)).map(str::to_string));
-        let least = seen.filter(|_| !ask.headers.contains_key(MIN));
-        if let Some(least) = &least {
-            ask = ask.header(MIN, least)?;
+    pub(crate) async fn read(&self, mut request: NodeRequest) -> Result<NodeResponse, Error> {
+        let context =
+            self.session.contexts().and_then(|context| context.get(name_of(&request)).map(str::to_string));
+        let min = context.filter(|_| !request.headers.contains_key(MIN));
+        if let Some(min) = &min {
+            request = request.header(MIN, min)?;
         }
-        let mut answer = self.exchange.call(&ask).await?;
+        let mut response = self.exchange.call(&request).await?;
         // The session token may come from another cluster.
-        if least.is_some()
-            && answer.status == StatusCode::BAD_REQUEST
-            && Problem::of(&answer).what == "bad_context"
+        if min.is_some()
+            && response.status == StatusCode::BAD_REQUEST
+            && Problem::from_response(&response).kind == "bad_context"
         {
-            if let Some(mut seen) = self.session.seen() {
-                seen.forget(name_of(&ask));
+            if let Some(mut contexts) = self.session.contexts() {
+                contexts.forget(name_of(&request));
             }
-            ask.headers.remove(MIN);
-            answer = self.exchange.call(&ask).await?;
+            request.headers.remove(MIN);
+            response = self.exchange.call(&request).await?;
         }
-        self.session.note(&ask, &answer);
-        Ok(answer)
+        self.session.record(&request, &response);
+        Ok(response)
     }
 
     /// Sends a write of a key. Deleting a missing key is not an error.
-    pub(crate) async fn write(&self, ask: Ask) -> Result<Answer, Error> {
-        let error = match self.exchange.call(&ask).await {
-            Ok(answer)
-                if answer.status.is_success()
-                    || answer.status == StatusCode::NOT_FOUND && ask.method == Method::DELETE =>
+    pub(crate) async fn write(&self, request: NodeRequest) -> Result<NodeResponse, Error> {
+        let error = match self.exchange.call(&request).await {
+            Ok(response)
+                if response.status.is_success()
+                    || response.status == StatusCode::NOT_FOUND && request.method == Method::DELETE =>
             {
-                self.session.note(&ask, &answer);
-                return Ok(answer);
+                self.session.record(&request, &response);
+                return Ok(response);
             }
-            Ok(answer) => refusal(&answer),
+            Ok(response) => refusal(&response),
             Err(error) => error,
         };
-        Err(error.with_again(self, ask))
+        Err(error.with_write(self, request))
     }
 }
 
 /// Returns the end of a key's path, such as `carts/ann`.
-fn name_of(ask: &Ask) -> &str {
-    let path = ask.path.split('?').next().unwrap_or_default();
+fn name_of(request: &NodeRequest) -> &str {
+    let path = request.path.split('?').next().unwrap_or_default();
     path.strip_prefix(KV).map_or("", |rest| rest.trim_start_matches('/'))
 }

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::Error;
 use crate::problem::refusal;
-use crate::request::{Ask, bucket_path};
+use crate::request::{NodeRequest, bucket_path};
 use hyper::{Method, StatusCode};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ pub(crate) struct Settings(Mutex<BTreeMap<String, (Instant, Rules)>>);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// The bucket keeps concurrent values.
-    pub(crate) keeps_all: bool,
+    pub(crate) keeps_siblings: bool,
     /// The bucket is last-write-wins.
-    pub(crate) keeps_last: bool,
+    pub(crate) is_lww: bool,
     pub(crate) requires_context: bool,
 }
 
 impl Settings {
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Rules)>> {
+    fn cache(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Rules)>> {
         self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }
@@ -33,43 +33,44 @@ impl Settings {
 impl Client {
     /// Returns how a bucket treats writes, from the cache if that is fresh.
     pub(crate) async fn rules(&self, bucket: &str) -> Result<Rules, Error> {
-        let known = self.exchange.settings.known().get(bucket).copied();
-        if let Some((_, rules)) = known.filter(|(since, _)| since.elapsed() < AGE) {
+        let cached = self.exchange.settings.cache().get(bucket).copied();
+        if let Some((_, rules)) = cached.filter(|(since, _)| since.elapsed() < CACHE_TTL) {
             return Ok(rules);
         }
-        let rules = match (self.ask_rules(bucket).await, known) {
+        let rules = match (self.fetch_rules(bucket).await, cached) {
             (Ok(rules), _) => rules,
             // Settings hardly ever change.
             (Err(error), Some((_, rules))) if error.is_retryable() => rules,
             (Err(error), _) => return Err(error),
         };
-        let mut all = self.exchange.settings.known();
-        if all.len() >= BUCKETS_MAX {
-            all.clear();
+        let mut cache = self.exchange.settings.cache();
+        if cache.len() >= BUCKETS_MAX {
+            cache.clear();
         }
-        all.insert(bucket.to_string(), (Instant::now(), rules));
+        cache.insert(bucket.to_string(), (Instant::now(), rules));
         Ok(rules)
     }
 
-    async fn ask_rules(&self, bucket: &str) -> Result<Rules, Error> {
-        let answer = self.exchange.call(&Ask::new(Method::GET, bucket_path("/v1/buckets", bucket)?)).await?;
-        if answer.status == StatusCode::FORBIDDEN {
+    async fn fetch_rules(&self, bucket: &str) -> Result<Rules, Error> {
+        let response =
+            self.exchange.call(&NodeRequest::new(Method::GET, bucket_path("/v1/buckets", bucket)?)).await?;
+        if response.status == StatusCode::FORBIDDEN {
             return Ok(Rules::default());
         }
-        if !answer.status.is_success() {
-            return Err(refusal(&answer).of_read());
+        if !response.status.is_success() {
+            return Err(refusal(&response).for_read());
         }
-        let told: Json = serde_json::from_slice(&answer.body)
-            .map_err(|why| Error::not_understood(&answer.node, why).of_read())?;
+        let json: Json = serde_json::from_slice(&response.body)
+            .map_err(|error| Error::not_understood(&response.node, error).for_read())?;
         Ok(Rules {
-            keeps_all: told["mode"] == "siblings",
-            keeps_last: told["mode"] == "lww",
-            requires_context: told["require_context"] == true,
+            keeps_siblings: json["mode"] == "siblings",
+            is_lww: json["mode"] == "lww",
+            requires_context: json["require_context"] == true,
         })
     }
 }
 
 /// How long cached settings are used.
-const AGE: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 /// How many buckets the client remembers.
 const BUCKETS_MAX: usize = 1000;

@@ -25,9 +25,9 @@ pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<Cl
             let found = rustls_native_certs::load_native_certs();
             let (added, _) = roots.add_parsable_certificates(found.certs);
             if added == 0 {
-                let why = found.errors.first().map(|e| format!(" ({e})")).unwrap_or_default();
+                let detail = found.errors.first().map(|e| format!(" ({e})")).unwrap_or_default();
                 return Err(Error::argument(format!(
-                    "this system knows no authorities{why}: give the one that signed the nodes' certificates ({GIVE})"
+                    "this system knows no authorities{detail}: give the one that signed the nodes' certificates ({CA_OPTIONS})"
                 )));
             }
         }
@@ -45,9 +45,9 @@ pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<Cl
 }
 
 fn add(roots: &mut RootCertStore, authority: &Authority) -> Result<(), Error> {
-    let bad = |why: String| {
+    let bad = |reason: String| {
         Error::argument(format!(
-            "{} is no authority's certificate ({why}): give a PEM file such as ca.pem",
+            "{} is no authority's certificate ({reason}): give a PEM file such as ca.pem",
             authority.source
         ))
     };
@@ -58,7 +58,7 @@ fn add(roots: &mut RootCertStore, authority: &Authority) -> Result<(), Error> {
 }
 
 /// If `error` is a TLS failure, explains it and says what to do.
-pub(crate) fn fault(error: &io::Error) -> Option<String> {
+pub(crate) fn explain_error(error: &io::Error) -> Option<String> {
     let mut error = error;
     let fault = loop {
         let inner = error.get_ref()?;
@@ -73,16 +73,16 @@ pub(crate) fn fault(error: &io::Error) -> Option<String> {
     };
     Some(match fault {
         rustls::Error::InvalidMessage(_) => NO_TLS.to_string(),
-        rustls::Error::InvalidCertificate(fault) => of_certificate(fault),
+        rustls::Error::InvalidCertificate(fault) => explain_certificate_error(fault),
         other => format!("TLS failed: {other}"),
     })
 }
 
-fn of_certificate(fault: &CertificateError) -> String {
+fn explain_certificate_error(fault: &CertificateError) -> String {
     use CertificateError::*;
     match fault {
         UnknownIssuer | BadSignature => format!(
-            "its certificate was signed by an authority that is not known here: give that authority's certificate ({GIVE})"
+            "its certificate was signed by an authority that is not known here: give that authority's certificate ({CA_OPTIONS})"
         ),
         NotValidForNameContext { expected, presented } => format!(
             "its certificate is not for {}, but for {}: use a name or address that it is for",
@@ -110,7 +110,7 @@ fn plain_name(name: &str) -> &str {
 
 const NO_TLS: &str = "it does not take TLS at this port: write http:// in place of https://, or see [tls] and tls.clients in the node's settings";
 /// How to supply a CA, for error messages.
-const GIVE: &str = "`--ca FILE` or GRAMME_CA for `gramme`, `ca_file` in a program";
+const CA_OPTIONS: &str = "`--ca FILE` or GRAMME_CA for `gramme`, `ca_file` in a program";
 
 #[cfg(test)]
 mod tests {
@@ -126,7 +126,7 @@ mod tests {
     fn a_person_reads_what_is_wrong_with_a_certificate() {
         let expected = ServerName::try_from("n2.example").unwrap();
         let presented = vec!["DnsName(\"n1.example\")".to_string(), "IpAddress(10.0.0.1)".to_string()];
-        for (fault, words) in [
+        for (fault, fragment) in [
             (CertificateError::UnknownIssuer, "an authority that is not known here"),
             (CertificateError::Expired, "has ended"),
             (CertificateError::NotValidYet, "not valid yet"),
@@ -136,12 +136,12 @@ mod tests {
             ),
         ] {
             let fault = rustls::Error::InvalidCertificate(fault);
-            let said = super::fault(&wrapped(fault, io::ErrorKind::InvalidData)).unwrap();
-            assert!(said.contains(words), "{said}");
+            let message = super::explain_error(&wrapped(fault, io::ErrorKind::InvalidData)).unwrap();
+            assert!(message.contains(fragment), "{message}");
         }
         let closed = wrapped("tls handshake eof", io::ErrorKind::UnexpectedEof);
-        assert!(super::fault(&closed).unwrap().contains("write http://"));
-        assert_eq!(super::fault(&io::Error::other("something else")), None);
+        assert!(super::explain_error(&closed).unwrap().contains("write http://"));
+        assert_eq!(super::explain_error(&io::Error::other("something else")), None);
     }
 
     #[test]

@@ -5,8 +5,8 @@ use crate::client::Client;
 use crate::error::{Error, Kind};
 use crate::follow::States;
 use crate::list::{List, Listing};
-use crate::request::{Ask, Expected, Read, Write};
-use crate::value::{ContextToken, Got, Sibling, Siblings, context_of, lone};
+use crate::request::{Expected, NodeRequest, Read, Write};
+use crate::value::{ContextToken, Got, Sibling, Siblings, context_of, to_sibling};
 use bytes::Bytes;
 use gramme_core::Outcome;
 use hyper::Method;
@@ -81,8 +81,8 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         let body = self.encode(key, value)?;
         let rules = self.client.rules(&self.name).await?;
         // Otherwise the node replaces what it finds.
-        let context = match rules.keeps_all || rules.requires_context {
-            true => self.look(key).await?.0,
+        let context = match rules.keeps_siblings || rules.requires_context {
+            true => self.head(key).await?.0,
             false => None,
         };
         self.write(key, body, context).await
@@ -109,7 +109,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         change: impl FnOnce(Option<T>) -> Option<T>,
     ) -> Result<Option<T>, Error> {
         let key = key.as_ref();
-        if self.merge.is_some() && self.client.rules(&self.name).await?.keeps_last {
+        if self.merge.is_some() && self.client.rules(&self.name).await?.is_lww {
             let name = &self.name;
             return Err(Error::argument(format!(
                 "the bucket {name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type `gramme bucket set {name} mode=siblings`, or give no merge function"
@@ -142,11 +142,11 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         let key = key.as_ref();
         let mut context = None;
         if self.client.session.is_some() || self.client.rules(&self.name).await?.requires_context {
-            let (seen, has_value) = self.look(key).await?;
+            let (current, has_value) = self.head(key).await?;
             if !has_value {
                 return Ok(false);
             }
-            context = seen;
+            context = current;
         }
         let write = Write { context, consistency: self.consistency.clone(), ..Write::default() };
         Ok(self.client.delete(&self.name, key, &write).await?.is_some())
@@ -172,13 +172,13 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     }
 
     /// Returns the key's current context, and whether it has a value.
-    async fn look(&self, key: &[u8]) -> Result<(Option<ContextToken>, bool), Error> {
+    async fn head(&self, key: &[u8]) -> Result<(Option<ContextToken>, bool), Error> {
         let read = Read { consistency: self.consistency.clone(), ..Read::default() };
-        let answer = self.client.read(Ask::read(Method::HEAD, &self.name, key, &read)?).await?;
-        match answer.status.as_u16() {
-            404 => Ok((context_of(&answer).ok(), false)),
-            200 | 409 => Ok((Some(context_of(&answer).map_err(Error::of_read)?), true)),
-            _ => Err(crate::problem::refusal(&answer).of_read()),
+        let response = self.client.read(NodeRequest::read(Method::HEAD, &self.name, key, &read)?).await?;
+        match response.status.as_u16() {
+            404 => Ok((context_of(&response).ok(), false)),
+            200 | 409 => Ok((Some(context_of(&response).map_err(Error::for_read)?), true)),
+            _ => Err(crate::problem::refusal(&response).for_read()),
         }
     }
 
@@ -199,7 +199,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     fn merged(&self, key: &[u8], got: &Got) -> Result<Option<T>, Error> {
         match got {
             Got::Missing | Got::Deleted(_) => Ok(None),
-            Got::One(value) => self.join(key, &value.context, &[lone(value)]),
+            Got::One(value) => self.join(key, &value.context, &[to_sibling(value)]),
             Got::Siblings(several) => self.join(key, &several.context, &several.siblings),
         }
     }
@@ -215,7 +215,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         if let (None, 2..) = (&self.merge, bodies.len()) {
             let detail = format!(
                 "{} has {} values: give its bucket a merge function, or choose one of them and replace them with it. If the last value should win, type `gramme bucket set {} mode=lww`",
-                self.place(key),
+                self.display_key(key),
                 bodies.len(),
                 self.name
             );
@@ -223,35 +223,38 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
             let error = Error::new(Kind::Refused, detail, Outcome::NotApplied, None);
             return Err(Error { siblings: Some(Arc::new(siblings)), ..error });
         }
-        let mut whole = None;
+        let mut merged = None;
         for body in bodies {
             let value = self.decode(key, body)?;
-            whole = Some(match (whole, &self.merge) {
+            merged = Some(match (merged, &self.merge) {
                 (Some(before), Some(merge)) => merge(before, value),
                 _ => value,
             });
         }
-        Ok(whole)
+        Ok(merged)
     }
 
     fn encode(&self, key: &[u8], value: &T) -> Result<Bytes, Error> {
-        serde_json::to_vec(value).map(Bytes::from).map_err(|why| {
-            Error::argument(format!("the value of {} cannot be written as JSON: {why}", self.place(key)))
+        serde_json::to_vec(value).map(Bytes::from).map_err(|error| {
+            Error::argument(format!(
+                "the value of {} cannot be written as JSON: {error}",
+                self.display_key(key)
+            ))
         })
     }
 
     fn decode(&self, key: &[u8], body: &[u8]) -> Result<T, Error> {
-        serde_json::from_slice(body).map_err(|why| {
+        serde_json::from_slice(body).map_err(|error| {
             let shown = String::from_utf8_lossy(&body[..body.len().min(SHOWN_BYTES)]).into_owned();
             let detail = format!(
-                "{} holds {shown:?}, which is no JSON of the bucket's type ({why}): read its bytes with Client::get",
-                self.place(key)
+                "{} holds {shown:?}, which is no JSON of the bucket's type ({error}): read its bytes with Client::get",
+                self.display_key(key)
             );
             Error::new(Kind::NotUnderstood, detail, Outcome::NotApplied, None)
         })
     }
 
-    fn place(&self, key: &[u8]) -> String {
+    fn display_key(&self, key: &[u8]) -> String {
         match std::str::from_utf8(key) {
             Ok(text) => format!("{}/{}", self.name, text.escape_debug()),
             Err(_) => format!("{}/{}", self.name, key.escape_ascii()),

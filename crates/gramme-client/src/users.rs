@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::request::Ask;
+use crate::request::NodeRequest;
 use gramme_core::gossip::user::is_user_name;
 use hyper::Method;
 use serde_json::Value as Json;
@@ -11,51 +11,51 @@ use std::time::Duration;
 impl Client {
     /// Returns all users; see docs/http-operators.md.
     pub async fn users(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, USERS.to_string())).await
+        self.json(&NodeRequest::new(Method::GET, USERS.to_string())).await
     }
 
     /// Returns all users with their full token hashes, for a backup; see docs/http-operators.md.
     pub async fn users_to_save(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, format!("{USERS}?tokens=whole"))).await
+        self.json(&NodeRequest::new(Method::GET, format!("{USERS}?tokens=whole"))).await
     }
 
     /// Restores users from a list that [`Client::users_to_save`] returned. Users that the cluster has, or has removed, are left unchanged.
     /// Returns the names of the added and the unchanged ones; see docs/http-operators.md.
     pub async fn restore_users(&self, users: &[Json]) -> Result<Json, Error> {
         let body = serde_json::json!({ "users": users });
-        self.json(&patient(Ask::object(Method::POST, USERS.to_string(), &body)?)).await
+        self.json(&with_long_timeout(NodeRequest::json(Method::POST, USERS.to_string(), &body)?)).await
     }
 
     /// Returns a user.
     pub async fn user(&self, name: &str) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, path(name)?)).await
+        self.json(&NodeRequest::new(Method::GET, path(name)?)).await
     }
 
     /// Adds or changes a user, and returns the user; see docs/http-operators.md. If the change requests a token, the response includes it.
     pub async fn change_user(&self, name: &str, change: &Json) -> Result<Json, Error> {
-        self.json(&patient(Ask::object(Method::POST, path(name)?, change)?)).await
+        self.json(&with_long_timeout(NodeRequest::json(Method::POST, path(name)?, change)?)).await
     }
 
     /// Removes a user.
     pub async fn remove_user(&self, name: &str) -> Result<Json, Error> {
-        self.json(&patient(Ask::new(Method::POST, path(name)? + "/remove"))).await
+        self.json(&with_long_timeout(NodeRequest::new(Method::POST, path(name)? + "/remove"))).await
     }
 
     /// Returns which releases the nodes run, and which formats the cluster uses; see docs/http-operators.md.
     pub async fn upgrade_status(&self) -> Result<Json, Error> {
-        self.json(&Ask::new(Method::GET, UPGRADE.to_string())).await
+        self.json(&NodeRequest::new(Method::GET, UPGRADE.to_string())).await
     }
 
     /// Switches the cluster to the newest release's formats. Returns the same as [`Client::upgrade_status`].
     pub async fn upgrade(&self) -> Result<Json, Error> {
-        self.json(&patient(Ask::new(Method::POST, UPGRADE.to_string()))).await
+        self.json(&with_long_timeout(NodeRequest::new(Method::POST, UPGRADE.to_string()))).await
     }
 }
 
 /// Sets a long timeout, so that the client does not hedge. If two nodes changed a user concurrently, only one change would survive.
-fn patient(mut ask: Ask) -> Ask {
-    ask.granted = Some(CHANGE_TIME);
-    ask
+fn with_long_timeout(mut request: NodeRequest) -> NodeRequest {
+    request.timeout = Some(CHANGE_TIMEOUT);
+    request
 }
 
 fn path(name: &str) -> Result<String, Error> {
@@ -70,4 +70,4 @@ fn path(name: &str) -> Result<String, Error> {
 const USERS: &str = "/v1/users";
 const UPGRADE: &str = "/v1/cluster/upgrade";
 /// How long a node may take to store a change.
-const CHANGE_TIME: Duration = Duration::from_secs(15);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);

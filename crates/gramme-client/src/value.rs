@@ -1,6 +1,6 @@
 //! The values that calls return.
 
-use crate::answer::Answer;
+use crate::answer::NodeResponse;
 use crate::error::Error;
 use crate::problem::refusal;
 use crate::request::{ACKS, CONTEXT, EXPLAIN, NODE, REQUEST_ID};
@@ -33,8 +33,8 @@ impl ContextToken {
         &self.text
     }
 
-    fn of(answer: &Answer, text: impl Into<String>) -> ContextToken {
-        ContextToken { text: text.into(), node: self::text(&answer.headers, NODE) }
+    fn from_response(response: &NodeResponse, text: impl Into<String>) -> ContextToken {
+        ContextToken { text: text.into(), node: self::text(&response.headers, NODE) }
     }
 }
 
@@ -149,37 +149,37 @@ pub struct Via {
 }
 
 impl Via {
-    pub(crate) fn of(answer: &Answer) -> Via {
-        let explain = answer.headers.get_all(EXPLAIN).iter();
+    pub(crate) fn from_response(response: &NodeResponse) -> Via {
+        let explain = response.headers.get_all(EXPLAIN).iter();
         Via {
-            node: answer.node.clone(),
-            retried: answer.retried,
-            etag: text(&answer.headers, hyper::header::ETAG),
-            acks: text(&answer.headers, ACKS),
-            request: text(&answer.headers, REQUEST_ID),
+            node: response.node.clone(),
+            retried: response.retried,
+            etag: text(&response.headers, hyper::header::ETAG),
+            acks: text(&response.headers, ACKS),
+            request: text(&response.headers, REQUEST_ID),
             explain: explain.filter_map(|line| line.to_str().ok()).map(str::to_string).collect(),
         }
     }
 }
 
 /// Parses a response whose body is the value itself.
-pub(crate) fn one(answer: Answer) -> Result<Got, Error> {
-    let context = context_of(&answer)?;
-    let meta = answer.headers.iter().filter_map(|(name, value)| {
+pub(crate) fn parse_value(response: NodeResponse) -> Result<Got, Error> {
+    let context = context_of(&response)?;
+    let meta = response.headers.iter().filter_map(|(name, value)| {
         let name = name.as_str().strip_prefix(META_PREFIX)?;
         Some((name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
     });
     Ok(Got::One(Value {
         meta: meta.collect(),
-        content_type: text(&answer.headers, CONTENT_TYPE).unwrap_or_else(|| OCTETS.to_string()),
+        content_type: text(&response.headers, CONTENT_TYPE).unwrap_or_else(|| OCTETS.to_string()),
         context,
-        bytes: answer.body,
+        bytes: response.body,
     }))
 }
 
 /// Converts a single value to a sibling, for code that takes several. Its id, time and node are empty, because nodes send those only with
 /// multiple siblings.
-pub(crate) fn lone(value: &Value) -> Sibling {
+pub(crate) fn to_sibling(value: &Value) -> Sibling {
     Sibling {
         id: String::new(),
         bytes: Some(value.bytes.clone()),
@@ -191,32 +191,32 @@ pub(crate) fn lone(value: &Value) -> Sibling {
 }
 
 /// Parses the JSON form, `{context, siblings: [..]}`, which nodes send with status 409 or on request.
-pub(crate) fn siblings(answer: &Answer) -> Result<Siblings, Error> {
+pub(crate) fn siblings(response: &NodeResponse) -> Result<Siblings, Error> {
     let json: Json =
-        serde_json::from_slice(&answer.body).map_err(|e| Error::not_understood(&answer.node, e))?;
+        serde_json::from_slice(&response.body).map_err(|e| Error::not_understood(&response.node, e))?;
     let several = || {
-        let context = ContextToken::of(answer, json["context"].as_str()?);
+        let context = ContextToken::from_response(response, json["context"].as_str()?);
         let siblings = json["siblings"].as_array()?.iter().map(sibling).collect::<Option<Vec<_>>>()?;
         Some(Siblings { context, siblings })
     };
-    several().ok_or_else(|| Error::not_understood(&answer.node, "no context and siblings in it"))
+    several().ok_or_else(|| Error::not_understood(&response.node, "no context and siblings in it"))
 }
 
 pub(crate) fn sibling(json: &Json) -> Option<Sibling> {
     let deleted = json["deleted"].as_bool().unwrap_or(false);
-    let words = |key: &str| match &json[key] {
+    let field = |key: &str| match &json[key] {
         Json::String(text) => text.clone(),
         Json::Null => String::new(),
         other => other.to_string(),
     };
     let meta = json["meta"].as_object().into_iter().flatten();
     Some(Sibling {
-        id: words("id"),
+        id: field("id"),
         bytes: if deleted { None } else { Some(bytes_under(json, "text", "base64")?) },
         content_type: json["content_type"].as_str().unwrap_or(OCTETS).to_string(),
         meta: meta.map(|(k, v)| (k.clone(), v.as_str().unwrap_or_default().to_string())).collect(),
-        time: words("time"),
-        node: words("node"),
+        time: field("time"),
+        node: field("node"),
     })
 }
 
@@ -233,10 +233,10 @@ fn bytes_under(json: &Json, text: &str, encoded: &str) -> Option<Bytes> {
     }
 }
 
-pub(crate) fn context_of(answer: &Answer) -> Result<ContextToken, Error> {
-    text(&answer.headers, CONTEXT)
-        .map(|token| ContextToken::of(answer, token))
-        .ok_or_else(|| Error::not_understood(&answer.node, "it has no Gramme-Context"))
+pub(crate) fn context_of(response: &NodeResponse) -> Result<ContextToken, Error> {
+    text(&response.headers, CONTEXT)
+        .map(|token| ContextToken::from_response(response, token))
+        .ok_or_else(|| Error::not_understood(&response.node, "it has no Gramme-Context"))
 }
 
 pub(crate) fn text(headers: &HeaderMap, name: HeaderName) -> Option<String> {
@@ -244,14 +244,14 @@ pub(crate) fn text(headers: &HeaderMap, name: HeaderName) -> Option<String> {
 }
 
 /// Parses the response to a read of a key.
-pub(crate) fn got_of(answer: Answer) -> Result<Got, Error> {
-    let got = match answer.status {
-        StatusCode::OK => one(answer),
-        StatusCode::CONFLICT => siblings(&answer).map(Got::Siblings),
-        StatusCode::NOT_FOUND => Ok(context_of(&answer).map_or(Got::Missing, Got::Deleted)),
-        _ => Err(refusal(&answer)),
+pub(crate) fn parse_read(response: NodeResponse) -> Result<Got, Error> {
+    let got = match response.status {
+        StatusCode::OK => parse_value(response),
+        StatusCode::CONFLICT => siblings(&response).map(Got::Siblings),
+        StatusCode::NOT_FOUND => Ok(context_of(&response).map_or(Got::Missing, Got::Deleted)),
+        _ => Err(refusal(&response)),
     };
-    got.map_err(Error::of_read)
+    got.map_err(Error::for_read)
 }
 
 pub(crate) const META_PREFIX: &str = "gramme-meta-";

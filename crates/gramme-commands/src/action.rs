@@ -28,11 +28,11 @@ pub enum Access {
 
 /// How much of its keys a command must read before it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Looks {
+pub enum ReadMode {
     /// Nothing: it writes regardless of the current values.
     Nothing,
     /// Whether they exist. Without locks it first runs on the assumption that they do not, which saves a read.
-    Hopes,
+    AssumeAbsent,
     Presence,
     Values,
     /// Whatever it discovers as it runs, possibly including undeclared keys. Scripts work this way.
@@ -50,18 +50,18 @@ pub enum Action {
     /// The blocking form of another action. If its reply is null, the client waits until the timeout, or forever if there is none.
     Wait(Option<Duration>, Box<Action>),
     /// Runs a closure on the draft.
-    Run { looks: Looks, access: Access, run: Box<dyn Fn(&mut Draft<'_>) -> Reply> },
+    Run { read_mode: ReadMode, access: Access, run: Box<dyn Fn(&mut Draft<'_>) -> Reply> },
 }
 
 impl Action {
     /// Creates the action of a read-only command.
-    pub(crate) fn look(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
-        Action::Run { looks: Looks::Values, access: Access::Read, run: Box::new(run) }
+    pub(crate) fn read_only(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
+        Action::Run { read_mode: ReadMode::Values, access: Access::Read, run: Box::new(run) }
     }
 
     /// Creates the action of a read-modify-write command.
     pub(crate) fn change(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
-        Action::Run { looks: Looks::Values, access: Access::Write, run: Box::new(run) }
+        Action::Run { read_mode: ReadMode::Values, access: Access::Write, run: Box::new(run) }
     }
 
     fn access(&self) -> Access {
@@ -73,19 +73,19 @@ impl Action {
         }
     }
 
-    fn looks(&self) -> Looks {
+    fn read_mode(&self) -> ReadMode {
         match self {
-            Action::Get => Looks::Values,
-            Action::Add(_) => Looks::Values,
-            Action::Set(..) => Looks::Nothing,
-            Action::Wait(_, action) => action.looks(),
-            Action::Run { looks, .. } => *looks,
+            Action::Get => ReadMode::Values,
+            Action::Add(_) => ReadMode::Values,
+            Action::Set(..) => ReadMode::Nothing,
+            Action::Wait(_, action) => action.read_mode(),
+            Action::Run { read_mode, .. } => *read_mode,
         }
     }
 
     fn run(&self, draft: &mut Draft<'_>) -> Reply {
         match self {
-            Action::Get => value_of(draft.current(0)),
+            Action::Get => value_reply(draft.current(0)),
             Action::Set(value, expiry) => {
                 draft.set(0, value.clone(), *expiry);
                 Reply::Ok
@@ -110,7 +110,7 @@ impl KeyCommand {
             Ok(key) => Ok(Some(key)),
             // The argument is empty or too long, so there is no such key.
             Err(_) if entry.reads_or_deletes() => Ok(None),
-            Err(bad) => Err(Reply::Unsupported(bad.to_string())),
+            Err(error) => Err(Reply::Unsupported(error.to_string())),
         };
         Some(parse(args).and_then(|action| {
             let keys = entry.keys_among(args).map(key).collect::<Result<_, _>>()?;
@@ -124,8 +124,8 @@ impl KeyCommand {
         self.keys.iter().flatten()
     }
 
-    pub fn looks(&self) -> Looks {
-        self.action.looks()
+    pub fn read_mode(&self) -> ReadMode {
+        self.action.read_mode()
     }
 
     pub fn access(&self) -> Access {
@@ -139,7 +139,7 @@ impl KeyCommand {
 
     /// Returns whether the command may use keys that its arguments do not name.
     pub fn may_use_any_key(&self) -> bool {
-        self.looks() == Looks::Anything
+        self.read_mode() == ReadMode::Anything
     }
 
     pub(crate) fn run(&self, draft: &mut Draft<'_>) -> Reply {
@@ -156,13 +156,13 @@ impl KeyCommand {
 }
 
 /// Returns the value of a key, or null if it holds no string.
-pub(crate) fn value_of(current: Current<'_>) -> Reply {
+pub(crate) fn value_reply(current: Current<'_>) -> Reply {
     current.value().map_or(Reply::Null, |value| Reply::Value(value.clone()))
 }
 
 /// Returns the reply to GET.
 pub fn get_reply(current: Current<'_>) -> Reply {
-    if current.kind().is_some() { Reply::Error(WRONG_TYPE.into()) } else { value_of(current) }
+    if current.kind().is_some() { Reply::Error(WRONG_TYPE.into()) } else { value_reply(current) }
 }
 
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";

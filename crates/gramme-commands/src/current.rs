@@ -17,17 +17,17 @@ pub struct Current<'r> {
 impl<'r> Current<'r> {
     /// Creates the view of a key with this sibling. A tombstone or an expired value counts as missing.
     pub fn new(sibling: Option<&'r Sibling>, now_ms: u64) -> Current<'r> {
-        Current { sibling: sibling.filter(|it| it.is_live(now_ms)), now_ms }
+        Current { sibling: sibling.filter(|sibling| sibling.is_live(now_ms)), now_ms }
     }
 
-    /// Creates the view of a record at `now_ms`. [`Record::show`] must have merged its siblings.
+    /// Creates the view of a record at `now_ms`. [`Record::resolve`] must have merged its siblings.
     pub fn from_record(record: &'r Record, mode: Mode, now_ms: u64) -> Current<'r> {
-        let shown = match record.view(mode, now_ms) {
+        let visible = match record.view(mode, now_ms) {
             View::Missing | View::Deleted => None,
             View::One(sibling) => Some(sibling),
             View::Siblings(values) => values.into_iter().max_by_key(|sibling| (sibling.stamp, sibling.dot)),
         };
-        Current::new(shown, now_ms)
+        Current::new(visible, now_ms)
     }
 
     /// Returns the value, if there is one and it is a string.
@@ -72,7 +72,7 @@ pub enum Expiry {
 
 impl Expiry {
     /// Returns the content to write for a value: a tombstone if the value would have expired already.
-    pub fn begin(self, value: Bytes, now_ms: u64) -> Content {
+    pub fn content(self, value: Bytes, now_ms: u64) -> Content {
         match self {
             Expiry::At(at) if at <= now_ms => Content::Tombstone,
             _ => Content::Value(value),

@@ -1,6 +1,6 @@
 //! Fuzzes Redis commands as far as that is possible without a node: parsing their arguments, and running them on a draft.
 
-use crate::draft::tests::{Found, draft};
+use crate::draft::tests::{TestSource, draft};
 use crate::glob::{self, Pattern};
 use crate::{KeyCommand, new_sibling, table};
 use bytes::{Bytes, BytesMut};
@@ -13,17 +13,19 @@ const NOW_MS: u64 = 1_760_000_000_500;
 /// Samples whose parser must not allocate much more than the input's size.
 fn samples<'a>(valid: &'a [Vec<u8>], words: &'a [&'a [u8]]) -> Samples<'a> {
     let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_total;
-    Samples { words, allocated, ..Samples::of(valid) }
+    Samples { words, allocated, ..Samples::new(valid) }
 }
 
 /// Whether a command's arguments are valid. If so, also runs it on missing keys and on integers, and checks the changes.
-fn is_sound(args: &[Bytes]) -> bool {
-    let Some(entry) = table::find(&args[0]).filter(|entry| entry.takes(args.len())) else { return false };
+fn is_valid(args: &[Bytes]) -> bool {
+    let Some(entry) = table::find(&args[0]).filter(|entry| entry.accepts_arity(args.len())) else {
+        return false;
+    };
     let Some(Ok(command)) = KeyCommand::parse(entry, "default", args) else { return false };
     let number = new_sibling(Content::Value(Bytes::from_static(b"12345")), NOW_MS - 500, 60_000);
-    let numbers: Found = command.keys().map(|key| (key.clone(), Some(number.clone()))).collect();
-    for mut found in [Found::new(), numbers] {
-        let mut draft = draft(&mut found, NOW_MS);
+    let numbers: TestSource = command.keys().map(|key| (key.clone(), Some(number.clone()))).collect();
+    for mut values in [TestSource::new(), numbers] {
+        let mut draft = draft(&mut values, NOW_MS);
         draft.run(&command, 0);
         for change in draft.into_changes().unwrap_or_default().into_values() {
             let expires = change.sibling.expires_ms();
@@ -63,17 +65,17 @@ fn damaged_commands() {
         b"0x10",
         b"\"\\xff\"",
     ];
-    let has_sound = |input: &[u8]| {
+    let has_valid_command = |input: &[u8]| {
         let (mut parser, mut buf) = (Parser::new(), BytesMut::from(input));
-        let mut is_taken = false;
+        let mut is_accepted = false;
         while let Ok(Some(args)) = parser.next(&mut buf) {
-            is_taken |= is_sound(&args);
+            is_accepted |= is_valid(&args);
         }
-        is_taken
+        is_accepted
     };
-    samples(&valid, &words).damage(has_sound);
+    samples(&valid, &words).damage(has_valid_command);
     // No allocation limit here: SETRANGE may create a value of any size that the bucket allows.
-    Samples { words: &words, ..Samples::of(&[b"SETRANGE k 5 abc\r\n".to_vec()]) }.damage(has_sound);
+    Samples { words: &words, ..Samples::new(&[b"SETRANGE k 5 abc\r\n".to_vec()]) }.damage(has_valid_command);
 }
 
 #[test]
@@ -81,7 +83,7 @@ fn damaged_patterns() {
     let valid = ["a*[b-d]e?\\*", "*-*-*", "[^ab]*x"].map(|pattern| pattern.as_bytes().to_vec());
     let key = [&b"abcdeabcdeabcde-"[..]; 8].concat();
     samples(&valid, &[b"*", b"?", b"[", b"]", b"-", b"^", b"\\", b"*a*"]).damage(|input| {
-        let Ok(pattern) = Pattern::read(input) else { return false };
+        let Ok(pattern) = Pattern::parse(input) else { return false };
         if pattern.matches(&key) {
             assert!(key.starts_with(glob::prefix(input)), "every match begins as the pattern does");
         }

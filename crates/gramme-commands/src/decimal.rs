@@ -15,7 +15,7 @@ pub(crate) struct Decimal {
 
 impl Decimal {
     /// Parses a number as Redis does: with a decimal point, with an exponent, as `inf`, or in hexadecimal.
-    pub(crate) fn read(text: &[u8]) -> Option<Decimal> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Decimal> {
         let text = std::str::from_utf8(text).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
         let text = text.to_ascii_lowercase();
         let (is_negative, text) = match text.strip_prefix('-') {
@@ -25,12 +25,12 @@ impl Decimal {
         if matches!(text, "inf" | "infinity") {
             return Some(Decimal { is_infinite: true, is_negative, digits: Vec::new() });
         }
-        let whole = text.strip_prefix("0x").filter(|digits| !digits.starts_with('+'));
-        let digits = match whole {
-            Some(digits) => digits_of(&u128::from_str_radix(digits, 16).ok()?.to_string(), 0)?,
+        let hex = text.strip_prefix("0x").filter(|digits| !digits.starts_with('+'));
+        let digits = match hex {
+            Some(digits) => parse_digits(&u128::from_str_radix(digits, 16).ok()?.to_string(), 0)?,
             None => match text.split_once('e') {
-                Some((number, exponent)) => digits_of(number, exponent.parse().ok()?)?,
-                None => digits_of(text, 0)?,
+                Some((number, exponent)) => parse_digits(number, exponent.parse().ok()?)?,
+                None => parse_digits(text, 0)?,
             },
         };
         Some(Decimal { is_infinite: false, is_negative, digits })
@@ -42,7 +42,7 @@ impl Decimal {
             return None;
         }
         let len = self.digits.len().max(other.digits.len()) + 1;
-        let pad = |it: Decimal| Decimal { digits: padded(&it.digits, len), ..it };
+        let pad = |number: Decimal| Decimal { digits: padded(&number.digits, len), ..number };
         let (mut large, mut small) = (pad(self), pad(other));
         if large.digits.cmp(&small.digits) == Ordering::Less {
             std::mem::swap(&mut large, &mut small);
@@ -62,16 +62,16 @@ impl Decimal {
 }
 
 /// Returns the digits of `number` times 10^`exponent`; `None` if it is not a number, or is out of Redis's range.
-fn digits_of(number: &str, exponent: i32) -> Option<Vec<u8>> {
-    let (whole, rest) = number.split_once('.').unwrap_or((number, ""));
-    let digits = [whole, rest].concat();
+fn parse_digits(number: &str, exponent: i32) -> Option<Vec<u8>> {
+    let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits = [integer, fraction].concat();
     if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
     let zeros = digits.bytes().take_while(|&digit| digit == b'0').count();
     let digits: Vec<u8> = digits.bytes().skip(zeros).map(|digit| digit - b'0').collect();
     // The number of digits before the point or, if negative, of zeros after it.
-    let before = whole.len() as i64 - zeros as i64 + i64::from(exponent);
+    let before = integer.len() as i64 - zeros as i64 + i64::from(exponent);
     if digits.is_empty() {
         return Some(digits);
     }
@@ -93,11 +93,11 @@ impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = padded(&self.digits, PLACES + 1);
         let text: String = digits.iter().map(|&digit| char::from(b'0' + digit)).collect();
-        let (whole, rest) = text.split_at(text.len() - PLACES);
-        let (whole, rest) = (whole.trim_start_matches('0'), rest.trim_end_matches('0'));
+        let (integer, fraction) = text.split_at(text.len() - PLACES);
+        let (integer, fraction) = (integer.trim_start_matches('0'), fraction.trim_end_matches('0'));
         let sign = if self.is_negative && digits.iter().any(|&digit| digit > 0) { "-" } else { "" };
-        let point = if rest.is_empty() { "" } else { "." };
-        write!(f, "{sign}{}{point}{rest}", if whole.is_empty() { "0" } else { whole })
+        let point = if fraction.is_empty() { "" } else { "." };
+        write!(f, "{sign}{}{point}{fraction}", if integer.is_empty() { "0" } else { integer })
     }
 }
 
@@ -113,12 +113,12 @@ mod tests {
     use super::*;
 
     fn sum(one: &str, other: &str) -> Option<String> {
-        Decimal::read(one.as_bytes())?.plus(Decimal::read(other.as_bytes())?).map(|sum| sum.to_string())
+        Decimal::parse(one.as_bytes())?.plus(Decimal::parse(other.as_bytes())?).map(|sum| sum.to_string())
     }
 
     #[test]
     fn numbers_with_fractions_are_added_as_redis_adds_them() {
-        for (one, other, together) in [
+        for (one, other, expected) in [
             ("0.1", "0.2", "0.3"),
             ("123456789012345678", "1e3", "123456789012346678"),
             ("0x10", "-0X1f", "-15"),
@@ -131,8 +131,8 @@ mod tests {
             ("1e30", "1", "1000000000000000000000000000001"),
             ("007", "1E+2", "107"),
         ] {
-            assert_eq!(sum(one, other).as_deref(), Some(together), "{one} and {other}");
-            assert_eq!(sum(other, one).as_deref(), Some(together), "{other} and {one}");
+            assert_eq!(sum(one, other).as_deref(), Some(expected), "{one} and {other}");
+            assert_eq!(sum(other, one).as_deref(), Some(expected), "{other} and {one}");
         }
         assert_eq!(sum("1e4931", "1").map(|sum| sum.len()), Some(4932));
         assert_eq!(sum("-Infinity", "1"), None);
@@ -142,7 +142,7 @@ mod tests {
     fn what_redis_takes_for_no_number_is_none() {
         let words = ["", ".", "-", "+", "x", " 1", "1 ", "1e", "e5", "--1", "1_0", "0x", "0xg", "0x+1"];
         for text in words.into_iter().chain(["nan", "1e5000", "1e-5000", "1e99999999999", "١"]) {
-            assert_eq!(Decimal::read(text.as_bytes()), None, "{text}");
+            assert_eq!(Decimal::parse(text.as_bytes()), None, "{text}");
         }
     }
 }

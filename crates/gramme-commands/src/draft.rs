@@ -10,17 +10,17 @@ mod registers;
 mod undo;
 mod values;
 
-use crate::{KeyCommand, Looks, script};
+use crate::{KeyCommand, ReadMode, script};
 use budget::Pending;
 pub use budget::{Budget, Exceeded};
 use bytes::Bytes;
-pub use change::{Change, Expires, Over, Sum, new_sibling};
+pub use change::{Change, Expires, Precondition, Sum, new_sibling};
 use gramme_core::Key;
-use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::record::Sibling;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
-pub(crate) use members::ReliesOn;
+pub(crate) use members::ReadSet;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -58,9 +58,9 @@ pub(crate) type Published = (Subject, Bytes, Bytes);
 pub struct Draft<'s> {
     source: &'s mut dyn Source,
     /// The keys' values before the commands.
-    found: BTreeMap<Key, Option<Sibling>>,
+    loaded: BTreeMap<Key, Option<Sibling>>,
     /// The keys that the source has not read yet.
-    lacking: BTreeSet<Key>,
+    unread: BTreeSet<Key>,
     changes: BTreeMap<Key, Change>,
     /// What scripts have published.
     messages: Vec<Published>,
@@ -79,7 +79,7 @@ pub struct Draft<'s> {
     pub(crate) level: u32,
     /// The keys of the running command, and whether it reads them.
     keys: Rc<[Option<Key>]>,
-    looks: bool,
+    reads_keys: bool,
     /// Whether a script has called the running command, which may then depend on all earlier replies.
     is_script: bool,
     /// How many commands have run.
@@ -94,8 +94,8 @@ impl<'s> Draft<'s> {
     pub fn new(source: &'s mut dyn Source, now_ms: u64, script_limits: script::Limits) -> Draft<'s> {
         Draft {
             source,
-            found: BTreeMap::new(),
-            lacking: BTreeSet::new(),
+            loaded: BTreeMap::new(),
+            unread: BTreeSet::new(),
             changes: BTreeMap::new(),
             messages: Vec::new(),
             events: events::Events::default(),
@@ -106,9 +106,9 @@ impl<'s> Draft<'s> {
             query_replies: Vec::new(),
             may_publish: true,
             ttl_ms: 0,
-            level: NUMBERS_FROM,
+            level: COUNTERS_FROM,
             keys: Rc::default(),
-            looks: false,
+            reads_keys: false,
             is_script: false,
             ran: 0,
             random: Cell::new(0),
@@ -120,42 +120,42 @@ impl<'s> Draft<'s> {
     /// Runs a command. A declared key that the source lacks counts as missing. Given the same seed and values, the command makes the same
     /// random choices.
     pub fn run(&mut self, command: &KeyCommand, seed: u64) -> Reply {
-        (self.keys, self.looks) = (command.keys.clone(), command.looks() != Looks::Nothing);
+        (self.keys, self.reads_keys) = (command.keys.clone(), command.read_mode() != ReadMode::Nothing);
         self.ran += 1;
         self.random.set(seed);
-        if self.looks {
+        if self.reads_keys {
             command.keys().for_each(|key| _ = self.load(key));
         }
         command.run(self)
     }
 
     /// Runs a command that a script calls. Returns `None` if the source lacks one of its keys.
-    pub(crate) fn within(&mut self, command: &KeyCommand) -> Option<Reply> {
-        let looks = command.looks() != Looks::Nothing;
-        if looks && command.keys().filter(|key| !self.require(key)).count() > 0 {
+    pub(crate) fn run_in_script(&mut self, command: &KeyCommand) -> Option<Reply> {
+        let reads_keys = command.read_mode() != ReadMode::Nothing;
+        if reads_keys && command.keys().filter(|key| !self.require(key)).count() > 0 {
             return None;
         }
-        let outer = (std::mem::replace(&mut self.keys, command.keys.clone()), self.looks);
-        (self.looks, self.is_script) = (looks, true);
+        let outer = (std::mem::replace(&mut self.keys, command.keys.clone()), self.reads_keys);
+        (self.reads_keys, self.is_script) = (reads_keys, true);
         let reply = command.run(self);
-        (self.keys, self.looks) = outer;
+        (self.keys, self.reads_keys) = outer;
         self.is_script = false;
         Some(reply)
     }
 
     /// Loads a key from the source, unless the draft already has it. Returns whether the draft has it now.
     pub fn load(&mut self, key: &Key) -> bool {
-        if self.changes.contains_key(key) || self.found.contains_key(key) {
+        if self.changes.contains_key(key) || self.loaded.contains_key(key) {
             return true;
         }
-        self.source.load(key).map(|value| self.found.insert(key.clone(), value)).is_some()
+        self.source.load(key).map(|value| self.loaded.insert(key.clone(), value)).is_some()
     }
 
     /// Like [`Draft::load`], but the commands must run again if the source lacks the key.
     fn require(&mut self, key: &Key) -> bool {
         let is_known = self.load(key);
         if !is_known {
-            self.lacking.insert(key.clone());
+            self.unread.insert(key.clone());
         }
         is_known
     }
@@ -197,8 +197,8 @@ impl<'s> Draft<'s> {
         mixed ^ mixed >> 31
     }
 
-    pub(crate) fn interrupt(&mut self, why: Interrupt) {
-        self.interrupt.get_or_insert(why);
+    pub(crate) fn interrupt(&mut self, interrupt: Interrupt) {
+        self.interrupt.get_or_insert(interrupt);
     }
 
     /// Takes the reason why the last command's reply is not final, if there is one.
@@ -219,17 +219,21 @@ impl<'s> Draft<'s> {
     /// Returns what the commands have changed, or which keys must be read before they run again.
     pub fn into_changes(mut self) -> Result<BTreeMap<Key, Change>, Vec<Key>> {
         // The replies of the other commands may depend on any element.
-        for change in self.changes.values_mut().filter(|change| matches!(change.over, Over::Elements(_))) {
+        for change in self
+            .changes
+            .values_mut()
+            .filter(|change| matches!(change.precondition, Precondition::Elements(_)))
+        {
             if self.ran > 1 {
-                change.over = Over::Unchanged;
+                change.precondition = Precondition::Unchanged;
             }
         }
-        if self.lacking.is_empty() { Ok(self.changes) } else { Err(self.lacking.into_iter().collect()) }
+        if self.unread.is_empty() { Ok(self.changes) } else { Err(self.unread.into_iter().collect()) }
     }
 }
 
 /// Derives the seed for the command at `position` from its run's seed.
-pub fn seed_of(shared: u64, position: usize) -> u64 {
+pub fn command_seed(shared: u64, position: usize) -> u64 {
     shared ^ (position as u64).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }
 

@@ -7,7 +7,7 @@ pub fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Reply {
     Reply::err(format_args!("unknown subcommand '{shown}'. Try {command} HELP."))
 }
 
-pub fn wrong_number(name: &str) -> Reply {
+pub fn wrong_arity(name: &str) -> Reply {
     Reply::err(format_args!("wrong number of arguments for '{name}' command"))
 }
 

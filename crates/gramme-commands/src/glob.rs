@@ -34,24 +34,24 @@ impl Set {
 
 impl Pattern {
     /// Parses a client's pattern. Refuses one that is longer than any key could need.
-    pub fn read(pattern: &[u8]) -> Result<Pattern, Reply> {
+    pub fn parse(pattern: &[u8]) -> Result<Pattern, Reply> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(Reply::Unsupported(format!(
                 "the pattern has {} bytes: at most {PATTERN_BYTES_MAX} are allowed",
                 pattern.len()
             )));
         }
-        Ok(Pattern::of(pattern))
+        Ok(Pattern::compile(pattern))
     }
 
-    fn of(mut rest: &[u8]) -> Pattern {
+    fn compile(mut rest: &[u8]) -> Pattern {
         let mut elements = Vec::new();
-        while let Some((element, behind)) = next(rest) {
+        while let Some((element, after)) = next(rest) {
             // Several stars in a row mean the same as one.
             if !matches!((&element, elements.last()), (Element::Star, Some(Element::Star))) {
                 elements.push(element);
             }
-            rest = behind;
+            rest = after;
         }
         let bytes_min = elements.iter().filter(|element| !matches!(element, Element::Star)).count();
         Pattern { elements, bytes_min }
@@ -79,7 +79,7 @@ impl Pattern {
                     pattern = rest;
                     continue;
                 }
-                ([first, rest @ ..], [byte, left @ ..]) if first.takes(*byte) => {
+                ([first, rest @ ..], [byte, left @ ..]) if first.matches(*byte) => {
                     (pattern, text) = (rest, left);
                     continue;
                 }
@@ -94,7 +94,7 @@ impl Pattern {
 }
 
 impl Element {
-    fn takes(&self, byte: u8) -> bool {
+    fn matches(&self, byte: u8) -> bool {
         match self {
             Element::Star | Element::Any => true,
             Element::Literal(literal) => *literal == byte,
@@ -152,7 +152,7 @@ pub fn prefix(pattern: &[u8]) -> &[u8] {
 }
 
 /// Escapes a pattern in which only `*` and `?` are special, for use with [`Pattern`].
-pub fn plain(pattern: &[u8]) -> Vec<u8> {
+pub fn escape_simple(pattern: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(pattern.len());
     for &byte in pattern {
         if matches!(byte, b'[' | b'\\') {
@@ -165,23 +165,23 @@ pub fn plain(pattern: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PATTERN_BYTES_MAX, Pattern, plain, prefix};
+    use super::{PATTERN_BYTES_MAX, Pattern, escape_simple, prefix};
 
     fn matches(pattern: &[u8], text: &[u8]) -> bool {
-        Pattern::of(pattern).matches(text)
+        Pattern::compile(pattern).matches(text)
     }
 
     #[test]
     fn a_set_is_read_once_however_often_the_pattern_is_tried() {
         // Parsing the set for each byte tried would cost 65,000 steps, 256,000 times.
         let pattern = [b"*[", &[b'a'; PATTERN_BYTES_MAX - 4][..], b"]b"].concat();
-        let Ok(pattern) = Pattern::read(&pattern) else { panic!("it is not too long") };
+        let Ok(pattern) = Pattern::parse(&pattern) else { panic!("it is not too long") };
         assert_eq!(pattern.elements.len(), 3);
         for _ in 0..256 {
             assert!(!pattern.matches(&[b'a'; 1000]));
         }
         assert!(pattern.matches(b"xxab") && !pattern.matches(b"b"));
-        let longer = Pattern::read(&[b'a'; PATTERN_BYTES_MAX + 1]).err().expect("it is too long");
+        let longer = Pattern::parse(&[b'a'; PATTERN_BYTES_MAX + 1]).err().expect("it is too long");
         assert!(
             matches!(longer, super::Reply::Unsupported(text) if text.contains("has 65537 bytes: at most 65536"))
         );
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn matching_stops_when_its_steps_run_out() {
-        let pattern = Pattern::of(&[b"*", &[b'a'; 100][..], b"b"].concat());
+        let pattern = Pattern::compile(&[b"*", &[b'a'; 100][..], b"b"].concat());
         assert_eq!(pattern.matches_within(&[b'a'; 1000], &mut 10_000), None);
         assert_eq!(pattern.matches_within(&[b'a'; 1000], &mut 100_000), Some(false));
     }
@@ -229,6 +229,6 @@ mod tests {
         {
             assert_eq!(prefix(pattern.as_bytes()), expected.as_bytes(), "{pattern}");
         }
-        assert!(matches(&plain(b"a[b\\*"), b"a[b\\c") && !matches(&plain(b"a[b]"), b"ab"));
+        assert!(matches(&escape_simple(b"a[b\\*"), b"a[b\\c") && !matches(&escape_simple(b"a[b]"), b"ab"));
     }
 }

@@ -28,11 +28,11 @@ pub mod script;
 pub mod table;
 mod types;
 
-pub use action::{Access, Action, KeyCommand, Looks, WRONG_TYPE, get_reply};
+pub use action::{Access, Action, KeyCommand, ReadMode, WRONG_TYPE, get_reply};
 pub use current::{Current, Expiry};
-pub(crate) use draft::ReliesOn;
+pub(crate) use draft::ReadSet;
 pub use draft::{
-    Budget, Change, Draft, Exceeded, Expires, Interrupt, Over, Source, Sum, new_sibling, seed_of,
+    Budget, Change, Draft, Exceeded, Expires, Interrupt, Precondition, Source, Sum, command_seed, new_sibling,
 };
 pub use types::generic::type_name;
 pub use types::sort::prefixes as sort_prefixes;

@@ -1,35 +1,35 @@
 //! Parses numbers and times as Redis does.
 
 use crate::Expiry;
-use gramme_core::counter::whole;
+use gramme_core::counter::parse_integer;
 use gramme_wire::resp::Reply;
 
 /// Parses an integer. A plus sign, leading zeros and spaces are errors.
 pub fn integer(text: &[u8]) -> Result<i64, Reply> {
-    whole(text).ok_or_else(|| Reply::err("value is not an integer or out of range"))
+    parse_integer(text).ok_or_else(|| Reply::err("value is not an integer or out of range"))
 }
 
 /// Parses a timeout in milliseconds, where 0 means none.
 pub fn timeout_ms(text: &[u8]) -> Result<u64, Reply> {
-    let ms = whole(text).ok_or_else(|| Reply::err("timeout is not an integer or out of range"))?;
+    let ms = parse_integer(text).ok_or_else(|| Reply::err("timeout is not an integer or out of range"))?;
     u64::try_from(ms).map_err(|_| Reply::err("timeout is negative"))
 }
 
 /// Parses a float, which may be infinite. Overflow and underflow are errors.
 pub fn double(text: &[u8]) -> Result<f64, Reply> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    let is_held = |number: &f64| {
+    let is_in_range = |number: &f64| {
         let digits = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
         let is_zero = !digits.clone().any(|digit| (b'1'..=b'9').contains(digit));
         let is_word = !digits.clone().any(u8::is_ascii_digit);
         !number.is_nan() && is_zero == (*number == 0.0 || is_word) && is_word == number.is_infinite()
     };
-    number.filter(is_held).ok_or_else(|| Reply::err("value is not a valid float"))
+    number.filter(is_in_range).ok_or_else(|| Reply::err("value is not a valid float"))
 }
 
 /// The options with which a command specifies an expiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Clock {
+pub enum ExpiryOption {
     Ex,
     Px,
     /// Unix seconds.
@@ -38,50 +38,50 @@ pub enum Clock {
     PxAt,
 }
 
-impl Clock {
+impl ExpiryOption {
     /// Returns the option of this name, which must be in lower case.
-    pub fn named(option: &str) -> Option<Clock> {
+    pub fn from_name(option: &str) -> Option<ExpiryOption> {
         Some(match option {
-            "ex" => Clock::Ex,
-            "px" => Clock::Px,
-            "exat" => Clock::ExAt,
-            "pxat" => Clock::PxAt,
+            "ex" => ExpiryOption::Ex,
+            "px" => ExpiryOption::Px,
+            "exat" => ExpiryOption::ExAt,
+            "pxat" => ExpiryOption::PxAt,
             _ => return None,
         })
     }
 
     /// Parses the time that a command specifies, which may be in the past.
-    pub fn point(self, command: &str, time: &[u8]) -> Result<Point, Reply> {
-        let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
+    pub fn parse_time(self, command: &str, time: &[u8]) -> Result<ExpiryTime, Reply> {
+        let factor = if matches!(self, ExpiryOption::Ex | ExpiryOption::ExAt) { 1000 } else { 1 };
         let ms = integer(time)?.checked_mul(factor).ok_or_else(|| bad_time(command))?;
         check_range(command, ms.max(0).unsigned_abs())?;
-        Ok(Point { ms, from_now: matches!(self, Clock::Ex | Clock::Px) })
+        Ok(ExpiryTime { ms, from_now: matches!(self, ExpiryOption::Ex | ExpiryOption::Px) })
     }
 
     /// Parses the expiry that a command gives a value. 0 is an error.
     pub fn expiry(self, command: &str, time: &[u8]) -> Result<Expiry, Reply> {
         let time = integer(time)?;
-        let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
+        let factor = if matches!(self, ExpiryOption::Ex | ExpiryOption::ExAt) { 1000 } else { 1 };
         let ms = u64::try_from(time).ok().and_then(|time| time.checked_mul(factor));
         let ms = ms.filter(|&ms| ms > 0).ok_or_else(|| bad_time(command))?;
         check_range(command, ms)?;
         Ok(match self {
-            Clock::Ex | Clock::Px => Expiry::After(ms),
-            Clock::ExAt | Clock::PxAt => Expiry::At(ms),
+            ExpiryOption::Ex | ExpiryOption::Px => Expiry::After(ms),
+            ExpiryOption::ExAt | ExpiryOption::PxAt => Expiry::At(ms),
         })
     }
 }
 
 /// A time relative to the Unix epoch, or to when the command runs. It may be negative.
 #[derive(Clone, Copy)]
-pub struct Point {
+pub struct ExpiryTime {
     ms: i64,
     from_now: bool,
 }
 
-impl Point {
+impl ExpiryTime {
     /// Returns the time in Unix milliseconds, for a command that runs at `now_ms`.
-    pub fn after(self, now_ms: u64) -> u64 {
+    pub fn resolve(self, now_ms: u64) -> u64 {
         let from = if self.from_now { now_ms } else { 0 };
         from.saturating_add_signed(self.ms)
     }

@@ -9,10 +9,10 @@ mod values;
 pub use program::{Program, Route, route};
 pub use values::{Locked, Locks, Outside};
 
-use crate::{Budget, Change, Draft, Exceeded, Interrupt, Over, new_sibling, script, seed_of};
+use crate::{Budget, Change, Draft, Exceeded, Interrupt, Precondition, command_seed, new_sibling, script};
 use bytes::Bytes;
 use gramme_core::bucket::BucketSettings;
-use gramme_core::collection::{self, To, elements_of};
+use gramme_core::collection::{self, EditOp, elements_of};
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
 use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
@@ -144,8 +144,8 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             }
             match self.run_atomically(program, position..position + length, &mut ran.replies).await {
                 Ok(has_written) => writers.extend(has_written.then_some(position)),
-                Err(Stop::Failed(why)) if run.is_multi => failure = Some(why),
-                Err(Stop::Failed(why)) => ran.replies.push(Reply::Failed(why)),
+                Err(Stop::Failed(error)) if run.is_multi => failure = Some(error),
+                Err(Stop::Failed(error)) => ran.replies.push(Reply::Failed(error)),
                 Err(Stop::Slow) if position == 0 => return Outcome::Slow,
                 Err(Stop::Slow) => ran.end = End::Paused,
                 Err(Stop::Ended(end)) => ran.end = end,
@@ -154,7 +154,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
                 break;
             }
         }
-        if program.is_cut && ran.end == End::Complete {
+        if program.is_truncated && ran.end == End::Complete {
             ran.end = End::Paused;
         }
         let (taken, has_new_keys) = (self.taken(before), self.values.take_has_new_keys(program));
@@ -170,7 +170,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     ) -> Result<bool, Stop> {
         let (run, replied) = (program.run(), replies.len());
         let budget = Budget::new(run.buffer_bytes_max as usize, run.replied_bytes as usize);
-        self.draft.begin_alone(budget.with_visits_max(self.conditions.visits_max));
+        self.draft.begin_with_budget(budget.with_visits_max(self.conditions.visits_max));
         let mut result = self.check_watched(program);
         for position in positions.clone() {
             if result.is_err() {
@@ -204,9 +204,9 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let reply = match &program.steps[position] {
             Step::Refused(reply) => reply.clone(),
             Step::Watch(keys) => {
-                let seen =
+                let states =
                     keys.iter().map(|key| Ok(self.values.watched(key, self.conditions.now_ms)?.to_reply()));
-                Reply::Array(seen.collect::<Result<_, _>>().map_err(Stop::Failed)?)
+                Reply::Array(states.collect::<Result<_, _>>().map_err(Stop::Failed)?)
             }
             Step::Keys(command) => {
                 let sent = &run.commands[position];
@@ -214,7 +214,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
                 draft.level = run.level;
                 draft.query_replies.clone_from(&sent.query_replies);
                 draft.may_publish = sent.may_publish;
-                draft.run(command, seed_of(run.seed, position))
+                draft.run(command, command_seed(run.seed, position))
             }
         };
         let (interrupt, exceeded) = (draft.take_interrupt(), draft.budget.exceeded());
@@ -236,9 +236,9 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     }
 
     fn check_watched(&self, program: &Program) -> Result<(), Stop> {
-        for seen in &program.run().watched {
-            let now = self.values.watched(&seen.key, self.conditions.now_ms).map_err(Stop::Failed)?;
-            if seen.differs_from(&now) || self.draft.change_of(&seen.key).is_some() {
+        for watched in &program.run().watched {
+            let current = self.values.watched(&watched.key, self.conditions.now_ms).map_err(Stop::Failed)?;
+            if watched.differs_from(&current) || self.draft.change_of(&watched.key).is_some() {
                 return Err(Stop::Ended(End::Aborted));
             }
         }
@@ -251,7 +251,10 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = &self.conditions.settings[&program.database_of(key)];
             change.check_size(settings.value_bytes_max).map_err(refuse)?;
-            if settings.require_context && change.over == Over::Anything && change.edits.is_none() {
+            if settings.require_context
+                && change.precondition == Precondition::Anything
+                && change.edits.is_none()
+            {
                 return Err(refuse(Reason::ContextRequired));
             }
             let Some(grant) = self.values.grant_for_change(key).map_err(Stop::Failed)? else { continue };
@@ -287,7 +290,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let ((key, before, edits), None) = (changed.next()?, changed.next()) else { return None };
         let elements = elements_of(before.as_ref()?)?;
         let gone = edits.list.into_iter().map(|edit| {
-            let value = elements.get(&edit.name).filter(|_| edit.to == To::Gone)?;
+            let value = elements.get(&edit.name).filter(|_| edit.to == EditOp::Remove)?;
             Some((edit.name, value))
         });
         Some(Taken { key, kind: edits.kind, elements: gone.collect::<Option<_>>()? })

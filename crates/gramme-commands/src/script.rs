@@ -17,7 +17,7 @@ mod watchdog;
 
 use crate::numbers::integer;
 use crate::table::Entry;
-use crate::{Access, Action, Draft, Interrupt, KeyCommand, Looks};
+use crate::{Access, Action, Draft, Interrupt, KeyCommand, ReadMode};
 use bytes::Bytes;
 pub use cache::{ScriptCache, Text};
 use calls::{Calls, Rules};
@@ -72,7 +72,7 @@ pub fn parse(
     let script = Script { text: body, name: text.name, keys, arguments };
     let run = Box::new(move |draft: &mut Draft<'_>| run(&script, &rules, draft));
     let access = if reads_only { Access::Read } else { Access::Write };
-    Ok(KeyCommand::new(declared, Action::Run { looks: Looks::Anything, access, run }))
+    Ok(KeyCommand::new(declared, Action::Run { read_mode: ReadMode::Anything, access, run }))
 }
 
 /// Checks that a script compiles. Returns `None` if the timer expires first. The error is the reply for the client.

@@ -11,7 +11,7 @@ use crate::Action;
 use bytes::Bytes;
 use gramme_core::gossip::user::Right;
 use gramme_wire::resp::Reply;
-use places::Places;
+use places::KeySpec;
 use std::sync::LazyLock;
 
 pub struct Entry {
@@ -20,7 +20,7 @@ pub struct Entry {
     /// The number of arguments, including the name. A negative number means at least that many.
     arity: i64,
     flags: &'static [&'static str],
-    keys: Places,
+    keys: KeySpec,
     /// The permissions that the command requires.
     pub needs: Needs,
     group: &'static str,
@@ -77,14 +77,14 @@ pub fn find(name: &[u8]) -> Option<&'static Entry> {
 }
 
 /// Returns what to use instead of a Redis command that Gramme does not support.
-pub fn instead_of(name: &str) -> Option<&'static str> {
+pub fn alternative_to(name: &str) -> Option<&'static str> {
     let named = |names: &&str| names.split(' ').any(|one| one.eq_ignore_ascii_case(name));
     refused::REFUSED.iter().find(|(names, _)| named(names)).map(|(_, instead)| *instead)
 }
 
 impl Entry {
     /// Returns whether the command accepts this many arguments.
-    pub fn takes(&self, args: usize) -> bool {
+    pub fn accepts_arity(&self, args: usize) -> bool {
         let args = args as i64;
         if self.arity < 0 { args >= -self.arity } else { args == self.arity }
     }
@@ -100,7 +100,7 @@ impl Entry {
     }
 
     /// Returns whether Redis would put the command into this category.
-    pub fn is_of(&self, category: &str) -> bool {
+    pub fn is_in_category(&self, category: &str) -> bool {
         match category {
             "read" => self.flags.contains(&"readonly"),
             "write" => self.writes(),
@@ -124,7 +124,7 @@ impl Entry {
     }
 
     pub fn has_keys(&self) -> bool {
-        self.keys != Places::Nowhere
+        self.keys != KeySpec::NoKeys
     }
 
     /// Returns whether the command uses the database of its connection.
@@ -136,7 +136,7 @@ impl Entry {
     }
 
     /// Returns whether the command is refused between MULTI and EXEC.
-    pub fn is_alone(&self) -> bool {
+    pub fn is_refused_in_multi(&self) -> bool {
         self.flags.contains(&"no_multi")
     }
 
@@ -146,8 +146,8 @@ impl Entry {
     }
 
     /// Returns the description that COMMAND and COMMAND INFO give.
-    pub fn described(&self) -> Reply {
-        let (first, last, step) = self.keys.told();
+    pub fn info_reply(&self) -> Reply {
+        let (first, last, step) = self.keys.first_last_step();
         let flags = self.flags.iter().map(|&flag| Reply::Simple(flag)).collect();
         Reply::Array(vec![
             Reply::Text(self.name.into()),
@@ -164,7 +164,7 @@ impl Entry {
     }
 
     /// Returns the description that COMMAND DOCS gives. Fields that Redis does not have come last.
-    pub fn documented(&self) -> (Reply, Reply) {
+    pub fn docs_reply(&self) -> (Reply, Reply) {
         let pair = |name: &str, value: &str| (Reply::Text(name.into()), Reply::Text(value.into()));
         let mut docs =
             vec![pair("summary", self.summary), pair("since", self.since), pair("group", self.group)];

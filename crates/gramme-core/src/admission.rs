@@ -11,7 +11,7 @@ use crate::limits::{BACKGROUND_BYTES_MAX, BACKGROUND_BYTES_MIN, BACKGROUND_BYTES
 
 /// The caller's latest measurements. Times are in microseconds, and 0 if there was nothing to measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct Measurements {
     /// The p99 latency of client requests over the whole window.
     pub window_us: u64,
     /// The same over the newest part of the window alone.
@@ -28,34 +28,38 @@ pub struct Figures {
 
 /// What a step did to the budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Steered {
+pub enum Adjustment {
     /// Clients' requests were slow, or a queue was filling up: the budget was halved.
-    Cut,
+    Halved,
     /// Requests were slow over the window or in its newest part, but not in both: the budget stayed.
-    Held,
+    Unchanged,
     /// Requests were fast: the budget grew.
     Grown,
 }
 
 /// The budget for background work, and the latency baselines used to adjust it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Steering {
+pub struct BudgetController {
     budget: u64,
-    foreground: Quiet,
-    sync: Quiet,
+    foreground: Baseline,
+    sync: Baseline,
 }
 
 /// The usual latency with almost no background work, in microseconds; `None` before the first such window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Quiet(Option<u64>);
+struct Baseline(Option<u64>);
 
-impl Default for Steering {
-    fn default() -> Steering {
-        Steering { budget: BACKGROUND_BYTES_START, foreground: Quiet::default(), sync: Quiet::default() }
+impl Default for BudgetController {
+    fn default() -> BudgetController {
+        BudgetController {
+            budget: BACKGROUND_BYTES_START,
+            foreground: Baseline::default(),
+            sync: Baseline::default(),
+        }
     }
 }
 
-impl Steering {
+impl BudgetController {
     /// Returns the budget for background work, in bytes per second.
     pub fn budget(&self) -> u64 {
         self.budget
@@ -72,44 +76,46 @@ impl Steering {
     }
 
     /// Adjusts the budget to new measurements.
-    pub fn step(&mut self, seen: &Figures) -> Steered {
+    pub fn step(&mut self, measured: &Measurements) -> Adjustment {
         // At the smallest budget, background work hardly disturbs clients. If requests are slow even then, something
         // else slows them down, and background work must not stay at the smallest budget because of it.
-        let is_quiet = seen.background_bytes_per_s <= BACKGROUND_BYTES_MIN;
+        let is_quiet = measured.background_bytes_per_s <= BACKGROUND_BYTES_MIN;
         if is_quiet {
-            self.foreground.learn(seen.window_us);
-            self.sync.learn(seen.sync_window_us);
+            self.foreground.learn(measured.window_us);
+            self.sync.learn(measured.sync_window_us);
         }
         let slow = |limit: u64, us: u64| us > limit;
-        let window = slow(self.limit_us(), seen.window_us) || slow(self.sync_limit_us(), seen.sync_window_us);
-        let newest = slow(self.limit_us(), seen.newest_us) || slow(self.sync_limit_us(), seen.sync_newest_us);
-        let crowded = seen.queues_percent >= CROWDED_PERCENT;
+        let window =
+            slow(self.limit_us(), measured.window_us) || slow(self.sync_limit_us(), measured.sync_window_us);
+        let newest =
+            slow(self.limit_us(), measured.newest_us) || slow(self.sync_limit_us(), measured.sync_newest_us);
+        let crowded = measured.queues_percent >= CROWDED_PERCENT;
         if crowded || (window && newest) {
             self.budget = (self.budget / 2).max(BACKGROUND_BYTES_MIN);
-            Steered::Cut
+            Adjustment::Halved
         } else if window || newest {
-            Steered::Held
+            Adjustment::Unchanged
         } else {
             self.budget = (self.budget + STEP_BYTES).min(BACKGROUND_BYTES_MAX);
-            Steered::Grown
+            Adjustment::Grown
         }
     }
 }
 
-impl Quiet {
+impl Baseline {
     /// Moves the baseline towards a latency measured with almost no background work: at once if it is lower, slowly if it is higher.
     fn learn(&mut self, us: u64) {
         if us == 0 {
             return;
         }
         self.0 = Some(match self.0 {
-            Some(before) if us > before => before + (us - before).div_ceil(LEARN_SLOWNESS),
+            Some(before) if us > before => before + (us - before).div_ceil(BASELINE_SMOOTHING),
             _ => us,
         });
     }
 
     fn limit_us(&self) -> u64 {
-        self.0.map_or(LIMIT_US_UNKNOWN, |quiet| (2 * quiet).max(LIMIT_US_MIN))
+        self.0.map_or(LIMIT_US_UNKNOWN, |baseline| (2 * baseline).max(LIMIT_US_MIN))
     }
 }
 
@@ -119,92 +125,95 @@ const LIMIT_US_UNKNOWN: u64 = 50_000;
 const LIMIT_US_MIN: u64 = 5_000;
 const STEP_BYTES: u64 = 2 << 20;
 const CROWDED_PERCENT: u64 = 25;
-const LEARN_SLOWNESS: u64 = 8;
+const BASELINE_SMOOTHING: u64 = 8;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn calm() -> Figures {
-        Figures {
+    fn calm() -> Measurements {
+        Measurements {
             window_us: 2_000,
             newest_us: 2_000,
             sync_window_us: 1_000,
             sync_newest_us: 1_000,
-            ..Figures::default()
+            ..Measurements::default()
         }
     }
 
-    fn slow() -> Figures {
+    fn slow() -> Measurements {
         let busy = BACKGROUND_BYTES_START;
-        Figures { window_us: 80_000, newest_us: 80_000, background_bytes_per_s: busy, ..calm() }
+        Measurements { window_us: 80_000, newest_us: 80_000, background_bytes_per_s: busy, ..calm() }
     }
 
     #[test]
     fn a_slow_foreground_halves_the_budget_down_to_the_floor_and_no_further() {
-        let mut steering = Steering::default();
-        assert_eq!(steering.step(&slow()), Steered::Cut);
-        assert_eq!(steering.budget(), BACKGROUND_BYTES_START / 2);
+        let mut controller = BudgetController::default();
+        assert_eq!(controller.step(&slow()), Adjustment::Halved);
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_START / 2);
         for _ in 0..100 {
-            steering.step(&slow());
+            controller.step(&slow());
         }
-        assert_eq!(steering.budget(), BACKGROUND_BYTES_MIN);
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_MIN);
     }
 
     #[test]
     fn calm_lets_it_grow_step_by_step_up_to_the_ceiling() {
-        let mut steering = Steering::default();
-        assert_eq!(steering.step(&calm()), Steered::Grown);
-        assert_eq!(steering.budget(), BACKGROUND_BYTES_START + STEP_BYTES);
+        let mut controller = BudgetController::default();
+        assert_eq!(controller.step(&calm()), Adjustment::Grown);
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_START + STEP_BYTES);
         for _ in 0..10_000 {
-            steering.step(&calm());
+            controller.step(&calm());
         }
-        assert_eq!(steering.budget(), BACKGROUND_BYTES_MAX);
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_MAX);
     }
 
     #[test]
     fn a_foreground_that_is_recovering_is_left_in_peace() {
-        let mut steering = Steering::default();
-        assert_eq!(steering.step(&Figures { newest_us: 1_000, ..slow() }), Steered::Held);
-        assert_eq!(steering.budget(), BACKGROUND_BYTES_START);
+        let mut controller = BudgetController::default();
+        assert_eq!(controller.step(&Measurements { newest_us: 1_000, ..slow() }), Adjustment::Unchanged);
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_START);
     }
 
     #[test]
     fn slow_syncs_and_full_queues_cut_it_too() {
-        let busy = Figures { background_bytes_per_s: BACKGROUND_BYTES_START, ..calm() };
-        let sync = Figures { sync_window_us: 90_000, sync_newest_us: 90_000, ..busy };
-        assert_eq!(Steering::default().step(&sync), Steered::Cut);
+        let busy = Measurements { background_bytes_per_s: BACKGROUND_BYTES_START, ..calm() };
+        let sync = Measurements { sync_window_us: 90_000, sync_newest_us: 90_000, ..busy };
+        assert_eq!(BudgetController::default().step(&sync), Adjustment::Halved);
         assert_eq!(
-            Steering::default().step(&Figures { queues_percent: CROWDED_PERCENT, ..busy }),
-            Steered::Cut
+            BudgetController::default().step(&Measurements { queues_percent: CROWDED_PERCENT, ..busy }),
+            Adjustment::Halved
         );
     }
 
     #[test]
     fn the_limit_is_twice_what_it_is_in_quiet() {
-        let mut steering = Steering::default();
-        assert_eq!(steering.limit_us(), LIMIT_US_UNKNOWN);
-        steering.step(&Figures { window_us: 10_000, ..Figures::default() });
-        assert_eq!(steering.limit_us(), 20_000);
-        steering.step(&Figures { window_us: 100, ..Figures::default() });
-        assert_eq!(steering.limit_us(), LIMIT_US_MIN, "below that nobody is disturbed");
+        let mut controller = BudgetController::default();
+        assert_eq!(controller.limit_us(), LIMIT_US_UNKNOWN);
+        controller.step(&Measurements { window_us: 10_000, ..Measurements::default() });
+        assert_eq!(controller.limit_us(), 20_000);
+        controller.step(&Measurements { window_us: 100, ..Measurements::default() });
+        assert_eq!(controller.limit_us(), LIMIT_US_MIN, "below that nobody is disturbed");
     }
 
     #[test]
     fn what_is_slow_by_itself_does_not_hold_background_work_at_the_floor_for_ever() {
-        let mut steering = Steering::default();
-        steering.step(&calm());
-        let heavy = |steering: &Steering| Figures { background_bytes_per_s: steering.budget(), ..slow() };
+        let mut controller = BudgetController::default();
+        controller.step(&calm());
+        let heavy = |controller: &BudgetController| Measurements {
+            background_bytes_per_s: controller.budget(),
+            ..slow()
+        };
         let mut steps = 0;
-        while steering.budget() <= BACKGROUND_BYTES_START {
-            steering.step(&heavy(&steering));
+        while controller.budget() <= BACKGROUND_BYTES_START {
+            controller.step(&heavy(&controller));
             steps += 1;
-            assert!(steps < 200, "the budget stays at {}", steering.budget());
+            assert!(steps < 200, "the budget stays at {}", controller.budget());
         }
     }
 
     #[test]
     fn nothing_measured_is_calm() {
-        assert_eq!(Steering::default().step(&Figures::default()), Steered::Grown);
+        assert_eq!(BudgetController::default().step(&Measurements::default()), Adjustment::Grown);
     }
 }

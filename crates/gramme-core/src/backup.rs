@@ -29,7 +29,7 @@ pub struct BadRow {
     /// The number of bytes before the row.
     pub at: usize,
     /// What is wrong with the row.
-    pub why: BadBytes,
+    pub error: BadBytes,
 }
 
 pub fn encode_head(head: &Head) -> Bytes {
@@ -69,14 +69,14 @@ pub fn write_row(w: &mut Writer, key: &Key, record: &[u8]) {
 /// first bad row.
 #[derive(Debug)]
 pub struct Rows {
-    whole: Bytes,
+    bytes: Bytes,
     at: usize,
 }
 
 impl Rows {
     /// Returns the rows that fill `bytes`.
     pub fn new(bytes: Bytes) -> Rows {
-        Rows { whole: bytes, at: 0 }
+        Rows { bytes, at: 0 }
     }
 
     /// Returns the number of bytes read so far.
@@ -85,7 +85,7 @@ impl Rows {
     }
 
     fn row(&mut self) -> Result<(Key, Bytes), BadBytes> {
-        let rest = self.whole.slice(self.at..);
+        let rest = self.bytes.slice(self.at..);
         let mut r = Reader::new(&rest);
         let key = r.bytes_of(&rest)?;
         let record = r.bytes_of(&rest)?;
@@ -103,13 +103,13 @@ impl Iterator for Rows {
     type Item = Result<(Key, Bytes), BadRow>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.at >= self.whole.len() {
+        if self.at >= self.bytes.len() {
             return None;
         }
         let at = self.at;
-        Some(self.row().map_err(|why| {
-            self.at = self.whole.len();
-            BadRow { at, why }
+        Some(self.row().map_err(|error| {
+            self.at = self.bytes.len();
+            BadRow { at, error }
         }))
     }
 }
@@ -158,20 +158,20 @@ mod tests {
 
     #[test]
     fn every_altered_byte_and_every_cut_is_noticed_where_it_is() {
-        let whole = rows();
+        let intact = rows();
         let second = {
-            let mut rows = Rows::new(whole.clone());
+            let mut rows = Rows::new(intact.clone());
             rows.next();
             rows.position()
         };
-        for at in 0..whole.len() {
-            let mut altered = whole.to_vec();
+        for at in 0..intact.len() {
+            let mut altered = intact.to_vec();
             altered[at] ^= 0x20;
             let bad = read_all(altered.into()).expect_err("altered");
             assert_eq!(bad.at, if at < second { 0 } else { second }, "byte {at}");
         }
-        for cut in 1..whole.len() {
-            assert!(cut == second || read_all(whole.slice(..cut)).is_err(), "cut at {cut}");
+        for cut in 1..intact.len() {
+            assert!(cut == second || read_all(intact.slice(..cut)).is_err(), "cut at {cut}");
         }
         let head = encode_head(&Head { cluster: ClusterId(7), partitions: 8, partition: PartitionId(3) });
         for at in 0..head.len() {

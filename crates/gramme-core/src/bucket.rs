@@ -168,7 +168,7 @@ pub struct BucketSettings {
 
 impl BucketSettings {
     /// Returns the settings of an unconfigured bucket. The mode is `siblings`, except in the bucket `default`, where it is `lww`.
-    pub fn default_of(bucket: &str) -> BucketSettings {
+    pub fn default_for(bucket: &str) -> BucketSettings {
         BucketSettings {
             r: Level::Quorum,
             w: Level::Quorum,
@@ -224,7 +224,7 @@ impl Buckets {
     pub fn settings(&self, bucket: &str) -> BucketSettings {
         self.facts
             .get(bucket)
-            .map_or_else(|| BucketSettings::default_of(bucket), |fact| fact.settings.clone())
+            .map_or_else(|| BucketSettings::default_for(bucket), |fact| fact.settings.clone())
     }
 
     /// Stores a fact if it wins over the current one, and returns whether it did.
@@ -253,7 +253,7 @@ impl Buckets {
 
     /// Whether this bucket may have settings of its own: it has some already, or fewer than [`BUCKETS_MAX`] buckets
     /// have.
-    pub fn has_room_for(&self, bucket: &str) -> bool {
+    pub fn has_capacity_for(&self, bucket: &str) -> bool {
         self.facts.len() < BUCKETS_MAX || self.facts.contains_key(bucket)
     }
 

@@ -257,7 +257,7 @@ impl Chain {
     }
 
     /// Returns the nodes that some layout in the history declares permanently lost. No node waits for them.
-    pub fn given_up(&self) -> BTreeSet<NodeId> {
+    pub fn lost_nodes(&self) -> BTreeSet<NodeId> {
         let lost = self.line().flat_map(|(_, layout)| layout.lost().iter().copied());
         // A layout that returns to an earlier version also undoes such declarations. So only nodes that the latest
         // layout lists as removed count.
@@ -293,18 +293,18 @@ impl Chain {
 
     /// Returns the layout to which the node moves next, or the one that it has adopted if it must not move yet.
     /// `is_settled` says whether all nodes read by the adopted layout.
-    fn after(&self, mine: Progress, is_settled: bool) -> Decree {
+    fn next_target(&self, mine: Progress, is_settled: bool) -> Decree {
         let mut before = Decree::default();
-        let mut at_once = None;
+        let mut jump_to = None;
         for (decree, layout) in self.line() {
-            let begins_anew = layout.back_to() > 0 || !layout.lost().is_empty();
+            let is_immediate = layout.back_to() > 0 || !layout.lost().is_empty();
             let begins_lineage = decree.lineage > before.lineage;
-            if decree > mine.adopted && (begins_anew || begins_lineage) {
-                at_once = Some(decree);
+            if decree > mine.adopted && (is_immediate || begins_lineage) {
+                jump_to = Some(decree);
             }
             before = decree;
         }
-        if let Some(decree) = at_once {
+        if let Some(decree) = jump_to {
             return decree;
         }
         let next = self.line().find(|(decree, _)| *decree > mine.adopted);
@@ -317,7 +317,7 @@ impl Chain {
 
 /// One node's state in a ring change, and what it should do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stand {
+pub struct ChangeState {
     /// The layout to which the node moves, or the one that it has adopted if there is no other to move to.
     pub target: Decree,
     /// The layouts to whose homes the node writes. The node reads by one of them.
@@ -338,42 +338,47 @@ pub enum Step {
     /// Read by the target, once `awaited` is empty.
     Read,
     /// Wait until the nodes in `awaited` have caught up with this node, or do nothing if there are none.
-    Rest,
+    Idle,
 }
 
 /// Decides what this node does next. `mine` is this node's last report, and `reports` has the last report of every other node. A node that
 /// has reported nothing counts as still using the first layout.
-pub fn stand(chain: &Chain, me: NodeId, mine: Progress, said: &BTreeMap<NodeId, Progress>) -> Stand {
-    let mut counted = stragglers(chain, me, mine, said);
+pub fn change_state(
+    chain: &Chain,
+    me: NodeId,
+    mine: Progress,
+    reports: &BTreeMap<NodeId, Progress>,
+) -> ChangeState {
+    let mut counted = stragglers(chain, me, mine, reports);
     for decree in [mine.reads, mine.filled, mine.adopted] {
         add_members(chain, decree, &mut counted);
     }
-    let of = |node: &NodeId| said.get(node).copied().unwrap_or(Progress::at(chain.first));
-    let reading = lacking(chain, me, mine.adopted, &counted, |node| of(node).reads == mine.reads);
+    let progress_of = |node: &NodeId| reports.get(node).copied().unwrap_or(Progress::at(chain.first));
+    let reading = lagging(chain, me, mine.adopted, &counted, |node| progress_of(node).reads == mine.reads);
     let is_settled = mine.reads == mine.adopted && reading.is_empty();
-    let target = chain.after(mine, is_settled);
+    let target = chain.next_target(mine, is_settled);
     add_members(chain, target, &mut counted);
-    let lacking = |is_there: fn(&Progress, Decree) -> bool| {
-        lacking(chain, me, target, &counted, |node| is_there(&of(node), target))
+    let waiting_for = |has_reached: fn(&Progress, Decree) -> bool| {
+        lagging(chain, me, target, &counted, |node| has_reached(&progress_of(node), target))
     };
     let (step, awaited) = if mine.adopted != target {
         (Step::Adopt, BTreeSet::new())
     } else if mine.filled != target {
-        (Step::Fill, lacking(|progress, target| progress.adopted == target))
+        (Step::Fill, waiting_for(|progress, target| progress.adopted == target))
     } else if mine.reads != target {
         // A node that reads by the target has filled it, and may have filled the next layout since. It does not wait for this node if this
         // node is not a member of the target.
-        (Step::Read, lacking(|progress, target| progress.filled == target || progress.reads == target))
+        (Step::Read, waiting_for(|progress, target| progress.filled == target || progress.reads == target))
     } else {
-        (Step::Rest, reading)
+        (Step::Idle, reading)
     };
     // No node waits for a lost node, so none writes to the layout that it last read from either.
     let is_lost = lost_by(chain, target);
     let present = counted.iter().filter(|node| !is_lost(node));
-    let read_by = present.filter_map(|node| said.get(node)).map(|progress| progress.reads);
+    let read_by = present.filter_map(|node| reports.get(node)).map(|progress| progress.reads);
     let live = [mine.reads, mine.filled, mine.adopted, target].into_iter().chain(read_by);
     let live = live.filter(|decree| chain.layout(*decree).is_some()).collect();
-    Stand { target, live, step, awaited }
+    ChangeState { target, live, step, awaited }
 }
 
 fn add_members(chain: &Chain, decree: Decree, counted: &mut BTreeSet<NodeId>) {
@@ -382,23 +387,21 @@ fn add_members(chain: &Chain, decree: Decree, counted: &mut BTreeSet<NodeId>) {
 }
 
 /// Returns the nodes in `counted` for which `has_reached` is false, excluding this node and lost nodes.
-fn lacking(
+fn lagging(
     chain: &Chain,
     me: NodeId,
     target: Decree,
     counted: &BTreeSet<NodeId>,
-    is_there: impl Fn(&NodeId) -> bool,
+    has_reached: impl Fn(&NodeId) -> bool,
 ) -> BTreeSet<NodeId> {
     let is_lost = lost_by(chain, target);
-    counted.iter().filter(|node| **node != me && !is_lost(node) && !is_there(node)).copied().collect()
+    counted.iter().filter(|node| **node != me && !is_lost(node) && !has_reached(node)).copied().collect()
 }
 
 /// Returns a predicate for whether a node is declared lost, by `target` or by the history of the latest layout.
 fn lost_by(chain: &Chain, target: Decree) -> impl Fn(&NodeId) -> bool {
-    let given_up = chain.given_up();
-    move |node| {
-        given_up.contains(node) || chain.layout(target).is_some_and(|layout| layout.lost().contains(node))
-    }
+    let lost = chain.lost_nodes();
+    move |node| lost.contains(node) || chain.layout(target).is_some_and(|layout| layout.lost().contains(node))
 }
 
 /// Returns the nodes that read by another layout than this node, and are members in that layout. They may be missing
@@ -408,7 +411,7 @@ fn stragglers(
     chain: &Chain,
     me: NodeId,
     mine: Progress,
-    said: &BTreeMap<NodeId, Progress>,
+    reports: &BTreeMap<NodeId, Progress>,
 ) -> BTreeSet<NodeId> {
     let is_lost_since = |node: NodeId, reads: Decree| {
         chain.line().any(|(decree, layout)| decree > reads && layout.lost().contains(&node))
@@ -419,14 +422,14 @@ fn stragglers(
             && chain.layout(progress.reads).is_some_and(|layout| layout.member(**node).is_some())
             && !is_lost_since(**node, progress.reads)
     };
-    said.iter().filter(straggles).map(|(node, _)| *node).collect()
+    reports.iter().filter(straggles).map(|(node, _)| *node).collect()
 }
 
 /// Returns the progress from which a new or returning node continues. If other nodes read by a layout that this node has not filled, it
 /// skips to that layout; otherwise returns `None`. The others have not waited for this node's report, so either they do not count it as a
 /// member, or it did report and has since lost that state.
-pub fn catch_up(chain: &Chain, mine: Progress, said: &BTreeMap<NodeId, Progress>) -> Option<Progress> {
-    let reads = said.values().map(|progress| progress.reads);
+pub fn catch_up(chain: &Chain, mine: Progress, reports: &BTreeMap<NodeId, Progress>) -> Option<Progress> {
+    let reads = reports.values().map(|progress| progress.reads);
     let top = reads.filter(|decree| chain.layout(*decree).is_some()).max()?;
     let behind = Progress { emptied: mine.emptied, ..Progress::at(top) };
     (top > mine.filled).then(|| mine.join(behind))

@@ -48,7 +48,7 @@ impl Clock {
         // Sorted, so that `add` appends each interval at the end instead of inserting it.
         intervals.sort_unstable();
         let mut clock = Clock { intervals: Vec::with_capacity(intervals.len()) };
-        intervals.iter().for_each(|run| clock.add(run.incarnation, run.lo, run.hi));
+        intervals.iter().for_each(|interval| clock.add(interval.incarnation, interval.lo, interval.hi));
         clock
     }
 
@@ -64,29 +64,29 @@ impl Clock {
 
     /// Whether the event is in the clock's causal history.
     pub fn covers(&self, dot: Dot) -> bool {
-        self.run_of(dot).is_some()
+        self.index_of(dot).is_some()
     }
 
     /// Whether this clock covers everything that `other` covers.
     pub fn contains(&self, other: &Clock) -> bool {
         other.intervals.iter().all(|wanted| {
-            let run = self.run_of(Dot::new(wanted.incarnation, wanted.lo + 1));
-            run.is_some_and(|at| wanted.hi <= self.intervals[at].hi)
+            let index = self.index_of(Dot::new(wanted.incarnation, wanted.lo + 1));
+            index.is_some_and(|at| wanted.hi <= self.intervals[at].hi)
         })
     }
 
     /// Returns the index of the interval that holds this event.
-    fn run_of(&self, dot: Dot) -> Option<usize> {
+    fn index_of(&self, dot: Dot) -> Option<usize> {
         let after = self.intervals.partition_point(|i| (i.incarnation, i.lo) < (dot.incarnation, dot.n));
         let at = after.checked_sub(1)?;
-        let run = self.intervals[at];
-        (run.incarnation == dot.incarnation && dot.n <= run.hi).then_some(at)
+        let interval = self.intervals[at];
+        (interval.incarnation == dot.incarnation && dot.n <= interval.hi).then_some(at)
     }
 
     /// Returns how many numbers the clock covers. If a clock contains another and is not equal to it, its span is
     /// greater.
     pub fn span(&self) -> u64 {
-        self.intervals.iter().fold(0, |span, run| span.saturating_add(run.hi - run.lo))
+        self.intervals.iter().fold(0, |span, interval| span.saturating_add(interval.hi - interval.lo))
     }
 
     /// Returns the last interval of an incarnation, if it has any.
@@ -103,8 +103,8 @@ impl Clock {
         let at = self.intervals.partition_point(|i| (i.incarnation, i.hi) < (incarnation, lo));
         let end = at + self.intervals[at..].partition_point(|i| (i.incarnation, i.lo) <= (incarnation, hi));
         let touched = &self.intervals[at..end];
-        let lo = touched.first().map_or(lo, |run| run.lo.min(lo));
-        let hi = touched.last().map_or(hi, |run| run.hi.max(hi));
+        let lo = touched.first().map_or(lo, |interval| interval.lo.min(lo));
+        let hi = touched.last().map_or(hi, |interval| interval.hi.max(hi));
         self.intervals.splice(at..end, [Interval { incarnation, lo, hi }]);
     }
 
@@ -116,32 +116,33 @@ impl Clock {
     /// Removes these events, which must be in ascending order, and splits their intervals if necessary. A home that refuses a sibling as
     /// late also removes its dot from the accompanying clock (`docs/protocol.md#late-copies`).
     pub fn subtract(&mut self, dots: &[Dot]) {
-        let runs = core::mem::take(&mut self.intervals);
-        self.intervals.reserve(runs.len() + dots.len());
+        let intervals = core::mem::take(&mut self.intervals);
+        self.intervals.reserve(intervals.len() + dots.len());
         let mut dots = dots.iter().peekable();
-        for mut run in runs {
-            while let Some(dot) = dots.next_if(|dot| **dot <= Dot::new(run.incarnation, run.hi)) {
-                if *dot > Dot::new(run.incarnation, run.lo) {
-                    self.intervals
-                        .extend(Some(Interval { hi: dot.n - 1, ..run }).filter(|part| part.lo < part.hi));
-                    run.lo = dot.n;
+        for mut interval in intervals {
+            while let Some(dot) = dots.next_if(|dot| **dot <= Dot::new(interval.incarnation, interval.hi)) {
+                if *dot > Dot::new(interval.incarnation, interval.lo) {
+                    self.intervals.extend(
+                        Some(Interval { hi: dot.n - 1, ..interval }).filter(|part| part.lo < part.hi),
+                    );
+                    interval.lo = dot.n;
                 }
             }
-            self.intervals.extend(Some(run).filter(|rest| rest.lo < rest.hi));
+            self.intervals.extend(Some(interval).filter(|rest| rest.lo < rest.hi));
         }
     }
 
     /// Whether `other` knows of a later event of this incarnation than this clock does.
-    pub fn shows_less_of(&self, incarnation: Incarnation, other: &Clock) -> bool {
-        let last = |clock: &Clock| clock.last_of(incarnation).map_or(0, |run| run.hi);
+    pub fn is_behind_on(&self, incarnation: Incarnation, other: &Clock) -> bool {
+        let last = |clock: &Clock| clock.last_of(incarnation).map_or(0, |interval| interval.hi);
         last(other) > last(self)
     }
 
     /// Returns a clock with only the intervals that contain any of these events. Use it for contexts only: a context may cover less than
     /// its reader has seen. If a *record's* clock lost an interval, overwritten values would come back.
-    pub fn runs_holding(&self, dots: impl IntoIterator<Item = Dot>) -> Clock {
-        let runs = dots.into_iter().filter_map(|dot| self.run_of(dot));
-        Clock::from_intervals(runs.map(|at| self.intervals[at]))
+    pub fn intervals_containing(&self, dots: impl IntoIterator<Item = Dot>) -> Clock {
+        let indexes = dots.into_iter().filter_map(|dot| self.index_of(dot));
+        Clock::from_intervals(indexes.map(|at| self.intervals[at]))
     }
 
     /// Adds everything that `other` covers. Joining is commutative, associative and idempotent.

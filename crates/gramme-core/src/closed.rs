@@ -93,8 +93,8 @@ impl Closed {
     /// Returns an arriving record, or `None` if it has a void sibling and must be refused. A frozen set includes all
     /// writes that this node had seen before, so the node never refuses a sibling that it has already merged.
     pub fn admit<'a>(&self, record: &'a Record) -> Option<&'a Record> {
-        let bears_void = record.siblings().iter().any(|s| self.is_void(s.dot));
-        (!bears_void).then_some(record)
+        let has_void = record.siblings().iter().any(|s| self.is_void(s.dot));
+        (!has_void).then_some(record)
     }
 
     /// Freezes an incarnation at a set. `seen` is what this node has seen of the incarnation. Returns `false` if the

@@ -6,7 +6,7 @@
 
 mod glance;
 
-pub use glance::{Glance, Mark, glance_at_whole, mark_of};
+pub use glance::{Mark, RecordPeek, mark_of, peek_verified};
 
 use crate::clock::{Clock, Interval};
 use crate::collection::Elements;
@@ -158,7 +158,7 @@ fn write_sibling(w: &mut Writer, s: &Sibling) {
     }
 }
 
-fn read_sibling(r: &mut Reader<'_>, whole: &Bytes) -> Result<Sibling, BadBytes> {
+fn read_sibling(r: &mut Reader<'_>, buffer: &Bytes) -> Result<Sibling, BadBytes> {
     let dot = Dot::new(Incarnation(r.u64()?), r.varint()?);
     if dot.n == 0 {
         return Err(BadBytes::Malformed);
@@ -168,13 +168,13 @@ fn read_sibling(r: &mut Reader<'_>, whole: &Bytes) -> Result<Sibling, BadBytes> 
     let checksum = r.u64()?;
     let author = NodeId(r.u64()?);
     let ttl_ms = r.varint()?;
-    let content_type = r.bytes_of(whole)?;
+    let content_type = r.bytes_of(buffer)?;
     let count = r.count(STORED_META_ENTRIES_MAX)?;
-    let meta = r.list(count, |r| Ok((r.bytes_of(whole)?, r.bytes_of(whole)?)))?;
+    let meta = r.list(count, |r| Ok((r.bytes_of(buffer)?, r.bytes_of(buffer)?)))?;
     let content = match r.u8()? {
         KIND_TOMBSTONE => Content::Tombstone,
-        KIND_VALUE => Content::Value(r.bytes_of(whole)?),
-        KIND_ELEMENTS => Content::Elements(Arc::new(Elements::read(&r.bytes_of(whole)?)?)),
+        KIND_VALUE => Content::Value(r.bytes_of(buffer)?),
+        KIND_ELEMENTS => Content::Elements(Arc::new(Elements::read(&r.bytes_of(buffer)?)?)),
         KIND_SUMMARY => Content::Elements(Arc::new(Elements::read_summary(r.slice()?, checksum)?)),
         _ => return Err(BadBytes::Malformed),
     };
@@ -291,33 +291,33 @@ impl Writer {
 /// Reads what [`Writer`] wrote. It is safe with any input.
 #[derive(Debug)]
 pub struct Reader<'a> {
-    left: &'a [u8],
+    unread: &'a [u8],
     start: usize,
 }
 
 impl<'a> Reader<'a> {
     /// Returns a reader that begins at the first of these bytes.
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { left: bytes, start: bytes.as_ptr() as usize }
+        Reader { unread: bytes, start: bytes.as_ptr() as usize }
     }
 
     /// Returns the number of bytes not yet read.
     pub fn remaining(&self) -> usize {
-        self.left.len()
+        self.unread.len()
     }
 
     /// Returns the position of the next byte.
     pub fn position(&self) -> usize {
-        self.left.as_ptr() as usize - self.start
+        self.unread.as_ptr() as usize - self.start
     }
 
     /// Reads the next `len` bytes.
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], BadBytes> {
-        if len > self.left.len() {
+        if len > self.unread.len() {
             return Err(BadBytes::Malformed);
         }
-        let (head, rest) = self.left.split_at(len);
-        self.left = rest;
+        let (head, rest) = self.unread.split_at(len);
+        self.unread = rest;
         Ok(head)
     }
 
@@ -343,12 +343,12 @@ impl<'a> Reader<'a> {
     /// Reads a varint of at most 64 bits.
     pub fn varint(&mut self) -> Result<u64, BadBytes> {
         let mut value = 0u64;
-        for (at, &byte) in self.left.iter().take(VARINT_BYTES_MAX).enumerate() {
+        for (at, &byte) in self.unread.iter().take(VARINT_BYTES_MAX).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * at);
             if byte < 0x80 {
                 // The tenth byte holds the last bit.
                 let fits = at + 1 < VARINT_BYTES_MAX || byte <= 1;
-                self.left = &self.left[at + 1..];
+                self.unread = &self.unread[at + 1..];
                 return if fits { Ok(value) } else { Err(BadBytes::Malformed) };
             }
         }
@@ -387,7 +387,7 @@ impl<'a> Reader<'a> {
     /// bytes are left.
     pub fn count_of(&mut self, each: usize) -> Result<usize, BadBytes> {
         let count = self.varint()?;
-        if count > (self.left.len() / each) as u64 { Err(BadBytes::Malformed) } else { Ok(count as usize) }
+        if count > (self.unread.len() / each) as u64 { Err(BadBytes::Malformed) } else { Ok(count as usize) }
     }
 
     /// Reads a length-prefixed slice.
@@ -397,11 +397,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a length-prefixed slice without copying it. `buffer` must be the buffer that this reader reads, from where the reader began.
-    pub fn bytes_of(&mut self, whole: &Bytes) -> Result<Bytes, BadBytes> {
+    pub fn bytes_of(&mut self, buffer: &Bytes) -> Result<Bytes, BadBytes> {
         let len = self.count(usize::MAX)?;
         let at = self.position();
         self.raw(len)?;
-        Ok(whole.slice(at..at + len))
+        Ok(buffer.slice(at..at + len))
     }
 
     /// Reads a length-prefixed UTF-8 string.
@@ -411,12 +411,12 @@ impl<'a> Reader<'a> {
 
     /// Returns an error if any bytes are left.
     pub fn end(&self) -> Result<(), BadBytes> {
-        if self.left.is_empty() { Ok(()) } else { Err(BadBytes::Malformed) }
+        if self.unread.is_empty() { Ok(()) } else { Err(BadBytes::Malformed) }
     }
 
     fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], BadBytes> {
-        let (&head, rest) = self.left.split_first_chunk().ok_or(BadBytes::Malformed)?;
-        self.left = rest;
+        let (&head, rest) = self.unread.split_first_chunk().ok_or(BadBytes::Malformed)?;
+        self.unread = rest;
         Ok(head)
     }
 }

@@ -26,14 +26,14 @@ pub use expected::Expected;
 
 use crate::clock::Clock;
 use crate::codec::BadBytes;
-use crate::counter::{self, Expiry, NoSum};
+use crate::counter::{self, Expiry, IncrementError};
 use crate::id::Dot;
 use crate::record::{Content, Record, Sibling};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use groups::RaceGuard;
-use seen::{NAME, Seen};
+use seen::{History, NAME};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -74,7 +74,7 @@ impl Kind {
         }
     }
 
-    pub fn of_letter(letter: u8) -> Result<Kind, BadBytes> {
+    pub fn from_letter(letter: u8) -> Result<Kind, BadBytes> {
         Kind::ALL.into_iter().find(|kind| kind.letter() == letter).ok_or(BadBytes::Malformed)
     }
 }
@@ -84,7 +84,7 @@ impl Kind {
 pub struct Edit {
     /// The field, the member, or the name of an item.
     pub name: Bytes,
-    pub to: To,
+    pub to: EditOp,
 }
 
 impl Edit {
@@ -92,20 +92,20 @@ impl Edit {
     fn detached(&self) -> Edit {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         match &self.to {
-            To::Gone => self.clone(),
-            To::Value(value) => Edit { name: copy(&self.name), to: To::Value(copy(value)) },
-            To::Sum(by) => Edit { name: copy(&self.name), to: To::Sum(*by) },
+            EditOp::Remove => self.clone(),
+            EditOp::Value(value) => Edit { name: copy(&self.name), to: EditOp::Value(copy(value)) },
+            EditOp::Sum(by) => Edit { name: copy(&self.name), to: EditOp::Sum(*by) },
         }
     }
 }
 
 /// The new state of an element.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum To {
+pub enum EditOp {
     Value(Bytes),
     /// Adds this number to the value. Concurrent additions on several nodes all count.
     Sum(i64),
-    Gone,
+    Remove,
 }
 
 /// The edits of one write.
@@ -120,9 +120,9 @@ pub struct Edits {
 impl Edits {
     /// Whether the edits only remove elements. A stream counts such removals in its header.
     pub fn only_remove(&self) -> bool {
-        self.list
-            .iter()
-            .all(|edit| edit.to == To::Gone || self.kind == Kind::Stream && edit.name == entries::LAST)
+        self.list.iter().all(|edit| {
+            edit.to == EditOp::Remove || self.kind == Kind::Stream && edit.name == entries::HEADER_NAME
+        })
     }
 }
 
@@ -140,42 +140,47 @@ pub enum Change<'e> {
 
 /// Why a write cannot change a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unchanged {
+pub enum EditError {
     /// The key holds a value of another kind.
     WrongKind,
-    NoSum(NoSum),
+    NoSum(IncrementError),
 }
 
 /// The merged state of all siblings of a key.
-struct Whole<'r> {
+struct Merged<'r> {
     /// Whether readers see a string, because it was written last.
-    is_plain: bool,
+    is_string: bool,
     /// The siblings, each with its history. Empty if the collection has expired.
-    parts: Vec<(&'r Sibling, Seen)>,
-    seen: Seen,
+    parts: Vec<(&'r Sibling, History)>,
+    history: History,
     expiry: Expiry,
 }
 
-impl<'r> Whole<'r> {
-    fn of(record: &'r Record, now_ms: u64) -> Whole<'r> {
-        let parts: Vec<(&Sibling, Seen)> = record.siblings().iter().map(|it| (it, Seen::of(it))).collect();
-        let is_plain = counter::shows_a_string(record, now_ms);
+impl<'r> Merged<'r> {
+    fn from_record(record: &'r Record, now_ms: u64) -> Merged<'r> {
+        let parts: Vec<(&Sibling, History)> =
+            record.siblings().iter().map(|sibling| (sibling, History::from_sibling(sibling))).collect();
+        let is_string = counter::reads_as_string(record, now_ms);
         // If the siblings differ in kind, the one written last wins.
-        let latest = parts.iter().filter(|(_, seen)| seen.kind.is_some());
-        let kind = latest.max_by_key(|(it, _)| (it.stamp, it.dot)).and_then(|(_, seen)| seen.kind);
-        let mut whole = Whole { is_plain, parts, seen: Seen { kind, ..Seen::default() }, expiry: 0 };
-        for (sibling, seen) in &whole.parts {
-            whole.seen.writes.join(&seen.writes);
-            if seen.kind == kind && kind.is_some() {
-                let expiry = (seen.turn, sibling.expires_ms().unwrap_or(0));
-                (whole.seen.turn, whole.expiry) = expiry.max((whole.seen.turn, whole.expiry));
+        let latest = parts.iter().filter(|(_, history)| history.kind.is_some());
+        let kind = latest
+            .max_by_key(|(sibling, _)| (sibling.stamp, sibling.dot))
+            .and_then(|(_, history)| history.kind);
+        let mut merged =
+            Merged { is_string, parts, history: History { kind, ..History::default() }, expiry: 0 };
+        for (sibling, history) in &merged.parts {
+            merged.history.writes.join(&history.writes);
+            if history.kind == kind && kind.is_some() {
+                let expiry = (history.ttl_version, sibling.expires_ms().unwrap_or(0));
+                (merged.history.ttl_version, merged.expiry) =
+                    expiry.max((merged.history.ttl_version, merged.expiry));
             }
         }
-        if whole.expiry > 0 && whole.expiry <= now_ms {
-            (whole.parts, whole.expiry) = (Vec::new(), 0);
-            whole.seen.turn += 1;
+        if merged.expiry > 0 && merged.expiry <= now_ms {
+            (merged.parts, merged.expiry) = (Vec::new(), 0);
+            merged.history.ttl_version += 1;
         }
-        whole
+        merged
     }
 
     /// Merges the elements of all siblings of the winning kind, omitting removed ones. Returns `None` if nothing is left.
@@ -183,37 +188,38 @@ impl<'r> Whole<'r> {
         if let [(one, _)] = &self.parts[..] {
             return elements_of(one).cloned();
         }
-        let kind = self.seen.kind?;
+        let kind = self.history.kind?;
         let (mut all, mut known) = (Elements::new(kind), Clock::new());
-        for (sibling, seen) in &self.parts {
-            let own = elements_of(sibling).map_or_else(|| Elements::new(kind), |it| it.or_none(kind));
-            all = if known.is_empty() { own } else { together((all, &known), (own, &seen.writes)) };
-            known.join(&seen.writes);
+        for (sibling, history) in &self.parts {
+            let own =
+                elements_of(sibling).map_or_else(|| Elements::new(kind), |elements| elements.or_empty(kind));
+            all = if known.is_empty() { own } else { join((all, &known), (own, &history.writes)) };
+            known.join(&history.writes);
         }
         (!all.is_empty()).then(|| Arc::new(all))
     }
 
     /// Stores the merged state and these elements in a new sibling.
-    fn keep_in(mut self, sibling: &mut Sibling, elements: Option<Arc<Elements>>) {
-        self.seen.kind = elements.as_ref().map(|elements| elements.kind());
+    fn store_in(mut self, sibling: &mut Sibling, elements: Option<Arc<Elements>>) {
+        self.history.kind = elements.as_ref().map(|elements| elements.kind());
         sibling.set_content(content_of(elements));
-        sibling.live_until(self.expiry);
-        self.seen.keep_in(sibling);
+        sibling.set_expiry(self.expiry);
+        self.history.store_in(sibling);
     }
 }
 
 /// Joins two collections, each with the writes that it has seen. Visits only the elements in which they differ.
-fn together((one, by_one): (Elements, &Clock), (other, by_other): (Elements, &Clock)) -> Elements {
-    let has = |versions: &[Version], dot: Dot| versions.iter().any(|it| it.dot == dot);
+fn join((one, one_seen): (Elements, &Clock), (other, other_seen): (Elements, &Clock)) -> Elements {
+    let has = |versions: &[Version], dot: Dot| versions.iter().any(|version| version.dot == dot);
     // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
     for (name, ones, others) in one.differences(&other) {
-        let kept = ones.iter().filter(|it| has(others, it.dot) || !by_other.covers(it.dot));
-        let new = others.iter().filter(|it| !has(ones, it.dot) && !by_one.covers(it.dot));
-        let mut left: Vec<Version> = kept.chain(new).cloned().collect();
-        left.sort_unstable_by_key(|version| (version.stamp, version.dot));
-        for_one.extend((left != ones).then(|| (name.clone(), left.clone())));
-        for_other.extend((left != others).then(|| (name.clone(), left)));
+        let kept = ones.iter().filter(|version| has(others, version.dot) || !other_seen.covers(version.dot));
+        let new = others.iter().filter(|version| !has(ones, version.dot) && !one_seen.covers(version.dot));
+        let mut merged: Vec<Version> = kept.chain(new).cloned().collect();
+        merged.sort_unstable_by_key(|version| (version.stamp, version.dot));
+        for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
+        for_other.extend((merged != others).then(|| (name.clone(), merged)));
     }
     let (mut all, changes) =
         if for_one.len() <= for_other.len() { (one.clone(), for_one) } else { (other.clone(), for_other) };
@@ -230,7 +236,7 @@ pub fn elements_of(sibling: &Sibling) -> Option<&Arc<Elements>> {
 }
 
 /// Whether any sibling has a collection's history: the key holds or held a collection, and other nodes may not know its fate.
-pub fn has_seen(record: &Record) -> bool {
+pub fn has_history(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
 }
 
@@ -243,28 +249,28 @@ pub fn write(
     change: Change<'_>,
     kept: Option<usize>,
     now_ms: u64,
-) -> Result<bool, Unchanged> {
-    let mut whole = Whole::of(record, now_ms);
-    whole.seen.write_after(sibling.dot);
+) -> Result<bool, EditError> {
+    let mut merged = Merged::from_record(record, now_ms);
+    merged.history.add_write(sibling.dot);
     let elements = match change {
         Change::Edit { edits: &Edits { kind, clears, ref list }, first, expiry } => {
-            if whole.is_plain && !clears {
-                return Err(Unchanged::WrongKind);
+            if merged.is_string && !clears {
+                return Err(EditError::WrongKind);
             }
-            let held = if clears { None } else { whole.elements() };
-            if held.as_ref().is_some_and(|held| held.kind() != kind) {
-                return Err(Unchanged::WrongKind);
+            let current = if clears { None } else { merged.elements() };
+            if current.as_ref().is_some_and(|current| current.kind() != kind) {
+                return Err(EditError::WrongKind);
             }
-            if held.is_none() {
-                whole.expiry = first;
+            if current.is_none() {
+                merged.expiry = first;
             }
             if let Some(expiry) = expiry {
-                (whole.expiry, whole.seen.turn) = (expiry, whole.seen.turn + 1);
+                (merged.expiry, merged.history.ttl_version) = (expiry, merged.history.ttl_version + 1);
             }
-            let mut elements = held.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
+            let mut elements = current.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
             let mut guard = (kind == Kind::Stream && !clears).then(RaceGuard::default);
             let apply = |elements: &mut Elements, edit: Edit| {
-                elements.edit(&edit, sibling.dot, sibling.stamp, kept).map_err(Unchanged::NoSum)
+                elements.edit(&edit, sibling.dot, sibling.stamp, kept).map_err(EditError::NoSum)
             };
             for edit in list {
                 let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
@@ -273,42 +279,42 @@ pub fn write(
             guard.into_iter().flat_map(RaceGuard::finish).try_for_each(|mark| apply(&mut elements, mark))?;
             Some(Arc::new(elements))
         }
-        Change::Extend(expiry) if !whole.is_plain => {
-            (whole.expiry, whole.seen.turn) = (expiry, whole.seen.turn + 1);
-            whole.elements()
+        Change::Extend(expiry) if !merged.is_string => {
+            (merged.expiry, merged.history.ttl_version) = (expiry, merged.history.ttl_version + 1);
+            merged.elements()
         }
         Change::Extend(_) | Change::Replace => {
-            (whole.seen.kind, whole.seen.turn) = (None, 0);
-            whole.seen.keep_in(sibling);
+            (merged.history.kind, merged.history.ttl_version) = (None, 0);
+            merged.history.store_in(sibling);
             // The key was set after the client read the value whose TTL it is changing. That older value stays hidden.
             return Ok(!matches!(change, Change::Extend(_)));
         }
     };
-    whole.keep_in(sibling, elements);
+    merged.store_in(sibling, elements);
     Ok(true)
 }
 
 /// Completes the tombstone that replaces an expired value. It removes no elements of an expired collection, because another home may have
 /// extended the TTL. Elements that an expired string replaced stay replaced.
 pub fn bury(record: &Record, tombstone: &mut Sibling) {
-    let whole = Whole::of(record, 0);
-    if whole.is_plain {
-        Seen { writes: whole.seen.writes, ..Seen::default() }.keep_in(tombstone);
+    let merged = Merged::from_record(record, 0);
+    if merged.is_string {
+        History { writes: merged.history.writes, ..History::default() }.store_in(tombstone);
     }
 }
 
 /// Merges the siblings of a collection into one with this dot. It has the stamp of the latest, so it wins and loses against the same
 /// writes. Returns `None` if there is only one sibling, if a string was written last, or if the record has counter runs.
-pub fn united(record: &Record, dot: Dot) -> Option<Sibling> {
+pub fn merge_siblings(record: &Record, dot: Dot) -> Option<Sibling> {
     let last = record.last_written().filter(|last| !matches!(last.content, Content::Value(_)))?;
-    if record.siblings().len() < 2 || !has_seen(record) || counter::has_runs(record) {
+    if record.siblings().len() < 2 || !has_history(record) || counter::has_runs(record) {
         return None;
     }
     // Readers decide by their own system clocks whether it has expired.
-    let (mut whole, mut sibling) = (Whole::of(record, 0), Sibling { dot, ..last.clone() });
-    whole.seen.write_after(dot);
-    let elements = whole.elements();
-    whole.keep_in(&mut sibling, elements);
+    let (mut merged, mut sibling) = (Merged::from_record(record, 0), Sibling { dot, ..last.clone() });
+    merged.history.add_write(dot);
+    let elements = merged.elements();
+    merged.store_in(&mut sibling, elements);
     Some(sibling)
 }
 
@@ -317,25 +323,28 @@ fn content_of(elements: Option<Arc<Elements>>) -> Content {
 }
 
 /// Returns the collection that readers see. `None` if the key has none.
-pub fn shown(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
-    has_seen(record).then(|| Whole::of(record, now_ms)).filter(|whole| !whole.is_plain)?.elements()
+pub fn visible(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
+    has_history(record)
+        .then(|| Merged::from_record(record, now_ms))
+        .filter(|merged| !merged.is_string)?
+        .elements()
 }
 
 /// Prepares a record for clients: its latest sibling gets all elements, and the others none. The dots are unchanged, and so are the
 /// record's tag and context. The result must not be stored.
-pub fn show(record: &mut Record, now_ms: u64) {
-    if !has_seen(record) {
+pub fn resolve(record: &mut Record, now_ms: u64) {
+    if !has_history(record) {
         return;
     }
-    let whole = Whole::of(record, now_ms);
-    let (is_plain, expiry) = (whole.is_plain, whole.expiry);
-    let mut elements = if is_plain { None } else { whole.elements() };
+    let merged = Merged::from_record(record, now_ms);
+    let (is_string, expiry) = (merged.is_string, merged.expiry);
+    let mut elements = if is_string { None } else { merged.elements() };
     let last = record.last_written().map(|last| last.dot);
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
-        if Some(sibling.dot) == last && !is_plain {
+        if Some(sibling.dot) == last && !is_string {
             sibling.set_content(content_of(elements.take()));
-            sibling.live_until(expiry);
+            sibling.set_expiry(expiry);
         } else if elements_of(sibling).is_some() {
             sibling.set_content(Content::Tombstone);
         }
@@ -348,7 +357,7 @@ pub fn fill(sibling: &mut Sibling, elements: Arc<Elements>) {
 }
 
 /// Replaces each collection with its JSON text, for readers that do not support collections.
-pub fn tell(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
+pub fn render(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
     record.amend(|sibling| {
         if let Some(elements) = elements_of(sibling) {
             sibling.content = Content::Value(text(elements));
@@ -359,10 +368,10 @@ pub fn tell(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
 }
 
 /// Returns the edits that replace any key's value with this sibling's collection; `None` if it is not a collection.
-pub fn whole(sibling: &Sibling) -> Option<Edits> {
+pub fn to_edits(sibling: &Sibling) -> Option<Edits> {
     let elements = elements_of(sibling)?;
     let list =
-        elements.iter().map(|(name, value)| Edit { name: name.clone(), to: To::Value(value) }).collect();
+        elements.iter().map(|(name, value)| Edit { name: name.clone(), to: EditOp::Value(value) }).collect();
     Some(Edits { kind: elements.kind(), clears: true, list })
 }
 
@@ -375,17 +384,18 @@ pub fn difference(from: &Sibling, to: &Sibling) -> Option<Edits> {
         Content::Elements(_) | Content::Value(_) => None,
     };
     let (from, to) = (elements(from)?, elements(to)?);
-    let edit = |name: &Bytes| Edit { name: name.clone(), to: to.get(name).map_or(To::Gone, To::Value) };
+    let edit =
+        |name: &Bytes| Edit { name: name.clone(), to: to.get(name).map_or(EditOp::Remove, EditOp::Value) };
     let list = to.differences(&from).map(|(name, ..)| edit(name)).collect();
     Some(Edits { kind, clears: false, list })
 }
 
 /// Returns when the value of a record with a collection's history expires; 0 means never.
 pub fn expires_ms(record: &Record) -> Expiry {
-    let whole = Whole::of(record, 0);
+    let merged = Merged::from_record(record, 0);
     match record.last_written() {
-        Some(_) if whole.is_plain && counter::has_runs(record) => counter::expires_ms(record),
-        Some(last) if whole.is_plain => last.expires_ms().unwrap_or(0),
-        _ => whole.expiry,
+        Some(_) if merged.is_string && counter::has_runs(record) => counter::expires_ms(record),
+        Some(last) if merged.is_string => last.expires_ms().unwrap_or(0),
+        _ => merged.expiry,
     }
 }

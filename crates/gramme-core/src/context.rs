@@ -39,7 +39,7 @@ impl Context {
     }
 
     /// Returns the context of a client that was shown `record`.
-    pub fn of(record: &Record, preferred: Option<NodeId>) -> Context {
+    pub fn from_record(record: &Record, preferred: Option<NodeId>) -> Context {
         Context { clock: Context::clock_of(record), preferred, requests: record.requests_seen() }
     }
 
@@ -52,7 +52,7 @@ impl Context {
     /// record's clock, which would cover siblings that the client was not shown. It also names the put's own request
     /// id. If a retry of the put left a second copy on another node, that copy must not return beside a value that
     /// overwrites the put.
-    pub fn after_put_of(&self, written: &Sibling, coordinator: NodeId) -> Context {
+    pub fn after_put(&self, written: &Sibling, coordinator: NodeId) -> Context {
         let mut clock = self.clock.clone();
         clock.add_dot(written.dot);
         Context {
@@ -93,8 +93,8 @@ impl Context {
         if signature != mac(body, secret) {
             return Err(BadContext::Garbled);
         }
-        let (context, of_key) = read_body(body).map_err(|_| BadContext::Garbled)?;
-        if of_key != key_hash(key) { Err(BadContext::OtherKey) } else { Ok(context) }
+        let (context, token_key_hash) = read_body(body).map_err(|_| BadContext::Garbled)?;
+        if token_key_hash != key_hash(key) { Err(BadContext::OtherKey) } else { Ok(context) }
     }
 }
 
@@ -130,16 +130,16 @@ impl core::error::Error for BadContext {}
 fn read_body(body: &[u8]) -> Result<(Context, u64), BadBytes> {
     let mut r = Reader::new(body);
     r.u8()?;
-    let of_key = r.u64()?;
+    let token_key_hash = r.u64()?;
     let preferred = Some(NodeId(r.u64()?)).filter(|node| node.0 != 0);
     let clock = read_clock(&mut r)?;
     let count = r.count(SPENT_MAX)?;
     let requests = r.list(count, |r| {
         let (request, checksum, stamp) = (RequestId(r.u128()?), r.u64()?, Stamp(r.u64()?));
-        Ok(Spent { request, checksum, stamp, turn: 0, shown: true })
+        Ok(Spent { request, checksum, stamp, sequence: 0, was_read: true })
     })?;
     r.end()?;
-    Ok((Context { clock, preferred, requests }, of_key))
+    Ok((Context { clock, preferred, requests }, token_key_hash))
 }
 
 /// Returns the clock, trimmed to fit into a token. A clock with too many intervals keeps only those that contain the `needed` dots: the
@@ -149,7 +149,7 @@ fn bounded(clock: &Clock, needed: impl IntoIterator<Item = Dot>) -> Clock {
     if clock.intervals().len() <= CONTEXT_INTERVALS_MAX {
         return clock.clone();
     }
-    let needed = clock.runs_holding(needed);
+    let needed = clock.intervals_containing(needed);
     Clock::from_intervals(needed.intervals().iter().take(CONTEXT_INTERVALS_MAX).copied())
 }
 

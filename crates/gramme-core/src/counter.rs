@@ -38,25 +38,25 @@ pub type Expiry = u64;
 
 /// Why an increment failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoSum {
-    NoInteger,
+pub enum IncrementError {
+    NotAnInteger,
     /// The sum would exceed 64 bits.
     Overflow,
     /// So many coordinators have incremented the key that its metadata is full.
     Full,
     /// The key already remembers the maximum number of named increments.
-    Names,
+    TooManyNames,
 }
 
-impl fmt::Display for NoSum {
+impl fmt::Display for IncrementError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            NoSum::NoInteger => "value is not an integer or out of range",
-            NoSum::Overflow => "increment or decrement would overflow",
-            NoSum::Full => {
+            IncrementError::NotAnInteger => "value is not an integer or out of range",
+            IncrementError::Overflow => "increment or decrement would overflow",
+            IncrementError::Full => {
                 "too many nodes have added to this number: wait until all its homes are up, or SET it"
             }
-            NoSum::Names => {
+            IncrementError::TooManyNames => {
                 "this number remembers 200 additions by name, each for half an hour: wait, or add without a name"
             }
         })
@@ -71,15 +71,15 @@ struct Run {
     n: u64,
     total: i64,
     /// The last increment that a SET or DEL has replaced, and the sum up to it.
-    taken_n: u64,
-    taken: i64,
+    replaced_n: u64,
+    replaced: i64,
     /// When a named increment was made, in seconds since 1970; 0 for other runs.
     named_s: u64,
 }
 
 impl Run {
     /// Whether the client may still retry this increment.
-    fn is_name(&self, now_ms: u64) -> bool {
+    fn may_be_retried(&self, now_ms: u64) -> bool {
         self.named_s > 0 && self.named_s * 1000 + SPENT_MS_MAX > now_ms
     }
 }
@@ -89,35 +89,35 @@ impl Run {
 struct Runs {
     all: BTreeMap<Dot, Run>,
     /// Whether the counter was created by increments alone. If so, it disappears once a DEL has seen them all.
-    alone: bool,
+    increments_only: bool,
     /// How often the TTL was changed. Between two siblings with the same stamp, the higher version decides the TTL.
-    turn: u64,
+    ttl_version: u64,
 }
 
 impl Runs {
-    fn of(sibling: &Sibling) -> Option<Runs> {
+    fn from_sibling(sibling: &Sibling) -> Option<Runs> {
         let (_, bytes) = sibling.meta.iter().find(|(name, _)| name == NAME)?;
         Runs::read(bytes).ok()
     }
 
     fn read(bytes: &[u8]) -> Result<Runs, BadBytes> {
         let mut r = unseal(bytes, VERSION)?;
-        let (alone, turn, count) = (r.flag()?, r.varint()?, r.count_of(RUN_BYTES_MIN)?);
+        let (increments_only, ttl_version, count) = (r.flag()?, r.varint()?, r.count_of(RUN_BYTES_MIN)?);
         let signed = |r: &mut Reader<'_>| r.varint().map(|v| (v >> 1) as i64 ^ -((v & 1) as i64));
         let all = r.list(count, |r| {
             let id = Dot::new(Incarnation(r.u64()?), r.varint()?);
-            let (n, total, taken_n, taken) = (r.varint()?, signed(r)?, r.varint()?, signed(r)?);
-            Ok((id, Run { n, total, taken_n, taken, named_s: r.varint()? }))
+            let (n, total, replaced_n, replaced) = (r.varint()?, signed(r)?, r.varint()?, signed(r)?);
+            Ok((id, Run { n, total, replaced_n, replaced, named_s: r.varint()? }))
         })?;
         r.end()?;
-        Ok(Runs { all: all.into_iter().collect(), alone, turn })
+        Ok(Runs { all: all.into_iter().collect(), increments_only, ttl_version })
     }
 
     fn write(&self) -> Bytes {
         let mut w = Writer::new();
         w.u8(VERSION);
-        w.u8(self.alone.into());
-        w.varint(self.turn);
+        w.u8(self.increments_only.into());
+        w.varint(self.ttl_version);
         w.varint(self.all.len() as u64);
         let signed = |w: &mut Writer, v: i64| w.varint((v << 1 ^ v >> 63) as u64);
         for (id, run) in &self.all {
@@ -125,8 +125,8 @@ impl Runs {
             w.varint(id.n);
             w.varint(run.n);
             signed(&mut w, run.total);
-            w.varint(run.taken_n);
-            signed(&mut w, run.taken);
+            w.varint(run.replaced_n);
+            signed(&mut w, run.replaced);
             w.varint(run.named_s);
         }
         seal(&mut w, 0);
@@ -139,8 +139,8 @@ impl Runs {
             if theirs.n > mine.n {
                 (mine.n, mine.total) = (theirs.n, theirs.total);
             }
-            if theirs.taken_n > mine.taken_n {
-                (mine.taken_n, mine.taken) = (theirs.taken_n, theirs.taken);
+            if theirs.replaced_n > mine.replaced_n {
+                (mine.replaced_n, mine.replaced) = (theirs.replaced_n, theirs.replaced);
             }
             mine.named_s = mine.named_s.max(theirs.named_s);
         }
@@ -149,16 +149,16 @@ impl Runs {
     /// Whether a run has increments that no SET or DEL has replaced. Each increment has seen all earlier ones of its coordinator, so a SET
     /// or DEL that replaced it has replaced those too, even in other runs.
     fn is_live(&self, id: &Dot, run: &Run) -> bool {
-        let of_coordinator = Dot::new(id.incarnation, 0)..=Dot::new(id.incarnation, u64::MAX);
+        let same_coordinator = Dot::new(id.incarnation, 0)..=Dot::new(id.incarnation, u64::MAX);
         let others =
-            self.all.range(of_coordinator).filter(|(_, other)| run.named_s == 0 && other.named_s == 0);
-        run.n > others.map(|(_, other)| other.taken_n).max().unwrap_or(run.taken_n)
+            self.all.range(same_coordinator).filter(|(_, other)| run.named_s == 0 && other.named_s == 0);
+        run.n > others.map(|(_, other)| other.replaced_n).max().unwrap_or(run.replaced_n)
     }
 
     /// Returns the sum of the increments that no SET or DEL has replaced.
     fn live(&self) -> i128 {
         let live = self.all.iter().filter(|(id, run)| self.is_live(id, run));
-        live.map(|(_, run)| i128::from(run.total) - i128::from(run.taken)).sum()
+        live.map(|(_, run)| i128::from(run.total) - i128::from(run.replaced)).sum()
     }
 
     /// Drops a coordinator's replaced runs if it has begun a later one, which then records how much was replaced.
@@ -169,8 +169,8 @@ impl Runs {
             if !self.is_live(&pair[0], &earlier)
                 && let Some(later) = self.all.get_mut(&pair[1])
             {
-                if earlier.taken_n > later.taken_n {
-                    (later.taken_n, later.taken) = (earlier.taken_n, 0);
+                if earlier.replaced_n > later.replaced_n {
+                    (later.replaced_n, later.replaced) = (earlier.replaced_n, 0);
                 }
                 self.all.remove(&pair[0]);
             }
@@ -179,7 +179,7 @@ impl Runs {
 
     /// Adds to the run of the dot's coordinator, or begins one. It never continues a replaced run: after a DEL this home may have forgotten
     /// the run, and a late message may have brought back part of it.
-    fn add(&mut self, dot: Dot, by: i64) -> Result<(), NoSum> {
+    fn add(&mut self, dot: Dot, by: i64) -> Result<(), IncrementError> {
         let is_own = |(id, run): &(&Dot, &Run)| {
             id.incarnation == dot.incarnation && run.named_s == 0 && self.is_live(id, run)
         };
@@ -190,26 +190,30 @@ impl Runs {
         let run = self.all.entry(id).or_default();
         (run.n, run.total) = (dot.n, total);
         self.fold();
-        if self.all.len() > RUNS_MAX { Err(NoSum::Full) } else { Ok(()) }
+        if self.all.len() > RUNS_MAX { Err(IncrementError::Full) } else { Ok(()) }
     }
 
     /// Adds a run for one named increment.
-    fn add_named(&mut self, name: RequestId, by: i64, now_ms: u64) -> Result<(), NoSum> {
+    fn add_named(&mut self, name: RequestId, by: i64, now_ms: u64) -> Result<(), IncrementError> {
         let run = Run { n: 1, total: by, named_s: now_ms / 1000 + 1, ..Run::default() };
         self.all.insert(id_of(name), run);
         let names = self.all.values().filter(|run| run.named_s > 0).count();
-        if names > NAMES_MAX || self.all.len() > RUNS_MAX { Err(NoSum::Names) } else { Ok(()) }
+        if names > NAMES_MAX || self.all.len() > RUNS_MAX {
+            Err(IncrementError::TooManyNames)
+        } else {
+            Ok(())
+        }
     }
 
     /// Marks all increments so far as replaced.
-    fn take(&mut self) {
-        self.all.values_mut().for_each(|run| (run.taken_n, run.taken) = (run.n, run.total));
+    fn mark_replaced(&mut self) {
+        self.all.values_mut().for_each(|run| (run.replaced_n, run.replaced) = (run.n, run.total));
     }
 
     /// Drops the increments that no SET or DEL has replaced. A sibling that still has them brings them back.
     fn forget_live(&mut self) {
-        self.all.retain(|_, run| run.taken_n > 0);
-        self.all.values_mut().for_each(|run| (run.n, run.total) = (run.taken_n, run.taken));
+        self.all.retain(|_, run| run.replaced_n > 0);
+        self.all.values_mut().for_each(|run| (run.n, run.total) = (run.replaced_n, run.replaced));
     }
 }
 
@@ -232,36 +236,36 @@ enum Value {
 }
 
 impl Counter {
-    fn of(record: &Record, now_ms: u64) -> Counter {
+    fn from_record(record: &Record, now_ms: u64) -> Counter {
         let Some(last) = record.last_written() else {
-            let runs = Runs { alone: true, ..Runs::default() };
-            return Counter { value: Value::None, runs, stamp: BEGINNING, expiry: 0 };
+            let runs = Runs { increments_only: true, ..Runs::default() };
+            return Counter { value: Value::None, runs, stamp: INITIAL_STAMP, expiry: 0 };
         };
-        let own = Runs::of(last).unwrap_or_default();
-        let (number, is_there) = match &last.content {
-            Content::Value(text) => (whole(text).map(i128::from), true),
+        let own = Runs::from_sibling(last).unwrap_or_default();
+        let (number, exists) = match &last.content {
+            Content::Value(text) => (parse_integer(text).map(i128::from), true),
             Content::Tombstone => (Some(0), false),
             Content::Elements(_) => (None, true),
         };
         let start = number.map(|number| number - own.live());
-        let alone = !is_there || own.alone;
-        let mut runs = Runs { alone, ..own };
+        let increments_only = !exists || own.increments_only;
+        let mut runs = Runs { increments_only, ..own };
         let mut expiry = (0, 0);
         for sibling in record.siblings() {
-            let theirs = Runs::of(sibling).unwrap_or_default();
+            let theirs = Runs::from_sibling(sibling).unwrap_or_default();
             if sibling.stamp == last.stamp && sibling.content != Content::Tombstone {
-                expiry = expiry.max((theirs.turn, sibling.expires_ms().unwrap_or(0)));
+                expiry = expiry.max((theirs.ttl_version, sibling.expires_ms().unwrap_or(0)));
             }
             runs.join(&theirs);
         }
-        runs.turn = expiry.0;
+        runs.ttl_version = expiry.0;
         let mut counter = Counter { value: Value::None, runs, stamp: last.stamp, expiry: expiry.1 };
         if counter.expiry > 0 && counter.expiry <= now_ms {
             // The earlier increments have expired with the value.
-            counter.runs.take();
-            (counter.runs.alone, counter.expiry) = (true, 0);
-            counter.runs.turn += 1;
-        } else if !alone || counter.runs.all.iter().any(|(id, run)| counter.runs.is_live(id, run)) {
+            counter.runs.mark_replaced();
+            (counter.runs.increments_only, counter.expiry) = (true, 0);
+            counter.runs.ttl_version += 1;
+        } else if !increments_only || counter.runs.all.iter().any(|(id, run)| counter.runs.is_live(id, run)) {
             let sum = start.map(|start| start + counter.runs.live());
             counter.value = sum.map_or(Value::Other, Value::Number);
         }
@@ -270,15 +274,16 @@ impl Counter {
 
     /// Drops replaced runs if there are more than `kept` runs. If that is not enough, the sum becomes a new base value, stamped just after
     /// the old one, and the next write drops the runs. Named increments stay for as long as clients may retry them.
-    fn tidy(&mut self, kept: usize, now_ms: u64) {
-        let are_many = |runs: &Runs| runs.all.values().filter(|run| !run.is_name(now_ms)).count() > kept;
-        if are_many(&self.runs) {
+    fn prune(&mut self, kept: usize, now_ms: u64) {
+        let too_many =
+            |runs: &Runs| runs.all.values().filter(|run| !run.may_be_retried(now_ms)).count() > kept;
+        if too_many(&self.runs) {
             let runs = self.runs.clone();
-            self.runs.all.retain(|id, run| runs.is_live(id, run) || run.is_name(now_ms));
+            self.runs.all.retain(|id, run| runs.is_live(id, run) || run.may_be_retried(now_ms));
         }
-        if are_many(&self.runs) && self.value != Value::None {
-            self.runs.take();
-            self.runs.alone = false;
+        if too_many(&self.runs) && self.value != Value::None {
+            self.runs.mark_replaced();
+            self.runs.increments_only = false;
             self.stamp = Stamp(self.stamp.0 + 1);
         }
     }
@@ -290,10 +295,10 @@ pub fn has_runs(record: &Record) -> bool {
 }
 
 /// Parses an integer in Redis's canonical form. Only such values can be incremented.
-pub fn whole(text: &[u8]) -> Option<i64> {
+pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_plain = text == b"0" || digits.first().is_some_and(|first| (b'1'..=b'9').contains(first));
-    core::str::from_utf8(text).ok().filter(|_| is_plain)?.parse().ok()
+    let is_canonical = text == b"0" || digits.first().is_some_and(|first| (b'1'..=b'9').contains(first));
+    core::str::from_utf8(text).ok().filter(|_| is_canonical)?.parse().ok()
 }
 
 /// Completes the sibling of a write in an `lww` bucket with the record's runs. Returns whether the write replaces all siblings of the
@@ -307,10 +312,10 @@ pub fn write(
     change: Change,
     kept: Option<usize>,
     now_ms: u64,
-) -> Result<bool, NoSum> {
-    let mut counter = Counter::of(record, now_ms);
+) -> Result<bool, IncrementError> {
+    let mut counter = Counter::from_record(record, now_ms);
     if let Some(kept) = kept.filter(|_| !matches!(change, Change::Extend(..))) {
-        counter.tidy(kept, now_ms);
+        counter.prune(kept, now_ms);
     }
     match change {
         Change::Add { by, first, expiry, name } => {
@@ -320,56 +325,56 @@ pub fn write(
                     0
                 }
                 Value::Number(number) => number,
-                Value::Other => return Err(NoSum::NoInteger),
+                Value::Other => return Err(IncrementError::NotAnInteger),
             };
-            let sum = i64::try_from(before + i128::from(by)).map_err(|_| NoSum::Overflow)?;
+            let sum = i64::try_from(before + i128::from(by)).map_err(|_| IncrementError::Overflow)?;
             match name {
                 Some(name) => counter.runs.add_named(name, by, now_ms)?,
                 None => counter.runs.add(sibling.dot, by)?,
             }
-            counter.runs.turn += u64::from(expiry.is_some());
+            counter.runs.ttl_version += u64::from(expiry.is_some());
             set(sibling, Value::Number(sum.into()), counter.stamp);
-            sibling.live_until(expiry.unwrap_or(counter.expiry));
+            sibling.set_expiry(expiry.unwrap_or(counter.expiry));
         }
         Change::Extend(stamp, expiry) => {
             if stamp != counter.stamp {
                 // The key has been set in the meantime. The extended value stays hidden, but its runs count.
-                keep(sibling, &counter.runs);
+                store_runs(sibling, &counter.runs);
                 return Ok(false);
             }
-            counter.runs.turn += 1;
+            counter.runs.ttl_version += 1;
             set(sibling, counter.value, stamp);
-            sibling.live_until(expiry);
+            sibling.set_expiry(expiry);
         }
         Change::Replace => {
-            counter.runs.take();
-            (counter.runs.alone, counter.runs.turn) = (false, 0);
+            counter.runs.mark_replaced();
+            (counter.runs.increments_only, counter.runs.ttl_version) = (false, 0);
         }
     }
-    keep(sibling, &counter.runs);
+    store_runs(sibling, &counter.runs);
     Ok(true)
 }
 
 /// Completes the tombstone that replaces an expired value. Unlike a DEL it replaces no increments, because another home may have extended
 /// the TTL.
 pub fn bury(record: &Record, tombstone: &mut Sibling) {
-    let mut runs = Runs { all: Counter::of(record, 0).runs.all, ..Runs::default() };
+    let mut runs = Runs { all: Counter::from_record(record, 0).runs.all, ..Runs::default() };
     runs.forget_live();
-    keep(tombstone, &runs);
+    store_runs(tombstone, &runs);
 }
 
 /// Returns the current value if the record already has this named increment.
-pub fn counted(record: &Record, name: RequestId, now_ms: u64) -> Option<i64> {
-    let counter = has_runs(record).then(|| Counter::of(record, now_ms))?;
-    let is_there = counter.runs.all.contains_key(&id_of(name));
-    is_there.then_some(if let Value::Number(number) = counter.value { near(number) } else { 0 })
+pub fn already_applied(record: &Record, name: RequestId, now_ms: u64) -> Option<i64> {
+    let counter = has_runs(record).then(|| Counter::from_record(record, now_ms))?;
+    let is_applied = counter.runs.all.contains_key(&id_of(name));
+    is_applied.then_some(if let Value::Number(number) = counter.value { clamped(number) } else { 0 })
 }
 
 fn id_of(name: RequestId) -> Dot {
     Dot::new(Incarnation((name.0 >> 64) as u64), name.0 as u64)
 }
 
-fn keep(sibling: &mut Sibling, runs: &Runs) {
+fn store_runs(sibling: &mut Sibling, runs: &Runs) {
     sibling.set_meta(NAME, Some(runs).filter(|runs| !runs.all.is_empty()).map(Runs::write));
 }
 
@@ -383,17 +388,17 @@ fn set(sibling: &mut Sibling, value: Value, stamp: Stamp) {
 }
 
 fn text_of(number: i128) -> Content {
-    Content::Value(near(number).to_string().into_bytes().into())
+    Content::Value(clamped(number).to_string().into_bytes().into())
 }
 
 /// Increments on both sides of a network partition may together overflow 64 bits. Readers then get the nearest value that fits.
-fn near(number: i128) -> i64 {
+fn clamped(number: i128) -> i64 {
     number.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
 /// Prepares a record for clients: its latest sibling gets the merged value, and all runs are removed. The dots are unchanged, and so are
 /// the tag and context. The result must not be stored.
-pub fn show(record: &mut Record, now_ms: u64) {
+pub fn resolve(record: &mut Record, now_ms: u64) {
     if !has_runs(record) {
         return;
     }
@@ -406,7 +411,7 @@ pub fn show(record: &mut Record, now_ms: u64) {
         let is_rival = sibling.stamp == counter.stamp && matches!(sibling.content, Content::Value(_));
         if Some(sibling.dot) == last || is_rival && counter.value == Value::None {
             set(sibling, counter.value, counter.stamp);
-            sibling.live_until(counter.expiry);
+            sibling.set_expiry(counter.expiry);
         }
     });
 }
@@ -415,11 +420,12 @@ pub fn show(record: &mut Record, now_ms: u64) {
 fn merged(record: &Record, now_ms: u64) -> Option<Counter> {
     let is_collection =
         || record.last_written().is_some_and(|last| matches!(last.content, Content::Elements(_)));
-    (record.siblings().len() > 1 && has_runs(record) && !is_collection()).then(|| Counter::of(record, now_ms))
+    (record.siblings().len() > 1 && has_runs(record) && !is_collection())
+        .then(|| Counter::from_record(record, now_ms))
 }
 
 /// Whether readers of an `lww` bucket see a string or a counter.
-pub(crate) fn shows_a_string(record: &Record, now_ms: u64) -> bool {
+pub(crate) fn reads_as_string(record: &Record, now_ms: u64) -> bool {
     match merged(record, now_ms) {
         Some(counter) => counter.value != Value::None,
         None => record.last_written().is_some_and(|last| last.live_value(now_ms).is_some()),
@@ -428,11 +434,11 @@ pub(crate) fn shows_a_string(record: &Record, now_ms: u64) -> bool {
 
 /// Returns when the value of a record with runs expires; 0 means never.
 pub fn expires_ms(record: &Record) -> Expiry {
-    Counter::of(record, 0).expiry
+    Counter::from_record(record, 0).expiry
 }
 
 /// The stamp of a counter that was created by an increment: any SET is newer.
-const BEGINNING: Stamp = Stamp(1);
+const INITIAL_STAMP: Stamp = Stamp(1);
 /// The name of the metadata entry that holds the runs. It is invalid in HTTP, and clients never see it.
 const NAME: &[u8] = b"\0runs";
 const VERSION: u8 = 1;

@@ -81,7 +81,7 @@ impl Frontier {
 
     /// Whether all homes have seen everything in a record's causal history.
     pub fn covers_clock(&self, clock: &Clock) -> bool {
-        clock.intervals().iter().all(|run| run.hi <= self.base(run.incarnation))
+        clock.intervals().iter().all(|interval| interval.hi <= self.base(interval.incarnation))
     }
 
     /// Whether this frontier is at least as far as `other` for every incarnation.
@@ -94,17 +94,16 @@ impl Frontier {
         if self.reaches(other) {
             return self.clone();
         }
-        let further =
-            self.bases.iter().map(|&(incarnation, n)| (incarnation, n.max(other.base(incarnation))));
+        let raised = self.bases.iter().map(|&(incarnation, n)| (incarnation, n.max(other.base(incarnation))));
         let new = other.bases.iter().copied().filter(|base| self.base(base.0) == 0);
-        let room = FRONTIER_ENTRIES_MAX - self.bases.len();
-        Frontier::from_bases(further.chain(new.take(room)))
+        let capacity = FRONTIER_ENTRIES_MAX - self.bases.len();
+        Frontier::from_bases(raised.chain(new.take(capacity)))
     }
 
     /// Returns the pointwise minimum.
     pub fn meet(&self, other: &Frontier) -> Frontier {
-        let nearer = |&(incarnation, n): &(Incarnation, u64)| (incarnation, n.min(other.base(incarnation)));
-        Frontier::from_bases(self.bases.iter().map(nearer))
+        let lower = |&(incarnation, n): &(Incarnation, u64)| (incarnation, n.min(other.base(incarnation)));
+        Frontier::from_bases(self.bases.iter().map(lower))
     }
 }
 
@@ -122,8 +121,8 @@ pub fn read_frontier(r: &mut Reader<'_>) -> Result<Frontier, BadBytes> {
         return Err(BadBytes::Malformed);
     }
     let bases = r.list(count, |r| Ok((Incarnation(r.u64()?), r.varint()?)))?;
-    let sound = bases.windows(2).all(|pair| pair[0].0 < pair[1].0) && bases.iter().all(|base| base.1 > 0);
-    if sound { Ok(Frontier { bases: bases.into() }) } else { Err(BadBytes::Malformed) }
+    let is_valid = bases.windows(2).all(|pair| pair[0].0 < pair[1].0) && bases.iter().all(|base| base.1 > 0);
+    if is_valid { Ok(Frontier { bases: bases.into() }) } else { Err(BadBytes::Malformed) }
 }
 
 /// The fewest bytes that one base can take.
@@ -133,13 +132,13 @@ const BASE_BYTES_MIN: usize = 9;
 mod tests {
     use super::*;
 
-    fn of(bases: &[(u64, u64)]) -> Frontier {
+    fn frontier_of(bases: &[(u64, u64)]) -> Frontier {
         Frontier::from_bases(bases.iter().map(|&(incarnation, n)| (Incarnation(incarnation), n)))
     }
 
     #[test]
     fn it_covers_what_lies_below_its_bases_and_nothing_of_strangers() {
-        let frontier = of(&[(1, 5), (2, 0)]);
+        let frontier = frontier_of(&[(1, 5), (2, 0)]);
         assert!(frontier.covers(Dot::new(Incarnation(1), 5)));
         assert!(!frontier.covers(Dot::new(Incarnation(1), 6)));
         assert!(!frontier.covers(Dot::new(Incarnation(2), 1)));
@@ -148,23 +147,24 @@ mod tests {
 
     #[test]
     fn reaching_is_pointwise() {
-        assert!(of(&[(1, 5), (2, 1)]).reaches(&of(&[(1, 4)])));
-        assert!(!of(&[(1, 5)]).reaches(&of(&[(1, 4), (2, 1)])));
-        assert!(of(&[]).reaches(&Frontier::none()));
+        assert!(frontier_of(&[(1, 5), (2, 1)]).reaches(&frontier_of(&[(1, 4)])));
+        assert!(!frontier_of(&[(1, 5)]).reaches(&frontier_of(&[(1, 4), (2, 1)])));
+        assert!(frontier_of(&[]).reaches(&Frontier::none()));
     }
 
     #[test]
     fn join_is_the_further_and_meet_the_nearer() {
-        let (a, b) = (of(&[(1, 5), (2, 1)]), of(&[(1, 3), (3, 9)]));
-        assert_eq!(a.join(&b), of(&[(1, 5), (2, 1), (3, 9)]));
-        assert_eq!(a.meet(&b), of(&[(1, 3)]));
+        let (a, b) = (frontier_of(&[(1, 5), (2, 1)]), frontier_of(&[(1, 3), (3, 9)]));
+        assert_eq!(a.join(&b), frontier_of(&[(1, 5), (2, 1), (3, 9)]));
+        assert_eq!(a.meet(&b), frontier_of(&[(1, 3)]));
         assert!(a.join(&b).reaches(&a) && a.reaches(&a.meet(&b)));
     }
 
     #[test]
     fn one_that_is_full_keeps_what_it_has_said_and_takes_no_further_lives() {
-        let many =
-            |lives: core::ops::Range<u64>| Frontier::from_bases(lives.map(|life| (Incarnation(life), 3)));
+        let many = |incarnations: core::ops::Range<u64>| {
+            Frontier::from_bases(incarnations.map(|id| (Incarnation(id), 3)))
+        };
         let max = FRONTIER_ENTRIES_MAX as u64;
         assert!(!many(0..max / 2).is_crowded() && many(0..max / 2 + 1).is_crowded());
         let old = many(max..2 * max - 1);
@@ -172,7 +172,11 @@ mod tests {
         assert!(full.reaches(&old), "a frontier never moves back");
         assert_eq!((full.bases().len(), full.base(Incarnation(0))), (FRONTIER_ENTRIES_MAX, 3));
         assert_eq!(full.join(&many(0..2 * max)), full);
-        assert_eq!(full.join(&of(&[(max, 9)])).base(Incarnation(max)), 9, "existing entries still advance");
+        assert_eq!(
+            full.join(&frontier_of(&[(max, 9)])).base(Incarnation(max)),
+            9,
+            "existing entries still advance"
+        );
         let mut w = Writer::new();
         write_frontier(&mut w, &many(0..4 * max));
         let read = read_frontier(&mut Reader::new(&w.into_bytes()));
@@ -182,9 +186,9 @@ mod tests {
     #[test]
     fn it_reads_as_it_was_written_and_refuses_disorder() {
         let mut w = Writer::new();
-        write_frontier(&mut w, &of(&[(7, 300), (2, 1)]));
+        write_frontier(&mut w, &frontier_of(&[(7, 300), (2, 1)]));
         let bytes = w.into_bytes();
-        assert_eq!(read_frontier(&mut Reader::new(&bytes)), Ok(of(&[(2, 1), (7, 300)])));
+        assert_eq!(read_frontier(&mut Reader::new(&bytes)), Ok(frontier_of(&[(2, 1), (7, 300)])));
         let swapped = [&bytes[..1], &bytes[10..], &bytes[1..10]].concat();
         assert_eq!(read_frontier(&mut Reader::new(&swapped)), Err(BadBytes::Malformed));
     }

@@ -115,8 +115,8 @@ impl Gossip {
 
     /// Returns the level whose formats the cluster uses; see [`level`].
     pub fn level(&self) -> u32 {
-        let ordered = |name: &Name| if let Name::Level(level) = name { Some(*level) } else { None };
-        self.entries.keys().filter_map(ordered).max().unwrap_or(0)
+        let level_of = |name: &Name| if let Name::Level(level) = name { Some(*level) } else { None };
+        self.entries.keys().filter_map(level_of).max().unwrap_or(0)
     }
 
     fn layouts(&self) -> impl Iterator<Item = (Decree, LayoutHash)> {
@@ -128,22 +128,22 @@ impl Gossip {
 
     /// Returns a stamp for a new entry under this name: `now`, or a later one if the known entry is not older than
     /// `now`. So other nodes accept the new entry even if this node has lost its disk or its clock has gone back.
-    pub fn stamp_over(&self, name: &Name, now: Stamp) -> Stamp {
+    pub fn next_stamp(&self, name: &Name, now: Stamp) -> Stamp {
         self.get(name).map_or(now, |entry| now.max(Stamp(entry.stamp.0.saturating_add(1))))
     }
 
     /// Whether an entry is greater than the known entry under its name, and within the limits.
-    pub fn is_news(&self, name: &Name, entry: &Entry) -> bool {
+    pub fn is_newer(&self, name: &Name, entry: &Entry) -> bool {
         is_within_limits(name, entry)
             && match self.get(name) {
                 Some(mine) => mine < entry,
-                None => self.has_room(name),
+                None => self.has_capacity(name),
             }
     }
 
     /// Adds an entry if it is newer, and returns whether it was.
     pub fn merge_one(&mut self, name: &Name, entry: &Entry) -> bool {
-        if !self.is_news(name, entry) {
+        if !self.is_newer(name, entry) {
             return false;
         }
         self.remove(name);
@@ -171,7 +171,7 @@ impl Gossip {
         }
     }
 
-    fn has_room(&self, name: &Name) -> bool {
+    fn has_capacity(&self, name: &Name) -> bool {
         let same = |other: &&Name| core::mem::discriminant(*other) == core::mem::discriminant(name);
         let max = match name {
             // A node keeps only the latest layouts. If it has the maximum already, it does not take a layout older than
@@ -252,15 +252,15 @@ impl Gossip {
     }
 
     fn within_bytes<'a>(&'a self, names: impl Iterator<Item = &'a Name>) -> Vec<(Name, Entry)> {
-        let mut left = GOSSIP_BYTES_MAX;
+        let mut remaining = GOSSIP_BYTES_MAX;
         let mut entries = Vec::new();
         for (name, entry) in names.filter_map(|name| self.entries.get_key_value(name)) {
             // The first entry is sent whatever its size. Otherwise an entry larger than the limit would never be sent.
             let bytes = entry_bytes(name, entry);
-            if bytes > left && !entries.is_empty() {
+            if bytes > remaining && !entries.is_empty() {
                 break;
             }
-            left = left.saturating_sub(bytes);
+            remaining = remaining.saturating_sub(bytes);
             entries.push((name.clone(), entry.clone()));
         }
         entries
@@ -269,7 +269,7 @@ impl Gossip {
 
 impl Name {
     /// Returns the features that a node needs to read an entry under this name.
-    pub fn wants(&self) -> u64 {
+    pub fn required_features(&self) -> u64 {
         match self {
             Name::Layout(..) | Name::Staged(_) | Name::Node(_) | Name::Progress(_) => 0,
             Name::Level(_) | Name::User(_) => level::USERS,

@@ -47,7 +47,7 @@ pub struct Member {
 /// One version of the assignment of partitions to members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    frame: Frame,
+    header: Header,
     /// `n` indices into `members` per partition.
     slots: Vec<u16>,
     /// All members per partition: homes in order, then fallbacks in order.
@@ -71,9 +71,9 @@ pub enum BadLayout {
     /// Q is not a power of two within 1 to [`PARTITIONS_MAX`].
     Partitions(usize),
     /// Two members share what must be distinct: an id, a name or an address.
-    Twice {
+    Duplicate {
         /// What the members share: id, name or address.
-        what: &'static str,
+        field: &'static str,
         /// The id, name or address itself.
         shared: String,
     },
@@ -101,7 +101,7 @@ impl fmt::Display for BadLayout {
             BadLayout::Partitions(q) => {
                 write!(f, "partitions is {q}: use a power of two from 1 to {PARTITIONS_MAX}")
             }
-            BadLayout::Twice { what, shared } => {
+            BadLayout::Duplicate { field: what, shared } => {
                 write!(f, "two members would have the {what} {shared}: each needs its own")
             }
             BadLayout::NoWeight(name) => write!(f, "member {name} has weight 0: use 1 or more"),
@@ -127,7 +127,7 @@ impl Layout {
         check(&members, n, partitions)?;
         members.sort_by_key(|member| member.id);
         let slots = placement::place(&members, n, partitions);
-        Ok(Layout::assemble(Frame { version: 1, n, members, ..Frame::default() }, slots))
+        Ok(Layout::assemble(Header { version: 1, n, members, ..Header::default() }, slots))
     }
 
     /// Returns the version after this one. `homes` are `n` of `members` for each partition, in order of slots. Members
@@ -139,17 +139,17 @@ impl Layout {
         homes: &[Vec<NodeId>],
         lost: BTreeSet<NodeId>,
     ) -> Result<Layout, BadLayout> {
-        check(&members, self.frame.n, homes.len())?;
+        check(&members, self.header.n, homes.len())?;
         members.sort_by_key(|member| member.id);
         let at = |id: &NodeId| members.binary_search_by_key(id, |member| member.id);
-        let gone = self.frame.members.iter().map(|member| member.id).filter(|id| at(id).is_err());
-        let removed: BTreeSet<NodeId> = self.frame.removed.iter().copied().chain(gone).collect();
+        let gone = self.header.members.iter().map(|member| member.id).filter(|id| at(id).is_err());
+        let removed: BTreeSet<NodeId> = self.header.removed.iter().copied().chain(gone).collect();
         if removed.len() > REMOVED_MAX {
             return Err(BadLayout::TooManyRemoved);
         }
         let slots = homes.iter().flatten().map(|id| at(id).expect("homes are members") as u16).collect();
-        let (version, parent, n) = (self.frame.version + 1, self.hash, self.frame.n);
-        let next = Layout::assemble(Frame { version, parent, n, members, removed, lost, back_to: 0 }, slots);
+        let (version, parent, n) = (self.header.version + 1, self.hash, self.header.n);
+        let next = Layout::assemble(Header { version, parent, n, members, removed, lost, back_to: 0 }, slots);
         let bytes = next.encode().len();
         if bytes > LAYOUT_BYTES_MAX { Err(BadLayout::TooLarge(bytes)) } else { Ok(next) }
     }
@@ -157,26 +157,26 @@ impl Layout {
     /// Returns the version after this one that undoes everything since `base`: it has the members and the slots of
     /// `base`. Nodes that joined after `base` are no longer members, and may join again. Nodes that left after `base`
     /// are members again.
-    pub fn back_to_that_of(&self, base: &Layout) -> Layout {
+    pub fn revert_to(&self, base: &Layout) -> Layout {
         let (version, parent, back_to) = (self.version() + 1, self.hash, base.version());
-        Layout::assemble(Frame { version, parent, back_to, ..base.frame.clone() }, base.slots.clone())
+        Layout::assemble(Header { version, parent, back_to, ..base.header.clone() }, base.slots.clone())
     }
 
     /// Returns a next version whose only change is to declare these removed nodes permanently lost. No node waits for them any more.
-    pub fn giving_up(&self, lost: BTreeSet<NodeId>) -> Result<Layout, BadLayout> {
+    pub fn with_lost(&self, lost: BTreeSet<NodeId>) -> Result<Layout, BadLayout> {
         let homes = |p: usize| self.homes(PartitionId(p as u16)).to_vec();
         let homes: Vec<Vec<NodeId>> = (0..self.partitions()).map(homes).collect();
-        self.next(self.frame.members.clone(), &homes, lost)
+        self.next(self.header.members.clone(), &homes, lost)
     }
 
     /// Returns the layout's number; the first has 1.
     pub fn version(&self) -> u64 {
-        self.frame.version
+        self.header.version
     }
 
     /// Returns the hash of the layout before this one; zero for the first.
     pub fn parent(&self) -> LayoutHash {
-        self.frame.parent
+        self.header.parent
     }
 
     pub fn hash(&self) -> LayoutHash {
@@ -185,57 +185,57 @@ impl Layout {
 
     /// Returns N, the replication factor.
     pub fn n(&self) -> usize {
-        self.frame.n
+        self.header.n
     }
 
     /// Returns Q, the number of partitions: a power of two.
     pub fn partitions(&self) -> usize {
-        self.slots.len() / self.frame.n
+        self.slots.len() / self.header.n
     }
 
     /// Returns all members in order of id.
     pub fn members(&self) -> &[Member] {
-        &self.frame.members
+        &self.header.members
     }
 
     pub fn member(&self, id: NodeId) -> Option<&Member> {
-        self.frame
+        self.header
             .members
             .binary_search_by_key(&id, |member| member.id)
             .ok()
-            .map(|at| &self.frame.members[at])
+            .map(|at| &self.header.members[at])
     }
 
     /// Returns the nodes that were members of earlier versions and may never be members again, since other nodes have
     /// taken over their data and changed it.
     pub fn removed(&self) -> &BTreeSet<NodeId> {
-        &self.frame.removed
+        &self.header.removed
     }
 
     /// Returns the nodes that this version declares lost for good. While the cluster moves to this version, no node
     /// waits for their reports, or for data that only they had.
     pub fn lost(&self) -> &BTreeSet<NodeId> {
-        &self.frame.lost
+        &self.header.lost
     }
 
     /// Returns the earlier version that this one reverts to, or 0 if it reverts nothing.
     pub fn back_to(&self) -> u64 {
-        self.frame.back_to
+        self.header.back_to
     }
 
     /// Returns the N homes of a partition, in order.
     pub fn homes(&self, partition: PartitionId) -> &[NodeId] {
-        &self.preference_list(partition)[..self.frame.n]
+        &self.preference_list(partition)[..self.header.n]
     }
 
     /// Returns the members that are not homes of a partition, in the order in which they stand in for its homes.
     pub fn fallbacks(&self, partition: PartitionId) -> &[NodeId] {
-        &self.preference_list(partition)[self.frame.n..]
+        &self.preference_list(partition)[self.header.n..]
     }
 
     /// Returns all members in order of preference: homes, then fallbacks.
     pub fn preference_list(&self, partition: PartitionId) -> &[NodeId] {
-        let width = self.frame.members.len();
+        let width = self.header.members.len();
         let at = partition.0 as usize * width;
         &self.preference[at..at + width]
     }
@@ -246,7 +246,7 @@ impl Layout {
 
     /// Returns how many slots a member fills.
     pub fn slots_of(&self, node: NodeId) -> usize {
-        match self.frame.members.binary_search_by_key(&node, |member| member.id) {
+        match self.header.members.binary_search_by_key(&node, |member| member.id) {
             Ok(at) => self.slots.iter().filter(|&&slot| slot as usize == at).count(),
             Err(_) => 0,
         }
@@ -262,16 +262,16 @@ impl Layout {
 
     /// Reads [`Layout::encode`] back and checks that the bytes form a layout.
     pub fn decode(bytes: &[u8]) -> Result<Layout, BadBytes> {
-        let format = match unseal(bytes, FORMAT_OF_FIRST) {
-            Err(BadBytes::Version(later @ (FORMAT_OF_LATER | FORMAT_WITH_LOST))) => later,
-            opened => opened.map(|_| FORMAT_OF_FIRST)?,
+        let format = match unseal(bytes, FORMAT_FIRST) {
+            Err(BadBytes::Version(later @ (FORMAT_LATER | FORMAT_WITH_LOST))) => later,
+            opened => opened.map(|_| FORMAT_FIRST)?,
         };
         let mut r = unseal(bytes, format)?;
         let version = r.varint()?;
         let parent = LayoutHash(r.u128()?);
         let is_first = version == 1;
         let has_parent = parent != LayoutHash::default();
-        if version == 0 || is_first != (format == FORMAT_OF_FIRST) || is_first == has_parent {
+        if version == 0 || is_first != (format == FORMAT_FIRST) || is_first == has_parent {
             return Err(BadBytes::Malformed);
         }
         let n = r.count(N_MAX)?;
@@ -296,17 +296,17 @@ impl Layout {
         if !distinct {
             return Err(BadBytes::Malformed);
         }
-        Ok(Layout::assemble(Frame { version, parent, n, members, removed, lost, back_to }, slots))
+        Ok(Layout::assemble(Header { version, parent, n, members, removed, lost, back_to }, slots))
     }
 
-    fn assemble(frame: Frame, slots: Vec<u16>) -> Layout {
-        let members = &frame.members;
-        let mut preference = Vec::with_capacity(members.len() * slots.len() / frame.n);
-        for (partition, homes) in slots.chunks(frame.n).enumerate() {
+    fn assemble(header: Header, slots: Vec<u16>) -> Layout {
+        let members = &header.members;
+        let mut preference = Vec::with_capacity(members.len() * slots.len() / header.n);
+        for (partition, homes) in slots.chunks(header.n).enumerate() {
             preference.extend(homes.iter().map(|&home| members[home as usize].id));
             preference.extend(fallback_order(members, homes, partition));
         }
-        let mut layout = Layout { frame, slots, preference, hash: LayoutHash::default() };
+        let mut layout = Layout { header, slots, preference, hash: LayoutHash::default() };
         let mut w = Writer::new();
         layout.write_body(&mut w);
         let digest: [u8; 16] = Md5::digest(w.as_slice()).into();
@@ -315,28 +315,28 @@ impl Layout {
     }
 
     fn write_body(&self, w: &mut Writer) {
-        let format = match self.frame.version {
-            1 => FORMAT_OF_FIRST,
-            _ if self.frame.lost.is_empty() && self.frame.back_to == 0 => FORMAT_OF_LATER,
+        let format = match self.header.version {
+            1 => FORMAT_FIRST,
+            _ if self.header.lost.is_empty() && self.header.back_to == 0 => FORMAT_LATER,
             _ => FORMAT_WITH_LOST,
         };
         w.u8(format);
-        w.varint(self.frame.version);
-        w.u128(self.frame.parent.0);
-        w.varint(self.frame.n as u64);
+        w.varint(self.header.version);
+        w.u128(self.header.parent.0);
+        w.varint(self.header.n as u64);
         w.varint(self.partitions() as u64);
-        w.varint(self.frame.members.len() as u64);
-        for member in &self.frame.members {
+        w.varint(self.header.members.len() as u64);
+        for member in &self.header.members {
             write_member(w, member);
         }
-        if self.frame.version > 1 {
-            w.varint(self.frame.removed.len() as u64);
-            self.frame.removed.iter().for_each(|id| w.u64(id.0));
+        if self.header.version > 1 {
+            w.varint(self.header.removed.len() as u64);
+            self.header.removed.iter().for_each(|id| w.u64(id.0));
         }
         if format == FORMAT_WITH_LOST {
-            w.varint(self.frame.lost.len() as u64);
-            self.frame.lost.iter().for_each(|id| w.u64(id.0));
-            w.varint(self.frame.back_to);
+            w.varint(self.header.lost.len() as u64);
+            self.header.lost.iter().for_each(|id| w.u64(id.0));
+            w.varint(self.header.back_to);
         }
         for &slot in &self.slots {
             w.varint(u64::from(slot));
@@ -346,7 +346,7 @@ impl Layout {
 
 /// Everything in a layout except its slots and what is computed from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Frame {
+struct Header {
     version: u64,
     parent: LayoutHash,
     n: usize,
@@ -372,10 +372,10 @@ fn check(members: &[Member], n: usize, partitions: usize) -> Result<(), BadLayou
     if let Some(member) = members.iter().find(|member| member.weight == 0) {
         return Err(BadLayout::NoWeight(member.name.clone()));
     }
-    let distinct = |what: &'static str, text: fn(&Member) -> String| {
+    let distinct = |field: &'static str, text: fn(&Member) -> String| {
         let mut known = BTreeSet::new();
         match members.iter().map(text).find(|text| !known.insert(text.clone())) {
-            Some(shared) => Err(BadLayout::Twice { what, shared }),
+            Some(shared) => Err(BadLayout::Duplicate { field, shared }),
             None => Ok(()),
         }
     };
@@ -428,8 +428,8 @@ fn read_ids(r: &mut Reader<'_>, max: usize) -> Result<BTreeSet<NodeId>, BadBytes
 }
 
 /// The format of layout 1, which has no layout before it.
-const FORMAT_OF_FIRST: u8 = 1;
+const FORMAT_FIRST: u8 = 1;
 /// The format of later layouts, which also list the removed nodes.
-const FORMAT_OF_LATER: u8 = 2;
+const FORMAT_LATER: u8 = 2;
 /// The format of layouts that also name lost nodes, or return to an earlier version.
 const FORMAT_WITH_LOST: u8 = 3;

@@ -76,7 +76,7 @@ pub const META_ENTRIES_MAX: usize = 64;
 pub const PROXY_HEAD_BYTES: usize = 4 << 10;
 /// Attempts at a write with several conditions. Each attempt reads the key first, and is retried if another write has changed the key in
 /// the meantime.
-pub const CONDITION_LOOKS_MAX: usize = 4;
+pub const CONDITION_ATTEMPTS_MAX: usize = 4;
 
 /// If a key has more siblings than this, a node counts each put to it and warns.
 pub const SIBLINGS_SOFT_MAX: usize = 16;
@@ -98,7 +98,7 @@ pub const SPENT_MS_MAX: u64 = 30 * 60 * 1000;
 pub const CLOCK_INTERVALS_MAX: usize = 1 << 16;
 /// Ranges in one row of a seen clock. A node stores the row with every record that adds to it, so it must stay small. If a replica has
 /// missed so much that it has more ranges, it forgets the oldest ones above the base. It then claims less than it has seen.
-pub const SEEN_RUNS_MAX: usize = 512;
+pub const SEEN_RANGES_MAX: usize = 512;
 /// Incarnations in one frontier: one for each that wrote in the partition. A node warns when a frontier is more than
 /// half full. A full frontier takes no new incarnations.
 pub const FRONTIER_ENTRIES_MAX: usize = 4096;
@@ -165,7 +165,7 @@ pub const DROPPED_BYTES_MAX: usize = 1 << 30;
 /// Bytes of the pattern of KEYS, SCAN and other commands. A key has up to 1024 bytes, and each may need a character class.
 pub const PATTERN_BYTES_MAX: usize = 64 << 10;
 /// The time slice of a command that visits many keys, after which it yields to other clients, in microseconds.
-pub const SCAN_TURN_US: u64 = 1000;
+pub const SCAN_SLICE_US: u64 = 1000;
 /// Commands that one client may queue between MULTI and EXEC.
 pub const TRANSACTION_COMMANDS_MAX: usize = 256 << 10;
 /// Bytes of all arguments of these commands.
@@ -219,7 +219,7 @@ pub const PUBSUB_QUEUE_BYTES_MAX: usize = PEER_QUEUE_BYTES_MAX / 4;
 /// The same for the number of queued frames.
 pub const PUBSUB_QUEUE_FRAMES_MAX: usize = PEER_QUEUE_MESSAGES_MAX / 2;
 /// How long PUBLISH waits for other nodes to report their numbers of receivers, in milliseconds.
-pub const PUBSUB_ANSWER_MS: u64 = 100;
+pub const PUBSUB_REPLY_MS: u64 = 100;
 /// The time within which a blocking pop must deliver its element; otherwise another node puts the element back. It exceeds the write
 /// timeout, so that this node can see whether the element was removed.
 pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
@@ -284,7 +284,7 @@ pub const FACT_AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The timeout for an attempt to commit a layout, in milliseconds. Until then the node retries silent members.
 pub const COMMIT_MS: u64 = 8000;
 /// The interval between these retries, in milliseconds.
-pub const COMMIT_ASK_MS: u64 = 1000;
+pub const COMMIT_RETRY_MS: u64 = 1000;
 /// How long a node may take to store a staged change of the ring durably, in milliseconds.
 pub const STAGE_MS: u64 = 5000;
 /// How many later versions of the layout there must be before nodes forget the entries about a removed node.
@@ -331,7 +331,7 @@ pub const LIST_PAGE_BYTES_MAX: usize = 1 << 20;
 /// How many times a home tries to read its data for one request. It reads again if its reclaim frontier advanced during
 /// the read, and refuses the request after the last attempt. Frontiers advance only every few seconds, and a repeated
 /// read finds the data in the cache.
-pub const LOOKS_MAX: usize = 4;
+pub const READ_ATTEMPTS_MAX: usize = 4;
 
 /// The request timeout, in milliseconds, unless the client sets another.
 pub const REQUEST_MS: u64 = 1000;
@@ -362,9 +362,9 @@ pub const THAW_ROUNDS: u32 = 4;
 /// The time between two exchanges of bucket settings and gossip with one random peer.
 pub const GOSSIP_MS: u64 = 1000;
 /// The interval at which a node requests each peer's system time.
-pub const CLOCK_ASK_MS: u64 = 1000;
+pub const CLOCK_POLL_MS: u64 = 1000;
 /// How long a peer's reported time stays valid.
-pub const CLOCK_TOLD_MS: u64 = 10 * CLOCK_ASK_MS;
+pub const CLOCK_REPORT_VALID_MS: u64 = 10 * CLOCK_POLL_MS;
 /// Two clocks agree on the time if they differ by no more than this. A node reports a clock that differs by more.
 pub const CLOCKS_AGREE_MS: u64 = 5000;
 /// The longest time that a write waits until the node hears the time from a peer. A write waits only if the node has
@@ -381,7 +381,7 @@ pub const HINTS_MB_MAX: u32 = 1 << 20;
 /// Bytes of one partition's hint store.
 pub const HINT_STORE_BYTES_MAX: u64 = 256 << 20;
 /// Ranges in one hint store's seen clock. The clock is only in memory and forgets nothing, so a full store refuses new hints.
-pub const HINT_RUNS_MAX: usize = 1 << 16;
+pub const HINT_RANGES_MAX: usize = 1 << 16;
 /// The time between two rounds in which fallbacks offer hints to the homes.
 pub const HANDOFF_MS: u64 = 1000;
 /// How long a home may take to pull the hints that it was offered. Then the fallback offers them again. A pull that has
@@ -412,10 +412,8 @@ const _: () =
     assert!(FILES_MIN > FILES_KEPT_MIN + REFUSED_MAX, "clients must find a place on the smallest machine");
 /// Bytes of memory for all client requests that are arriving or being processed. If none is free, requests wait.
 pub const ARRIVING_BYTES_MAX: usize = IN_FLIGHT_BYTES_MAX;
-const _: () = assert!(
-    ARRIVING_BYTES_MAX / 2 > RESP_COMMAND_BYTES_MAX + (1 << 20),
-    "the largest command must fit"
-);
+const _: () =
+    assert!(ARRIVING_BYTES_MAX / 2 > RESP_COMMAND_BYTES_MAX + (1 << 20), "the largest command must fit");
 /// Bytes of the rows in one request of a restore or an import: the largest collection with its siblings, and some small rows. A request
 /// that is larger than the memory for such requests waits until it has all of that.
 pub const RESTORE_BYTES_MAX: usize =
@@ -427,14 +425,14 @@ pub fn restore_ms(bytes: usize) -> u64 {
     (5 * REQUEST_MS + 1000 * (bytes as u64 >> 20)).min(REQUEST_MS_MAX)
 }
 /// Bytes of large requests that a node processes at a time; further ones wait for a permit.
-pub const TURN_BYTES_MAX: usize = 32 << 20;
+pub const LARGE_REQUESTS_BYTES_MAX: usize = 32 << 20;
 /// A request up to this size never waits for memory or for a permit.
 pub const ARRIVING_SMALL_BYTES: usize = 32 << 10;
 /// How long a client may be silent in the middle of a request, in milliseconds.
 pub const SILENT_MS: u64 = 30_000;
 /// How long a client may be silent in the middle of a request if others wait for the memory that its request has
 /// taken.
-pub const SILENT_WANTED_MS: u64 = 2000;
+pub const SILENT_CONTENDED_MS: u64 = 2000;
 /// Seconds of silence after which the operating system checks whether a client is still there, as with Redis.
 pub const CLIENT_KEEPALIVE_S: u64 = 300;
 
@@ -442,7 +440,7 @@ pub const CLIENT_KEEPALIVE_S: u64 = 300;
 /// them.
 pub const IN_FLIGHT_MAX: usize = 4096;
 /// The most homes that a key may have for requests to take the fast path (`docs/protocol.md#the-fast-path`).
-pub const PLAIN_HOMES_MAX: usize = 3;
+pub const FAST_PATH_HOMES_MAX: usize = 3;
 /// Bytes of the values of all client operations in flight in one shard.
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Requests and acknowledgements of peers that wait for one shard's disk. Beyond this limit, the shard refuses requests
@@ -482,10 +480,10 @@ pub const FULL_RETRY_MS: u64 = 200;
 /// Damaged rows that one shard queues for mending. Further ones are mended when they are next requested.
 pub const DAMAGED_ROWS_MAX: usize = 4096;
 /// The interval between checks for partitions that have damaged rows with unknown keys, with up to 25 % jitter.
-pub const NAMES_MS: u64 = 20_000;
+pub const UNKNOWN_KEYS_MS: u64 = 20_000;
 /// If such a partition is still damaged after this time, the node compares its keys with those of the other homes
 /// again.
-pub const NAMES_AGAIN_MS: u64 = 30 * 60 * 1000;
+pub const UNKNOWN_KEYS_RETRY_MS: u64 = 30 * 60 * 1000;
 /// The time between two attempts to mend one damaged row.
 pub const MEND_RETRY_MS: u64 = 500;
 /// The interval at which a home finds out what all homes have seen, and reclaims tombstones, with up to 25 % jitter.
@@ -493,11 +491,11 @@ pub const RECLAIM_MS: u64 = 2000;
 /// In a partition without tombstones, a home does so only once in this many rounds.
 pub const RECLAIM_QUIET_ROUNDS: u32 = 32;
 /// A home first checks a tombstone this long after the delete. It is unlikely that all homes have seen it sooner.
-pub const RECLAIM_FIRST_LOOK_MS: u64 = 4000;
+pub const RECLAIM_DELAY_MS: u64 = 4000;
 /// After this time a home rechecks all records that it could not reclaim, even if the frontier has not advanced.
 pub const RECLAIM_AGAIN_MS: u64 = 60 * 1000;
 /// When a home changes a record, it strips the record's clock if that has more intervals than this.
-pub const CLOCK_RUNS_KEPT: usize = 4;
+pub const CLOCK_INTERVALS_KEPT: usize = 4;
 /// Bytes that a home reads at a time while reclaiming.
 pub const RECLAIM_SLICE_BYTES: u64 = 256 << 10;
 /// The interval at which a home checks for dead incarnations with holes, with up to 25 % jitter. It acts on a hole only if that is
@@ -527,7 +525,7 @@ pub const PULL_LEASE_MS: u64 = 3 * PULL_PAGE_MS;
 /// Pull sessions that one shard serves at a time. It refuses further ones.
 pub const PULLS_SERVED_MAX: usize = 32;
 /// Pull sessions in which one shard fetches data at a time.
-pub const PULLS_ASKED_MAX: usize = 4;
+pub const PULLS_RUNNING_MAX: usize = 4;
 /// Recent writes of which one shard remembers the dot and the key. If a peer that pulls lacks only such writes, the
 /// shard reads only their keys and not the whole partition.
 pub const RECENT_DOTS_MAX: usize = 32 << 10;
@@ -540,7 +538,7 @@ pub const READ_REPAIRS_MAX: usize = 256;
 /// Bytes of read repairs in flight per shard. A single one may be larger.
 pub const READ_REPAIRS_BYTES_MAX: usize = 32 << 20;
 /// If a read finds nothing, the shard also queries the remaining homes after it has replied. It does so for this many reads per second.
-pub const ASIDE_READS_PER_S: u64 = 1000;
+pub const FOLLOW_UP_READS_PER_S: u64 = 1000;
 /// The time between two audits of a partition with another home of it, unless settings say otherwise.
 pub const AUDIT_MS: u64 = 5 * 60 * 1000;
 /// The time between the two comparisons of an audit. A write that was still on its way to one home at the first

@@ -12,7 +12,7 @@
 //!
 //! The tree shows in which leaves two replicas differ, but not *what* differs.
 
-use crate::codec::{BadBytes, Glance, Reader, Writer};
+use crate::codec::{BadBytes, Reader, RecordPeek, Writer};
 use crate::id::{Dot, Key};
 use crate::record::{Content, Record};
 use alloc::vec;
@@ -43,7 +43,7 @@ pub fn item(key: &Key, record: &Record) -> Item {
 }
 
 /// Returns the item of a key whose record has one sibling.
-pub fn item_of_one(key: &Key, record: &Glance<'_>) -> Item {
+pub fn item_of_one(key: &Key, record: &RecordPeek<'_>) -> Item {
     if record.value.is_none() { 0 } else { item_of(key, iter::once((record.dot, record.checksum))) }
 }
 
@@ -172,7 +172,7 @@ impl Tree {
     }
 
     /// Returns the leaves, or none if all of them are empty.
-    fn held(&self) -> &[Item] {
+    fn nonempty_leaves(&self) -> &[Item] {
         if self.leaves.iter().all(|leaf| *leaf == 0) { &[] } else { &self.leaves }
     }
 }
@@ -180,7 +180,7 @@ impl Tree {
 /// A tree that was emptied equals a new one.
 impl PartialEq for Tree {
     fn eq(&self, other: &Tree) -> bool {
-        (self.depth, self.keys, self.held()) == (other.depth, other.keys, other.held())
+        (self.depth, self.keys, self.nonempty_leaves()) == (other.depth, other.keys, other.nonempty_leaves())
     }
 }
 
@@ -190,10 +190,10 @@ impl Eq for Tree {}
 pub fn write_tree(w: &mut Writer, tree: &Tree) {
     w.u8(tree.depth);
     w.varint(tree.keys);
-    w.u8(u8::from(!tree.held().is_empty()));
-    for leaves in tree.held().chunks(8) {
-        let held = leaves.iter().enumerate().fold(0, |bits, (at, leaf)| bits | u8::from(*leaf != 0) << at);
-        w.u8(held);
+    w.u8(u8::from(!tree.nonempty_leaves().is_empty()));
+    for leaves in tree.nonempty_leaves().chunks(8) {
+        let bitmap = leaves.iter().enumerate().fold(0, |bits, (at, leaf)| bits | u8::from(*leaf != 0) << at);
+        w.u8(bitmap);
         leaves.iter().filter(|leaf| **leaf != 0).for_each(|leaf| w.u128(*leaf));
     }
 }
@@ -214,9 +214,9 @@ pub fn read_tree(r: &mut Reader<'_>) -> Result<Tree, BadBytes> {
     }
     tree.leaves = Vec::with_capacity(leaves_at(depth));
     for _ in 0..leaves_at(depth) / 8 {
-        let held = r.u8()?;
+        let bitmap = r.u8()?;
         for at in 0..8 {
-            tree.leaves.push(if held >> at & 1 == 1 { r.u128()? } else { 0 });
+            tree.leaves.push(if bitmap >> at & 1 == 1 { r.u128()? } else { 0 });
         }
     }
     Ok(tree)

@@ -85,8 +85,8 @@ impl Notifications {
             record.siblings().iter().filter_map(|sibling| sibling.expires_ms()).chain(record.expires_ms());
         let mut recent = times.filter(|at| (self.expired_since_ms.max(1)..=now_ms).contains(at));
         self.flags.wants(Event::Expired)
-            && recent.any(|at| record.shows_a_value(mode, at - 1))
-            && !record.shows_a_value(mode, now_ms)
+            && recent.any(|at| record.has_visible_value(mode, at - 1))
+            && !record.has_visible_value(mode, now_ms)
     }
 
     /// Packs the setting into one word, which threads can share without a lock.

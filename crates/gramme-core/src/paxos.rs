@@ -20,7 +20,7 @@ mod acceptor;
 mod certificate;
 mod proposer;
 
-pub use acceptor::{Acceptor, Answer};
+pub use acceptor::{Acceptor, Decision};
 pub use certificate::{BadCertificate, Certificate, read_certificate, write_certificate};
 pub use proposer::{Outcome, Proposer, Step, majority};
 
@@ -125,12 +125,12 @@ impl Request {
 pub struct Reply {
     pub decree: Decree,
     pub ballot: Ballot,
-    pub says: Says,
+    pub vote: Vote,
 }
 
 /// An acceptor's vote on a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Says {
+pub enum Vote {
     /// The acceptor will ignore lower ballots. Carries what it had accepted before, if anything.
     Promise(Option<Accepted>),
     /// The acceptor has accepted the proposal.
@@ -227,18 +227,18 @@ pub fn write_reply(w: &mut Writer, reply: &Reply) {
         w.u8(tag);
         write_settled(w, settled);
     };
-    match &reply.says {
-        Says::Settled(other) => settled(4, *other),
-        Says::Behind(other) => settled(5, *other),
-        Says::OtherParent(other) => settled(6, *other),
-        Says::Promise(None) => w.u8(0),
-        Says::Promise(Some(accepted)) => {
+    match &reply.vote {
+        Vote::Settled(other) => settled(4, *other),
+        Vote::Behind(other) => settled(5, *other),
+        Vote::OtherParent(other) => settled(6, *other),
+        Vote::Promise(None) => w.u8(0),
+        Vote::Promise(Some(accepted)) => {
             w.u8(1);
             write_ballot(w, accepted.ballot);
             write_proposal(w, &accepted.proposal);
         }
-        Says::Accepted => w.u8(2),
-        Says::Outbid(ballot) => {
+        Vote::Accepted => w.u8(2),
+        Vote::Outbid(ballot) => {
             w.u8(3);
             write_ballot(w, *ballot);
         }
@@ -248,17 +248,17 @@ pub fn write_reply(w: &mut Writer, reply: &Reply) {
 /// Reads [`write_reply`] back.
 pub fn read_reply(r: &mut Reader<'_>) -> Result<Reply, BadBytes> {
     let (decree, ballot) = (read_decree(r)?, read_ballot(r)?);
-    let says = match r.u8()? {
-        0 => Says::Promise(None),
-        1 => Says::Promise(Some(Accepted { ballot: read_ballot(r)?, proposal: read_proposal(r)? })),
-        2 => Says::Accepted,
-        3 => Says::Outbid(read_ballot(r)?),
-        4 => Says::Settled(read_settled(r)?),
-        5 => Says::Behind(read_settled(r)?),
-        6 => Says::OtherParent(read_settled(r)?),
+    let vote = match r.u8()? {
+        0 => Vote::Promise(None),
+        1 => Vote::Promise(Some(Accepted { ballot: read_ballot(r)?, proposal: read_proposal(r)? })),
+        2 => Vote::Accepted,
+        3 => Vote::Outbid(read_ballot(r)?),
+        4 => Vote::Settled(read_settled(r)?),
+        5 => Vote::Behind(read_settled(r)?),
+        6 => Vote::OtherParent(read_settled(r)?),
         _ => return Err(BadBytes::Malformed),
     };
-    Ok(Reply { decree, ballot, says })
+    Ok(Reply { decree, ballot, vote })
 }
 
 /// No correct proposer reaches a higher round, so a message with one is corrupt.

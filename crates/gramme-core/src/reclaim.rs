@@ -84,9 +84,9 @@ pub fn reclaimable(record: &Record, frontier: &Frontier, past_ms: u64) -> bool {
 /// If all homes have seen the whole history of `before`, no home still has a value that this history overwrote, so the new clock need not
 /// cover it. The clock keeps everything above the frontier, and the siblings that the record had before the change, which other homes may
 /// still have.
-pub fn lean(after: Record, before: &Record, frontier: &Frontier, runs_max: usize) -> Record {
+pub fn strip_clock(after: Record, before: &Record, frontier: &Frontier, intervals_max: usize) -> Record {
     let is_seen = frontier.covers_clock(&before.clock);
-    if after.clock.intervals().len() <= runs_max || frontier.is_none() || !is_seen {
+    if after.clock.intervals().len() <= intervals_max || frontier.is_none() || !is_seen {
         return after;
     }
     let known = before.siblings().iter().filter(|s| after.clock.covers(s.dot)).chain(after.siblings());
@@ -96,20 +96,20 @@ pub fn lean(after: Record, before: &Record, frontier: &Frontier, runs_max: usize
 
 /// Returns what a clock covers beyond the frontier. Some of the intervals may be empty.
 fn above<'a>(clock: &'a Clock, frontier: &'a Frontier) -> impl Iterator<Item = Interval> + 'a {
-    let cut = |run: &Interval| run.lo.max(frontier.base(run.incarnation)).min(run.hi);
-    clock.intervals().iter().map(move |run| Interval { lo: cut(run), ..*run })
+    let new_lo = |interval: &Interval| interval.lo.max(frontier.base(interval.incarnation)).min(interval.hi);
+    clock.intervals().iter().map(move |interval| Interval { lo: new_lo(interval), ..*interval })
 }
 
 /// Whether a peer's record has events of this replica's current incarnation, `live`, that the replica does not remember and cannot have
 /// reclaimed. If so, the replica has lost data (`docs/protocol.md#refill`).
-pub fn is_amnesia(mine: &Record, shown: &Record, live: Incarnation, frontier: &Frontier) -> bool {
-    let top = shown.clock.last_of(live).map_or(0, |run| run.hi);
-    mine.remembers_less_than(shown, live) && !frontier.covers(Dot::new(live, top))
+pub fn has_lost_data(mine: &Record, theirs: &Record, live: Incarnation, frontier: &Frontier) -> bool {
+    let top = theirs.clock.last_of(live).map_or(0, |interval| interval.hi);
+    mine.remembers_less_than(theirs, live) && !frontier.covers(Dot::new(live, top))
 }
 
 /// What a replica does with a state that arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Arrival<'a> {
+pub enum Admission<'a> {
     /// The replica joins this part to its own record.
     Join(Cow<'a, Record>),
     /// The replica ignores the state, its clock included: everything in it was overwritten or reclaimed here.
@@ -132,15 +132,15 @@ pub fn admit<'a>(
     frontier: &Frontier,
     stamp: &Frontier,
     past_ms: u64,
-) -> Arrival<'a> {
+) -> Admission<'a> {
     if frontier.is_none() {
-        return Arrival::Join(Cow::Borrowed(incoming));
+        return Admission::Join(Cow::Borrowed(incoming));
     }
     let is_gone = reclaimable(incoming, frontier, past_ms)
         && incoming.siblings().iter().all(|s| local.sibling(s.dot).is_none())
         && !local.siblings().iter().any(|s| incoming.clock.covers(s.dot));
     if is_gone {
-        return Arrival::Stale;
+        return Admission::Stale;
     }
     let is_trusted = stamp.reaches(frontier);
     let is_late = |dot: Dot| {
@@ -148,14 +148,14 @@ pub fn admit<'a>(
     };
     let stale: Vec<Dot> = incoming.siblings().iter().map(|s| s.dot).filter(|&dot| is_late(dot)).collect();
     if stale.is_empty() {
-        Arrival::Join(Cow::Borrowed(incoming))
+        Admission::Join(Cow::Borrowed(incoming))
     } else if stale.len() < incoming.siblings().len() {
-        Arrival::Join(Cow::Owned(without_late(local, incoming, &stale, past_ms)))
+        Admission::Join(Cow::Owned(without_late(local, incoming, &stale, past_ms)))
     } else {
         let is_news = overwrites(incoming, local.siblings().iter())
             || !local.clock.contains(&Clock::from_intervals(above(&incoming.clock, frontier)));
         let tombstones = if is_news { tombstones_of(incoming, past_ms) } else { None };
-        tombstones.map_or(Arrival::Stale, Arrival::Join)
+        tombstones.map_or(Admission::Stale, Admission::Join)
     }
 }
 
@@ -169,7 +169,7 @@ fn without_late(local: &Record, incoming: &Record, late: &[Dot], past_ms: u64) -
     let has_new = rest.siblings().iter().any(|s| local.sibling(s.dot).is_none());
     let overwritten = incoming.overwritten_by(&late_values);
     let is_spared = |s: &&Sibling| match has_new {
-        true => overwritten.iter().any(|p| s.is_of(p.request, p.checksum)),
+        true => overwritten.iter().any(|p| s.is_attempt_at(p.request, p.checksum)),
         false => !late_values.is_empty(),
     };
     rest.sparing(local.siblings().iter().filter(is_spared))
@@ -187,20 +187,20 @@ pub fn admit_while_filling<'a>(
     filling: &[Frontier],
     stamp: &Frontier,
     past_ms: u64,
-) -> Arrival<'a> {
+) -> Admission<'a> {
     let mut admitted = match admit(local, incoming, frontier, stamp, past_ms) {
-        Arrival::Join(admitted) => admitted,
-        Arrival::Stale => return Arrival::Stale,
+        Admission::Join(admitted) => admitted,
+        Admission::Stale => return Admission::Stale,
     };
     for source in filling.iter().filter(|source| !stamp.reaches(source)) {
-        let less = match admit(local, &admitted, source, stamp, past_ms) {
-            Arrival::Join(Cow::Borrowed(_)) => None,
-            Arrival::Join(Cow::Owned(less)) => Some(less),
-            Arrival::Stale => return Arrival::Stale,
+        let reduced = match admit(local, &admitted, source, stamp, past_ms) {
+            Admission::Join(Cow::Borrowed(_)) => None,
+            Admission::Join(Cow::Owned(reduced)) => Some(reduced),
+            Admission::Stale => return Admission::Stale,
         };
-        admitted = less.map_or(admitted, Cow::Owned);
+        admitted = reduced.map_or(admitted, Cow::Owned);
     }
-    Arrival::Join(admitted)
+    Admission::Join(admitted)
 }
 
 /// Whether a state's clock says that one of the `known` siblings was overwritten.
@@ -281,12 +281,15 @@ pub fn fill(replies: &[Reply<'_>], past_ms: u64) -> Filled {
         record.collapse_retries();
         return Filled { record, conflicts: Vec::new() };
     }
-    let plain = replies.iter().all(|reply| reply.frontier.is_none());
+    let no_frontiers = replies.iter().all(|reply| reply.frontier.is_none());
     let mut record = Record::new();
     for reply in replies {
-        let shown =
-            if plain { Cow::Borrowed(reply.record) } else { what_is_left_of(reply, replies, past_ms) };
-        record = if record.is_empty() { shown.into_owned() } else { record.join(&shown) };
+        let remaining = if no_frontiers {
+            Cow::Borrowed(reply.record)
+        } else {
+            without_reclaimed(reply, replies, past_ms)
+        };
+        record = if record.is_empty() { remaining.into_owned() } else { record.join(&remaining) };
     }
     record.collapse_retries();
     let lacking = |dot: Dot| {
@@ -298,26 +301,29 @@ pub fn fill(replies: &[Reply<'_>], past_ms: u64) -> Filled {
         replies.iter().any(lacks)
     };
     let values = record.siblings().iter().filter(|s| !s.is_dead(past_ms)).map(|s| s.dot);
-    let conflicts: Vec<Dot> = values.filter(|&dot| !plain && lacking(dot)).collect();
+    let conflicts: Vec<Dot> = values.filter(|&dot| !no_frontiers && lacking(dot)).collect();
     Filled { record, conflicts }
 }
 
-fn what_is_left_of<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64) -> Cow<'a, Record> {
+fn without_reclaimed<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64) -> Cow<'a, Record> {
     if replies.iter().any(|other| reclaimable(reply.record, other.frontier, past_ms)) {
         return Cow::Owned(Record::new());
     }
-    let dead = dead_of(reply, replies);
+    let dead = reclaimed_dots(reply, replies);
     match dead.len() {
         0 => Cow::Borrowed(reply.record),
         all if all == reply.record.siblings().len() => {
-            let news = |other: &Reply<'_>| {
+            let overwrites_other = |other: &Reply<'_>| {
                 // If a sibling is omitted from the other reply too, no tombstone needs to record that it was overwritten.
-                let dead = dead_of(other, replies);
+                let dead = reclaimed_dots(other, replies);
                 let left = other.record.siblings().iter().filter(|s| dead.binary_search(&s.dot).is_err());
                 overwrites(reply.record, left)
             };
-            let tombstones =
-                if replies.iter().any(news) { tombstones_of(reply.record, past_ms) } else { None };
+            let tombstones = if replies.iter().any(overwrites_other) {
+                tombstones_of(reply.record, past_ms)
+            } else {
+                None
+            };
             tombstones.unwrap_or_default()
         }
         _ => Cow::Owned(reply.record.without(&dead)),
@@ -326,12 +332,12 @@ fn what_is_left_of<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64) -
 
 /// Returns the siblings of `reply` that were reclaimed elsewhere: another reply lacks them, its frontier covers them, and `reply`'s
 /// frontier does not reach that one.
-fn dead_of(reply: &Reply<'_>, replies: &[Reply<'_>]) -> Vec<Dot> {
+fn reclaimed_dots(reply: &Reply<'_>, replies: &[Reply<'_>]) -> Vec<Dot> {
     let is_dead = |dot: Dot| {
-        let knows_better = |other: &Reply<'_>| !reply.frontier.reaches(other.frontier);
-        replies.iter().any(|other| {
-            other.frontier.covers(dot) && other.record.sibling(dot).is_none() && knows_better(other)
-        })
+        let is_ahead = |other: &Reply<'_>| !reply.frontier.reaches(other.frontier);
+        replies
+            .iter()
+            .any(|other| other.frontier.covers(dot) && other.record.sibling(dot).is_none() && is_ahead(other))
     };
     reply.record.siblings().iter().map(|s| s.dot).filter(|&dot| is_dead(dot)).collect()
 }
@@ -372,6 +378,6 @@ pub fn canonical(record: &Record, frontier: &Frontier, past_ms: u64) -> Record {
 }
 
 fn add_frontier(clock: &mut Clock, frontier: &Frontier) {
-    let runs = frontier.bases().iter().map(|&(incarnation, hi)| Interval { incarnation, lo: 0, hi });
-    clock.join(&Clock::from_intervals(runs));
+    let intervals = frontier.bases().iter().map(|&(incarnation, hi)| Interval { incarnation, lo: 0, hi });
+    clock.join(&Clock::from_intervals(intervals));
 }

@@ -24,7 +24,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use spent::{bound_spent, place_of};
+use spent::{bound_spent, sort_key};
 pub use spent_list::SpentList;
 
 /// What a write stored.
@@ -74,10 +74,10 @@ pub struct Spent {
     /// A sequence number that grows with every overwrite of the key. It shows which writes were overwritten last, even if the coordinators'
     /// system clocks disagree. The overwriting coordinator makes it greater than every sequence number in its record, and no less than the
     /// span of the new record's clock, which also covers what only the client had read. 0 in a context.
-    pub turn: u64,
+    pub sequence: u64,
     /// Whether the client that overwrote the write had read it. A put without a context in an `lww` bucket overwrites
     /// what its coordinator finds, which the client has not read.
-    pub shown: bool,
+    pub was_read: bool,
 }
 
 /// The state of one key.
@@ -131,11 +131,11 @@ impl Sibling {
     /// Returns what a record remembers of this write once it is overwritten.
     pub fn spent(&self) -> Spent {
         let Sibling { request, checksum, stamp, .. } = *self;
-        Spent { request, checksum, stamp, turn: 0, shown: true }
+        Spent { request, checksum, stamp, sequence: 0, was_read: true }
     }
 
     /// Whether the sibling comes from an attempt at this write.
-    pub(crate) fn is_of(&self, request: RequestId, checksum: u64) -> bool {
+    pub(crate) fn is_attempt_at(&self, request: RequestId, checksum: u64) -> bool {
         self.request == request && self.checksum == checksum
     }
 
@@ -150,7 +150,7 @@ impl Sibling {
     }
 
     /// Sets when the sibling expires, in milliseconds since 1970; 0 means never.
-    pub(crate) fn live_until(&mut self, expiry: u64) {
+    pub(crate) fn set_expiry(&mut self, expiry: u64) {
         self.ttl_ms = if expiry == 0 { 0 } else { expiry.saturating_sub(self.stamp.ms()).max(1) };
     }
 
@@ -173,7 +173,7 @@ impl Record {
 
     /// Returns a record made of these parts, or `None` if they break the invariant.
     pub fn from_parts(clock: Clock, siblings: Vec<Sibling>, spent: Vec<Spent>) -> Option<Record> {
-        Record::from_read(clock, siblings, SpentList::of(spent))
+        Record::from_read(clock, siblings, SpentList::from_entries(spent))
     }
 
     /// Returns a record with this sibling and no history.
@@ -216,7 +216,7 @@ impl Record {
 
     /// Returns how many bytes the contents and metadata of all siblings have.
     pub fn content_bytes(&self) -> usize {
-        let of = |s: &Sibling| {
+        let bytes_of = |s: &Sibling| {
             let value = match &s.content {
                 Content::Value(value) => value.len(),
                 Content::Tombstone => 0,
@@ -224,7 +224,7 @@ impl Record {
             };
             value + s.meta.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
         };
-        self.siblings.iter().map(of).sum()
+        self.siblings.iter().map(bytes_of).sum()
     }
 
     /// Returns the record that a coordinator stores for a write: without the siblings that the context covers, and with the new one.
@@ -233,16 +233,16 @@ impl Record {
     ///
     /// The rules: `docs/protocol.md#versions-and-contexts`, and the paper, 4.4.
     pub fn put(&self, context: &Context, sibling: Sibling) -> Record {
-        self.put_by(context, sibling, true)
+        self.put_inner(context, sibling, true)
     }
 
     /// Like [`Record::put`], but for a write whose client has read nothing: the write overwrites what its coordinator
     /// has found.
-    pub fn put_over_found(&self, found: &Context, sibling: Sibling) -> Record {
-        self.put_by(found, sibling, false)
+    pub fn put_without_read(&self, local: &Context, sibling: Sibling) -> Record {
+        self.put_inner(local, sibling, false)
     }
 
-    fn put_by(&self, context: &Context, sibling: Sibling, shown: bool) -> Record {
+    fn put_inner(&self, context: &Context, sibling: Sibling, was_read: bool) -> Record {
         let Dot { incarnation, n } = sibling.dot;
         let (dropped, mut siblings): (Vec<Sibling>, Vec<Sibling>) =
             self.siblings.iter().cloned().partition(|s| context.clock.covers(s.dot));
@@ -259,10 +259,11 @@ impl Record {
         let others = overwritten.filter(|s| (s.request, s.checksum) != (sibling.request, sibling.checksum));
         // A coordinator without the key's record knows no sequence numbers. It uses the span of the clock instead, since the clock includes
         // the client's context.
-        let last = self.spent.iter().map(|s| s.turn).max().unwrap_or(0);
-        let turn = last.saturating_add(1).max(clock.span());
-        let mut new: Vec<Spent> = others.map(|s| Spent { stamp: sibling.stamp, turn, shown, ..s }).collect();
-        new.sort_unstable_by_key(place_of);
+        let last = self.spent.iter().map(|s| s.sequence).max().unwrap_or(0);
+        let sequence = last.saturating_add(1).max(clock.span());
+        let mut new: Vec<Spent> =
+            others.map(|s| Spent { stamp: sibling.stamp, sequence, was_read, ..s }).collect();
+        new.sort_unstable_by_key(sort_key);
         // The context names most of the dropped siblings again.
         new.dedup();
         let at = siblings.partition_point(|s| s.dot < sibling.dot);
@@ -310,29 +311,30 @@ impl Record {
     ///
     /// The siblings of a counter, a collection or a HyperLogLog are kept, since each may have changes that the others lack.
     pub fn collapse_retries(&mut self) -> bool {
-        if self.siblings.len() < 2 || self.merges() {
+        if self.siblings.len() < 2 || self.is_crdt() {
             return false;
         }
         // Of the siblings of one write, the map has the one with the greatest dot, which comes last.
         let greatest: BTreeMap<_, &Sibling> =
             self.siblings.iter().map(|s| ((s.request, s.checksum), s)).collect();
         let spent: Vec<Spent> = self.spent.iter().collect();
-        let fate_of = |s: &Sibling| {
-            let by = spent.iter().filter(|p| s.is_of(p.request, p.checksum));
-            by.max_by_key(|p| (p.shown, p.stamp))
+        let overwrite_of = |s: &Sibling| {
+            let by = spent.iter().filter(|p| s.is_attempt_at(p.request, p.checksum));
+            by.max_by_key(|p| (p.was_read, p.stamp))
         };
-        let all: Vec<(&Sibling, Option<&Spent>)> = greatest.values().map(|s| (*s, fate_of(s))).collect();
-        let is_there = |stamp| all.iter().any(|(s, fate)| fate.is_none() && s.stamp == stamp);
+        let all: Vec<(&Sibling, Option<&Spent>)> = greatest.values().map(|s| (*s, overwrite_of(s))).collect();
+        let is_present = |stamp| all.iter().any(|(s, overwrite)| overwrite.is_none() && s.stamp == stamp);
         let replaced = |s: &Sibling| {
             let is_gone = |p: &Spent| !greatest.contains_key(&(p.request, p.checksum));
-            spent.iter().any(|p| !p.shown && p.stamp == s.stamp && is_gone(p))
+            spent.iter().any(|p| !p.was_read && p.stamp == s.stamp && is_gone(p))
         };
-        let stays = |s: &Sibling, fate: Option<&Spent>| {
-            fate.is_none_or(|by| !by.shown && !is_there(by.stamp)) || replaced(s)
+        let stays = |s: &Sibling, overwrite: Option<&Spent>| {
+            overwrite.is_none_or(|by| !by.was_read && !is_present(by.stamp)) || replaced(s)
         };
-        let mut kept: Vec<Dot> = all.iter().filter(|(s, fate)| stays(s, *fate)).map(|(s, _)| s.dot).collect();
+        let mut kept: Vec<Dot> =
+            all.iter().filter(|(s, overwrite)| stays(s, *overwrite)).map(|(s, _)| s.dot).collect();
         if kept.is_empty() {
-            let last = all.iter().max_by_key(|(s, fate)| (fate.map(|by| by.stamp), s.stamp, s.dot));
+            let last = all.iter().max_by_key(|(s, overwrite)| (overwrite.map(|by| by.stamp), s.stamp, s.dot));
             kept.extend(last.map(|(s, _)| s.dot));
         }
         kept.sort_unstable();
@@ -342,9 +344,9 @@ impl Record {
     }
 
     /// Whether the record is a CRDT, whose siblings readers merge into one value.
-    pub fn merges(&self) -> bool {
+    pub fn is_crdt(&self) -> bool {
         counter::has_runs(self)
-            || collection::has_seen(self)
+            || collection::has_history(self)
             || hyperloglog::siblings::expires_ms(self).is_some()
     }
 
@@ -367,8 +369,9 @@ impl Record {
     /// Checking siblings is not enough: a replica may overwrite a write that it never merged, because a client's context covers that write.
     /// The replica then does not know the write's request id, and would keep a duplicate left by a retry. Checking the last event of each
     /// interval is enough: that event belongs to the key, and its record includes the effects of the same incarnation's earlier events.
-    pub fn is_news_to(&self, seen: &Seen) -> bool {
-        let mut last = self.clock.intervals().iter().map(|run| Dot::new(run.incarnation, run.hi));
+    pub fn is_new_to(&self, seen: &Seen) -> bool {
+        let mut last =
+            self.clock.intervals().iter().map(|interval| Dot::new(interval.incarnation, interval.hi));
         last.any(|dot| !seen.has(dot)) || self.siblings.iter().any(|s| !seen.has(s.dot))
     }
 
@@ -377,7 +380,7 @@ impl Record {
     /// of them. So if a peer knows a later one, this node has lost data, and needs a new incarnation before its next
     /// put.
     pub fn remembers_less_than(&self, other: &Record, live: Incarnation) -> bool {
-        self.clock.shows_less_of(live, &other.clock)
+        self.clock.is_behind_on(live, &other.clock)
     }
 
     /// Returns what a tombstone needs to replace the values that have expired by now: a context that covers exactly
@@ -385,11 +388,11 @@ impl Record {
     /// comparisons as the values did, so readers see no difference. Returns `None` if nothing has expired.
     pub fn expired(&self, now_ms: u64) -> Option<(Context, Stamp)> {
         let is_value = |s: &&Sibling| s.content != Content::Tombstone;
-        let is_one = self.merges();
-        if is_one && self.expires_ms().is_none_or(|at| at > now_ms) {
+        let is_crdt = self.is_crdt();
+        if is_crdt && self.expires_ms().is_none_or(|at| at > now_ms) {
             return None;
         }
-        let has_expired = |s: &&Sibling| is_one || s.expired(now_ms);
+        let has_expired = |s: &&Sibling| is_crdt || s.expired(now_ms);
         let expired: Vec<&Sibling> = self.siblings.iter().filter(is_value).filter(has_expired).collect();
         let stamp = expired.iter().map(|s| s.stamp).max()?;
         let mut context = Context::blind();
@@ -405,7 +408,7 @@ impl Record {
         if let Some(at) = hyperloglog::siblings::expires_ms(self) {
             return Some(at).filter(|&at| at > 0);
         }
-        if collection::has_seen(self) {
+        if collection::has_history(self) {
             return Some(collection::expires_ms(self)).filter(|&at| at > 0);
         }
         if counter::has_runs(self) {
@@ -474,8 +477,11 @@ impl Record {
         let spared: Vec<&Sibling> = siblings.filter(|s| self.sibling(s.dot).is_none()).collect();
         let mut rest = self.clone();
         rest.clock.subtract(&spared.iter().map(|s| s.dot).collect::<Vec<Dot>>());
-        let is_spared = |p: &Spent| spared.iter().any(|s| s.is_of(p.request, p.checksum));
-        Record { spent: SpentList::of(self.spent.iter().filter(|p| !is_spared(p)).collect()), ..rest }
+        let is_spared = |p: &Spent| spared.iter().any(|s| s.is_attempt_at(p.request, p.checksum));
+        Record {
+            spent: SpentList::from_entries(self.spent.iter().filter(|p| !is_spared(p)).collect()),
+            ..rest
+        }
     }
 
     /// Returns the record with another clock, which must cover all siblings. The clock may omit only dots that no home needs any more; see
@@ -501,20 +507,20 @@ impl Record {
     #[must_use]
     pub fn summarized(&self) -> Record {
         let mut record = self.clone();
-        record.exchange(|elements| elements.is_large().then(|| Arc::new(elements.summary())));
+        record.replace_elements(|elements| elements.is_large().then(|| Arc::new(elements.summary())));
         record
     }
 
     /// Replaces summaries with the elements that `find` has for them.
     pub fn complete(&mut self, mut find: impl FnMut(&Elements) -> Option<Arc<Elements>>) {
-        self.exchange(|held| {
-            held.is_summary().then(|| find(held)).flatten().filter(|found| **found == *held)
+        self.replace_elements(|summary| {
+            summary.is_summary().then(|| find(summary)).flatten().filter(|found| **found == *summary)
         });
     }
 
-    fn exchange(&mut self, mut other: impl FnMut(&Elements) -> Option<Arc<Elements>>) {
+    fn replace_elements(&mut self, mut replace: impl FnMut(&Elements) -> Option<Arc<Elements>>) {
         for sibling in &mut self.siblings {
-            if let Some(other) = elements_of(sibling).and_then(|held| other(held)) {
+            if let Some(other) = elements_of(sibling).and_then(|elements| replace(elements)) {
                 sibling.content = Content::Elements(other);
             }
         }
@@ -527,7 +533,7 @@ impl Record {
         for s in &mut bare.siblings {
             match &mut s.content {
                 Content::Value(value) => *value = Bytes::new(),
-                Content::Elements(elements) => *elements = Arc::new(Elements::nameless(elements.kind())),
+                Content::Elements(elements) => *elements = Arc::new(Elements::placeholder(elements.kind())),
                 Content::Tombstone => {}
             }
         }

@@ -22,54 +22,54 @@ pub struct Seen {
 /// The sequence numbers of one incarnation: disjoint ascending ranges `(lo, hi]` that do not touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeenRow {
-    runs: Vec<(u64, u64)>,
+    ranges: Vec<(u64, u64)>,
 }
 
 impl SeenRow {
     /// Returns a row of these ranges, which may come in any order.
-    pub fn from_runs(runs: impl IntoIterator<Item = (u64, u64)>) -> SeenRow {
-        let mut runs: Vec<(u64, u64)> = runs.into_iter().collect();
+    pub fn from_ranges(ranges: impl IntoIterator<Item = (u64, u64)>) -> SeenRow {
+        let mut ranges: Vec<(u64, u64)> = ranges.into_iter().collect();
         // Sorted, so that `add` appends each range at the end instead of inserting it.
-        runs.sort_unstable();
-        let mut row = SeenRow { runs: Vec::with_capacity(runs.len()) };
-        runs.iter().for_each(|&(lo, hi)| _ = row.add(lo, hi));
+        ranges.sort_unstable();
+        let mut row = SeenRow { ranges: Vec::with_capacity(ranges.len()) };
+        ranges.iter().for_each(|&(lo, hi)| _ = row.add(lo, hi));
         row
     }
 
     /// Returns the ranges in ascending order.
-    pub fn runs(&self) -> &[(u64, u64)] {
-        &self.runs
+    pub fn ranges(&self) -> &[(u64, u64)] {
+        &self.ranges
     }
 
     /// Returns the greatest number up to which nothing is missing; 0 if number 1 is missing.
     pub fn base(&self) -> u64 {
-        self.runs.first().filter(|run| run.0 == 0).map_or(0, |run| run.1)
+        self.ranges.first().filter(|range| range.0 == 0).map_or(0, |range| range.1)
     }
 
     pub fn top(&self) -> u64 {
-        self.runs.last().map_or(0, |run| run.1)
+        self.ranges.last().map_or(0, |range| range.1)
     }
 
     pub fn has(&self, n: u64) -> bool {
-        let after = self.runs.partition_point(|run| run.0 < n);
-        after > 0 && n <= self.runs[after - 1].1
+        let after = self.ranges.partition_point(|range| range.0 < n);
+        after > 0 && n <= self.ranges[after - 1].1
     }
 
     /// Whether this row has everything that `other` has.
     pub fn contains(&self, other: &SeenRow) -> bool {
-        other.runs.iter().all(|&(lo, hi)| {
-            let after = self.runs.partition_point(|run| run.0 <= lo);
-            after > 0 && hi <= self.runs[after - 1].1
+        other.ranges.iter().all(|&(lo, hi)| {
+            let after = self.ranges.partition_point(|range| range.0 <= lo);
+            after > 0 && hi <= self.ranges[after - 1].1
         })
     }
 
     /// Adds everything that `other` has.
     pub fn join(&mut self, other: &SeenRow) {
-        if other.runs.len() > ADDED_SINGLY_MAX {
-            *self = SeenRow::from_runs(self.runs.iter().chain(&other.runs).copied());
+        if other.ranges.len() > ADDED_SINGLY_MAX {
+            *self = SeenRow::from_ranges(self.ranges.iter().chain(&other.ranges).copied());
             return;
         }
-        for &(lo, hi) in &other.runs {
+        for &(lo, hi) in &other.ranges {
             self.add(lo, hi);
         }
     }
@@ -79,26 +79,26 @@ impl SeenRow {
         if lo >= hi {
             return false;
         }
-        let at = self.runs.partition_point(|run| run.1 < lo);
-        let end = at + self.runs[at..].partition_point(|run| run.0 <= hi);
+        let at = self.ranges.partition_point(|range| range.1 < lo);
+        let end = at + self.ranges[at..].partition_point(|range| range.0 <= hi);
         if at == end {
-            self.runs.insert(at, (lo, hi));
+            self.ranges.insert(at, (lo, hi));
             return true;
         }
-        let merged = (lo.min(self.runs[at].0), hi.max(self.runs[end - 1].1));
-        if end == at + 1 && merged == self.runs[at] {
+        let merged = (lo.min(self.ranges[at].0), hi.max(self.ranges[end - 1].1));
+        if end == at + 1 && merged == self.ranges[at] {
             return false;
         }
-        self.runs[at] = merged;
-        self.runs.drain(at + 1..end);
+        self.ranges[at] = merged;
+        self.ranges.drain(at + 1..end);
         true
     }
 
     /// Returns the ranges `(lo, hi]` of `other` that this row lacks.
     pub fn lacking<'a>(&'a self, other: &'a SeenRow) -> impl Iterator<Item = (u64, u64)> + 'a {
-        other.runs.iter().flat_map(move |&(lo, hi)| {
-            let from = self.runs.partition_point(|run| run.1 <= lo);
-            let mine = self.runs[from..].iter().copied().take_while(move |run| run.0 < hi);
+        other.ranges.iter().flat_map(move |&(lo, hi)| {
+            let from = self.ranges.partition_point(|range| range.1 <= lo);
+            let mine = self.ranges[from..].iter().copied().take_while(move |range| range.0 < hi);
             let mut at = lo;
             mine.chain([(hi, hi)]).filter_map(move |(from, to)| {
                 let gap = (at, from.min(hi));
@@ -112,8 +112,8 @@ impl SeenRow {
 impl SeenRow {
     pub(crate) fn hash_into(&self, incarnation: Incarnation, hash: &mut xxhash_rust::xxh3::Xxh3) {
         hash.update(&incarnation.0.to_le_bytes());
-        hash.update(&(self.runs.len() as u64).to_le_bytes());
-        for (lo, hi) in &self.runs {
+        hash.update(&(self.ranges.len() as u64).to_le_bytes());
+        for (lo, hi) in &self.ranges {
             hash.update(&lo.to_le_bytes());
             hash.update(&hi.to_le_bytes());
         }
@@ -164,7 +164,7 @@ impl Seen {
 
     /// Whether the replica has merged nothing.
     pub fn is_empty(&self) -> bool {
-        self.rows.values().all(|row| row.runs.is_empty())
+        self.rows.values().all(|row| row.ranges.is_empty())
     }
 
     /// Whether this clock has everything that `other` has.
@@ -174,7 +174,7 @@ impl Seen {
 
     /// Returns the intervals that `other` has and this clock lacks.
     pub fn lacking<'a>(&'a self, other: &'a Seen) -> impl Iterator<Item = Interval> + 'a {
-        static NOTHING: SeenRow = SeenRow { runs: Vec::new() };
+        static NOTHING: SeenRow = SeenRow { ranges: Vec::new() };
         other.rows.iter().flat_map(move |(&incarnation, row)| {
             let mine = self.rows.get(&incarnation).unwrap_or(&NOTHING);
             mine.lacking(row).map(move |(lo, hi)| Interval { incarnation, lo, hi })
@@ -183,16 +183,17 @@ impl Seen {
 
     /// Returns how many dots `other` has and this clock lacks, or `u64::MAX` if there are more.
     pub fn count_lacking(&self, other: &Seen) -> u64 {
-        self.lacking(other).fold(0, |count, run| count.saturating_add(run.hi - run.lo))
+        self.lacking(other).fold(0, |count, interval| count.saturating_add(interval.hi - interval.lo))
     }
 
     /// Removes everything that the clock of a record covers. This is for a record that arrived damaged: the replica has
     /// not merged the writes that the record should have shown.
     pub fn remove(&mut self, clock: &Clock) {
-        for runs in clock.intervals().chunk_by(|one, next| one.incarnation == next.incarnation) {
-            if let Some(row) = self.rows.get_mut(&runs[0].incarnation) {
-                let gone = SeenRow { runs: runs.iter().map(|run| (run.lo, run.hi)).collect() };
-                row.runs = gone.lacking(row).collect();
+        for intervals in clock.intervals().chunk_by(|one, next| one.incarnation == next.incarnation) {
+            if let Some(row) = self.rows.get_mut(&intervals[0].incarnation) {
+                let gone =
+                    SeenRow { ranges: intervals.iter().map(|interval| (interval.lo, interval.hi)).collect() };
+                row.ranges = gone.lacking(row).collect();
             }
         }
     }
@@ -200,7 +201,7 @@ impl Seen {
     /// Returns a 64-bit hash of all dots in the clock. Two clocks with different dots almost never have the same hash.
     pub fn digest(&self) -> u64 {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
-        for (incarnation, row) in self.rows.iter().filter(|(_, row)| !row.runs.is_empty()) {
+        for (incarnation, row) in self.rows.iter().filter(|(_, row)| !row.ranges.is_empty()) {
             row.hash_into(*incarnation, &mut hash);
         }
         hash.digest()
@@ -209,7 +210,7 @@ impl Seen {
 
 /// Appends a seen clock.
 pub fn write_seen(w: &mut Writer, seen: &Seen) {
-    let rows = || seen.rows().filter(|(_, row)| !row.runs.is_empty());
+    let rows = || seen.rows().filter(|(_, row)| !row.ranges.is_empty());
     w.varint(rows().count() as u64);
     for (incarnation, row) in rows() {
         w.u64(incarnation.0);
@@ -219,9 +220,9 @@ pub fn write_seen(w: &mut Writer, seen: &Seen) {
 
 /// Appends the row of one incarnation.
 pub fn write_row(w: &mut Writer, row: &SeenRow) {
-    w.varint(row.runs.len() as u64);
+    w.varint(row.ranges.len() as u64);
     let mut at = 0;
-    for &(lo, hi) in &row.runs {
+    for &(lo, hi) in &row.ranges {
         w.varint(lo - at);
         w.varint(hi - lo);
         at = hi;
@@ -231,44 +232,48 @@ pub fn write_row(w: &mut Writer, row: &SeenRow) {
 pub fn read_seen(r: &mut Reader<'_>) -> Result<Seen, BadBytes> {
     let count = r.count_of(ROW_BYTES_MIN)?;
     let rows = r.list(count, |r| Ok((Incarnation(r.u64()?), read_row(r)?)))?;
-    let sound = rows.windows(2).all(|pair| pair[0].0 < pair[1].0) && rows.iter().all(|row| row.1.top() > 0);
-    if sound { Ok(Seen { rows: rows.into_iter().collect() }) } else { Err(BadBytes::Malformed) }
+    let is_valid =
+        rows.windows(2).all(|pair| pair[0].0 < pair[1].0) && rows.iter().all(|row| row.1.top() > 0);
+    if is_valid { Ok(Seen { rows: rows.into_iter().collect() }) } else { Err(BadBytes::Malformed) }
 }
 
 pub fn read_row(r: &mut Reader<'_>) -> Result<SeenRow, BadBytes> {
-    let count = r.count_of(RUN_BYTES_MIN)?;
+    let count = r.count_of(RANGE_BYTES_MIN)?;
     let mut at = 0u64;
-    let runs = r.list(count, |r| {
+    let ranges = r.list(count, |r| {
         let lo = at.checked_add(r.varint()?).ok_or(BadBytes::Malformed)?;
         let hi = lo.checked_add(r.varint()?).ok_or(BadBytes::Malformed)?;
         let is_apart = lo > at || at == 0;
         at = hi;
         if is_apart && lo < hi { Ok((lo, hi)) } else { Err(BadBytes::Malformed) }
     })?;
-    Ok(SeenRow { runs })
+    Ok(SeenRow { ranges })
 }
 
 /// The minimum encoded sizes of one incarnation's row, and of one range.
 const ROW_BYTES_MIN: usize = 11;
-const RUN_BYTES_MIN: usize = 2;
+const RANGE_BYTES_MIN: usize = 2;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(rows: &[(u64, &[(u64, u64)])]) -> Seen {
+    fn seen_of(rows: &[(u64, &[(u64, u64)])]) -> Seen {
         let mut seen = Seen::new();
-        for &(incarnation, runs) in rows {
-            seen.set_row(Incarnation(incarnation), SeenRow::from_runs(runs.iter().copied()));
+        for &(incarnation, ranges) in rows {
+            seen.set_row(Incarnation(incarnation), SeenRow::from_ranges(ranges.iter().copied()));
         }
         seen
     }
 
     #[test]
     fn what_one_lacks_of_another_is_exact() {
-        let (mine, theirs) = (of(&[(1, &[(0, 5), (7, 9)])]), of(&[(1, &[(0, 12)]), (2, &[(3, 4)])]));
-        let lacking: Vec<(u64, u64, u64)> =
-            mine.lacking(&theirs).map(|run| (run.incarnation.0, run.lo, run.hi)).collect();
+        let (mine, theirs) =
+            (seen_of(&[(1, &[(0, 5), (7, 9)])]), seen_of(&[(1, &[(0, 12)]), (2, &[(3, 4)])]));
+        let lacking: Vec<(u64, u64, u64)> = mine
+            .lacking(&theirs)
+            .map(|interval| (interval.incarnation.0, interval.lo, interval.hi))
+            .collect();
         assert_eq!(lacking, [(1, 5, 7), (1, 9, 12), (2, 3, 4)]);
         assert_eq!((mine.count_lacking(&theirs), theirs.count_lacking(&mine)), (6, 0));
         assert!(theirs.contains(&mine) && !mine.contains(&theirs));
@@ -276,14 +281,14 @@ mod tests {
 
     #[test]
     fn every_pair_of_small_rows_agrees_with_counting() {
-        let row = |bits: u32| SeenRow::from_runs((0..6).filter(|n| bits >> n & 1 == 1).map(|n| (n, n + 1)));
+        let row = |bits: u32| SeenRow::from_ranges((0..6).filter(|n| bits >> n & 1 == 1).map(|n| (n, n + 1)));
         for (a, b) in (0..64u32).flat_map(|a| (0..64u32).map(move |b| (a, b))) {
             let (mut mine, mut theirs) = (Seen::new(), Seen::new());
             mine.set_row(Incarnation(1), row(a));
             theirs.set_row(Incarnation(1), row(b));
             assert_eq!(mine.count_lacking(&theirs), u64::from((b & !a).count_ones()), "{a:b} and {b:b}");
             let gone =
-                row(b).runs.into_iter().map(|(lo, hi)| Interval { incarnation: Incarnation(1), lo, hi });
+                row(b).ranges.into_iter().map(|(lo, hi)| Interval { incarnation: Incarnation(1), lo, hi });
             mine.remove(&Clock::from_intervals(gone));
             assert_eq!(mine.row(Incarnation(1)), Some(&row(a & !b)), "{a:b} without {b:b}");
         }
@@ -291,15 +296,15 @@ mod tests {
 
     #[test]
     fn digests_are_equal_exactly_when_the_dots_are() {
-        let seen = of(&[(1, &[(0, 5)]), (2, &[])]);
-        assert_eq!(seen.digest(), of(&[(1, &[(0, 5)])]).digest(), "an empty row says nothing");
-        assert_ne!(seen.digest(), of(&[(1, &[(0, 6)])]).digest());
-        assert_ne!(seen.digest(), of(&[(2, &[(0, 5)])]).digest());
+        let seen = seen_of(&[(1, &[(0, 5)]), (2, &[])]);
+        assert_eq!(seen.digest(), seen_of(&[(1, &[(0, 5)])]).digest(), "an empty row says nothing");
+        assert_ne!(seen.digest(), seen_of(&[(1, &[(0, 6)])]).digest());
+        assert_ne!(seen.digest(), seen_of(&[(2, &[(0, 5)])]).digest());
     }
 
     #[test]
     fn it_reads_as_it_was_written_and_refuses_disorder() {
-        let seen = of(&[(3, &[(0, 5), (7, 300)]), (9, &[(1, 2)]), (10, &[])]);
+        let seen = seen_of(&[(3, &[(0, 5), (7, 300)]), (9, &[(1, 2)]), (10, &[])]);
         let mut w = Writer::new();
         write_seen(&mut w, &seen);
         let bytes = w.into_bytes();
@@ -314,7 +319,7 @@ mod tests {
 
     #[test]
     fn bases_are_what_is_contiguous_from_the_first() {
-        let seen = of(&[(1, &[(0, 5), (7, 9)]), (2, &[(1, 3)])]);
+        let seen = seen_of(&[(1, &[(0, 5), (7, 9)]), (2, &[(1, 3)])]);
         assert_eq!(seen.bases(), Frontier::from_bases([(Incarnation(1), 5)]));
     }
 }

@@ -23,7 +23,7 @@ pub struct Primacy {
     term: Term,
     role: Role,
     /// What the other homes had seen when they accepted this node's term; `None` once this node has caught up with it.
-    owed: Option<Seen>,
+    catch_up_to: Option<Seen>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Primacy {
     /// Starts a term of this node.
     pub fn start_term(&mut self, me: NodeId, layout: u64) {
         let term = Term { number: self.term.number + 1, node: me, layout };
-        *self = Primacy { term, role: Role::Candidate(BTreeSet::new()), owed: None };
+        *self = Primacy { term, role: Role::Candidate(BTreeSet::new()), catch_up_to: None };
     }
 
     /// Whether this node is a candidate, and this member has yet to accept its term.
@@ -66,13 +66,13 @@ impl Primacy {
             && term == self.term
         {
             accepted.insert(member);
-            seen.into_iter().for_each(|seen| self.owed.get_or_insert_default().join(seen));
+            seen.into_iter().for_each(|seen| self.catch_up_to.get_or_insert_default().join(seen));
         }
     }
 
     /// Makes a candidate the primary if all these members have accepted its term. Returns whether it did.
-    pub fn try_to_serve(&mut self, in_reach: &[NodeId]) -> bool {
-        let is_accepted = self.is_candidate() && !in_reach.iter().any(|&member| self.awaits(member));
+    pub fn try_to_serve(&mut self, reachable: &[NodeId]) -> bool {
+        let is_accepted = self.is_candidate() && !reachable.iter().any(|&member| self.awaits(member));
         if is_accepted {
             self.role = Role::Primary;
         }
@@ -83,7 +83,7 @@ impl Primacy {
     pub fn follow(&mut self, term: Term) -> bool {
         let is_current = term >= self.term;
         if is_current {
-            *self = Primacy { term, role: Role::Other, owed: None };
+            *self = Primacy { term, role: Role::Other, catch_up_to: None };
         }
         is_current
     }
@@ -100,8 +100,8 @@ impl Primacy {
     /// Whether this node has all the writes of earlier terms. Only then may it overwrite a key without reading the other homes: a write
     /// replaces only the increments and elements that its coordinator has.
     pub fn has_caught_up(&mut self, has_seen: impl FnOnce(&Seen) -> bool) -> bool {
-        self.owed.take_if(|owed| has_seen(owed));
-        self.owed.is_none()
+        self.catch_up_to.take_if(|target| has_seen(target));
+        self.catch_up_to.is_none()
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
         theirs.add(Dot::new(Incarnation(9), 1));
         primacy.start_term(A, 1);
         primacy.accepted_by(B, primacy.term(), Some(&theirs));
-        assert!(!primacy.has_caught_up(|owed| Seen::default().contains(owed)));
-        assert!(primacy.has_caught_up(|owed| theirs.contains(owed)));
+        assert!(!primacy.has_caught_up(|target| Seen::default().contains(target)));
+        assert!(primacy.has_caught_up(|target| theirs.contains(target)));
     }
 }

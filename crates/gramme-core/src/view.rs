@@ -21,19 +21,19 @@ pub enum View<'a> {
 impl Record {
     /// Prepares a record for clients: the siblings of a counter, a collection or a HyperLogLog are merged into one value. The result must
     /// not be stored.
-    pub fn show(&mut self, now_ms: u64) {
-        hyperloglog::siblings::show(self);
-        counter::show(self, now_ms);
-        collection::show(self, now_ms);
+    pub fn resolve(&mut self, now_ms: u64) {
+        hyperloglog::siblings::resolve(self);
+        counter::resolve(self, now_ms);
+        collection::resolve(self, now_ms);
     }
 
     /// Whether readers find a value. Siblings may have values and yet merge to none, or the other way round.
-    pub fn shows_a_value(&self, mode: Mode, now_ms: u64) -> bool {
-        let mut shown = Cow::Borrowed(self);
+    pub fn has_visible_value(&self, mode: Mode, now_ms: u64) -> bool {
+        let mut resolved = Cow::Borrowed(self);
         if self.siblings().len() > 1 {
-            shown.to_mut().show(now_ms);
+            resolved.to_mut().resolve(now_ms);
         }
-        !matches!(shown.view(mode, now_ms), View::Missing | View::Deleted)
+        !matches!(resolved.view(mode, now_ms), View::Missing | View::Deleted)
     }
 
     /// Returns what a reader sees of the record in a bucket of this mode at this time. A value beside a concurrent

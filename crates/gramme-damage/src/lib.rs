@@ -26,7 +26,7 @@ pub struct Samples<'a> {
 
 impl<'a> Samples<'a> {
     /// Returns samples with no tokens, no checksums and no limit on allocations.
-    pub fn of(valid: &'a [Vec<u8>]) -> Samples<'a> {
+    pub fn new(valid: &'a [Vec<u8>]) -> Samples<'a> {
         let allocated = |work: &mut dyn FnMut()| {
             work();
             0
@@ -38,22 +38,23 @@ impl<'a> Samples<'a> {
     /// panics if it finds a bug.
     pub fn damage(&self, mut read: impl FnMut(&[u8]) -> bool) {
         for input in self.valid {
-            assert!(self.try_one(input, &mut read), "a valid input is refused: {}", shown(input));
+            assert!(self.try_one(input, &mut read), "a valid input is refused: {}", render(input));
         }
-        let (first, inputs) = (number("GRAMME_DAMAGED_FIRST", 0), number("GRAMME_DAMAGED_INPUTS", INPUTS));
+        let (first, inputs) =
+            (env_number("GRAMME_DAMAGED_FIRST", 0), env_number("GRAMME_DAMAGED_INPUTS", INPUTS));
         for number in first..first + inputs {
             let input = self.damaged(number);
-            let _told = ToldIfItFails { number, input: &input };
+            let _guard = PrintOnPanic { number, input: &input };
             self.try_one(&input, &mut read);
         }
     }
 
     fn try_one(&self, input: &[u8], read: &mut impl FnMut(&[u8]) -> bool) -> bool {
-        let mut is_taken = false;
-        let allocated = (self.allocated)(&mut || is_taken = read(input));
-        let most = ALLOCATED_ALWAYS + ALLOCATED_PER_BYTE * input.len() as u64;
-        assert!(allocated <= most, "{allocated} bytes allocated for an input of {} bytes", input.len());
-        is_taken
+        let mut is_accepted = false;
+        let allocated = (self.allocated)(&mut || is_accepted = read(input));
+        let limit = ALLOCATED_ALWAYS + ALLOCATED_PER_BYTE * input.len() as u64;
+        assert!(allocated <= limit, "{allocated} bytes allocated for an input of {} bytes", input.len());
+        is_accepted
     }
 
     /// Returns the damaged input with this number.
@@ -105,30 +106,30 @@ impl<'a> Samples<'a> {
 }
 
 /// Prints an input if the test fails while it is tried.
-struct ToldIfItFails<'i> {
+struct PrintOnPanic<'i> {
     number: u64,
     input: &'i [u8],
 }
 
-impl Drop for ToldIfItFails<'_> {
+impl Drop for PrintOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("damaged input {}: {}", self.number, shown(self.input));
+            eprintln!("damaged input {}: {}", self.number, render(self.input));
         }
     }
 }
 
-fn shown(input: &[u8]) -> String {
+fn render(input: &[u8]) -> String {
     match std::str::from_utf8(input) {
         Ok(text) => format!("{text:?}"),
         Err(_) => input.iter().map(|byte| format!("{byte:02x}")).collect(),
     }
 }
 
-fn number(variable: &str, usual: u64) -> u64 {
+fn env_number(variable: &str, default: u64) -> u64 {
     match std::env::var(variable) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}: use a whole number")),
-        Err(_) => usual,
+        Err(_) => default,
     }
 }
 
@@ -159,7 +160,7 @@ mod tests {
     #[test]
     fn an_input_follows_from_its_number_and_most_differ() {
         let valid = [b"a valid input".to_vec(), b"another".to_vec()];
-        let samples = Samples { words: &[b"word"], ..Samples::of(&valid) };
+        let samples = Samples { words: &[b"word"], ..Samples::new(&valid) };
         let all: Vec<Vec<u8>> = (0..1000).map(|number| samples.damaged(number)).collect();
         assert!((0..1000).all(|number| samples.damaged(number) == all[number as usize]));
         let distinct: std::collections::BTreeSet<&Vec<u8>> = all.iter().collect();
@@ -174,6 +175,6 @@ mod tests {
             work();
             2_000_000
         };
-        Samples { allocated, ..Samples::of(&[vec![7]]) }.damage(|_| true);
+        Samples { allocated, ..Samples::new(&[vec![7]]) }.damage(|_| true);
     }
 }

@@ -12,7 +12,7 @@ use crate::probe::{Probe, Work};
 use crate::request::AdmissionStatus;
 use crate::signal::Signal;
 use crate::window::{PART, Window};
-use gramme_core::admission::{Figures, Steering};
+use gramme_core::admission::{BudgetController, Measurements};
 use gramme_core::limits::SLICES_WAITING_MAX;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,37 +24,37 @@ use tokio::sync::oneshot;
 pub struct Admission {
     env: Env,
     state: RefCell<State>,
-    asked: Signal,
+    requested: Signal,
 }
 
 #[derive(Default)]
 struct State {
-    steering: Steering,
+    steering: BudgetController,
     foreground: Window,
     syncs: Window,
-    turned_at: Mono,
+    rotated_at: Mono,
     /// The bytes that background work used in each part of the window, newest first.
     drawn: VecDeque<u64>,
-    last: Figures,
+    last: Measurements,
     /// The bytes available right now. Negative after a slice that was larger than the balance.
     tokens: i64,
     filled_at: Mono,
     waiting: BTreeMap<(Work, u64), Waiting>,
-    asked: u64,
-    handed: u64,
+    requested: u64,
+    granted: u64,
 }
 
 struct Waiting {
     bytes: u64,
-    go: oneshot::Sender<()>,
+    grant: oneshot::Sender<()>,
 }
 
 impl Admission {
     /// Creates a controller. It grants slices only while [`Admission::run_loop`] runs.
     pub(crate) fn new(env: Env) -> Rc<Admission> {
         let now = env.now();
-        let state = State { turned_at: now, filled_at: now, drawn: VecDeque::from([0]), ..State::default() };
-        Rc::new(Admission { env, state: RefCell::new(state), asked: Signal::default() })
+        let state = State { rotated_at: now, filled_at: now, drawn: VecDeque::from([0]), ..State::default() };
+        Rc::new(Admission { env, state: RefCell::new(state), requested: Signal::default() })
     }
 
     /// Waits until background work may read, send or write about `bytes` bytes. Callers ask before each bounded step
@@ -62,27 +62,27 @@ impl Admission {
     /// time.
     pub async fn slice(&self, work: Work, bytes: u64) {
         while self.state.borrow().waiting.len() >= SLICES_WAITING_MAX {
-            self.env.sleep_until(self.env.now() + CROWDED).await;
+            self.env.sleep_until(self.env.now() + QUEUE_FULL_RETRY).await;
         }
-        let (go, gone) = oneshot::channel();
+        let (grant, granted) = oneshot::channel();
         {
             let mut state = self.state.borrow_mut();
-            state.asked += 1;
-            let place = (work, state.asked);
-            state.waiting.insert(place, Waiting { bytes, go });
+            state.requested += 1;
+            let queue_key = (work, state.requested);
+            state.waiting.insert(queue_key, Waiting { bytes, grant });
         }
-        self.asked.notify();
+        self.requested.notify();
         // This fails only if the controller has stopped with its shard, and then the work need not wait.
-        let _ = gone.await;
+        let _ = granted.await;
         self.env.probe(Probe::Slice { work, bytes });
     }
 
     /// Grants slices at the rate of the budget, for as long as the shard lives.
-    pub(crate) async fn hand_out_for_ever(self: Rc<Self>) {
+    pub(crate) async fn run_loop(self: Rc<Self>) {
         loop {
-            self.asked.wait_for(|| (!self.state.borrow().waiting.is_empty()).then_some(())).await;
+            self.requested.wait_for(|| (!self.state.borrow().waiting.is_empty()).then_some(())).await;
             let now = self.env.now();
-            let pause = self.state.borrow_mut().hand_out(now);
+            let pause = self.state.borrow_mut().grant_slices(now);
             if let Some(pause) = pause {
                 self.env.sleep_until(now + pause).await;
             }
@@ -90,13 +90,13 @@ impl Admission {
     }
 
     /// Records the latency of a client's read or write.
-    pub(crate) fn foreground_took(&self, took: Duration) {
-        self.state.borrow_mut().foreground.record(took);
+    pub(crate) fn record_foreground(&self, latency: Duration) {
+        self.state.borrow_mut().foreground.record(latency);
     }
 
     /// Records how long a batch took to become durable.
-    pub(crate) fn sync_took(&self, took: Duration) {
-        self.state.borrow_mut().syncs.record(took);
+    pub(crate) fn record_sync(&self, latency: Duration) {
+        self.state.borrow_mut().syncs.record(latency);
     }
 
     /// Recomputes the budget every few seconds; the shard's heartbeat calls this. `queues_percent` is the fill level of the shard's fullest
@@ -105,11 +105,11 @@ impl Admission {
         let now = self.env.now();
         let budget = {
             let mut state = self.state.borrow_mut();
-            if now.since(state.turned_at) < PART {
+            if now.since(state.rotated_at) < PART {
                 return;
             }
-            state.turned_at = now;
-            state.turn(queues_percent);
+            state.rotated_at = now;
+            state.rotate(queues_percent);
             state.steering.budget()
         };
         self.env.probe(Probe::Budget(budget));
@@ -131,13 +131,13 @@ impl Admission {
 
 impl State {
     /// Grants slices while there are tokens. If work is still waiting after that, returns how long to pause.
-    fn hand_out(&mut self, now: Mono) -> Option<Duration> {
+    fn grant_slices(&mut self, now: Mono) -> Option<Duration> {
         self.fill(now);
         while self.tokens > 0 {
             let next = self.next()?;
             // Work that was dropped while it waited takes no tokens.
-            if next.go.send(()).is_ok() {
-                self.handed += 1;
+            if next.grant.send(()).is_ok() {
+                self.granted += 1;
                 self.tokens -= i64::try_from(next.bytes).unwrap_or(i64::MAX);
                 if let Some(newest) = self.drawn.front_mut() {
                     *newest += next.bytes;
@@ -153,8 +153,8 @@ impl State {
     }
 
     fn next(&mut self) -> Option<Waiting> {
-        let longest = self.waiting.keys().copied().min_by_key(|place| place.1);
-        if self.handed % FAIR_EVERY == FAIR_EVERY - 1 {
+        let longest = self.waiting.keys().copied().min_by_key(|queue_key| queue_key.1);
+        if self.granted % FAIR_EVERY == FAIR_EVERY - 1 {
             return self.waiting.remove(&longest?);
         }
         self.waiting.pop_first().map(|(_, waiting)| waiting)
@@ -168,15 +168,15 @@ impl State {
         self.filled_at = now;
         let budget = self.steering.budget();
         let fresh = i64::try_from(budget.saturating_mul(ms) / 1000).unwrap_or(i64::MAX);
-        let most = i64::try_from(budget / BURSTS_PER_S).unwrap_or(i64::MAX);
-        self.tokens = self.tokens.saturating_add(fresh).min(most);
+        let burst = i64::try_from(budget / BURSTS_PER_S).unwrap_or(i64::MAX);
+        self.tokens = self.tokens.saturating_add(fresh).min(burst);
     }
 
-    fn turn(&mut self, queues_percent: u64) {
-        self.foreground.turn();
-        self.syncs.turn();
+    fn rotate(&mut self, queues_percent: u64) {
+        self.foreground.rotate();
+        self.syncs.rotate();
         let seconds = PART.as_secs() * self.drawn.len() as u64;
-        self.last = Figures {
+        self.last = Measurements {
             window_us: self.foreground.p99_us(),
             newest_us: self.foreground.newest_p99_us(),
             sync_window_us: self.syncs.p99_us(),
@@ -191,7 +191,7 @@ impl State {
 }
 
 /// How often further work polls while the queue of waiting tasks is full.
-const CROWDED: Duration = Duration::from_secs(1);
+const QUEUE_FULL_RETRY: Duration = Duration::from_secs(1);
 /// The largest burst is a twentieth of a second's budget. A burst keeps the shard's thread busy, and clients wait behind it.
 const BURSTS_PER_S: u64 = 20;
 /// The longest pause between attempts to grant slices. The budget may grow in the meantime, and a long pause would waste it.

@@ -9,8 +9,8 @@
 
 use crate::env::Mono;
 use gramme_core::NodeId;
-use gramme_core::limits::{CLOCK_TOLD_MS, CLOCKS_AGREE_MS, FREEZE_MS};
-use gramme_wire::Told;
+use gramme_core::limits::{CLOCK_REPORT_VALID_MS, CLOCKS_AGREE_MS, FREEZE_MS};
+use gramme_wire::TimeReport;
 use std::collections::BTreeMap;
 
 /// What one shard knows of its node's and its peers' clocks. Callers pass in the current time.
@@ -25,7 +25,7 @@ pub(crate) struct Clocks {
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
     /// The outstanding clock request: its correlation number, and when it was sent.
-    asked: Option<(u64, Mono)>,
+    pending: Option<(u64, Mono)>,
     /// When this node sent the last request that the peer has replied to on its current connection.
     answered: Option<Mono>,
     /// The peer's wall clock, and its cluster time if it knows any, each minus this node's monotonic clock.
@@ -35,52 +35,58 @@ struct Peer {
 
 impl Clocks {
     /// Records that a clock request was sent to a peer.
-    pub(crate) fn asked(&mut self, peer: NodeId, correlation: u64, now: Mono) {
-        self.peers.entry(peer).or_default().asked = Some((correlation, now));
+    pub(crate) fn request_sent(&mut self, peer: NodeId, correlation: u64, now: Mono) {
+        self.peers.entry(peer).or_default().pending = Some((correlation, now));
     }
 
     /// If a peer's reply belongs to the outstanding clock request, completes that request and returns the round-trip time in nanoseconds.
-    pub(crate) fn took(&mut self, from: NodeId, correlation: u64, now: Mono) -> Option<u64> {
+    pub(crate) fn reply_received(&mut self, from: NodeId, correlation: u64, now: Mono) -> Option<u64> {
         let peer = self.peers.get_mut(&from)?;
-        let (_, asked_at) = peer.asked.take_if(|(open, _)| *open == correlation)?;
-        peer.answered = Some(asked_at);
-        Some(now.0.saturating_sub(asked_at.0))
+        let (_, sent_at) = peer.pending.take_if(|(pending, _)| *pending == correlation)?;
+        peer.answered = Some(sent_at);
+        Some(now.0.saturating_sub(sent_at.0))
     }
 
     /// Records the times in a peer's reply. Returns whether the peer's clock has gained so much on this node's since the last reply that
     /// one of them must have jumped or stalled.
-    pub(crate) fn told(&mut self, from: NodeId, told: Told, took_ns: u64, now: Mono) -> bool {
+    pub(crate) fn update_peer(
+        &mut self,
+        from: NodeId,
+        update_peer: TimeReport,
+        round_trip_ns: u64,
+        now: Mono,
+    ) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         // The peer read its clock at some moment between request and reply. A slow round trip, for example because a node was frozen, is
         // less precise, so the known value stays unless the reply rules it out.
-        let half = (took_ns / 2_000_000) as i64;
+        let half = (round_trip_ns / 2_000_000) as i64;
         let then = in_ms(now) - half;
-        let learnt = |known: Option<i64>, ms: u64| {
-            let heard = ms as i64 - then;
-            known.filter(|known| (heard - known).abs() <= half).unwrap_or(heard)
+        let estimate = |known: Option<i64>, ms: u64| {
+            let measured = ms as i64 - then;
+            known.filter(|known| (measured - known).abs() <= half).unwrap_or(measured)
         };
         let before = peer.wall;
-        let wall = learnt(before, told.wall_ms);
+        let wall = estimate(before, update_peer.wall_ms);
         peer.wall = Some(wall);
-        peer.agreed = told.agreed_ms.map(|ms| learnt(peer.agreed, ms));
+        peer.agreed = update_peer.agreed_ms.map(|ms| estimate(peer.agreed, ms));
         before.is_some_and(|before| wall - before > FREEZE_MS as i64)
     }
 
     /// Records that a peer has disconnected. Its earlier replies no longer count.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.asked = None;
+            peer.pending = None;
             peer.answered = None;
         }
     }
 
     /// Whether a peer has replied to a request that was sent at or after `since`.
-    pub(crate) fn has_answered(&self, peer: NodeId, since: Mono) -> bool {
-        self.peers.get(&peer).and_then(|peer| peer.answered).is_some_and(|asked| asked >= since)
+    pub(crate) fn has_replied(&self, peer: NodeId, since: Mono) -> bool {
+        self.peers.get(&peer).and_then(|peer| peer.answered).is_some_and(|sent_at| sent_at >= since)
     }
 
     /// Moves all known times forward, because this node's monotonic clock stopped for `ns` nanoseconds.
-    pub(crate) fn stood_still(&mut self, ns: u64) {
+    pub(crate) fn compensate_stall(&mut self, ns: u64) {
         let ms = (ns / 1_000_000) as i64;
         self.agreed = self.agreed.map(|agreed| agreed + ms);
         for peer in self.peers.values_mut() {
@@ -90,24 +96,25 @@ impl Clocks {
     }
 
     /// Recomputes cluster time from this node's clock and those of the other members.
-    pub(crate) fn settle(&mut self, others: &[NodeId], wall_ms: u64, now: Mono) {
+    pub(crate) fn recompute(&mut self, others: &[NodeId], wall_ms: u64, now: Mono) {
         let fresh = |peer: &&Peer| {
-            peer.answered.is_some_and(|asked| now.since(asked).as_millis() <= u128::from(CLOCK_TOLD_MS))
+            peer.answered
+                .is_some_and(|sent_at| now.since(sent_at).as_millis() <= u128::from(CLOCK_REPORT_VALID_MS))
         };
-        let told = || others.iter().filter_map(|id| self.peers.get(id)).filter(fresh);
+        let fresh_peers = || others.iter().filter_map(|id| self.peers.get(id)).filter(fresh);
         let own = wall_ms as i64 - in_ms(now);
-        let mut clocks: Vec<i64> = told().filter_map(|peer| peer.wall).chain([own]).collect();
+        let mut clocks: Vec<i64> = fresh_peers().filter_map(|peer| peer.wall).chain([own]).collect();
         clocks.sort_unstable();
-        let agreeing = most_that_agree(&clocks);
+        let agreeing = largest_agreeing_group(&clocks);
         let sure = 2 * agreeing.len() > others.len() + 1;
         if sure {
             self.agreed = Some(agreeing[(agreeing.len() - 1) / 2]);
         } else if self.agreed.is_none() {
             // With two differing clocks, there is no way to know which is right. With three or more, the median is no further off than
             // most.
-            let is_told_by_most = clocks.len() >= 3 && 2 * clocks.len() > others.len() + 1;
-            let middle = || is_told_by_most.then(|| clocks[(clocks.len() - 1) / 2]);
-            self.agreed = told().find_map(|peer| peer.agreed).or_else(middle);
+            let has_majority = clocks.len() >= 3 && 2 * clocks.len() > others.len() + 1;
+            let median = || has_majority.then(|| clocks[(clocks.len() - 1) / 2]);
+            self.agreed = fresh_peers().find_map(|peer| peer.agreed).or_else(median);
         }
         self.sure = sure;
     }
@@ -126,13 +133,13 @@ impl Clocks {
     }
 
     /// The times that this node sends in reply to a clock request.
-    pub(crate) fn tell(&self, wall_ms: u64, now: Mono) -> Told {
-        Told { wall_ms, agreed_ms: self.agreed.map(|agreed| (in_ms(now) + agreed).max(0) as u64) }
+    pub(crate) fn report(&self, wall_ms: u64, now: Mono) -> TimeReport {
+        TimeReport { wall_ms, agreed_ms: self.agreed.map(|agreed| (in_ms(now) + agreed).max(0) as u64) }
     }
 }
 
 /// Returns the largest group of a sorted list in which all clocks agree with each other.
-fn most_that_agree(clocks: &[i64]) -> &[i64] {
+fn largest_agreeing_group(clocks: &[i64]) -> &[i64] {
     let from = |first: usize| {
         let count = clocks[first..].partition_point(|clock| clock - clocks[first] <= CLOCKS_AGREE_MS as i64);
         &clocks[first..first + count]
@@ -158,17 +165,17 @@ mod tests {
     }
 
     /// At `ms`, each peer in `reports` replies instantly, and then the node computes cluster time.
-    fn settled(clocks: &mut Clocks, told: &[(NodeId, Told)], wall_ms: u64, ms: u64) {
-        for (correlation, &(peer, told)) in (1..).zip(told) {
-            clocks.asked(peer, correlation, at(ms));
-            let took = clocks.took(peer, correlation, at(ms)).expect("it was asked");
-            clocks.told(peer, told, took, at(ms));
+    fn settled(clocks: &mut Clocks, report: &[(NodeId, TimeReport)], wall_ms: u64, ms: u64) {
+        for (correlation, &(peer, report)) in (1..).zip(report) {
+            clocks.request_sent(peer, correlation, at(ms));
+            let round_trip = clocks.reply_received(peer, correlation, at(ms)).expect("it was asked");
+            clocks.update_peer(peer, report, round_trip, at(ms));
         }
-        clocks.settle(&OTHERS, wall_ms, at(ms));
+        clocks.recompute(&OTHERS, wall_ms, at(ms));
     }
 
-    fn says(wall_ms: u64) -> Told {
-        Told { wall_ms, agreed_ms: None }
+    fn says(wall_ms: u64) -> TimeReport {
+        TimeReport { wall_ms, agreed_ms: None }
     }
 
     #[test]
@@ -186,8 +193,8 @@ mod tests {
     fn without_a_majority_time_goes_on_as_it_last_was_sure() {
         let mut clocks = Clocks::default();
         settled(&mut clocks, &[(OTHERS[0], says(WALL)), (OTHERS[1], says(WALL))], WALL + DAY, 0);
-        let later = CLOCK_TOLD_MS + 1;
-        clocks.settle(&OTHERS, WALL + DAY + later, at(later));
+        let later = CLOCK_REPORT_VALID_MS + 1;
+        clocks.recompute(&OTHERS, WALL + DAY + later, at(later));
         assert!(!clocks.is_sure());
         assert_eq!(clocks.time_ms(WALL + DAY + later, at(later)), WALL + later);
     }
@@ -206,7 +213,7 @@ mod tests {
     #[test]
     fn a_node_that_starts_with_a_wrong_clock_beside_one_that_was_sure_believes_that_one() {
         let mut clocks = Clocks::default();
-        let peer = Told { wall_ms: WALL, agreed_ms: Some(WALL) };
+        let peer = TimeReport { wall_ms: WALL, agreed_ms: Some(WALL) };
         settled(&mut clocks, &[(OTHERS[0], peer)], WALL + DAY, 1_000);
         assert!(!clocks.is_sure(), "one clock against one");
         assert_eq!(clocks.time_ms(WALL + DAY, at(1_000)), WALL);
@@ -216,7 +223,7 @@ mod tests {
     fn a_member_alone_is_sure_of_its_own_clock_whatever_that_does() {
         let mut clocks = Clocks::default();
         for wall in [WALL, WALL + DAY, WALL] {
-            clocks.settle(&[], wall, at(1_000));
+            clocks.recompute(&[], wall, at(1_000));
             assert!(clocks.is_sure());
             assert_eq!(clocks.time_ms(wall, at(1_000)), wall);
         }
@@ -228,11 +235,11 @@ mod tests {
         let mut clocks = Clocks::default();
         settled(&mut clocks, &OTHERS.map(|peer| (peer, says(WALL))), WALL, 0);
         for (correlation, peer) in (7..).zip(OTHERS) {
-            clocks.asked(peer, correlation, at(1_000));
-            let took = clocks.took(peer, correlation, at(3_400)).expect("it was asked");
-            assert!(!clocks.told(peer, says(WALL + 1_001), took, at(3_400)), "nothing leapt");
+            clocks.request_sent(peer, correlation, at(1_000));
+            let round_trip = clocks.reply_received(peer, correlation, at(3_400)).expect("it was asked");
+            assert!(!clocks.update_peer(peer, says(WALL + 1_001), round_trip, at(3_400)), "nothing leapt");
         }
-        clocks.settle(&OTHERS, WALL + 3_400, at(3_400));
+        clocks.recompute(&OTHERS, WALL + 3_400, at(3_400));
         assert_eq!(clocks.time_ms(WALL + 3_400, at(3_400)), WALL + 3_400);
     }
 
@@ -240,11 +247,14 @@ mod tests {
     fn an_answer_on_an_old_connection_does_not_count_for_the_new_one() {
         let mut clocks = Clocks::default();
         settled(&mut clocks, &[(OTHERS[0], says(WALL))], WALL, 1_000);
-        assert!(clocks.has_answered(OTHERS[0], at(1_000)) && !clocks.has_answered(OTHERS[0], at(1_001)));
+        assert!(clocks.has_replied(OTHERS[0], at(1_000)) && !clocks.has_replied(OTHERS[0], at(1_001)));
         clocks.disconnected(OTHERS[0]);
-        assert!(!clocks.has_answered(OTHERS[0], at(0)));
-        clocks.asked(OTHERS[0], 9, at(1_100));
-        let took = clocks.took(OTHERS[0], 9, at(1_100)).expect("it was asked");
-        assert!(clocks.told(OTHERS[0], says(WALL + 5_000), took, at(1_100)), "this node missed five seconds");
+        assert!(!clocks.has_replied(OTHERS[0], at(0)));
+        clocks.request_sent(OTHERS[0], 9, at(1_100));
+        let round_trip = clocks.reply_received(OTHERS[0], 9, at(1_100)).expect("it was asked");
+        assert!(
+            clocks.update_peer(OTHERS[0], says(WALL + 5_000), round_trip, at(1_100)),
+            "this node missed five seconds"
+        );
     }
 }

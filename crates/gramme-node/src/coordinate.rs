@@ -25,18 +25,18 @@ mod watch;
 
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
-pub(crate) use fast_path::{answered, get, get_with, lost, put as plain_put, watch_for_ever};
+pub(crate) use fast_path::{get, get_with, on_peer_lost, on_reply, put as plain_put, timeout_loop};
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use primary::{
-    Begun, answering_homes, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy,
+    PendingWrite, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
 };
-pub(crate) use put::{Origin, Rest, bury, put_here, unite};
+pub(crate) use put::{Origin, Remainder, bury, put_here, unite};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;
-use crate::peers::Came;
+use crate::peers::Arrival;
 use crate::shard::Node;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
@@ -77,12 +77,12 @@ pub(crate) async fn put(
     node: &Node,
     partition: PartitionId,
     put: Put,
-    came: Came,
+    arrival: Arrival,
     deadline: Mono,
-    answer: oneshot::Sender<Result<Done, Failure>>,
-) -> Rest {
-    let (result, rest) = forward::put_somewhere(node, partition, put, came, deadline).await;
+    reply: oneshot::Sender<Result<Done, Failure>>,
+) -> Remainder {
+    let (result, remainder) = forward::put_or_forward(node, partition, put, arrival, deadline).await;
     // Sending fails if the client has disconnected. The remaining work is done even so.
-    let _ = answer.send(result);
-    rest
+    let _ = reply.send(result);
+    remainder
 }

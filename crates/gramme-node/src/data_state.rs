@@ -159,7 +159,7 @@ pub struct Directory {
     agreed: BTreeSet<NodeId>,
     hearsay: Hearsay,
     /// The other store ids that peers have reported for this node, oldest first.
-    elsewhere: Vec<StoreId>,
+    former_stores: Vec<StoreId>,
     /// The shards that have pulled everything again since this directory became Refilling.
     refilled: BTreeSet<usize>,
     peers: BTreeMap<NodeId, KnownStores>,
@@ -187,12 +187,13 @@ impl Directory {
     pub fn new(
         store: StoreId,
         state: DataState,
-        elsewhere: Vec<StoreId>,
+        former_stores: Vec<StoreId>,
         peers: BTreeMap<NodeId, KnownStores>,
         others: BTreeSet<NodeId>,
     ) -> Directory {
         let (agreed, refilled, hearsay) = (BTreeSet::new(), BTreeSet::new(), Hearsay::default());
-        let mut directory = Directory { store, state, others, agreed, hearsay, elsewhere, refilled, peers };
+        let mut directory =
+            Directory { store, state, others, agreed, hearsay, former_stores, refilled, peers };
         directory.verify();
         directory
     }
@@ -206,8 +207,8 @@ impl Directory {
     }
 
     /// The other store ids that peers have reported for this node, oldest first.
-    pub fn elsewhere(&self) -> &[StoreId] {
-        &self.elsewhere
+    pub fn former_stores(&self) -> &[StoreId] {
+        &self.former_stores
     }
 
     /// The other members, by the newest layout that this node knows.
@@ -238,13 +239,13 @@ impl Directory {
     }
 
     /// Records the store id that a peer remembers for this node. Returns whether the caller must persist the new state.
-    pub fn told(&mut self, peer: NodeId, remembered: Option<StoreId>) -> bool {
-        let before = (self.state, self.elsewhere.len());
+    pub fn on_peer_report(&mut self, peer: NodeId, remembered: Option<StoreId>) -> bool {
+        let before = (self.state, self.former_stores.len());
         match remembered {
-            Some(other) if other != self.store && !self.elsewhere.contains(&other) => {
+            Some(other) if other != self.store && !self.former_stores.contains(&other) => {
                 self.state = DataState::Refilling;
-                self.elsewhere.push(other);
-                self.elsewhere.drain(..self.elsewhere.len().saturating_sub(ELSEWHERE_MAX));
+                self.former_stores.push(other);
+                self.former_stores.drain(..self.former_stores.len().saturating_sub(FORMER_STORES_MAX));
                 self.refilled.clear();
                 self.agreed.remove(&peer);
             }
@@ -255,18 +256,18 @@ impl Directory {
                 self.verify();
             }
         }
-        before != (self.state, self.elsewhere.len())
+        before != (self.state, self.former_stores.len())
     }
 
     /// Updates the other members of the ring, and what is known about them. Returns whether the caller must persist the new state.
-    pub fn members_are(&mut self, others: BTreeSet<NodeId>, hearsay: Hearsay) -> bool {
+    pub fn set_members(&mut self, others: BTreeSet<NodeId>, hearsay: Hearsay) -> bool {
         (self.others, self.hearsay) = (others, hearsay);
         self.verify()
     }
 
     /// Notes that a shard has refilled all its partitions. Returns whether it was the last shard to do so. If so, the
     /// caller must store the new state.
-    pub fn shard_is_refilled(&mut self, shard: usize, shards: usize) -> bool {
+    pub fn mark_shard_refilled(&mut self, shard: usize, shards: usize) -> bool {
         if self.state != DataState::Refilling {
             return false;
         }
@@ -279,7 +280,7 @@ impl Directory {
     }
 
     /// Reverts to the persisted state `before` after a failure to persist Complete. Any other state is safe without being persisted.
-    pub fn was_not_stored(&mut self, before: DataState) {
+    pub fn roll_back(&mut self, before: DataState) {
         if self.state == DataState::Complete {
             self.state = before;
         }
@@ -314,7 +315,7 @@ impl Directory {
 
 /// The number of other directories that a node remembers. If a peer names one that the node has forgotten, the node
 /// refills its data once more.
-const ELSEWHERE_MAX: usize = 64;
+const FORMER_STORES_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {

@@ -109,12 +109,12 @@ pub enum Fact {
     /// A peer's port refuses connections, so its process has exited. The server sends this to the shard that dialed.
     Stopped(NodeId),
     /// A message about a round, for one shard.
-    Transact(Box<Letter>),
+    Transact(Box<Envelope>),
 }
 
 /// A message about a round, in transit between two shards of one process.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Letter {
+pub struct Envelope {
     pub from: Address,
     pub message: Transact,
     pub deadline: Mono,
@@ -225,13 +225,13 @@ impl Env {
     }
 
     /// See [`Runtime::notify_shards`].
-    pub fn tell_shards(&self, fact: Fact) {
-        self.runtime.tell_shards(fact);
+    pub fn notify_shards(&self, fact: Fact) {
+        self.runtime.notify_shards(fact);
     }
 
     /// See [`Runtime::notify_shard`].
-    pub fn tell_shard(&self, shard: usize, fact: Fact) {
-        self.runtime.tell_shard(shard, fact);
+    pub fn notify_shard(&self, shard: usize, fact: Fact) {
+        self.runtime.notify_shard(shard, fact);
     }
 
     /// See [`Runtime::yield_now`].
@@ -280,13 +280,13 @@ impl Env {
     }
 
     /// See [`Runtime::set_ring`].
-    pub fn ring_is(&self, ring: Arc<Ring>) {
-        self.runtime.ring_is(ring);
+    pub fn set_ring(&self, ring: Arc<Ring>) {
+        self.runtime.set_ring(ring);
     }
 
     /// See [`Runtime::set_accounts`].
-    pub fn accounts_are(&self, accounts: Accounts) {
-        self.runtime.accounts_are(accounts);
+    pub fn set_accounts(&self, accounts: Accounts) {
+        self.runtime.set_accounts(accounts);
     }
 
     /// See [`Runtime::notifications`].
@@ -295,8 +295,8 @@ impl Env {
     }
 
     /// See [`Runtime::set_notifications`].
-    pub fn notifications_are(&self, setting: Notifications) {
-        self.runtime.notifications_are(setting);
+    pub fn set_notifications(&self, setting: Notifications) {
+        self.runtime.set_notifications(setting);
     }
 
     /// See [`Runtime::probe`].
@@ -334,10 +334,10 @@ pub trait Runtime: 'static {
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()>;
 
     /// Sends a fact to every other shard of this process, which receives it as [`Event::Fact`].
-    fn tell_shards(&self, fact: Fact);
+    fn notify_shards(&self, fact: Fact);
 
     /// Sends a fact to one other shard of this process. Delivery is guaranteed.
-    fn tell_shard(&self, shard: usize, fact: Fact);
+    fn notify_shard(&self, shard: usize, fact: Fact);
 
     /// Yields to the shard's other tasks, so that queued messages get sent.
     fn yield_now(&self) -> Task {
@@ -379,10 +379,10 @@ pub trait Runtime: 'static {
     }
 
     /// Sets the layouts that this node uses, and the nodes that may be its peers. Only shard 0 calls this, at startup and on every change.
-    fn ring_is(&self, ring: Arc<Ring>);
+    fn set_ring(&self, ring: Arc<Ring>);
 
     /// Sets the cluster's users and format level. Only shard 0 calls this, at startup and on every change.
-    fn accounts_are(&self, _accounts: Accounts) {}
+    fn set_accounts(&self, _accounts: Accounts) {}
 
     /// The keyspace notification setting. Called for every write, so it must be cheap.
     fn notifications(&self) -> Notifications {
@@ -390,7 +390,7 @@ pub trait Runtime: 'static {
     }
 
     /// Changes that setting for all shards at once. Only shard 0 calls this, at startup and on every change.
-    fn notifications_are(&self, _setting: Notifications) {}
+    fn set_notifications(&self, _setting: Notifications) {}
 
     /// Reports an event that is worth counting: as metrics in production, as coverage in the simulator.
     fn probe(&self, probe: Probe);

@@ -16,7 +16,7 @@ use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::heal::trees::{self, repair};
 use crate::heal::{closing, exchange, handoff, mend, reclaim, unite};
-use crate::peers::Came;
+use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
 use crate::ring::{notifications, upgrade, users};
@@ -39,14 +39,14 @@ impl Node {
     /// before this resolves. On a full disk the shard opens read-only, and accepts no writes until that batch is durable.
     pub fn open(env: Env, options: Options) -> Pending<Result<Node, EngineError>> {
         Box::pin(async move {
-            let node = Node::opened(env, options).await?;
+            let node = Node::open_shard(env, options).await?;
             if node.0.options.shard == 0 {
                 if node.0.options.directory == DataState::Refilling {
                     commit::forget(&node);
                 }
-                steps::tell_outside(&node);
-                users::tell_at_start(&node);
-                notifications::tell_runtime(&node);
+                steps::update_runtime(&node);
+                users::update_runtime(&node);
+                notifications::update_runtime(&node);
             }
             Ok(node)
         })
@@ -54,28 +54,28 @@ impl Node {
 
     /// Serves peers and runs background work forever. The caller spawns this once the shard is open.
     pub fn run(self) -> Pending<()> {
-        Box::pin(self.serve_for_ever())
+        Box::pin(self.serve_loop())
     }
 
-    async fn serve_for_ever(self) {
-        self.0.env.spawn("pulse", self.clone().beat_for_ever());
-        self.0.env.spawn("plain requests", coordinate::watch_for_ever(self.clone()));
-        self.0.env.spawn("rounds", transact::tick_forever(self.clone()));
-        self.0.env.spawn("handoff", handoff::for_ever(self.clone()));
-        self.0.env.spawn("layouts", install::for_ever(self.clone()));
-        self.0.env.spawn("hand over", leave::for_ever(self.clone()));
-        self.0.env.spawn("mend", mend::for_ever(self.clone()));
-        self.0.env.spawn("name what is damaged", mend::names::for_ever(self.clone()));
+    async fn serve_loop(self) {
+        self.0.env.spawn("pulse", self.clone().heartbeat_loop());
+        self.0.env.spawn("plain requests", coordinate::timeout_loop(self.clone()));
+        self.0.env.spawn("rounds", transact::tick_loop(self.clone()));
+        self.0.env.spawn("handoff", handoff::run_loop(self.clone()));
+        self.0.env.spawn("layouts", install::run_loop(self.clone()));
+        self.0.env.spawn("hand over", leave::run_loop(self.clone()));
+        self.0.env.spawn("mend", mend::run_loop(self.clone()));
+        self.0.env.spawn("name what is damaged", mend::names::run_loop(self.clone()));
         if self.0.options.exchange {
-            self.0.env.spawn("exchange", exchange::for_ever(self.clone()));
+            self.0.env.spawn("exchange", exchange::run_loop(self.clone()));
         }
-        self.0.env.spawn("reclaim", reclaim::for_ever(self.clone()));
-        self.0.env.spawn("unite", unite::for_ever(self.clone()));
-        self.0.env.spawn("closing", closing::for_ever(self.clone()));
+        self.0.env.spawn("reclaim", reclaim::run_loop(self.clone()));
+        self.0.env.spawn("unite", unite::run_loop(self.clone()));
+        self.0.env.spawn("closing", closing::run_loop(self.clone()));
         if self.0.options.shard == 0 {
-            self.0.env.spawn("cluster gossip", cluster_gossip::for_ever(self.clone()));
-            self.0.env.spawn("cluster news", cluster_gossip::take_for_ever(self.clone()));
-            self.0.env.spawn("vote again", commit::recover_for_ever(self.clone()));
+            self.0.env.spawn("cluster gossip", cluster_gossip::run_loop(self.clone()));
+            self.0.env.spawn("cluster news", cluster_gossip::apply_loop(self.clone()));
+            self.0.env.spawn("vote again", commit::recover_loop(self.clone()));
         }
         trees::begin(&self);
         let mut events = Vec::new();
@@ -83,7 +83,7 @@ impl Node {
             self.0.env.recv_many(&mut events, EVENTS_MAX).await;
             self.beat();
             for event in events.drain(..) {
-                self.take(event);
+                self.handle_event(event);
             }
         }
     }
@@ -93,25 +93,25 @@ impl Node {
     pub fn call(&self, call: Call) -> Pending<Response> {
         let node = self.clone();
         Box::pin(async move {
-            node.answer(call).await.unwrap_or_else(|failure| Response::Failed(Box::new(failure)))
+            node.dispatch_call(call).await.unwrap_or_else(|failure| Response::Failed(Box::new(failure)))
         })
     }
 
-    async fn answer(&self, call: Call) -> Result<Response, Failure> {
-        if call.request.is_of_data() {
+    async fn dispatch_call(&self, call: Call) -> Result<Response, Failure> {
+        if call.request.accesses_data() {
             self.admit().map_err(Failure::not_applied)?;
         }
         let deadline = self.0.env.now() + Duration::from_millis(call.timeout_ms);
         Ok(match call.request {
             Request::Get(get) => {
-                let _counted = self.under_way();
+                let _counted = self.track_in_flight();
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
                 Response::Got(Box::new(coordinate::get(self, partition, get, deadline).await?))
             }
             Request::Put(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
-                let came = Came::from_client(self.0.env.now(), call.emptied);
-                Response::Done(Box::new(self.put(partition, *put, came, deadline).await?))
+                let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
+                Response::Done(Box::new(self.put(partition, *put, arrival, deadline).await?))
             }
             Request::GetString(get) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
@@ -119,8 +119,8 @@ impl Node {
             }
             Request::SetString(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
-                let came = Came::from_client(self.0.env.now(), call.emptied);
-                Response::Stored(transact::set(self, partition, *put, came, deadline).await?)
+                let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
+                Response::Stored(transact::set(self, partition, *put, arrival, deadline).await?)
             }
             Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied, None).await?)),
             Request::Confirm(receipt, wanted) => {
@@ -169,7 +169,7 @@ impl Node {
             }
             Request::Plan => match stage::planned(self) {
                 Ok(planned) => Response::Planned(Box::new(planned)),
-                Err(why) => Response::Declined(why),
+                Err(reason) => Response::Declined(reason),
             },
             Request::Commit(hash) => {
                 let commit =
@@ -185,8 +185,8 @@ impl Node {
                 self.change("abort", abort).await?
             }
             Request::Upgrade => {
-                let order = async |node: &Node| upgrade::order(node).await.map(|()| Response::Published);
-                self.change("upgrade", order).await?
+                let start = async |node: &Node| upgrade::upgrade(node).await.map(|()| Response::Published);
+                self.change("upgrade", start).await?
             }
             Request::SetUser(name, user) => {
                 let set = async move |node: &Node| {
@@ -219,7 +219,7 @@ impl Node {
         let node = self.clone();
         Box::pin(async move {
             node.admit().map_err(Failure::not_applied)?;
-            transact::submit(&node, run, Came::from_client(node.0.env.now(), emptied), guard).await
+            transact::submit(&node, run, Arrival::from_client(node.0.env.now(), emptied), guard).await
         })
     }
 
@@ -241,16 +241,17 @@ impl Node {
         &self,
         partition: PartitionId,
         mut put: Put,
-        came: Came,
+        arrival: Arrival,
         deadline: Mono,
-        answer: impl FnOnce(PeerReply) + 'static,
+        respond: impl FnOnce(PeerReply) + 'static,
     ) {
         self.enter();
         self.spawn("forwarded put", async move |node| {
-            let (result, rest) = coordinate::put_here(&node, partition, &mut put, came, deadline).await;
-            answer(PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) });
+            let (result, remainder) =
+                coordinate::put_here(&node, partition, &mut put, arrival, deadline).await;
+            respond(PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) });
             node.leave();
-            rest.finish().await;
+            remainder.finish().await;
         });
     }
 
@@ -259,24 +260,24 @@ impl Node {
         &self,
         partition: PartitionId,
         mut put: Put,
-        came: Came,
+        arrival: Arrival,
         deadline: Mono,
     ) -> Result<Done, Failure> {
         {
-            let _counted = self.under_way();
-            if let Some(result) = coordinate::plain_put(self, partition, &mut put, came, deadline).await {
+            let _counted = self.track_in_flight();
+            if let Some(result) = coordinate::plain_put(self, partition, &mut put, arrival, deadline).await {
                 return result;
             }
         }
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.enter();
         self.spawn("put", async move |node| {
-            let rest = coordinate::put(&node, partition, put, came, deadline, answer).await;
+            let remainder = coordinate::put(&node, partition, put, arrival, deadline, sender).await;
             node.leave();
-            rest.finish().await;
+            remainder.finish().await;
         });
         // The put's task always sends a result, unless the shard itself stops.
-        answered.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
+        receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
     }
 
     /// Refuses new calls, and resolves once those in flight have completed and everything is durable.

@@ -39,7 +39,7 @@ mod transact;
 mod window;
 
 pub use data_state::DataState;
-pub use env::{Accounts, Env, Event, Fact, Letter, Mono, Peer, Ring, Runtime};
+pub use env::{Accounts, Env, Envelope, Event, Fact, Mono, Peer, Ring, Runtime};
 pub use memory::{Memory, MemoryLimits, Pressure};
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};

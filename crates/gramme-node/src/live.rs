@@ -7,7 +7,7 @@
 //! This module does not know how layouts change.
 
 use gramme_core::change::Chain;
-use gramme_core::limits::PLAIN_HOMES_MAX;
+use gramme_core::limits::FAST_PATH_HOMES_MAX;
 use gramme_core::paxos::Decree;
 use gramme_core::{Layout, Member, NodeId, PartitionId};
 use std::collections::BTreeSet;
@@ -22,29 +22,29 @@ pub(crate) struct Live {
     reads: usize,
     lost: BTreeSet<NodeId>,
     /// The newest layout that this node has durably reported as adopted, meaning that it writes to that layout's homes.
-    said: Decree,
+    adopted: Decree,
     /// The nodes that must reply before a step that needs unanimous agreement: members that are not lost, and former members that are still
     /// handing over data.
-    voices: BTreeSet<NodeId>,
+    participants: BTreeSet<NodeId>,
     /// The members of all these layouts.
     members: BTreeSet<NodeId>,
 }
 
 impl Live {
     /// Returns a `Live` with this layout alone.
-    pub(crate) fn of_one(decree: Decree, layout: Arc<Layout>) -> Live {
+    pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> Live {
         let members: BTreeSet<NodeId> = layout.members().iter().map(|member| member.id).collect();
-        let (lost, voices) = (BTreeSet::new(), members.clone());
-        Live { layouts: vec![(decree, layout)], reads: 0, lost, said: decree, voices, members }
+        let (lost, participants) = (BTreeSet::new(), members.clone());
+        Live { layouts: vec![(decree, layout)], reads: 0, lost, adopted: decree, participants, members }
     }
 
     /// Returns the live layouts of a chain, or `None` if `reads` is not among them. `reads` is the layout that reads use, `adopted` the
     /// newest that this node has reported as adopted, and `leaving` the removed nodes that are still handing over data.
-    pub(crate) fn of(
+    pub(crate) fn from_chain(
         chain: &Chain,
         live: &BTreeSet<Decree>,
         reads: Decree,
-        said: Decree,
+        adopted: Decree,
         leaving: impl IntoIterator<Item = NodeId>,
     ) -> Option<Live> {
         let layouts: Vec<(Decree, Arc<Layout>)> =
@@ -52,12 +52,12 @@ impl Live {
         let reads = layouts.iter().position(|(decree, _)| *decree == reads)?;
         let members = layouts.iter().flat_map(|(_, layout)| layout.members()).map(|member| member.id);
         let members: BTreeSet<NodeId> = members.collect();
-        let voices = leaving.into_iter().collect();
-        let mut live = Live { layouts, reads, lost: chain.given_up(), said, voices, members };
+        let participants = leaving.into_iter().collect();
+        let mut live = Live { layouts, reads, lost: chain.lost_nodes(), adopted, participants, members };
         let by_newest = live.newest().lost().clone();
         live.lost.extend(by_newest);
-        let counts: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
-        live.voices.extend(counts);
+        let active: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
+        live.participants.extend(active);
         Some(live)
     }
 
@@ -88,7 +88,7 @@ impl Live {
     /// Whether this equals `other`.
     pub(crate) fn is_same(&self, other: &Live) -> bool {
         let decrees = |live: &Live| live.layouts.iter().map(|(decree, _)| *decree).collect::<Vec<_>>();
-        let rest = |live: &Live| (live.reads, live.said, live.lost.clone(), live.voices.clone());
+        let rest = |live: &Live| (live.reads, live.adopted, live.lost.clone(), live.participants.clone());
         decrees(self) == decrees(other) && rest(self) == rest(other)
     }
 
@@ -103,28 +103,28 @@ impl Live {
     }
 
     /// Whether there is one layout, and no member of it is lost.
-    fn is_quiet(&self) -> bool {
+    fn is_stable(&self) -> bool {
         self.layouts.len() == 1 && self.lost.is_empty()
     }
 
     /// The homes of a partition, if requests may take the fast path ([`crate::coordinate`]): there is one layout, N is small, and no member
     /// is lost.
-    pub(crate) fn plain_homes(&self, partition: PartitionId) -> Option<&[NodeId]> {
+    pub(crate) fn fast_path_homes(&self, partition: PartitionId) -> Option<&[NodeId]> {
         let homes = self.reads().homes(partition);
-        (self.is_quiet() && homes.len() <= PLAIN_HOMES_MAX).then_some(homes)
+        (self.is_stable() && homes.len() <= FAST_PATH_HOMES_MAX).then_some(homes)
     }
 
     /// The homes of a partition in any live layout, without lost nodes. The homes that reads use come first.
     pub(crate) fn homes(&self, partition: PartitionId) -> Vec<NodeId> {
         let mut homes = self.reads().homes(partition).to_vec();
-        if self.is_quiet() {
+        if self.is_stable() {
             return homes;
         }
         for (_, layout) in &self.layouts {
             homes.extend(layout.homes(partition));
         }
-        let mut once = BTreeSet::new();
-        homes.retain(|&home| !self.is_lost(home) && once.insert(home));
+        let mut distinct = BTreeSet::new();
+        homes.retain(|&home| !self.is_lost(home) && distinct.insert(home));
         homes
     }
 
@@ -143,7 +143,7 @@ impl Live {
 
     /// Whether a node has continuously been a home of a partition since the live layouts were `before`. That is true if it is a home in a
     /// layout that is live in both `before` and `self`.
-    pub(crate) fn goes_on_from(&self, before: &Live, partition: PartitionId, node: NodeId) -> bool {
+    pub(crate) fn is_home_since(&self, before: &Live, partition: PartitionId, node: NodeId) -> bool {
         let is_in_both = |decree: Decree| before.layouts().any(|(other, _)| other == decree);
         self.layouts().any(|(decree, layout)| is_in_both(decree) && layout.is_home(partition, node))
     }
@@ -157,9 +157,9 @@ impl Live {
 
     /// Whether a node is a home of a partition in a live layout that this node has durably reported as adopted. Even after a crash, this
     /// node refuses client writes that use only older layouts.
-    pub(crate) fn is_home_as_said(&self, partition: PartitionId, node: NodeId) -> bool {
-        let said = self.layouts.iter().filter(|(decree, _)| *decree <= self.said);
-        said.into_iter().any(|(_, layout)| layout.is_home(partition, node))
+    pub(crate) fn is_home_in_adopted(&self, partition: PartitionId, node: NodeId) -> bool {
+        let adopted = self.layouts.iter().filter(|(decree, _)| *decree <= self.adopted);
+        adopted.into_iter().any(|(_, layout)| layout.is_home(partition, node))
     }
 
     /// Whether a node is a home of a partition in every live layout.
@@ -169,14 +169,14 @@ impl Live {
 
     /// The fallbacks of a partition, in order.
     pub(crate) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
-        if self.is_quiet() {
+        if self.is_stable() {
             return self.reads().fallbacks(partition).to_vec();
         }
         let all = [self.newest(), self.reads()];
         let all = all.into_iter().flat_map(|layout| layout.preference_list(partition));
-        let mut once = BTreeSet::new();
+        let mut distinct = BTreeSet::new();
         all.copied()
-            .filter(|&node| !self.is_home(partition, node) && !self.is_lost(node) && once.insert(node))
+            .filter(|&node| !self.is_home(partition, node) && !self.is_lost(node) && distinct.insert(node))
             .collect()
     }
 
@@ -196,8 +196,8 @@ impl Live {
     }
 
     /// The nodes that must reply before a step that needs unanimous agreement.
-    pub(crate) fn voices(&self) -> &BTreeSet<NodeId> {
-        &self.voices
+    pub(crate) fn participants(&self) -> &BTreeSet<NodeId> {
+        &self.participants
     }
 }
 

@@ -16,10 +16,10 @@ mod pulse;
 mod reach;
 mod transit;
 
-pub(crate) use detector::{Detector, Question};
-pub(crate) use fan_out::{Answer, Gather, Routes, Step, could_not, question_of};
+pub(crate) use detector::{Detector, RequestKind};
+pub(crate) use fan_out::{Gather, PeerOutcome, Routes, Step, is_peer_failure, request_kind};
 pub(crate) use once::Once;
-pub(crate) use pulse::{Came, Pulse};
+pub(crate) use pulse::{Arrival, Pulse};
 pub(crate) use reach::{REDIAL, Reach};
 pub(crate) use transit::Transit;
 
@@ -33,8 +33,8 @@ pub(crate) fn refused(reason: Reason) -> PeerReply {
 }
 
 /// Turns the result of a merge's batch into the replica's reply, for a local or a remote coordinator.
-pub(crate) fn merge_reply(fate: Result<(), EngineError>) -> PeerReply {
-    match fate {
+pub(crate) fn merge_reply(result: Result<(), EngineError>) -> PeerReply {
+    match result {
         Ok(()) => PeerReply::Merge,
         Err(cause) => refused(disk(cause)),
     }

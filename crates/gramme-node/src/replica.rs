@@ -44,14 +44,14 @@ mod unite;
 mod watched;
 
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
-pub(crate) use hint_store::{HintStore, Keeping};
+pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
 pub(crate) use merge::{Merged, receive};
 pub(crate) use put::{Decided, Minted};
-pub(crate) use reclaim::Look;
+pub(crate) use reclaim::EntryOutcome;
 pub(crate) use sent::Sent;
 pub(crate) use trees::Trees;
-pub(crate) use watched::Audited;
+pub(crate) use watched::AuditState;
 
 use crate::data_state::{DataState, HomeCopy, Verification};
 use crate::env::Env;
@@ -61,7 +61,7 @@ use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT, KIND_HINT_STORE};
 use crate::store::{BatchId, Store, StoredRecord, disk};
 use bytes::Bytes;
-use due::Due;
+use due::ReclaimQueue;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::CLOCK_INTERVALS_MAX;
 use gramme_core::{Dot, Frontier, Hlc, Incarnation, Key, NodeId, PartitionId, Record, Seen, Stamp};
@@ -105,9 +105,9 @@ pub(crate) struct Replica {
     counter: Cell<u64>,
     seen: RefCell<Seen>,
     reclaim: Reclaim,
-    due: Due,
+    due: ReclaimQueue,
     timers: RefCell<Option<Box<timers::Timers>>>,
-    lines: Rc<announcements::Lines>,
+    event_queues: Rc<announcements::EventQueues>,
     copy: RefCell<HomeCopy>,
     verification: RefCell<Verification>,
     members: RefCell<Members>,
@@ -119,13 +119,13 @@ pub(crate) struct Replica {
 }
 
 /// A page of a replica's records.
-pub(crate) struct Found {
+pub(crate) struct RecordPage {
     /// Keys and encoded records, in order of key.
     pub(crate) rows: Vec<(Key, Bytes)>,
     /// Whether there may be more records after this page.
     pub(crate) more: bool,
     /// Whether all rows of the page could be read. If not, a key that is missing from `rows` may still have a record.
-    pub(crate) whole: bool,
+    pub(crate) is_intact: bool,
 }
 
 impl Replica {
@@ -151,9 +151,9 @@ impl Replica {
             usage: Cell::default(),
             trees: OnceCell::new(),
             reclaim: Reclaim::default(),
-            due: Due::new(expiry_after_ms),
+            due: ReclaimQueue::new(expiry_after_ms),
             timers: RefCell::default(),
-            lines: Rc::default(),
+            event_queues: Rc::default(),
             ended: ended[&partition].clone(),
             env,
             node,
@@ -175,7 +175,7 @@ impl Replica {
             }
         };
         let bookmark = self.due.bookmark(self.partition, incarnation);
-        self.store.append_plain([row].into_iter().chain(bookmark))?;
+        self.store.append_raw([row].into_iter().chain(bookmark))?;
         self.incarnation.set(incarnation);
         self.counter.set(0);
         Ok(())
@@ -212,7 +212,7 @@ impl Replica {
 
     /// Whether the latest record of a key is cached and equals `record`.
     pub(crate) fn has(&self, key: &Key, record: &Record) -> bool {
-        self.store.at_hand(&self.row(key)).is_some_and(|stored| stored.record() == record)
+        self.store.cached(&self.row(key)).is_some_and(|stored| stored.record() == record)
     }
 
     /// Adds a changed record to the current batch, with the rows of the seen clock that changed with it. Every change to a home's record
@@ -226,7 +226,7 @@ impl Replica {
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<BatchId, EngineError> {
         if self.role == Role::Home {
-            let others = self.beside(&row, before, after, changed)?;
+            let others = self.companion_rows(&row, before, after, changed)?;
             return self.store.append(row, stored, others);
         }
         let is_new = before.encoded.is_empty();
@@ -250,12 +250,12 @@ impl Replica {
         before: &StoredRecord,
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<BatchId, EngineError> {
-        let others = self.beside(&row, before, &Record::new(), changed)?;
+        let others = self.companion_rows(&row, before, &Record::new(), changed)?;
         self.store.remove(row, others)
     }
 
     /// Updates the Merkle tree and the reclaim queue for a changed record. Returns the rows that belong in the same batch.
-    fn beside(
+    fn companion_rows(
         &self,
         row: &Bytes,
         before: &StoredRecord,
@@ -288,47 +288,47 @@ impl Replica {
     /// Treats a record that cannot be read and has no other copy as empty, so that a client's write can replace it. The
     /// replica takes a new incarnation, for the same reason as in [`Replica::mend`], and stores it no later than that
     /// write.
-    async fn give_up(&self, row: &Bytes) -> Result<Rc<StoredRecord>, Reason> {
-        let elements = self.store.without_elements(row).await.map_err(disk)?;
+    async fn discard_damaged(&self, row: &Bytes) -> Result<Rc<StoredRecord>, Reason> {
+        let elements = self.store.element_removals(row).await.map_err(disk)?;
         self.renew().map_err(disk)?;
         let tree = self.trees.get().map(|trees| trees.forget(self.partition));
         let tree = tree.into_iter().map(|(row, value)| (row, Some(value)));
-        self.store.change_plain(elements.into_iter().chain(tree)).map_err(disk)?;
+        self.store.change_raw(elements.into_iter().chain(tree)).map_err(disk)?;
         self.store.mended(row);
         self.env.probe(Probe::Mended);
         Ok(Rc::new(StoredRecord::default()))
     }
 
     /// Attaches the shard's Merkle trees, which the home then updates on every change. Must be called before it changes any record.
-    pub(crate) fn watched_by(&self, trees: Rc<Trees>) {
+    pub(crate) fn attach_trees(&self, trees: Rc<Trees>) {
         // `set` cannot fail: this is called once for each replica, when it is opened.
         let _ = self.trees.set(trees);
     }
 
     /// Reads a page of records in key order. Waits until its rows are durable, so that no reader sees a state that a crash could undo.
     /// Skips unreadable rows, and then clears [`RecordPage::is_intact`].
-    pub(crate) async fn scan(&self, mut scan: Scan) -> Result<Found, EngineError> {
-        let mut found = Found { rows: Vec::new(), more: true, whole: true };
+    pub(crate) async fn scan(&self, mut scan: Scan) -> Result<RecordPage, EngineError> {
+        let mut result = RecordPage { rows: Vec::new(), more: true, is_intact: true };
         // Continues with the next page if this one has nothing to return: the caller needs a last key to continue from.
-        while found.rows.is_empty() && found.more {
+        while result.rows.is_empty() && result.more {
             let page = self.store.scan(scan.clone()).await?;
-            found.more = page.more;
-            found.whole &= !page.damaged;
+            result.more = page.more;
+            result.is_intact &= !page.damaged;
             scan.after = page.rows.last().map(|(row, _)| row.clone());
-            for (row, shown) in page.rows {
+            for (row, value) in page.rows {
                 let durable = self.store.once_durable(&row).await?;
-                let bytes = durable.map_or(shown, |stored| stored.encoded.clone());
+                let bytes = durable.map_or(value, |stored| stored.encoded.clone());
                 // Empty bytes: the record was removed, though the engine still lists it.
                 if bytes.is_empty() {
                     continue;
                 }
                 match (Key::from_joined(rows::rest(&row)), self.check_stored(&row, &bytes)) {
-                    (Ok(key), Ok(())) => found.rows.push((key, bytes)),
-                    _ => found.whole = false,
+                    (Ok(key), Ok(())) => result.rows.push((key, bytes)),
+                    _ => result.is_intact = false,
                 }
             }
         }
-        Ok(found)
+        Ok(result)
     }
 
     /// Checks that a stored record can be decoded. If not, the store remembers the row as damaged.
@@ -337,7 +337,7 @@ impl Replica {
             Role::Home => decode_record(bytes).map(drop),
             Role::Fallback => Ok(()),
         };
-        checked.map_err(|bad| self.store.damaged(row, bad.to_string()))
+        checked.map_err(|error| self.store.damaged(row, error.to_string()))
     }
 
     pub(crate) fn row(&self, key: &Key) -> Bytes {
@@ -348,9 +348,9 @@ impl Replica {
         rows::key_row(self.partition, kind, key)
     }
 
-    fn check_room(&self) -> Result<(), Reason> {
+    fn check_capacity(&self) -> Result<(), Reason> {
         self.store.check().map_err(disk)?;
-        if self.store.has_room() {
+        if self.store.has_capacity() {
             return Ok(());
         }
         self.env.probe(Probe::Shed);
@@ -363,7 +363,7 @@ impl Replica {
         Dot::new(self.incarnation.get(), self.counter.get() + 1)
     }
 
-    fn follow(&self, record: &Record) {
+    fn observe_stamps(&self, record: &Record) {
         self.observe(record.siblings().iter().map(|sibling| sibling.stamp).max().unwrap_or_default());
     }
 
@@ -386,7 +386,7 @@ fn check_clock(record: &Record) -> Result<(), Reason> {
 }
 
 /// Joins two lists of homes that a hint is for: each home once, in order.
-fn united(before: &[NodeId], more: &[NodeId]) -> Vec<NodeId> {
+fn union_of_homes(before: &[NodeId], more: &[NodeId]) -> Vec<NodeId> {
     let mut homes: Vec<NodeId> = before.iter().chain(more).copied().collect();
     homes.sort_unstable();
     homes.dedup();

@@ -7,8 +7,8 @@ mod status;
 
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, Verify};
 pub use ring::{
-    Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RingStatus, StagedItem, TransfersStatus,
-    Wanted,
+    ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RingStatus, StagedItem,
+    TransfersStatus,
 };
 pub use status::{
     AdmissionStatus, AuditsStatus, BucketConflicts, BusyCollection, ClockStatus, Health, HintsStatus, Lag,
@@ -85,7 +85,7 @@ pub enum Request {
     /// progress; shard 0 only.
     Ring,
     /// Stage a change of the ring; shard 0 only.
-    Stage(Wanted),
+    Stage(ChangeRequest),
     /// Discard all staged changes; shard 0 only.
     Unstage,
     /// Show what a commit of the staged changes would do; shard 0 only.
@@ -116,7 +116,7 @@ pub enum Request {
 
 impl Request {
     /// Whether the request reads or writes client data. A node that is not a member refuses these, but serves all others.
-    pub fn is_of_data(&self) -> bool {
+    pub fn accesses_data(&self) -> bool {
         use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
         matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
             || matches!(self, List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..))
@@ -125,12 +125,12 @@ impl Request {
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
     pub fn partition(&self, partitions: usize) -> Option<PartitionId> {
-        let of_key = |key: &Key| Some(gramme_core::ring::partition_of(key, partitions));
+        let for_key = |key: &Key| Some(gramme_core::ring::partition_of(key, partitions));
         match self {
-            Request::Get(get) | Request::GetString(get) => of_key(&get.key),
-            Request::Put(put) | Request::SetString(put) => of_key(&put.key),
-            Request::Locate(key) | Request::Watch(key, _) => of_key(key),
-            Request::Restore(restore) => of_key(&restore.key),
+            Request::Get(get) | Request::GetString(get) => for_key(&get.key),
+            Request::Put(put) | Request::SetString(put) => for_key(&put.key),
+            Request::Locate(key) | Request::Watch(key, _) => for_key(key),
+            Request::Restore(restore) => for_key(&restore.key),
             Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
             Request::Copy(page) => Some(page.partition),
@@ -239,8 +239,8 @@ impl Got {
     /// Whether a delete that has read this result is a no-op: the key has no visible value, and no sibling comes from an earlier attempt of
     /// the same delete.
     pub fn is_nothing_to_delete(&self, request: RequestId) -> bool {
-        let is_there = matches!(self.record.view(self.mode, self.now_ms), View::One(_) | View::Siblings(_));
-        !is_there && self.record.sibling_of(request).is_none()
+        let exists = matches!(self.record.view(self.mode, self.now_ms), View::One(_) | View::Siblings(_));
+        !exists && self.record.sibling_of(request).is_none()
     }
 }
 

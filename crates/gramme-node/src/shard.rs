@@ -40,7 +40,7 @@ use crate::peers::{Detector, Once, Pulse, Reach, Routes, Transit};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, Expiring, Fetches, FormerHome, Holes, LayoutSwitch, Locks, Plain,
+    Audits, ClusterGossip, Exchange, Expiring, FastPath, Fetches, FormerHome, Holes, LayoutSwitch, Locks,
     Repairs, RingChange, Rounds, Transfers,
 };
 use crate::signal::Signal;
@@ -85,7 +85,7 @@ pub(crate) struct Inner {
     pub(crate) cluster: ClusterGossip,
     pub(crate) detector: Rc<RefCell<Detector>>,
     pub(crate) routes: Rc<Routes>,
-    pub(crate) plain: Plain,
+    pub(crate) fast_path: FastPath,
     pub(crate) locks: Rc<Locks>,
     pub(crate) rounds: Rounds,
     pub(crate) expiring: Expiring,
@@ -98,7 +98,7 @@ pub(crate) struct Inner {
     /// How far this node's own clock was ahead of cluster time when the shard last reported it.
     clock_ahead_ms: Cell<i64>,
     /// Notified when a peer has reported its clock.
-    told: Signal,
+    clock_reported: Signal,
     pub(crate) directory: Cell<DataState>,
     pub(crate) hedges: Cell<u64>,
     pub(crate) exchange: Exchange,
@@ -114,7 +114,7 @@ pub(crate) struct Inner {
     /// Set when a peer rejects this node as removed, and cleared once it is connected to a majority of the members. A few connected peers
     /// prove nothing, because they may have been removed too. The node's own data directory may not know of the removal if it is empty or
     /// an old backup.
-    pub(crate) shunned: Cell<bool>,
+    pub(crate) rejected: Cell<bool>,
     idle: Signal,
 }
 

@@ -30,7 +30,7 @@ impl Signal {
         }
         // Reuses the allocation for the next waiters.
         let mut waiting = self.waiting.borrow_mut();
-        if waiting.wakers.is_empty() && wakers.capacity() <= FEW {
+        if waiting.wakers.is_empty() && wakers.capacity() <= LINEAR_SEARCH_MAX {
             waiting.wakers = wakers;
         }
     }
@@ -39,16 +39,16 @@ impl Signal {
     pub(crate) fn register(&self, cx: &Context<'_>) {
         let mut waiting = self.waiting.borrow_mut();
         let Waiting { wakers, known } = &mut *waiting;
-        let place = |waker: &Waker| waker.data() as usize;
-        if wakers.len() == FEW {
-            known.extend(wakers.iter().map(place));
+        let address = |waker: &Waker| waker.data() as usize;
+        if wakers.len() == LINEAR_SEARCH_MAX {
+            known.extend(wakers.iter().map(address));
         }
-        let may_be_known = wakers.len() < FEW || known.contains(&place(cx.waker()));
+        let may_be_known = wakers.len() < LINEAR_SEARCH_MAX || known.contains(&address(cx.waker()));
         if may_be_known && wakers.iter().rev().any(|waker| waker.will_wake(cx.waker())) {
             return;
         }
-        if wakers.len() >= FEW {
-            known.insert(place(cx.waker()));
+        if wakers.len() >= LINEAR_SEARCH_MAX {
+            known.insert(address(cx.waker()));
         }
         wakers.push(cx.waker().clone());
     }
@@ -56,10 +56,10 @@ impl Signal {
     /// Calls `check` immediately and after every notification, and resolves with the first `Some` that it returns.
     pub(crate) fn wait_for<'a, T>(
         &'a self,
-        mut look: impl FnMut() -> Option<T> + 'a,
+        mut check: impl FnMut() -> Option<T> + 'a,
     ) -> impl Future<Output = T> + 'a {
-        poll_fn(move |cx| match look() {
-            Some(found) => Poll::Ready(found),
+        poll_fn(move |cx| match check() {
+            Some(value) => Poll::Ready(value),
             None => {
                 self.register(cx);
                 Poll::Pending
@@ -71,11 +71,11 @@ impl Signal {
     pub(crate) async fn wait_or<T>(
         &self,
         timer: impl Future<Output = ()>,
-        look: impl FnMut() -> Option<T>,
+        check: impl FnMut() -> Option<T>,
     ) -> Option<T> {
-        let (mut found, mut timer) = (pin!(self.wait_for(look)), pin!(timer));
-        poll_fn(|cx| match found.as_mut().poll(cx) {
-            Poll::Ready(found) => Poll::Ready(Some(found)),
+        let (mut wait, mut timer) = (pin!(self.wait_for(check)), pin!(timer));
+        poll_fn(|cx| match wait.as_mut().poll(cx) {
+            Poll::Ready(value) => Poll::Ready(Some(value)),
             Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
         })
         .await
@@ -83,7 +83,7 @@ impl Signal {
 }
 
 /// Up to this many wakers, [`Signal::register`] uses a linear search.
-const FEW: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {

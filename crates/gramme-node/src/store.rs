@@ -47,7 +47,7 @@ use crate::signal::Signal;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use gramme_core::codec::{BadBytes, check_record, decode_record};
-use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, LOOKS_MAX};
+use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, READ_ATTEMPTS_MAX};
 use gramme_core::{PartitionId, Record};
 use gramme_storage::{Batch, EngineError};
 use gramme_wire::Reason;
@@ -68,7 +68,7 @@ pub(crate) struct Store {
     work: Signal,
     settled: Signal,
     damage: Signal,
-    waiting: RefCell<Vec<(BatchId, Settled)>>,
+    waiting: RefCell<Vec<(BatchId, CommitCallback)>>,
     disk: RefCell<DiskPulse>,
     recent: RefCell<Recent>,
     conflicts: RefCell<Conflicts>,
@@ -78,7 +78,7 @@ pub(crate) struct Store {
 }
 
 /// A function that is called once a batch is durable, or with the error that keeps the batch from becoming durable.
-type Settled = Box<dyn FnOnce(Result<(), EngineError>)>;
+type CommitCallback = Box<dyn FnOnce(Result<(), EngineError>)>;
 
 /// A record that is not yet durable.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ struct Unsynced {
     /// Whether everything in the record, apart from its latest write, is durable or was acknowledged from memory.
     may_show: bool,
     /// Whether readers see the record before it is durable.
-    shows: bool,
+    is_visible: bool,
 }
 
 #[derive(Default)]
@@ -113,7 +113,7 @@ struct State {
     /// Whether the disk has refused a batch. If so, the batch with the number `durable + 1` and all later ones wait.
     full: bool,
     /// Whether the disk was full at the last check.
-    had_no_room: bool,
+    was_full: bool,
     /// Rows of homes whose stored bytes could not be read, until they are mended.
     damaged: BTreeSet<Bytes>,
     /// Home partitions with a damaged page, whose missing keys are unknown. A partition leaves this set once all its rows can be read.
@@ -174,7 +174,7 @@ impl Store {
 
     /// Records the sibling count of a scanned record, or of the row's later state if that is cached.
     pub(crate) fn scanned(&self, row: &Bytes, record: &Record) {
-        let latest = self.at_hand(row);
+        let latest = self.cached(row);
         self.conflicts().note(row, latest.as_ref().map_or(record, |latest| latest.record()));
     }
 
@@ -190,44 +190,44 @@ impl Store {
     /// Returns the latest state of a row, durable or not, for a caller that will change it. The caller must hold the
     /// row's lock, from [`Store::lock`].
     pub(crate) async fn latest(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {
-        if let Some(stored) = self.at_hand(row) {
+        if let Some(stored) = self.cached(row) {
             return Ok(stored);
         }
-        let found = self.fetch(row).await?;
+        let fetched = self.fetch(row).await?;
         // If the row was appended while the engine was reading, the appended state is newer.
-        Ok(self.at_hand(row).unwrap_or(found))
+        Ok(self.cached(row).unwrap_or(fetched))
     }
 
     /// Returns the state of a row for a reader. If its latest state is in a batch that is not yet durable, waits for
     /// that batch, unless a buffered write left this state.
     pub(crate) async fn durable(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {
-        if let Some(stored) = self.shown_from_memory(row).await? {
+        if let Some(stored) = self.read_from_memory(row).await? {
             return Ok(stored);
         }
-        let found = self.fetch(row).await?;
+        let fetched = self.fetch(row).await?;
         // `fetched` may come from a batch that the engine already shows but that is not yet durable.
-        Ok(self.once_durable(row).await?.unwrap_or(found))
+        Ok(self.once_durable(row).await?.unwrap_or(fetched))
     }
 
     /// Like [`Store::durable`], but returns only the encoded record of a home's row. Does not decode a record that the
     /// cache would not keep.
     pub(crate) async fn durable_bytes(&self, row: &Bytes) -> Result<Bytes, EngineError> {
-        if self.state.borrow().cache.keeps_any() {
+        if self.state.borrow().cache.is_enabled() {
             return Ok(self.durable(row).await?.encoded.clone());
         }
-        if let Some(stored) = self.shown_from_memory(row).await? {
+        if let Some(stored) = self.read_from_memory(row).await? {
             return Ok(stored.encoded.clone());
         }
-        let found = self.read(row).await?.unwrap_or_default();
-        if !found.is_empty() {
-            check_record(&found).map_err(|bad| self.undecodable(row, &found, bad))?;
+        let bytes = self.read(row).await?.unwrap_or_default();
+        if !bytes.is_empty() {
+            check_record(&bytes).map_err(|error| self.undecodable(row, &bytes, error))?;
         }
-        Ok(self.once_durable(row).await?.map_or(found, |stored| stored.encoded.clone()))
+        Ok(self.once_durable(row).await?.map_or(bytes, |stored| stored.encoded.clone()))
     }
 
     /// Returns the state of a row for a reader if it is in memory, and `None` if it must be read from the engine.
-    async fn shown_from_memory(&self, row: &Bytes) -> Result<Option<Rc<StoredRecord>>, EngineError> {
-        let buffered = self.state.borrow().overlay.get(row).filter(|unsynced| unsynced.shows).cloned();
+    async fn read_from_memory(&self, row: &Bytes) -> Result<Option<Rc<StoredRecord>>, EngineError> {
+        let buffered = self.state.borrow().overlay.get(row).filter(|unsynced| unsynced.is_visible).cloned();
         if let Some(unsynced) = buffered {
             return Ok(Some(unsynced.stored));
         }
@@ -241,7 +241,7 @@ impl Store {
     /// If the row's latest state is not yet durable, waits until it is, and returns it. Otherwise returns `None`. Does not wait for states
     /// that are appended meanwhile, or readers of a constantly written row would starve.
     pub(crate) async fn once_durable(&self, row: &Bytes) -> Result<Option<Rc<StoredRecord>>, EngineError> {
-        let on_its_way = {
+        let unsynced = {
             let state = self.state.borrow();
             if state.in_doubt.contains(row) {
                 state.check()?;
@@ -250,7 +250,7 @@ impl Store {
             // disk.
             state.overlay.get(row).filter(|_| !state.full).cloned()
         };
-        let Some(Unsynced { batch, stored, .. }) = on_its_way else { return Ok(None) };
+        let Some(Unsynced { batch, stored, .. }) = unsynced else { return Ok(None) };
         match self.wait(batch).await {
             Ok(()) => Ok(Some(stored)),
             Err(EngineError::Full) => Ok(None),
@@ -265,7 +265,7 @@ impl Store {
         stored: Rc<StoredRecord>,
         others: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
     ) -> Result<BatchId, EngineError> {
-        let value = stored.value_of(&row);
+        let value = stored.row_value(&row);
         self.change(row, Some(value), stored, others)
     }
 
@@ -285,33 +285,33 @@ impl Store {
         stored: Rc<StoredRecord>,
         others: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
     ) -> Result<BatchId, EngineError> {
-        let batch = self.change_plain(others.into_iter().chain([(row.clone(), value)]))?;
+        let batch = self.change_raw(others.into_iter().chain([(row.clone(), value)]))?;
         self.watched.borrow().changed(&row);
         let mut state = self.state.borrow_mut();
         state.large.note_change(&row, &stored, || self.env.now());
         state.cache.remove(&row);
-        let may_show = state.overlay.get(&row).is_none_or(|before| before.shows);
-        state.overlay.insert(row, Unsynced { batch, stored, may_show, shows: false });
+        let may_show = state.overlay.get(&row).is_none_or(|before| before.is_visible);
+        state.overlay.insert(row, Unsynced { batch, stored, may_show, is_visible: false });
         Ok(batch)
     }
 
     /// Lets readers see a buffered write before it is durable, if `batch` still has the row's latest state.
-    pub(crate) fn show(&self, row: &Bytes, batch: BatchId) {
+    pub(crate) fn make_visible(&self, row: &Bytes, batch: BatchId) {
         if let Some(unsynced) = self.state.borrow_mut().overlay.get_mut(row) {
-            unsynced.shows |= unsynced.batch == batch && unsynced.may_show;
+            unsynced.is_visible |= unsynced.batch == batch && unsynced.may_show;
         }
     }
 
     /// Adds rows that are not records to the current batch.
-    pub(crate) fn append_plain(
+    pub(crate) fn append_raw(
         &self,
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<BatchId, EngineError> {
-        self.change_plain(rows.into_iter().map(|(row, value)| (row, Some(value))))
+        self.change_raw(rows.into_iter().map(|(row, value)| (row, Some(value))))
     }
 
     /// Adds rows that are not records to the current batch. A row without a value is removed.
-    pub(crate) fn change_plain(
+    pub(crate) fn change_raw(
         &self,
         rows: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
     ) -> Result<BatchId, EngineError> {
@@ -335,7 +335,7 @@ impl Store {
     /// Resolves once a batch is durable.
     pub(crate) async fn wait(&self, batch: BatchId) -> Result<(), EngineError> {
         self.want(batch);
-        self.settled.wait_for(|| self.fate(batch)).await
+        self.settled.wait_for(|| self.batch_result(batch)).await
     }
 
     /// Calls `then` once a batch is durable, or with the error that keeps the batch from becoming durable. So an
@@ -347,8 +347,8 @@ impl Store {
 
     /// Like [`Store::when_durable`], but lets the batch grow first.
     pub(crate) fn once_settled(&self, batch: BatchId, then: impl FnOnce(Result<(), EngineError>) + 'static) {
-        match self.fate(batch) {
-            Some(fate) => then(fate),
+        match self.batch_result(batch) {
+            Some(result) => then(result),
             None => self.waiting.borrow_mut().push((batch, Box::new(then))),
         }
     }
@@ -362,7 +362,7 @@ impl Store {
         }
     }
 
-    fn fate(&self, batch: BatchId) -> Option<Result<(), EngineError>> {
+    fn batch_result(&self, batch: BatchId) -> Option<Result<(), EngineError>> {
         let state = self.state.borrow();
         if state.durable >= batch { Some(Ok(())) } else { state.check().err().map(Err) }
     }
@@ -378,13 +378,13 @@ impl Store {
 
     /// Locks one row, so that only the caller changes it. Waiters get the lock in FIFO order.
     pub(crate) async fn lock(self: &Rc<Self>, row: &Bytes) -> RowLock {
-        let turn = {
+        let waiter = {
             let mut state = self.state.borrow_mut();
             match state.locks.get_mut(row) {
                 Some(queue) => {
-                    let (give, turn) = oneshot::channel();
-                    queue.push_back(give);
-                    Some(turn)
+                    let (sender, receiver) = oneshot::channel();
+                    queue.push_back(sender);
+                    Some(receiver)
                 }
                 None => {
                     state.locks.insert(row.clone(), VecDeque::new());
@@ -392,14 +392,14 @@ impl Store {
                 }
             }
         };
-        match turn {
-            Some(turn) => turn.await.expect("a row's lock is passed to the next waiter on release"),
+        match waiter {
+            Some(receiver) => receiver.await.expect("a row's lock is passed to the next waiter on release"),
             None => RowLock { store: self.clone(), row: row.clone() },
         }
     }
 
     /// Returns the latest state of a row if it is in memory.
-    pub(crate) fn at_hand(&self, row: &Bytes) -> Option<Rc<StoredRecord>> {
+    pub(crate) fn cached(&self, row: &Bytes) -> Option<Rc<StoredRecord>> {
         let mut state = self.state.borrow_mut();
         match state.overlay.get(row) {
             Some(unsynced) => Some(unsynced.stored.clone()),
@@ -416,7 +416,7 @@ impl Store {
             };
             if let Some(len) = stored.record().summaries().map(|(_, summary)| summary.len()).max() {
                 match self.load(row, len).await? {
-                    Some(whole) => return Ok(whole),
+                    Some(loaded) => return Ok(loaded),
                     None => _ = self.once_durable(row).await?,
                 }
                 continue;
@@ -435,15 +435,15 @@ impl Store {
     }
 
     async fn read(&self, row: &Bytes) -> Result<Option<Bytes>, EngineError> {
-        let found = match self.env.engine().get(row).await {
-            Ok(found) => found,
+        let value = match self.env.engine().get(row).await {
+            Ok(value) => value,
             Err(EngineError::Corrupt(place)) => return Err(self.damaged(row, place)),
             Err(cause) => return Err(cause),
         };
         let state = self.state.borrow();
         match &state.broken {
             Some(cause) if state.in_doubt.contains(row) => Err(cause.clone()),
-            _ => Ok(found),
+            _ => Ok(value),
         }
     }
 
@@ -454,25 +454,25 @@ impl Store {
         } else {
             decode_record(&bytes).map(|record| StoredRecord::decoded(record, bytes.clone(), Vec::new()))
         };
-        let stored = decoded.map_err(|bad| self.undecodable(row, &bytes, bad))?;
+        let stored = decoded.map_err(|error| self.undecodable(row, &bytes, error))?;
         // The siblings may date from before this process started.
         self.conflicts().note_divided(row, stored.record());
         Ok(stored)
     }
 
-    fn undecodable(&self, row: &Bytes, bytes: &Bytes, bad: BadBytes) -> EngineError {
-        self.damaged(row, format!("a record of {} bytes: {bad}", bytes.len()))
+    fn undecodable(&self, row: &Bytes, bytes: &Bytes, error: BadBytes) -> EngineError {
+        self.damaged(row, format!("a record of {} bytes: {error}", bytes.len()))
     }
 }
 
 /// The maximum number of attempts to read a record and its elements while they keep changing.
-const READS_MAX: usize = 4 * LOOKS_MAX;
+const READS_MAX: usize = 4 * READ_ATTEMPTS_MAX;
 
 /// Returns the reason for refusing a request that failed with this engine error.
 pub(crate) fn disk(cause: EngineError) -> Reason {
     match cause {
         EngineError::Busy => Reason::Overloaded,
-        EngineError::OutOfMemory(sentence) => Reason::OutOfMemory(sentence),
+        EngineError::OutOfMemory(message) => Reason::OutOfMemory(message),
         cause => Reason::Disk(cause.to_string()),
     }
 }

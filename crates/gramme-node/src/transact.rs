@@ -34,10 +34,10 @@ pub(crate) use expire::watch_expiry;
 pub(crate) use read::latest;
 pub(crate) use strings::{get, set, set_for_peer};
 pub(crate) use watch::{
-    connected, disconnected, finish_locks, give_up_the_quiet, replied, stopped, tick_forever,
+    connected, disconnected, finish_locks, give_up_on_down_peers, replied, stopped, tick_loop,
 };
 
-use crate::env::{Fact, Letter, Mono};
+use crate::env::{Envelope, Fact, Mono};
 use crate::shard::state::Mail;
 use crate::shard::{Node, now_or_later};
 use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS, REQUEST_MS_MAX};
@@ -64,10 +64,10 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         Transact::Commit(commit) => {
             now_or_later(node, "commit", async move |node| apply::apply(&node, from, commit, deadline).await);
         }
-        Transact::Recover(recover) => takeover::answer(node, from, recover),
-        Transact::Recovered { clock, terms } => takeover::answered(node, from.node, clock, terms),
-        Transact::Busy { ms } => be_patient(node, ms.into()),
-        Transact::Claimed { round, .. } => _ = to_round(node, round, None, from, message),
+        Transact::Recover(recover) => takeover::handle_recover(node, from, recover),
+        Transact::Recovered { clock, terms } => takeover::handle_recovered(node, from.node, clock, terms),
+        Transact::Busy { ms } => extend_timeouts(node, ms.into()),
+        Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
         Transact::Inquire { owner } if !is_running(node, owner) => {
             _ = send(node, from, Transact::Release { owner })
         }
@@ -76,25 +76,25 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         | Transact::Blocked { owner, .. }
         | Transact::Wound { owner } => {
             // The round has ended or restarted. Its `Release` may have overtaken its `Lock`, or missed this shard.
-            if !to_round(node, owner.round, Some(owner), from, message) {
+            if !deliver_to_round(node, owner.round, Some(owner), from, message) {
                 send(node, from, Transact::Release { owner });
             }
         }
         Transact::Moved { owner, .. } | Transact::Committed { owner, .. } => {
-            to_round(node, owner.round, Some(owner), from, message);
+            deliver_to_round(node, owner.round, Some(owner), from, message);
         }
     }
 }
 
 fn is_running(node: &Node, owner: Owner) -> bool {
     let mailboxes = node.0.rounds.mailboxes.borrow();
-    let is_present =
+    let is_current_attempt =
         mailboxes.get(&owner.round).is_some_and(|mailbox| mailbox.attempt.get() == owner.attempt);
-    is_present && owner.executor == node.address()
+    is_current_attempt && owner.executor == node.address()
 }
 
 /// Delivers a message to a round on this shard. Returns `false` if the round, or this owner's attempt, has ended.
-fn to_round(node: &Node, round: u64, owner: Option<Owner>, from: Address, message: Transact) -> bool {
+fn deliver_to_round(node: &Node, round: u64, owner: Option<Owner>, from: Address, message: Transact) -> bool {
     let mailbox = node.0.rounds.mailboxes.borrow().get(&round).cloned();
     let mailbox = mailbox.filter(|_| owner.is_none_or(|owner| is_running(node, owner)));
     mailbox.map(|mailbox| mailbox.push(Mail::Message(from, message))).is_some()
@@ -102,7 +102,7 @@ fn to_round(node: &Node, round: u64, owner: Option<Owner>, from: Address, messag
 
 /// Sends a message to a shard. Returns `false` if it definitely will not arrive.
 fn send(node: &Node, to: Address, message: Transact) -> bool {
-    send_by(
+    send_to_partition(
         node,
         to.node,
         PartitionId(to.shard.into()),
@@ -112,21 +112,27 @@ fn send(node: &Node, to: Address, message: Transact) -> bool {
 }
 
 /// Sends a message to the shard of a node that owns a partition.
-fn send_by(node: &Node, to: NodeId, partition: PartitionId, message: Transact, deadline: Mono) -> bool {
+fn send_to_partition(
+    node: &Node,
+    to: NodeId,
+    partition: PartitionId,
+    message: Transact,
+    deadline: Mono,
+) -> bool {
     if to == node.id() {
-        pass_on(node, shard_of(node, partition), node.address(), message, deadline);
+        send_local(node, shard_of(node, partition), node.address(), message, deadline);
         return true;
     }
     let request = PeerRequest::Transact { shard: node.address().shard, message: Box::new(message) };
-    node.0.routes.tell_once(to, partition, request, deadline)
+    node.0.routes.send_once(to, partition, request, deadline)
 }
 
 /// Delivers a message to a shard of this process.
-fn pass_on(node: &Node, shard: usize, from: Address, message: Transact, deadline: Mono) {
+fn send_local(node: &Node, shard: usize, from: Address, message: Transact, deadline: Mono) {
     if shard == node.0.options.shard {
         receive(node, from, message, deadline);
     } else {
-        node.0.env.tell_shard(shard, Fact::Transact(Box::new(Letter { from, message, deadline })));
+        node.0.env.notify_shard(shard, Fact::Transact(Box::new(Envelope { from, message, deadline })));
     }
 }
 
@@ -165,6 +171,6 @@ async fn announce_work(node: &Node, ms: u64) {
     node.0.env.yield_now().await;
 }
 
-fn be_patient(node: &Node, ms: u64) {
-    node.0.reach.borrow_mut().be_patient(node.0.env.now() + Duration::from_millis(ms.min(REQUEST_MS_MAX)));
+fn extend_timeouts(node: &Node, ms: u64) {
+    node.0.reach.borrow_mut().mark_busy(node.0.env.now() + Duration::from_millis(ms.min(REQUEST_MS_MAX)));
 }

@@ -15,27 +15,30 @@ pub(crate) struct Window {
 
 impl Default for Window {
     fn default() -> Window {
-        Window { parts: VecDeque::new(), newest: blank() }
+        Window { parts: VecDeque::new(), newest: new_histogram() }
     }
 }
 
 impl Window {
     /// Records one request's latency.
-    pub(crate) fn record(&mut self, took: Duration) {
-        self.newest.saturating_record(micros(took));
+    pub(crate) fn record(&mut self, latency: Duration) {
+        self.newest.saturating_record(micros(latency));
     }
 
     /// Completes the newest part, and drops the one that is a minute old.
-    pub(crate) fn turn(&mut self) {
-        let mut fresh =
-            if self.parts.len() < PARTS { blank() } else { self.parts.pop_back().unwrap_or_else(blank) };
+    pub(crate) fn rotate(&mut self) {
+        let mut fresh = if self.parts.len() < PARTS {
+            new_histogram()
+        } else {
+            self.parts.pop_back().unwrap_or_else(new_histogram)
+        };
         fresh.reset();
         self.parts.push_front(std::mem::replace(&mut self.newest, fresh));
     }
 
     /// The 99th percentile over all completed parts, in microseconds; 0 if nothing was measured.
     pub(crate) fn p99_us(&self) -> u64 {
-        let mut all = blank();
+        let mut all = new_histogram();
         for part in &self.parts {
             // This cannot fail, because all histograms have the same bounds.
             let _ = all.add(part);
@@ -50,13 +53,13 @@ impl Window {
 }
 
 /// Returns an empty latency histogram.
-pub(crate) fn blank() -> Histogram<u32> {
+pub(crate) fn new_histogram() -> Histogram<u32> {
     Histogram::new_with_bounds(1, US_MAX, 2).expect("the bounds are in order")
 }
 
 /// Converts a latency to microseconds, clamped to the histograms' range.
-pub(crate) fn micros(took: Duration) -> u64 {
-    u64::try_from(took.as_micros()).unwrap_or(u64::MAX).clamp(1, US_MAX)
+pub(crate) fn micros(latency: Duration) -> u64 {
+    u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).clamp(1, US_MAX)
 }
 
 fn p99(histogram: &Histogram<u32>) -> u64 {
@@ -77,12 +80,12 @@ mod tests {
         let mut window = Window::default();
         assert_eq!(window.p99_us(), 0);
         window.record(Duration::from_millis(700));
-        window.turn();
+        window.rotate();
         assert!(window.newest_p99_us() >= 700_000);
         for part in 0..PARTS {
             assert!(window.p99_us() >= 700_000, "after {part} parts");
             window.record(Duration::from_millis(1));
-            window.turn();
+            window.rotate();
         }
         assert!(window.p99_us() < 2_000, "{}", window.p99_us());
     }

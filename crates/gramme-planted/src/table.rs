@@ -27,7 +27,7 @@ pub struct Table {
 pub struct Change {
     pub fault: String,
     /// The path of the `.fault` file that describes the fault.
-    pub told_in: String,
+    pub defined_in: String,
     /// The path of the source in the repository.
     pub path: String,
     /// The lines, each with its mark: `+`, `-` or a space.
@@ -36,24 +36,24 @@ pub struct Change {
 
 impl Table {
     /// Adds the faults and changes of one `.fault` file.
-    pub fn read(&mut self, told_in: &str, text: &str) -> Result<(), String> {
+    pub fn read(&mut self, defined_in: &str, text: &str) -> Result<(), String> {
         let mut fault: Option<String> = None;
         for (at, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
-            let wrong = |what: &str| format!("{told_in}, line {}: {what}: {line}", at + 1);
+            let error = |problem: &str| format!("{defined_in}, line {}: {problem}: {line}", at + 1);
             if let Some(path) = line.strip_prefix("@ ") {
-                let fault = fault.clone().ok_or_else(|| wrong("name the fault before what it changes"))?;
-                let (told_in, path) = (told_in.to_string(), path.to_string());
-                self.changes.push(Change { fault, told_in, path, lines: Vec::new() });
+                let fault = fault.clone().ok_or_else(|| error("name the fault before what it changes"))?;
+                let (defined_in, path) = (defined_in.to_string(), path.to_string());
+                self.changes.push(Change { fault, defined_in, path, lines: Vec::new() });
             } else if let Some(mark @ ('+' | '-' | ' ')) = line.chars().next() {
                 let change = self.changes.last_mut().filter(|change| fault.as_ref() == Some(&change.fault));
                 let change =
-                    change.ok_or_else(|| wrong("name the source before its lines, as in `@ PATH`"))?;
+                    change.ok_or_else(|| error("name the source before its lines, as in `@ PATH`"))?;
                 change.lines.push((mark, line[1..].to_string()));
             } else {
                 let (name, breaks) =
-                    line.split_once(": ").ok_or_else(|| wrong("this is no `Name: what it breaks`"))?;
+                    line.split_once(": ").ok_or_else(|| error("this is no `Name: what it breaks`"))?;
                 if self.faults.iter().any(|(other, _)| other == name) {
-                    return Err(wrong("there is a fault of this name already"));
+                    return Err(error("there is a fault of this name already"));
                 }
                 self.faults.push((name.to_string(), breaks.to_string()));
                 fault = Some(name.to_string());
@@ -65,25 +65,25 @@ impl Table {
     /// Returns a source with all its faults applied, or one sentence for each fault that cannot be applied.
     pub fn plant(&self, path: &str, source: &str) -> Result<String, Vec<String>> {
         let changes = self.changes.iter().filter(|change| change.path == path);
-        let (mut places, mut wrong) = (Vec::new(), Vec::new());
+        let (mut places, mut errors) = (Vec::new(), Vec::new());
         for change in changes {
             match change.place(source) {
                 Ok(place) => places.push((place, change)),
-                Err(why) => wrong.push(why),
+                Err(error) => errors.push(error),
             }
         }
         places.sort_by_key(|(place, _)| (place.start, place.end));
         for two in places.windows(2) {
             let [(before, one), (after, other)] = two else { continue };
             if after.start < before.end {
-                let (one, other, told_in) = (&one.fault, &other.fault, &one.told_in);
-                wrong.push(format!(
-                    "faults {one} and {other} change one line of {path}: write one change in {told_in}"
+                let (one, other, defined_in) = (&one.fault, &other.fault, &one.defined_in);
+                errors.push(format!(
+                    "faults {one} and {other} change one line of {path}: write one change in {defined_in}"
                 ));
             }
         }
-        if !wrong.is_empty() {
-            return Err(wrong);
+        if !errors.is_empty() {
+            return Err(errors);
         }
         let (mut planted, mut done) = (String::with_capacity(2 * source.len()), 0);
         for (place, change) in places {
@@ -98,23 +98,23 @@ impl Table {
 impl Change {
     /// Returns the byte range of the source that the change replaces, if its lines occur there exactly once.
     fn place(&self, source: &str) -> Result<Range<usize>, String> {
-        let Change { fault, told_in, path, lines } = self;
+        let Change { fault, defined_in, path, lines } = self;
         let known = text_of(lines, '+');
         let begins_line = |at: &usize| *at == 0 || source.as_bytes()[at - 1] == b'\n';
         let found: Vec<usize> = source.match_indices(&known).map(|(at, _)| at).filter(begins_line).collect();
         match found[..] {
             _ if known.is_empty() => {
-                Err(format!("fault {fault} names no line of {path}: write one in {told_in}"))
+                Err(format!("fault {fault} names no line of {path}: write one in {defined_in}"))
             }
             [at] => {
                 let start = at + text_of(&lines[..self.leading()], '+').len();
                 Ok(start..start + text_of(self.between(), '+').len())
             }
             [] => Err(format!(
-                "fault {fault} names a line that {path} no longer has: write the line as it is now in {told_in}\n{known}"
+                "fault {fault} names a line that {path} no longer has: write the line as it is now in {defined_in}\n{known}"
             )),
             _ => Err(format!(
-                "fault {fault} names a line that {path} has {} times: write the line before it as well in {told_in}",
+                "fault {fault} names a line that {path} has {} times: write the line before it as well in {defined_in}",
                 found.len()
             )),
         }

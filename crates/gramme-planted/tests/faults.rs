@@ -8,7 +8,7 @@ const SOURCE: &str = "fn sum() {\n    add(1);\n    add(2);\n    add(1);\n}\n";
 
 fn plant(faults: &str) -> Result<String, Vec<String>> {
     let mut table = Table::default();
-    table.read("sums.fault", faults).map_err(|why| vec![why])?;
+    table.read("sums.fault", faults).map_err(|error| vec![error])?;
     table.plant("sum.rs", SOURCE)
 }
 
@@ -18,8 +18,8 @@ fn refusal(faults: &str) -> String {
 
 #[test]
 fn every_fault_finds_its_lines() {
-    let wrong = planted(&repository()).err().unwrap_or_default();
-    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+    let errors = planted(&repository()).err().unwrap_or_default();
+    assert!(errors.is_empty(), "\n{}\n", errors.join("\n"));
 }
 
 #[test]

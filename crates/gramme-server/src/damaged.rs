@@ -6,7 +6,7 @@ use gramme_damage::Samples;
 /// Returns samples whose parser must not allocate much more than the input's size.
 pub(crate) fn samples<'a>(valid: &'a [Vec<u8>], words: &'a [&'a [u8]]) -> Samples<'a> {
     let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_total;
-    Samples { words, allocated, ..Samples::of(valid) }
+    Samples { words, allocated, ..Samples::new(valid) }
 }
 
 /// Recomputes the trailing checksum.

@@ -109,7 +109,7 @@ impl<'j> ExactValue<'j> {
         options::check_content_type("content type", &content_type)?;
         check_header_value("content type", &content_type)?;
         let read_time = |text: &String| {
-            time::read_iso(text).ok_or_else(|| format!("{text:?} is no time such as {}", time::iso(0)))
+            time::parse_iso(text).ok_or_else(|| format!("{text:?} is no time such as {}", time::iso(0)))
         };
         let expires_ms = self.expires.as_ref().map(read_time).transpose()?;
         let meta = self.metadata()?;
@@ -128,7 +128,7 @@ impl<'j> ExactValue<'j> {
         }
         let mut elements = Elements::new(kind);
         for edit in &self.edits(kind, 0)?.list {
-            elements.edit(edit, Dot::default(), Stamp::default(), None).map_err(|why| why.to_string())?;
+            elements.edit(edit, Dot::default(), Stamp::default(), None).map_err(|error| error.to_string())?;
         }
         let view = write::View::new(&elements);
         Ok((!view.is_escaped()).then(|| view.to_bytes()))
@@ -178,15 +178,16 @@ impl<'j> ExactValue<'j> {
             Some(other) => return Err(format!("the encoding {other:?} is unknown: use base64, or none")),
         };
         let reader = read::Reader { kind, is_base64, list_suffix };
-        let list =
-            reader.edits(elements, self).map_err(|why| format!("the {} is malformed: {why}", kind.name()))?;
+        let list = reader
+            .edits(elements, self)
+            .map_err(|reason| format!("the {} is malformed: {reason}", kind.name()))?;
         Ok(Edits { kind, clears: true, list })
     }
 }
 
 /// Rejects a value that a read could not return in a header.
-fn check_header_value(what: &str, value: &[u8]) -> Result<(), String> {
-    let refusal = |_| format!("the {what} has a line break or another control character");
+fn check_header_value(label: &str, value: &[u8]) -> Result<(), String> {
+    let refusal = |_| format!("the {label} has a line break or another control character");
     HeaderValue::from_bytes(value).map(drop).map_err(refusal)
 }
 

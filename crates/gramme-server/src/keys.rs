@@ -27,15 +27,15 @@ mod receipts;
 mod turn;
 mod unread;
 
-pub(crate) use arrivals::{AwaitedType, Place};
+pub(crate) use arrivals::{AwaitedType, QueueEntry};
 pub(crate) use call::{ShardHandle, expiring_at, get, put};
-pub(crate) use client::{KeyClient, needs_numbers};
+pub(crate) use client::{KeyClient, require_format_2};
 pub(crate) use current::{current, unchanged, written_at};
 pub(crate) use cursor::Cursor;
-pub(crate) use delivery::put_back_for_ever;
-pub(crate) use legacy::{Committed, Found, Refusal, TOGETHER, commit, commit_one};
+pub(crate) use delivery::put_back_loop;
+pub(crate) use legacy::{CONCURRENT_KEYS, Committed, KeyReads, Refusal, commit, commit_one};
 pub(crate) use pages::Listing;
-pub(crate) use turn::Turn;
+pub(crate) use turn::TimeSlice;
 pub(crate) use unread::SlowReader;
 
 use crate::telemetry::memory::Budget;

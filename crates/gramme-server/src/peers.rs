@@ -20,7 +20,7 @@ mod relay;
 mod scripts;
 pub(crate) mod sentinel_events;
 
-pub(crate) use super::net::roster::{Roster, Seat};
+pub(crate) use super::net::roster::{Registration, Roster};
 pub(crate) use cluster_state::ClusterState;
 pub(crate) use deliveries::Delivery;
 pub(crate) use links::Links;
@@ -29,14 +29,14 @@ pub(crate) use relay::Relay;
 
 use crate::config::tls::{HANDSHAKE, Secured};
 use crate::runtime::inbox::Inbox;
-use crate::runtime::mailbox::{Handed, Letter, Shards};
+use crate::runtime::mailbox::{Envelope, MovedConnection, Shards};
 use crate::telemetry::metrics::ShardMetrics;
-use crate::text::plain_address;
+use crate::text::canonical_address;
 use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_node::Fact;
 use gramme_wire::hello::Hello;
-use meet::{Acquaintance, MeetError};
+use meet::{Established, PeerError};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -59,8 +59,8 @@ pub(crate) struct Peers {
     metrics: Rc<ShardMetrics>,
     /// Wakes the dial task of each peer. It is notified when the peer has connected to this node, since dialling back is then likely to
     /// succeed, and when the node is no longer a peer.
-    bells: RefCell<BTreeMap<NodeId, Rc<Notify>>>,
-    complaints: RefCell<BTreeMap<String, (String, Instant)>>,
+    dial_wakeups: RefCell<BTreeMap<NodeId, Rc<Notify>>>,
+    logged_errors: RefCell<BTreeMap<String, (String, Instant)>>,
 }
 
 impl Peers {
@@ -81,8 +81,8 @@ impl Peers {
             relay,
             inbox,
             metrics,
-            bells: RefCell::default(),
-            complaints: RefCell::default(),
+            dial_wakeups: RefCell::default(),
+            logged_errors: RefCell::default(),
         })
     }
 
@@ -92,92 +92,98 @@ impl Peers {
         tokio::task::spawn_local(async move {
             let from = socket
                 .peer_addr()
-                .map_or_else(|_| "an unknown address".into(), |addr| plain_address(addr).to_string());
+                .map_or_else(|_| "an unknown address".into(), |addr| canonical_address(addr).to_string());
             // If this node has dialled itself, the dialling side knows whether that is an error, and logs it.
-            if let Err(e) = peers.serve_stranger(socket).await
-                && !e.is_yourself()
+            if let Err(e) = peers.serve_inbound(socket).await
+                && !e.is_self_connection()
             {
                 // Leaves out the port, which differs for each connection, so that the log names each machine only once.
                 let machine = from.rsplit_once(':').map_or(&*from, |(host, _)| host);
-                peers.complain(&format!("a connection from {machine}"), &e);
+                peers.log_error(&format!("a connection from {machine}"), &e);
             }
         });
     }
 
     /// Takes over a connection whose handshake another shard has completed.
-    pub(crate) fn keep(self: &Rc<Self>, handed: Handed) {
+    pub(crate) fn adopt(self: &Rc<Self>, connection: MovedConnection) {
         let peers = self.clone();
         tokio::task::spawn_local(async move {
-            let peer = handed.peer.node;
-            if let Err(e) = peers.keep_handed(handed).await {
+            let peer = connection.peer.node;
+            if let Err(e) = peers.run_adopted(connection).await {
                 tracing::debug!(%peer, "a peer's connection cannot change hands: {e}");
             }
         });
     }
 
-    async fn keep_handed(&self, handed: Handed) -> io::Result<()> {
-        let Handed { socket, secured, peer, read, seat } = handed;
+    async fn run_adopted(&self, connection: MovedConnection) -> io::Result<()> {
+        let MovedConnection { socket, secured, peer, read, registration } = connection;
         match secured {
             None => {
                 let (reader, writer) = TcpStream::from_std(socket)?.into_split();
-                self.run(&peer, false, reader, writer, read, seat).await;
+                self.run(&peer, false, reader, writer, read, registration).await;
             }
             Some(mut secured) => {
                 secured.put_socket(socket)?;
                 let (reader, writer) = tokio::io::split(secured);
-                self.run(&peer, false, reader, writer, read, seat).await;
+                self.run(&peer, false, reader, writer, read, registration).await;
             }
         }
         Ok(())
     }
 
-    async fn serve_stranger(&self, socket: std::net::TcpStream) -> Result<(), MeetError> {
+    async fn serve_inbound(&self, socket: std::net::TcpStream) -> Result<(), PeerError> {
         let mut socket = TcpStream::from_std(socket)?;
         prepare(&socket);
-        check_kind(&socket, self.cluster.tls.is_some()).await?;
+        check_tls_matches(&socket, self.cluster.tls.is_some()).await?;
         let Some(tls) = &self.cluster.tls else {
-            let met = timeout(MEET_TIME, meet::accept(self, &mut socket)).await;
-            let met = met.map_err(|_| MeetError::Late)??;
-            self.has_called(met.peer.node);
-            if self.is_home_of(&met.peer) {
+            let met = timeout(HANDSHAKE_TIMEOUT, meet::accept(self, &mut socket)).await;
+            let met = met.map_err(|_| PeerError::Timeout)??;
+            self.wake_dialer(met.peer.node);
+            if self.owns_connection(&met.peer) {
                 let (reader, writer) = socket.into_split();
-                self.run(&met.peer, false, reader, writer, met.read, met.seat).await;
+                self.run(&met.peer, false, reader, writer, met.read, met.registration).await;
             } else {
-                self.hand_on(socket.into_std()?, None, met);
+                self.hand_over(socket.into_std()?, None, met);
             }
             return Ok(());
         };
-        let met = timeout(MEET_TIME, async {
+        let met = timeout(HANDSHAKE_TIMEOUT, async {
             let mut socket = tls.accept(socket).await?;
             let met = meet::accept(self, &mut socket).await?;
-            Ok::<_, MeetError>((socket, met))
+            Ok::<_, PeerError>((socket, met))
         });
-        let (mut secured, met) = met.await.map_err(|_| MeetError::Late)??;
-        self.has_called(met.peer.node);
-        if self.is_home_of(&met.peer) {
+        let (mut secured, met) = met.await.map_err(|_| PeerError::Timeout)??;
+        self.wake_dialer(met.peer.node);
+        if self.owns_connection(&met.peer) {
             let (reader, writer) = tokio::io::split(secured);
-            self.run(&met.peer, false, reader, writer, met.read, met.seat).await;
+            self.run(&met.peer, false, reader, writer, met.read, met.registration).await;
         } else {
             let socket = secured.take_socket()?;
-            self.hand_on(socket, Some(secured), met);
+            self.hand_over(socket, Some(secured), met);
         }
         Ok(())
     }
 
     /// Returns whether this shard owns the connections from the peer's shard. If both nodes have the same number of shards, the peer's
     /// shard sends requests only for partitions that this shard owns. Node-wide messages go between the two nodes' first shards.
-    fn is_home_of(&self, peer: &Hello) -> bool {
-        self.home_of(peer) == self.shard
+    fn owns_connection(&self, peer: &Hello) -> bool {
+        self.owning_shard(peer) == self.shard
     }
 
-    fn home_of(&self, peer: &Hello) -> usize {
+    fn owning_shard(&self, peer: &Hello) -> usize {
         usize::from(peer.shard) % self.shards.count()
     }
 
-    fn hand_on(&self, socket: std::net::TcpStream, secured: Option<Secured>, met: Acquaintance) {
-        let home = self.home_of(&met.peer);
-        let handed = Handed { socket, secured, peer: met.peer, read: met.read, seat: met.seat };
-        self.shards.post(home, Letter::Peer(Box::new(handed)));
+    fn hand_over(&self, socket: std::net::TcpStream, secured: Option<Secured>, met: Established) {
+        let shard = self.owning_shard(&met.peer);
+        let connection = MovedConnection {
+            socket,
+            secured,
+            peer: met.peer,
+            read: met.read,
+            registration: met.registration,
+        };
+        self.shards.post(shard, Envelope::Peer(Box::new(connection)));
     }
 
     /// Sends and receives messages until the connection ends.
@@ -188,7 +194,7 @@ impl Peers {
         reader: impl AsyncRead + Unpin,
         writer: impl AsyncWrite + Unpin + 'static,
         read: BytesMut,
-        seat: Seat,
+        registration: Registration,
     ) {
         // Checks whether the peer has been decommissioned, since the ring may have changed during the handshake.
         if self.cluster.ring().decommissioned.contains(&peer.node) {
@@ -197,7 +203,7 @@ impl Peers {
         let dialer = if dialed { self.cluster.hello.node } else { peer.node };
         let is_preferred = dialer < self.cluster.hello.node.max(peer.node);
         let connection = self.links.add(peer.node, peer.features, is_preferred);
-        tokio::task::spawn_local(connection::write_for_ever(connection.clone(), writer));
+        tokio::task::spawn_local(connection::write_loop(connection.clone(), writer));
         if self.shard == 0 {
             self.relay.compare_scripts(&connection);
         }
@@ -207,41 +213,41 @@ impl Peers {
             ended = connection::read_to_end(self, &connection, reader, read) => ended,
         };
         self.links.remove(&connection);
-        drop(seat);
+        drop(registration);
         if let Err(e) = ended {
-            self.complain(&format!("the connection to node {}", peer.node), &e);
+            self.log_error(&format!("the connection to node {}", peer.node), &e);
         }
     }
 
-    fn has_called(&self, node: NodeId) {
-        if let Some(bell) = self.bells.borrow().get(&node) {
-            bell.notify_one();
+    fn wake_dialer(&self, node: NodeId) {
+        if let Some(wakeup) = self.dial_wakeups.borrow().get(&node) {
+            wakeup.notify_one();
         }
     }
 
     /// Logs why dialling failed. If the peer says that this node was removed, notifies all shards.
-    fn was_refused(&self, who: &str, why: &MeetError) {
-        if why.is_removed() {
-            self.shards.tell(&Fact::Removed, None);
+    fn handle_dial_error(&self, who: &str, error: &PeerError) {
+        if error.is_removed() {
+            self.shards.broadcast(&Fact::Removed, None);
         }
-        self.complain(who, why);
+        self.log_error(who, error);
     }
 
     /// Logs why a connection failed: once per peer and cause, and again after a while.
-    fn complain(&self, who: &str, why: &MeetError) {
-        let text = why.to_string();
-        let mut complaints = self.complaints.borrow_mut();
-        if complaints.len() > COMPLAINTS_MAX {
-            complaints.clear();
+    fn log_error(&self, who: &str, error: &PeerError) {
+        let text = error.to_string();
+        let mut logged = self.logged_errors.borrow_mut();
+        if logged.len() > LOGGED_ERRORS_MAX {
+            logged.clear();
         }
         let now = Instant::now();
         let is_known =
-            complaints.get(who).is_some_and(|(before, at)| *before == text && now - *at < COMPLAIN_AGAIN);
+            logged.get(who).is_some_and(|(before, at)| *before == text && now - *at < LOG_REPEAT_INTERVAL);
         if is_known {
             return;
         }
-        complaints.insert(who.to_owned(), (text.clone(), now));
-        if why.is_ordinary() || self.shard != 0 && why.is_of_the_process() {
+        logged.insert(who.to_owned(), (text.clone(), now));
+        if error.is_ordinary() || self.shard != 0 && error.is_process_wide() {
             tracing::debug!(peer = who, "{text}");
         } else {
             tracing::warn!(peer = who, "{text}");
@@ -250,15 +256,15 @@ impl Peers {
 }
 
 /// Checks from the first byte that the other side uses TLS if and only if this node does.
-async fn check_kind(socket: &TcpStream, is_secured: bool) -> Result<(), MeetError> {
+async fn check_tls_matches(socket: &TcpStream, is_secured: bool) -> Result<(), PeerError> {
     let mut first = [0];
-    let peeked = timeout(MEET_TIME, socket.peek(&mut first)).await;
-    match peeked.map_err(|_| MeetError::Late)?? {
+    let peeked = timeout(HANDSHAKE_TIMEOUT, socket.peek(&mut first)).await;
+    match peeked.map_err(|_| PeerError::Timeout)?? {
         // The other side has closed the connection.
         0 => Ok(()),
         _ if is_secured == (first[0] == HANDSHAKE) => Ok(()),
-        _ if is_secured => Err(MeetError::Plain),
-        _ => Err(MeetError::Secured),
+        _ if is_secured => Err(PeerError::Plain),
+        _ => Err(PeerError::Secured),
     }
 }
 
@@ -278,11 +284,11 @@ fn prepare(socket: &TcpStream) {
 
 /// The handshake timeout. It covers two round trips, a durable write on each side, and the time that [`super::net::roster`] waits for an
 /// old process's connections to close.
-const MEET_TIME: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long sent bytes may stay unacknowledged before the system closes the connection.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-const COMPLAIN_AGAIN: Duration = Duration::from_secs(60);
-const COMPLAINTS_MAX: usize = 256;
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const LOGGED_ERRORS_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests;

@@ -31,9 +31,9 @@ use crate::net::Door;
 use crate::net::Phase;
 use crate::os::files;
 use crate::peers::{ClusterState, Presence};
-use crate::runtime::mailbox::{Letter, Shards};
+use crate::runtime::mailbox::{Envelope, Shards};
 use crate::service::Service;
-use crate::shard::{self, Plan};
+use crate::shard::{self, ShardConfig};
 use crate::telemetry::host_report::HostReport;
 use crate::telemetry::memory::MemoryGauge;
 use crate::telemetry::metrics::Metrics;
@@ -41,9 +41,9 @@ use gramme_core::NodeId;
 use gramme_node::Upkeep;
 use gramme_wire::hello::{FEATURES, Hello, PROTOCOL_MAX, PROTOCOL_MIN};
 use opening::Opening;
-use place::{advertised, http, name, place, remark};
+use place::{address_warning, advertised, http, name, place};
 use signals::Signals;
-use sockets::{deal, say_how_many};
+use sockets::{accept_loop, warn_about_client_limit};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub struct Server {
     shards: Shards,
     store: Store,
     presence: Arc<Presence>,
-    places: Arc<ConnectionLimit>,
+    connection_limit: Arc<ConnectionLimit>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -98,7 +98,7 @@ pub fn run(
         }
         Some(fault) => {
             tracing::error!(directory = %directory.display(), fault, "the store has failed: the node takes no more writes and ends");
-            end_anyhow(RunError::StoreFailed(directory.clone(), fault.clone()));
+            force_exit_soon(RunError::StoreFailed(directory.clone(), fault.clone()));
             server.abort();
             Err(RunError::StoreFailed(directory, fault))
         }
@@ -106,7 +106,7 @@ pub fn run(
 }
 
 /// Makes sure that the process exits: a failing disk may also hang, and then the store never closes.
-fn end_anyhow(error: RunError) {
+fn force_exit_soon(error: RunError) {
     let last_resort = move || {
         std::thread::sleep(ABORT_TIME);
         eprintln!("gramme: {error}");
@@ -132,7 +132,7 @@ impl Server {
         let start = crate::os::clock::boot_time();
         let files_max = files::raise().map_err(RunError::Start)?;
         let warnings = settings.check().map_err(RunError::Settings)?;
-        for warning in warnings.iter().map(String::as_str).chain(settings.without_effect) {
+        for warning in warnings.iter().map(String::as_str).chain(settings.obsolete_warning) {
             tracing::warn!("{warning}");
         }
         let file = ClusterFile::read(&settings.cluster_file).map_err(RunError::ClusterFile)?;
@@ -140,16 +140,16 @@ impl Server {
         let door = sockets.addresses().peer;
         let place = place(&settings, member.as_ref(), door)?;
         // A socket can be bound only to one of this machine's addresses.
-        let is_here = |ip: std::net::IpAddr| std::net::UdpSocket::bind((ip, 0)).is_ok();
-        if let Some(remark) = remark(&settings, member.as_ref(), &place.address, door, is_here) {
-            tracing::warn!("{remark}");
+        let is_local = |ip: std::net::IpAddr| std::net::UdpSocket::bind((ip, 0)).is_ok();
+        if let Some(warning) = address_warning(&settings, member.as_ref(), &place.address, door, is_local) {
+            tracing::warn!("{warning}");
         }
         let tls = settings.tls.as_ref().map(Tls::load).transpose().map_err(RunError::Tls)?;
-        let stranger =
+        let not_a_member =
             || RunError::NotAMember { node: settings.node_id, file: settings.cluster_file.clone() };
         let may_start = member.is_some() || !settings.seeds.is_empty();
         if !may_start && (settings.engine == EngineKind::Memory || !settings.data_dir.exists()) {
-            return Err(stranger());
+            return Err(not_a_member());
         }
         let opening = Opening::begin(&sockets, tls.as_ref(), files_max)?;
         let memory = MemoryGauge::new(&settings, heap);
@@ -166,7 +166,7 @@ impl Server {
             Ok(Some(identity)) => identity,
             Ok(None) => {
                 store.close();
-                return Err(stranger());
+                return Err(not_a_member());
             }
             Err(e) => {
                 store.close();
@@ -217,8 +217,10 @@ impl Server {
             files_max,
             memory,
         );
-        let (presence, places) = (service.cluster.presence.clone(), service.places.clone());
-        let mut server = Server { addresses, phase, shards, store, presence, places, threads: Vec::new() };
+        let (presence, connection_limit) =
+            (service.cluster.presence.clone(), service.connection_limit.clone());
+        let mut server =
+            Server { addresses, phase, shards, store, presence, connection_limit, threads: Vec::new() };
         let cache_bytes =
             server.store.record_cache_bytes(service.memory.budget.cache_bytes) / settings.shards;
         let upkeep = Upkeep {
@@ -228,7 +230,7 @@ impl Server {
         };
         let hint_bytes_max = (u64::from(settings.hints_mb) << 20) / settings.shards as u64;
         let (doors, script_ms) = (Doors::new(&service.memory.budget), settings.script_ms.into());
-        let plan = Plan {
+        let plan = ShardConfig {
             service: service.clone(),
             doors: doors.clone(),
             start,
@@ -269,9 +271,9 @@ impl Server {
             notice.as_secs()
         );
         self.presence.leave();
-        tokio::time::sleep(notice.saturating_sub(LAST_ANSWERS_TIME)).await;
-        self.presence.give_last_answers();
-        tokio::time::sleep(notice.min(LAST_ANSWERS_TIME)).await;
+        tokio::time::sleep(notice.saturating_sub(NO_KEEP_ALIVE_TIME)).await;
+        self.presence.disable_keep_alive();
+        tokio::time::sleep(notice.min(NO_KEEP_ALIVE_TIME)).await;
     }
 
     /// Drains and stops the server: accepts no new clients, finishes the calls in flight, makes everything durable and closes the store.
@@ -288,26 +290,26 @@ impl Server {
     }
 
     /// Stops accepting clients and calls, and waits for the calls in flight. Returns whether all of them finished in time.
-    fn drain(&self, patience: Duration) -> bool {
+    fn drain(&self, timeout: Duration) -> bool {
         self.phase.send_replace(Phase::Draining);
         // Requests that the doors have already read must reach the shards before these refuse new calls.
-        let gone = async { tokio::time::timeout(patience.min(FAREWELL_TIME), self.no_clients()).await };
+        let gone = async { tokio::time::timeout(timeout.min(CLIENT_DRAIN_TIME), self.no_clients()).await };
         // Clients that are still connected after the timeout have their calls refused.
         let _ = runtime().map(|runtime| runtime.block_on(gone));
         let drained: Vec<oneshot::Receiver<()>> = (0..self.shards.count())
             .map(|shard| {
                 let (done, drained) = oneshot::channel();
-                self.shards.post(shard, Letter::Drain(done));
+                self.shards.post(shard, Envelope::Drain(done));
                 drained
             })
             .collect();
-        let all = async { tokio::time::timeout(patience, futures_util::future::join_all(drained)).await };
+        let all = async { tokio::time::timeout(timeout, futures_util::future::join_all(drained)).await };
         runtime().is_ok_and(|runtime| runtime.block_on(all).is_ok())
     }
 
     /// Waits until all clients have disconnected.
     async fn no_clients(&self) {
-        while self.places.clients(Door::Http) + self.places.clients(Door::Resp) > 0 {
+        while self.connection_limit.clients(Door::Http) + self.connection_limit.clients(Door::Resp) > 0 {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -318,7 +320,7 @@ impl Server {
         self.end();
     }
 
-    fn open_shards(&mut self, plan: &Plan) -> Result<(), RunError> {
+    fn open_shards(&mut self, plan: &ShardConfig) -> Result<(), RunError> {
         let mut waiting = Vec::new();
         for index in 0..self.shards.count() {
             let (opened, is_open) = oneshot::channel();
@@ -335,13 +337,13 @@ impl Server {
     }
 
     fn open_doors(&mut self, service: Arc<Service>, doors: Doors, sockets: Sockets) -> Result<(), RunError> {
-        service.places.measure();
-        say_how_many(&service);
+        service.connection_limit.measure();
+        warn_about_client_limit(&service);
         let runtime = runtime()?;
         let memory = service.memory.clone();
         let serve = async move {
             tokio::select! {
-                () = deal(service, doors, sockets) => {}
+                () = accept_loop(service, doors, sockets) => {}
                 () = memory.monitor() => {}
             }
         };
@@ -386,8 +388,8 @@ const ABORT_DRAIN_TIME: Duration = Duration::from_millis(300);
 const ABORT_TIME: Duration = Duration::from_millis(900);
 /// How long before the doors close HTTP keep-alive is disabled. Clients that stay then reconnect for each request, so a longer period could
 /// exhaust their ports.
-const LAST_ANSWERS_TIME: Duration = Duration::from_secs(1);
+const NO_KEEP_ALIVE_TIME: Duration = Duration::from_secs(1);
 /// How long clients may take to get their last replies before the shards refuse new calls.
-const FAREWELL_TIME: Duration = Duration::from_secs(1);
+const CLIENT_DRAIN_TIME: Duration = Duration::from_secs(1);
 /// How long calls in flight may take when the node shuts down.
 const DRAIN_TIME: Duration = Duration::from_secs(10);

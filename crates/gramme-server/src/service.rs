@@ -21,7 +21,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::users::refusals::Refusals;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::{NUMBERS_FROM, made_with};
+use gramme_core::gossip::level::{COUNTERS_FROM, made_with};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Layout, NodeId, Outcome};
 use gramme_node::request::{Call, Request, Response, Status};
@@ -43,7 +43,7 @@ pub(crate) fn failure_of(response: Response) -> Box<Failure> {
 
 /// Adjusts the failure of one write in a multi-write request. If another of the writes may have been applied, the outcome becomes
 /// `MaybeApplied`, so that the client does not assume that nothing changed.
-pub(crate) fn of_several(mut failure: Box<Failure>, has_written: bool) -> Box<Failure> {
+pub(crate) fn multi_write_failure(mut failure: Box<Failure>, has_written: bool) -> Box<Failure> {
     if has_written && failure.outcome == Outcome::NotApplied {
         failure.outcome = Outcome::MaybeApplied;
     }
@@ -51,7 +51,7 @@ pub(crate) fn of_several(mut failure: Box<Failure>, has_written: bool) -> Box<Fa
 }
 
 /// The address and zone that a node advertises to its peers.
-pub(crate) struct Place {
+pub(crate) struct Location {
     /// The address at which peers reach the node: `host:port`.
     pub(crate) address: String,
     /// The node's failure domain.
@@ -68,17 +68,17 @@ pub(crate) struct Service {
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) addresses: Addresses,
     pub(crate) name: String,
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) host: HostReport,
     pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) load: Load,
     pub(crate) started: Instant,
     /// Limits the number of clients at both doors.
-    pub(crate) places: Arc<ConnectionLimit>,
+    pub(crate) connection_limit: Arc<ConnectionLimit>,
     /// Limits the memory of requests that are being received or served.
-    pub(crate) rooms: Arc<MemoryLimit>,
+    pub(crate) request_memory: Arc<MemoryLimit>,
     /// Serializes changes to users.
-    pub(crate) changes_of_users: tokio::sync::Mutex<()>,
+    pub(crate) user_changes: tokio::sync::Mutex<()>,
     pub(crate) refusals: Refusals,
 }
 
@@ -93,7 +93,7 @@ impl Service {
         phase: watch::Receiver<Phase>,
         addresses: Addresses,
         name: String,
-        place: Place,
+        location: Location,
         host: HostReport,
         files_max: usize,
         memory: Arc<MemoryGauge>,
@@ -109,14 +109,17 @@ impl Service {
             phase,
             addresses,
             name,
-            place,
+            location,
             host,
             load,
             started: Instant::now(),
-            places: ConnectionLimit::new(files_max),
-            rooms: MemoryLimit::new(memory.budget.arriving_bytes(), memory.budget.turn_bytes()),
+            connection_limit: ConnectionLimit::new(files_max),
+            request_memory: MemoryLimit::new(
+                memory.budget.arriving_bytes(),
+                memory.budget.processing_bytes(),
+            ),
             memory,
-            changes_of_users: tokio::sync::Mutex::default(),
+            user_changes: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),
         })
     }
@@ -136,9 +139,9 @@ impl Service {
         let hello = &self.cluster.hello;
         NodeFact {
             name: self.name.clone(),
-            address: self.place.address.clone(),
+            address: self.location.address.clone(),
             http: hello.http.clone(),
-            zone: self.place.zone.clone(),
+            zone: self.location.zone.clone(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             features: hello.features,
         }
@@ -149,13 +152,13 @@ impl Service {
     }
 
     /// Sends a request to the shard that owns its partition, and waits for the response.
-    pub(crate) async fn ask(&self, timeout_ms: u64, request: Request) -> Response {
+    pub(crate) async fn call(&self, timeout_ms: u64, request: Request) -> Response {
         self.shards.call(Call::new(timeout_ms, request)).await
     }
 
-    pub(crate) async fn settings_of(&self, bucket: &str) -> Result<BucketSettings, Box<Failure>> {
+    pub(crate) async fn bucket_settings(&self, bucket: &str) -> Result<BucketSettings, Box<Failure>> {
         let request = Request::Bucket(bucket.to_owned());
-        match self.ask(REQUEST_MS, request).await {
+        match self.call(REQUEST_MS, request).await {
             Response::Bucket(settings) => Ok(settings),
             other => Err(failure_of(other)),
         }
@@ -163,28 +166,31 @@ impl Service {
 
     /// Returns whether the bucket of this key requires a context with every put and delete.
     pub(crate) async fn requires_context(&self, key: &Key) -> Result<bool, Box<Failure>> {
-        Ok(self.settings_of(key.bucket()).await?.require_context)
+        Ok(self.bucket_settings(key.bucket()).await?.require_context)
     }
 
     /// Returns whether the cluster has reached this format level. Waits briefly if it has not, because a new cluster raises its level only
     /// after its nodes have exchanged their versions.
     pub(crate) async fn reaches_level(&self, level: u32) -> bool {
-        let mut looks = 0;
+        let mut polls = 0;
         while self.cluster.users.level() < level {
-            if looks >= LEVEL_LOOKS && self.started.elapsed() >= JUST_STARTED {
+            if polls >= LEVEL_POLLS && self.started.elapsed() >= JUST_STARTED {
                 return false;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
-            looks += 1;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            polls += 1;
         }
         true
     }
 
     /// Gives a new cluster time to raise its format level, so that even its first Redis commands run in rounds.
     pub(crate) async fn await_first_level(&self) {
-        let is_new = self.cluster.hello.features & made_with(NUMBERS_FROM) == made_with(NUMBERS_FROM);
-        while self.cluster.users.level() < NUMBERS_FROM && is_new && self.started.elapsed() < FIRST_LEVEL {
-            tokio::time::sleep(LOOK_AGAIN / 10).await;
+        let is_new = self.cluster.hello.features & made_with(COUNTERS_FROM) == made_with(COUNTERS_FROM);
+        while self.cluster.users.level() < COUNTERS_FROM
+            && is_new
+            && self.started.elapsed() < FIRST_LEVEL_TIMEOUT
+        {
+            tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
     }
 
@@ -195,22 +201,22 @@ impl Service {
 
     /// Returns each shard's status, including its view of the peers. Omits shards that do not respond.
     pub(crate) async fn statuses(&self) -> Vec<Status> {
-        let ask = |shard| {
+        let query = |shard| {
             let call = Call::new(gramme_core::limits::REQUEST_MS, Request::Status);
             self.shards.call_on(shard, call)
         };
-        let answers = futures_util::future::join_all((0..self.shards.count()).map(ask)).await;
-        let status = |answer| if let Response::Status(status) = answer { Some(*status) } else { None };
-        answers.into_iter().filter_map(status).collect()
+        let responses = futures_util::future::join_all((0..self.shards.count()).map(query)).await;
+        let status = |response| if let Response::Status(status) = response { Some(*status) } else { None };
+        responses.into_iter().filter_map(status).collect()
     }
 
     pub(crate) fn clients(&self, door: Door) -> usize {
-        self.places.clients(door)
+        self.connection_limit.clients(door)
     }
 }
 
 /// How many times a request polls for a higher format level. It keeps polling while the node has just started.
-const LEVEL_LOOKS: usize = 20;
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
-const FIRST_LEVEL: Duration = Duration::from_secs(2);
+const LEVEL_POLLS: usize = 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 const JUST_STARTED: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@ pub(crate) mod env;
 
 use crate::doors::Doors;
 use crate::doors::{http, resp};
-use crate::keys::{ShardHandle, put_back_for_ever};
+use crate::keys::{ShardHandle, put_back_loop};
 use crate::net::ConnectionPermit;
 use crate::net::Door;
 use crate::net::Phase;
@@ -14,7 +14,7 @@ use crate::net::emptied;
 use crate::os::random::Random;
 use crate::peers::{Links, Peers, Relay};
 use crate::runtime::inbox::Inbox;
-use crate::runtime::mailbox::{Letter, Serve, live_here};
+use crate::runtime::mailbox::{Envelope, Serve, register_local};
 use crate::service::Service;
 use crate::service::sampling;
 use crate::shard::env::TokioEnv;
@@ -40,7 +40,7 @@ use tokio::task::spawn_local;
 
 /// What a shard needs to start.
 #[derive(Clone)]
-pub(crate) struct Plan {
+pub(crate) struct ShardConfig {
     pub(crate) service: Arc<Service>,
     pub(crate) doors: Doors,
     /// The time when the process started.
@@ -59,7 +59,7 @@ pub(crate) struct Plan {
 type Opened = oneshot::Sender<Result<(), String>>;
 
 /// Runs a shard on the current thread until the process stops.
-pub(crate) fn main(index: usize, plan: Plan, opened: Opened) {
+pub(crate) fn main(index: usize, config: ShardConfig, opened: Opened) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(Default::default());
     let runtime = match runtime {
         Ok(runtime) => runtime,
@@ -69,13 +69,13 @@ pub(crate) fn main(index: usize, plan: Plan, opened: Opened) {
             return;
         }
     };
-    let shards = plan.service.shards.clone();
-    runtime.block_on(live(index, plan, opened));
+    let shards = config.service.shards.clone();
+    runtime.block_on(run(index, config, opened));
     shards.close(index);
 }
 
-async fn live(index: usize, plan: Plan, opened: Opened) {
-    let Plan { service, doors, start, cache_bytes, hint_bytes_max, script_ms, upkeep } = plan;
+async fn run(index: usize, config: ShardConfig, opened: Opened) {
+    let ShardConfig { service, doors, start, cache_bytes, hint_bytes_max, script_ms, upkeep } = config;
     let shards = service.shards.clone();
     let metrics = Rc::new(ShardMetrics::new(&service.metrics, index));
     let inbox = Rc::new(Inbox::default());
@@ -115,7 +115,7 @@ async fn live(index: usize, plan: Plan, opened: Opened) {
         request_ms: REQUEST_MS,
         upkeep,
         exchange: true,
-        mixes_ways: false,
+        mixes_paths: false,
     };
     let node = match Node::open(Env::new(env), options).await {
         Ok(node) => node,
@@ -134,7 +134,7 @@ async fn live(index: usize, plan: Plan, opened: Opened) {
         inbox.clone(),
         metrics.clone(),
     );
-    spawn_local(peers.clone().dial_for_ever());
+    spawn_local(peers.clone().dial_loop());
     spawn_local(measure(node.clone(), service.clone(), index, links, inbox.clone(), metrics.clone()));
     if index == 0 {
         let service = service.clone();
@@ -142,14 +142,14 @@ async fn live(index: usize, plan: Plan, opened: Opened) {
     }
     let serve: Rc<Serve> = {
         let (node, service) = (node.clone(), service.clone());
-        Rc::new(move |call, answer| {
+        Rc::new(move |call, reply| {
             service.load.count(&call);
             let node = node.clone();
             // Ignores an error: the client may have disconnected during the call.
-            spawn_local(async move { _ = answer.send(node.call(call).await) });
+            spawn_local(async move { _ = reply.send(node.call(call).await) });
         })
     };
-    live_here(index, &serve);
+    register_local(index, &serve);
     let random = Rc::new(Random::default());
     let shard = ShardHandle {
         service: service.clone(),
@@ -161,24 +161,27 @@ async fn live(index: usize, plan: Plan, opened: Opened) {
         relay,
         receipts: Rc::default(),
     };
-    spawn_local(put_back_for_ever(shard.clone(), put_back));
-    let router =
-        http::router(service.clone(), doors.overview).layer(map_response_with_state(service.clone(), part));
+    spawn_local(put_back_loop(shard.clone(), put_back));
+    let router = http::router(service.clone(), doors.overview)
+        .layer(map_response_with_state(service.clone(), close_if_stopping));
     let receiver = Receiver { start, serve, router, shard, redis: doors.redis, inbox, peers };
     let mut phase = service.phase.clone();
     if opened.send(Ok(())).is_err() {
         return;
     }
     tokio::select! {
-        () = receiver.take_for_ever() => {}
+        () = receiver.run_loop() => {}
         _ = phase.wait_for(|phase| *phase == Phase::Stopped) => {}
     }
 }
 
 /// Adds `Connection: close` to the response if the node is about to close its doors, so that the client does not send its next request on a
 /// closing connection.
-async fn part(State(service): State<Arc<Service>>, mut response: Response<Body>) -> Response<Body> {
-    if service.cluster.presence.gives_last_answers() {
+async fn close_if_stopping(
+    State(service): State<Arc<Service>>,
+    mut response: Response<Body>,
+) -> Response<Body> {
+    if service.cluster.presence.is_keep_alive_disabled() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -196,25 +199,25 @@ struct Receiver {
 }
 
 impl Receiver {
-    async fn take_for_ever(&self) {
-        let mut letters = Vec::new();
+    async fn run_loop(&self) {
+        let mut envelopes = Vec::new();
         loop {
-            self.shard.service.shards.collect(self.shard.index, &mut letters).await;
-            for letter in letters.drain(..) {
-                self.take(letter);
+            self.shard.service.shards.collect(self.shard.index, &mut envelopes).await;
+            for envelope in envelopes.drain(..) {
+                self.handle(envelope);
             }
         }
     }
 
-    fn take(&self, letter: Letter) {
+    fn handle(&self, envelope: Envelope) {
         let node = self.shard.node.clone();
-        match letter {
-            Letter::Event(event) => self.inbox.push(event),
-            Letter::Call(call, answer) => (self.serve)(call, answer),
-            Letter::Client(permit, socket) => self.welcome(permit, socket),
-            Letter::Stranger(socket) => self.peers.accept(socket),
-            Letter::Peer(handed) => self.peers.keep(*handed),
-            Letter::Drain(done) => {
+        match envelope {
+            Envelope::Event(event) => self.inbox.push(event),
+            Envelope::Call(call, reply) => (self.serve)(call, reply),
+            Envelope::Client(permit, socket) => self.accept_client(permit, socket),
+            Envelope::NewPeer(socket) => self.peers.accept(socket),
+            Envelope::Peer(connection) => self.peers.adopt(*connection),
+            Envelope::Drain(done) => {
                 spawn_local(async move {
                     node.drain().await;
                     let _ = done.send(());
@@ -223,9 +226,9 @@ impl Receiver {
         }
     }
 
-    fn welcome(&self, permit: ConnectionPermit, socket: std::net::TcpStream) {
+    fn accept_client(&self, permit: ConnectionPermit, socket: std::net::TcpStream) {
         let service = &self.shard.service;
-        let socket = match prepare(socket) {
+        let socket = match configure_socket(socket) {
             Ok(socket) => socket,
             Err(e) => {
                 tracing::debug!("a client's socket cannot be used: {e}");
@@ -251,7 +254,7 @@ impl Receiver {
 
 /// Sets `TCP_NODELAY` and keepalive on a client's socket. Without keepalive, a client that vanished without closing its connection would
 /// count against the connection limit forever.
-fn prepare(socket: std::net::TcpStream) -> std::io::Result<TcpStream> {
+fn configure_socket(socket: std::net::TcpStream) -> std::io::Result<TcpStream> {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(CLIENT_KEEPALIVE_S))
         .with_interval(Duration::from_secs(CLIENT_KEEPALIVE_S / 3))
@@ -263,10 +266,10 @@ fn prepare(socket: std::net::TcpStream) -> std::io::Result<TcpStream> {
 
 /// Records that this shard has refilled all of its partitions. Once all shards have refilled theirs, the node's data is
 /// complete again.
-async fn is_refilled(service: &Service, index: usize) {
+async fn mark_refilled(service: &Service, index: usize) {
     let shards = &service.shards;
     match service.cluster.identity.lock().await.shard_is_refilled(index, shards.count()).await {
-        Ok(Some(state)) => shards.tell(&Fact::Directory(state), None),
+        Ok(Some(state)) => shards.broadcast(&Fact::Directory(state), None),
         Ok(None) => {}
         Err(e) => {
             tracing::warn!("this node could not record that it is refilled, and tries again: {e}")
@@ -283,42 +286,42 @@ async fn measure(
     inbox: Rc<Inbox>,
     metrics: Rc<ShardMetrics>,
 ) {
-    let whole = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+    let from_usize = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
     let mut outage = Outage::default();
     loop {
         let status = node.status();
         if status.directory == DataState::Refilling && status.refilling.is_empty() {
-            is_refilled(&service, index).await;
+            mark_refilled(&service, index).await;
         }
-        metrics.in_flight.set(whole(status.in_flight));
-        let clipped = |figure: u64| i64::try_from(figure).unwrap_or(i64::MAX);
-        metrics.hints.set(clipped(status.hints.hints));
-        metrics.hint_bytes.set(clipped(status.hints.bytes));
-        metrics.hint_stores.set(whole(status.hints.stores));
-        metrics.hint_oldest.set(clipped(status.hints.oldest_ms / 1000));
-        metrics.refilling.set(whole(status.refilling.len()));
+        metrics.in_flight.set(from_usize(status.in_flight));
+        let from_u64 = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+        metrics.hints.set(from_u64(status.hints.hints));
+        metrics.hint_bytes.set(from_u64(status.hints.bytes));
+        metrics.hint_stores.set(from_usize(status.hints.stores));
+        metrics.hint_oldest.set(from_u64(status.hints.oldest_ms / 1000));
+        metrics.refilling.set(from_usize(status.refilling.len()));
         let unseen: u64 = status.behind.iter().map(|lag| lag.unseen).sum();
-        metrics.unseen.set(clipped(unseen));
+        metrics.unseen.set(from_u64(unseen));
         let known_for = status.behind.iter().map(|lag| lag.known_for).max().unwrap_or_default();
         metrics.unseen_ms.set(i64::try_from(known_for.as_millis()).unwrap_or(i64::MAX));
-        metrics.audit_oldest.set(clipped(status.audits.oldest_ms / 1000));
-        metrics.audits_missing.set(whole(status.audits.missing));
-        metrics.audits_different.set(whole(status.audits.different));
-        metrics.damaged.set(whole(status.damaged));
-        metrics.tombstones(clipped(status.tombstones));
-        metrics.connected.set(whole(links.connected()));
-        metrics.inbox.set(whole(inbox.len()));
-        metrics.outgoing.set(whole(links.waiting_bytes()));
+        metrics.audit_oldest.set(from_u64(status.audits.oldest_ms / 1000));
+        metrics.audits_missing.set(from_usize(status.audits.missing));
+        metrics.audits_different.set(from_usize(status.audits.different));
+        metrics.damaged.set(from_usize(status.damaged));
+        metrics.tombstones(from_u64(status.tombstones));
+        metrics.connected.set(from_usize(links.connected()));
+        metrics.inbox.set(from_usize(inbox.len()));
+        metrics.outgoing.set(from_usize(links.waiting_bytes()));
         if index == 0 {
-            let (_, asked) = service.load.recent(Instant::now());
-            service.metrics.imbalance.set(imbalance_of(&service.layout(), &asked));
-            let is_there = |id: NodeId| {
+            let (_, requests) = service.load.recent(Instant::now());
+            service.metrics.imbalance.set(imbalance_of(&service.layout(), &requests));
+            let is_up = |id: NodeId| {
                 let peer = status.peers.iter().find(|peer| peer.node == id);
                 peer.is_none_or(|peer| peer.connected && peer.health != Health::Down)
             };
             // Skips a removed node: it has no connection to the members, and reports its removal elsewhere.
             if !service.cluster.ring().decommissioned.contains(&service.node()) {
-                outage.look(Instant::now(), &service.layout(), is_there);
+                outage.check(Instant::now(), &service.layout(), is_up);
             }
         }
         tokio::time::sleep(MEASURE_EVERY).await;

@@ -12,13 +12,13 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
     known
         .into_iter()
         .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
-        .filter(|(likeness, _)| *likeness > 0.8)
+        .filter(|(similarity, _)| *similarity > 0.8)
         .max_by(|a, b| a.0.total_cmp(&b.0))
         .map(|(_, candidate)| candidate)
 }
 
 /// Unmaps IPv4 addresses. On a dual-stack socket, an IPv4 client appears as `::ffff:10.0.0.1`.
-pub(crate) fn plain_address(address: SocketAddr) -> SocketAddr {
+pub(crate) fn canonical_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
@@ -28,12 +28,12 @@ mod tests {
 
     #[test]
     fn clients_with_ipv4_are_named_so_at_a_socket_for_both_families() {
-        for (seen, named) in [
+        for (raw, expected) in [
             ("[::ffff:10.0.0.1]:5000", "10.0.0.1:5000"),
             ("10.0.0.1:5000", "10.0.0.1:5000"),
             ("[fd00::1]:5000", "[fd00::1]:5000"),
         ] {
-            assert_eq!(plain_address(seen.parse().unwrap()).to_string(), named);
+            assert_eq!(canonical_address(raw.parse().unwrap()).to_string(), expected);
         }
     }
 }

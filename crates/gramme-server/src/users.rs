@@ -19,7 +19,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 /// This node's copy of a user.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct UserEntry {
     pub(crate) name: String,
     pub(crate) user: Arc<User>,
     is_admin: bool,
@@ -27,7 +27,7 @@ pub(crate) struct Known {
 
 /// The identity of an authenticated client.
 #[derive(Clone, Debug)]
-pub(crate) enum Who {
+pub(crate) enum Principal {
     /// Anybody: the cluster has neither a token nor users.
     Anyone,
     /// A client that has presented `security.token`, which is an administrator.
@@ -35,45 +35,45 @@ pub(crate) enum Who {
     /// Another node of this cluster, which may read this node's status.
     Node,
     /// A user, who has presented the token with this hash.
-    User(Arc<Known>, TokenHash),
+    User(Arc<UserEntry>, TokenHash),
 }
 
-impl Who {
+impl Principal {
     /// Returns whether the client may do everything.
     pub(crate) fn is_admin(&self) -> bool {
         match self {
-            Who::Anyone | Who::Token => true,
-            Who::Node => false,
-            Who::User(known, _) => known.is_admin,
+            Principal::Anyone | Principal::Token => true,
+            Principal::Node => false,
+            Principal::User(entry, _) => entry.is_admin,
         }
     }
 
     /// Returns whether the client has this permission globally.
     pub(crate) fn may(&self, right: Right) -> bool {
         match self {
-            Who::Anyone | Who::Token => true,
-            Who::Node => right == Right::Metrics,
-            Who::User(known, _) => known.user.may(right),
+            Principal::Anyone | Principal::Token => true,
+            Principal::Node => right == Right::Metrics,
+            Principal::User(entry, _) => entry.user.may(right),
         }
     }
 
     /// Returns whether the client has this permission on all keys of a bucket that begin with `prefix`.
     pub(crate) fn may_with(&self, right: Right, bucket: &str, prefix: &[u8]) -> bool {
         match self {
-            Who::Anyone | Who::Token => true,
-            Who::Node => false,
-            Who::User(known, _) => known.user.may_with(right, bucket, prefix),
+            Principal::Anyone | Principal::Token => true,
+            Principal::Node => false,
+            Principal::User(entry, _) => entry.user.may_with(right, bucket, prefix),
         }
     }
 
     /// Returns whether the client has any permission on any key of a bucket.
-    pub(crate) fn may_something_in(&self, bucket: &str) -> bool {
+    pub(crate) fn has_access_to(&self, bucket: &str) -> bool {
         match self {
-            Who::Anyone | Who::Token => true,
-            Who::Node => false,
-            Who::User(known, _) => known.user.grants.iter().any(|grant| match &grant.scope {
+            Principal::Anyone | Principal::Token => true,
+            Principal::Node => false,
+            Principal::User(entry, _) => entry.user.grants.iter().any(|grant| match &grant.scope {
                 Scope::Everything => grant.right != Right::Metrics,
-                Scope::Bucket(mine) | Scope::Keys(mine, _) => mine == bucket,
+                Scope::Bucket(granted) | Scope::Keys(granted, _) => granted == bucket,
             }),
         }
     }
@@ -81,15 +81,15 @@ impl Who {
     /// Returns the client's name, for logs and for Redis.
     pub(crate) fn name(&self) -> &str {
         match self {
-            Who::Anyone | Who::Token => DEFAULT,
-            Who::Node => "another node",
-            Who::User(known, _) => &known.name,
+            Principal::Anyone | Principal::Token => DEFAULT,
+            Principal::Node => "another node",
+            Principal::User(entry, _) => &entry.name,
         }
     }
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Presented<'a> {
+pub(crate) enum Credentials<'a> {
     /// A token alone: `security.token`, or `NAME.SECRET` of a user.
     Token(&'a [u8]),
     /// A user's name and a token.
@@ -99,7 +99,7 @@ pub(crate) enum Presented<'a> {
 /// The cluster's users. Shard 0 replaces them whenever gossip brings a change, and all threads read them.
 #[derive(Debug, Default)]
 pub(crate) struct Users {
-    known: RwLock<Arc<BTreeMap<String, Arc<Known>>>>,
+    entries: RwLock<Arc<BTreeMap<String, Arc<UserEntry>>>>,
     removed: RwLock<BTreeSet<String>>,
     count: AtomicU64,
     /// Increases with every change, so that a connection knows when to recheck its user.
@@ -109,13 +109,13 @@ pub(crate) struct Users {
 
 impl Users {
     pub(crate) fn set(&self, accounts: Accounts) {
-        let known = accounts.users.into_iter().map(|(name, user)| {
+        let entries = accounts.users.into_iter().map(|(name, user)| {
             let is_admin = user.is_admin();
-            (name.clone(), Arc::new(Known { name, user, is_admin }))
+            (name.clone(), Arc::new(UserEntry { name, user, is_admin }))
         });
-        let known: BTreeMap<String, Arc<Known>> = known.collect();
-        let count = known.len() as u64;
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(known);
+        let entries: BTreeMap<String, Arc<UserEntry>> = entries.collect();
+        let count = entries.len() as u64;
+        *self.entries.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(entries);
         *self.removed.write().unwrap_or_else(PoisonError::into_inner) = accounts.removed;
         self.level.store(accounts.level, Relaxed);
         self.count.store(count, Relaxed);
@@ -123,12 +123,12 @@ impl Users {
     }
 
     /// Returns all users, by name.
-    pub(crate) fn all(&self) -> Arc<BTreeMap<String, Arc<Known>>> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn all(&self) -> Arc<BTreeMap<String, Arc<UserEntry>>> {
+        self.entries.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<Arc<Known>> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<UserEntry>> {
+        self.entries.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
     }
 
     /// Returns whether there was a user of this name who was removed.
@@ -157,40 +157,40 @@ impl Users {
     }
 
     /// Returns the identity of a client without credentials, or `None` if credentials are required.
-    pub(crate) fn stranger(&self, token: Option<&Token>) -> Option<Who> {
-        (token.is_none() && self.count.load(Relaxed) == 0).then_some(Who::Anyone)
+    pub(crate) fn anonymous(&self, token: Option<&Token>) -> Option<Principal> {
+        (token.is_none() && self.count.load(Relaxed) == 0).then_some(Principal::Anyone)
     }
 
     /// Authenticates a client. Returns `None` if the credentials are invalid.
-    pub(crate) fn identify(&self, token: Option<&Token>, presented: Presented<'_>) -> Option<Who> {
-        if let Some(anyone) = self.stranger(token) {
+    pub(crate) fn identify(&self, token: Option<&Token>, credentials: Credentials<'_>) -> Option<Principal> {
+        if let Some(anyone) = self.anonymous(token) {
             return Some(anyone);
         }
-        let (name, secret) = match presented {
-            Presented::Token(secret) | Presented::Pair(b"" | b"default", secret)
+        let (name, secret) = match credentials {
+            Credentials::Token(secret) | Credentials::Pair(b"" | b"default", secret)
                 if token.is_some_and(|token| token.admits(secret)) =>
             {
-                return Some(Who::Token);
+                return Some(Principal::Token);
             }
-            Presented::Token(secret) => (tokens::name_in(secret)?, secret),
-            Presented::Pair(name, secret) => (name, secret),
+            Credentials::Token(secret) => (tokens::name_in(secret)?, secret),
+            Credentials::Pair(name, secret) => (name, secret),
         };
-        let known = self.get(std::str::from_utf8(name).ok()?)?;
+        let entry = self.get(std::str::from_utf8(name).ok()?)?;
         let hash = tokens::hash(secret);
         // This comparison is not constant-time, but the timing of a hash comparison reveals nothing about the token.
-        let is_valid = !known.user.is_off && known.user.tokens.contains(&hash);
-        is_valid.then_some(Who::User(known, hash))
+        let is_valid = !entry.user.is_off && entry.user.tokens.contains(&hash);
+        is_valid.then_some(Principal::User(entry, hash))
     }
 
     /// Revalidates a client against the current users. Returns `None` if its user is disabled, or the user or token was removed.
-    pub(crate) fn again(&self, token: Option<&Token>, who: &Who) -> Option<Who> {
-        match who {
-            Who::Anyone => self.stranger(token),
-            Who::Token | Who::Node => Some(who.clone()),
-            Who::User(before, hash) => {
-                let known = self.get(&before.name)?;
-                let is_valid = !known.user.is_off && known.user.tokens.contains(hash);
-                is_valid.then_some(Who::User(known, *hash))
+    pub(crate) fn revalidate(&self, token: Option<&Token>, principal: &Principal) -> Option<Principal> {
+        match principal {
+            Principal::Anyone => self.anonymous(token),
+            Principal::Token | Principal::Node => Some(principal.clone()),
+            Principal::User(before, hash) => {
+                let entry = self.get(&before.name)?;
+                let is_valid = !entry.user.is_off && entry.user.tokens.contains(hash);
+                is_valid.then_some(Principal::User(entry, *hash))
             }
         }
     }

@@ -63,7 +63,7 @@ const HOLDS_ALWAYS: [&str; 6] =
 
 /// The evidence about each key's writes.
 struct Writes<'a> {
-    of_key: BTreeMap<&'a Key, Vec<&'a PutOp>>,
+    by_key: BTreeMap<&'a Key, Vec<&'a PutOp>>,
     dots: BTreeMap<RequestId, BTreeSet<Dot>>,
     /// For each key, the dots of tombstones that no client wrote, but with which nodes replaced expired values.
     burials: BTreeMap<Key, BTreeSet<Dot>>,
@@ -71,14 +71,14 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    fn of(evidence: &'a Evidence) -> Writes<'a> {
-        let mut of_key: BTreeMap<&Key, Vec<&PutOp>> = BTreeMap::new();
+    fn new(evidence: &'a Evidence) -> Writes<'a> {
+        let mut by_key: BTreeMap<&Key, Vec<&PutOp>> = BTreeMap::new();
         let History { puts, .. } = &evidence.history;
         for op in puts.iter().filter(|op| op.may_exist()) {
-            of_key.entry(&op.key).or_default().push(op);
+            by_key.entry(&op.key).or_default().push(op);
         }
         let buries = evidence.claims.buries;
-        let mut writes = Writes { of_key, dots: evidence.dots(), burials: BTreeMap::new(), buries };
+        let mut writes = Writes { by_key, dots: evidence.dots(), burials: BTreeMap::new(), buries };
         for (_, key, record) in evidence.observations() {
             let burials = record.siblings().iter().filter(|sibling| writes.is_burial(key, sibling));
             let burials: Vec<Dot> = burials.map(|sibling| sibling.dot).collect();
@@ -90,8 +90,8 @@ impl<'a> Writes<'a> {
     }
 
     /// Returns the writes of a key that may exist, in the order in which they began.
-    fn of_key(&self, key: &Key) -> &[&'a PutOp] {
-        self.of_key.get(key).map(Vec::as_slice).unwrap_or_default()
+    fn for_key(&self, key: &Key) -> &[&'a PutOp] {
+        self.by_key.get(key).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns the dots of a write: none if no client ever saw it, several if it was retried.
@@ -105,24 +105,24 @@ impl<'a> Writes<'a> {
     fn may_replace(&self, by: &PutOp, op: &PutOp) -> bool {
         let knew = |dots: &BTreeSet<Dot>| dots.iter().any(|&dot| by.shown.covers(dot));
         let shown = by.sent.is_some() && (knew(self.dots(op.request)) || knew(self.burials_of(op)));
-        by.request != op.request && (shown || (by.supersedes && by.is_under_way(op.invoked)))
+        by.request != op.request && (shown || (by.supersedes && by.is_in_flight(op.invoked)))
     }
 
     /// Returns the dots of the tombstones that may have replaced an expired attempt at this write before any client saw the attempt. The
     /// dot of such an attempt is unknown, so a client that saw the tombstone counts as having seen the write.
     fn burials_of(&self, op: &PutOp) -> &BTreeSet<Dot> {
-        let is_one = self.may_be_buried(op) && self.dots(op.request).len() < op.attempts.len();
-        self.burials.get(&op.key).filter(|_| is_one).unwrap_or(&NONE)
+        let has_unseen_attempt = self.may_be_buried(op) && self.dots(op.request).len() < op.attempts.len();
+        self.burials.get(&op.key).filter(|_| has_unseen_attempt).unwrap_or(&NONE)
     }
 
     /// Whether a node may have replaced the write by a tombstone, because its value expired.
     fn may_be_buried(&self, op: &PutOp) -> bool {
-        self.buries && op.is_mortal()
+        self.buries && op.has_ttl()
     }
 
     /// Whether a sibling is a tombstone that no client wrote.
     fn is_burial(&self, key: &Key, sibling: &Sibling) -> bool {
-        let is_known = self.of_key(key).iter().any(|op| op.request == sibling.request);
+        let is_known = self.for_key(key).iter().any(|op| op.request == sibling.request);
         self.buries && sibling.content == Content::Tombstone && !is_known
     }
 
@@ -132,16 +132,16 @@ impl<'a> Writes<'a> {
     fn may_know(&self, record: &Record, op: &PutOp) -> bool {
         let known = record.sibling_of(op.request).is_some()
             || self.dots(op.request).iter().any(|&dot| record.clock.covers(dot));
-        let replaced = || self.of_key(&op.key).iter().any(|by| self.may_replace(by, op));
+        let replaced = || self.for_key(&op.key).iter().any(|by| self.may_replace(by, op));
         known || op.is_delete() || self.may_be_buried(op) || replaced()
     }
 }
 
 /// Whether `op` was acknowledged and has permanently replaced this dot, judging by its request and response.
 fn replaced_by(op: &PutOp, dot: Dot) -> bool {
-    let told = op.done.as_ref().filter(|_| op.supersedes);
-    let of_answer = told.is_some_and(|done| done.clock.covers(dot) && dot != done.dot);
-    op.outcome == Outcome::Applied && (of_answer || op.sent.as_ref().is_some_and(|sent| sent.covers(dot)))
+    let response = op.done.as_ref().filter(|_| op.supersedes);
+    let in_response = response.is_some_and(|done| done.clock.covers(dot) && dot != done.dot);
+    op.outcome == Outcome::Applied && (in_response || op.sent.as_ref().is_some_and(|sent| sent.covers(dot)))
 }
 
 static NONE: BTreeSet<Dot> = BTreeSet::new();

@@ -176,7 +176,7 @@ struct Run {
 }
 
 fn main() -> ExitCode {
-    tripwire::lay();
+    tripwire::install();
     #[cfg(planted)]
     if let Err(what) = gramme_sim::harness::planted::plant_what_is_asked_for() {
         eprintln!("{what}");
@@ -185,7 +185,7 @@ fn main() -> ExitCode {
     let good = match Cli::parse().command {
         Command::Run(run) => run_many(&run),
         Command::One { seed, scenario, log } => match plan_of(scenario.as_deref(), seed) {
-            Some((plan, also)) => run_one(&plan, also, log),
+            Some((plan, extra_check)) => run_one(&plan, extra_check, log),
             None => false,
         },
         Command::Scenario { id, seeds, first, threads } => {
@@ -241,7 +241,7 @@ fn show_placement(points: &[placement::Point], json: bool, out: Option<&Path>) -
     if out.is_some_and(|path| !draw(path, &placement::svg(points))) {
         return false;
     }
-    let off = placement::off(points);
+    let off = placement::outliers(points);
     for (strategy, metadata) in &off {
         let tolerance = placement::TOLERANCE;
         eprintln!("strategy {strategy} at {metadata} is more than {tolerance} off the paper's figure");
@@ -265,14 +265,14 @@ fn run_many(run: &Run) -> bool {
     let count = run.seeds.unwrap_or(unbounded);
     let seeds = Seeds { first: run.first, count, threads: run.threads, until_failure: false };
     let stop = || limit.is_some_and(|limit| began.elapsed() >= limit);
-    let told = AtomicUsize::new(0);
+    let reported = AtomicUsize::new(0);
     let progress = |so_far: &Outcome| {
         let (runs, failed) = (so_far.runs, so_far.failed.len());
         if run.json {
             return;
         }
         // Print each failure at once, so that it can be investigated while the batch continues.
-        if told.swap(failed, Ordering::Relaxed) < failed
+        if reported.swap(failed, Ordering::Relaxed) < failed
             && let Some(Failed { seed, violations }) = so_far.failed.last()
         {
             eprintln!("\rseed {seed}: {}: {}", violations[0].rule, violations[0].text);
@@ -285,7 +285,7 @@ fn run_many(run: &Run) -> bool {
     let wall = began.elapsed().as_secs_f64() * run.threads as f64;
     let cpu_minutes = cpu_seconds().unwrap_or(wall).max(1e-3) / 60.0;
     let rate = outcome.runs as f64 / cpu_minutes;
-    let (asked, answered) = outcome.operations;
+    let (operations, succeeded) = outcome.operations;
     if run.json {
         let failed: Vec<_> = outcome
             .failed
@@ -298,7 +298,7 @@ fn run_many(run: &Run) -> bool {
             .collect();
         let text = json!({
             "runs": outcome.runs, "failed": failed, "vacuous": outcome.vacuous.len(), "runs_per_cpu_minute": rate as u64,
-            "operations": asked, "answered": answered, "polls_most": outcome.most.0, "events_most": outcome.most.1,
+            "operations": operations, "answered": succeeded, "polls_most": outcome.most.0, "events_most": outcome.most.1,
             "missing": outcome.missing(), "counts": outcome.counts, "good": outcome.is_good(),
         });
         println!("{text}");
@@ -312,34 +312,37 @@ fn run_many(run: &Run) -> bool {
         outcome.vacuous.len()
     );
     println!(
-        "{asked} operations, {:.1} % answered as asked; at most {} polls and {} events in one run",
-        answered as f64 * 100.0 / (asked as f64).max(1.0),
+        "{operations} operations, {:.1} % answered as asked; at most {} polls and {} events in one run",
+        succeeded as f64 * 100.0 / (operations as f64).max(1.0),
         outcome.most.0,
         outcome.most.1
     );
-    for (what, count) in &outcome.counts {
-        println!("  {count:>12} {what}");
+    for (event, count) in &outcome.counts {
+        println!("  {count:>12} {event}");
     }
-    for what in outcome.missing() {
-        println!("never seen: {what}");
+    for event in outcome.missing() {
+        println!("never seen: {event}");
     }
     if outcome.is_vacuous() {
-        for (seed, why) in outcome.vacuous.iter().take(10) {
-            println!("seed {seed} proves too little: {why}");
+        for (seed, reason) in outcome.vacuous.iter().take(10) {
+            println!("seed {seed} proves too little: {reason}");
         }
     }
     for failed in outcome.failed.iter().take(20) {
         for violation in failed.violations.iter().take(3) {
             println!("seed {}: {}: {}", failed.seed, violation.rule, violation.text);
         }
-        println!("  options: {}", serde_json::to_string(&Plan::of(failed.seed).knobs).unwrap_or_default());
-        println!("  again: {AGAIN} --seed {} --log", failed.seed);
+        println!(
+            "  options: {}",
+            serde_json::to_string(&Plan::from_seed(failed.seed).knobs).unwrap_or_default()
+        );
+        println!("  again: {RERUN_COMMAND} --seed {} --log", failed.seed);
     }
     outcome.is_good()
 }
 
 /// The command that repeats a run.
-const AGAIN: &str = "cargo run -p gramme-sim --release -- one";
+const RERUN_COMMAND: &str = "cargo run -p gramme-sim --release -- one";
 
 /// Returns the CPU time that this process has used, in seconds, if the system reports it.
 fn cpu_seconds() -> Option<f64> {
@@ -355,10 +358,10 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the plan of a seed, and the additional checker of its scenario. Prints an error if there is no such
 /// scenario.
-fn plan_of(scenario: Option<&str>, seed: u64) -> Option<(Plan, Also)> {
-    let Some(id) = scenario else { return Some((Plan::of(seed), batch::DRAWN.also)) };
-    match Scenario::of(id) {
-        Some(scenario) => Some((scenario.plan(seed), scenario.also)),
+fn plan_of(scenario: Option<&str>, seed: u64) -> Option<(Plan, ExtraCheck)> {
+    let Some(id) = scenario else { return Some((Plan::from_seed(seed), batch::RANDOM.extra_check)) };
+    match Scenario::find(id) {
+        Some(scenario) => Some((scenario.plan(seed), scenario.extra_check)),
         None => {
             eprintln!("there is no scenario {id}: `gramme-sim scenario` lists them");
             None
@@ -383,23 +386,23 @@ fn run_scenarios(id: Option<&str>, seeds: Seeds) -> bool {
 
 fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
     let plan = |seed| scenario.plan(seed);
-    let kind = Kind { plan: &plan, also: scenario.also };
+    let kind = Kind { plan: &plan, extra_check: scenario.extra_check };
     let outcome = batch::run_kind(kind, seeds, || false, |_| {});
     let unseen: Vec<&str> =
-        scenario.must.iter().copied().filter(|what| !outcome.counts.contains_key(what)).collect();
+        scenario.must_cover.iter().copied().filter(|event| !outcome.counts.contains_key(event)).collect();
     let unseen = if outcome.runs < scenarios::BATCH { Vec::new() } else { unseen };
-    let (asked, answered) = outcome.operations;
+    let (operations, succeeded) = outcome.operations;
     println!(
         "{:<10} {} runs, {} failed, {} prove too little, {:.1} % answered, converged in {} ms at most, {} events at most",
         scenario.id,
         outcome.runs,
         outcome.failed.len(),
         outcome.vacuous.len(),
-        answered as f64 * 100.0 / (asked as f64).max(1.0),
+        succeeded as f64 * 100.0 / (operations as f64).max(1.0),
         outcome.slowest_ms,
         outcome.most.1
     );
-    unseen.iter().for_each(|what| println!("  never seen: {what}"));
+    unseen.iter().for_each(|event| println!("  never seen: {event}"));
     if let Some((event, per_thousand)) = scenario.rare {
         let count = outcome.counts.get(event).unwrap_or(&0);
         println!("  {event}: {count} times; allowed in a thousand runs: {per_thousand}");
@@ -408,32 +411,32 @@ fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
         let violation = &failed.violations[0];
         println!("  seed {}: {}: {}", failed.seed, violation.rule, violation.text);
         let (id, seed) = (scenario.id, failed.seed);
-        println!("  again: {AGAIN} --scenario {id} --seed {seed} --log");
+        println!("  again: {RERUN_COMMAND} --scenario {id} --seed {seed} --log");
     }
     let is_rare = scenario.too_frequent(outcome.runs, &outcome.counts).is_none();
     outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty() && is_rare
 }
 
 /// An additional checker for the runs of a scenario.
-type Also = fn(&Evidence, &Facts) -> Vec<Violation>;
+type ExtraCheck = fn(&Evidence, &Facts) -> Vec<Violation>;
 
-fn run_one(plan: &Plan, also: Also, log: bool) -> bool {
+fn run_one(plan: &Plan, extra_check: ExtraCheck, log: bool) -> bool {
     println!("{}", serde_json::to_string(&plan.knobs).unwrap_or_default());
     for timed in &plan.faults {
         println!("{:>7} ms {:?}", timed.at_ms, timed.fault);
     }
     let trace = if log { Trace::Print } else { Trace::Off };
-    let verdict = batch::one_and(plan, trace, also);
-    let (asked, answered) = verdict.operations;
+    let verdict = batch::run_one_with(plan, trace, extra_check);
+    let (operations, succeeded) = verdict.operations;
     println!(
-        "{answered} of {asked} operations answered as asked; {} polls, {} events; hash {:x}",
+        "{succeeded} of {operations} operations answered as asked; {} polls, {} events; hash {:x}",
         verdict.polls, verdict.events, verdict.digest
     );
-    for (what, count) in &verdict.counts {
-        println!("  {count:>8} {what}");
+    for (event, count) in &verdict.counts {
+        println!("  {count:>8} {event}");
     }
-    if let Some(why) = &verdict.vacuous {
-        println!("proves too little: {why}");
+    if let Some(reason) = &verdict.vacuous {
+        println!("proves too little: {reason}");
     }
     verdict.story.iter().for_each(|line| println!("{line}"));
     for violation in &verdict.violations {
@@ -453,11 +456,11 @@ fn check_determinism(first: u64, seeds: u64) -> bool {
 }
 
 fn shrink_one(plan: &Plan, budget: u64, keep: Option<PathBuf>, note: String) -> bool {
-    let say = |plan: &Plan, runs: u64| {
+    let progress = |plan: &Plan, runs: u64| {
         let steps: usize = plan.clients.iter().map(Vec::len).sum();
         eprintln!("{runs} runs: {} faults, {steps} steps", plan.faults.len());
     };
-    let Some(shrunk) = shrink::shrink(plan, budget, say) else {
+    let Some(shrunk) = shrink::shrink(plan, budget, progress) else {
         println!("this plan breaks no rule");
         return false;
     };
@@ -496,7 +499,7 @@ fn replay(files: Vec<PathBuf>, orders: u64, log: bool) -> bool {
     let mut good = true;
     for (path, regression) in kept {
         if log {
-            good &= run_one(&regression.plan, batch::DRAWN.also, true);
+            good &= run_one(&regression.plan, batch::RANDOM.extra_check, true);
             continue;
         }
         match regression.replay(orders) {

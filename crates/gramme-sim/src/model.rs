@@ -108,7 +108,7 @@ impl AddAssign for Tally {
 
 /// An invariant that a walk checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Promise {
+pub enum Invariant {
     /// At the end, every acknowledged write is stored, or is in the causal past of a write that is stored.
     NoLoss,
     /// A write that an acknowledged write has overwritten never becomes visible again.
@@ -138,9 +138,9 @@ pub enum Promise {
 pub struct Violation {
     pub seed: u64,
     pub steps: usize,
-    pub promise: Promise,
+    pub invariant: Invariant,
     /// The key, the write and the node.
-    pub what: String,
+    pub detail: String,
 }
 
 impl fmt::Display for Violation {
@@ -148,7 +148,7 @@ impl fmt::Display for Violation {
         write!(
             f,
             "{:?} broken: {} (seed {}, {} steps; again: gramme-sim walk --runs 1 --first-seed {} --steps {} --trace)",
-            self.promise, self.what, self.seed, self.steps, self.seed, self.steps
+            self.invariant, self.detail, self.seed, self.steps, self.seed, self.steps
         )
     }
 }
@@ -164,7 +164,7 @@ pub struct Report {
     /// How often each event happened in all walks together.
     pub tally: Tally,
     /// How many walks broke each invariant.
-    pub broken: BTreeMap<Promise, u64>,
+    pub broken: BTreeMap<Invariant, u64>,
     /// The first violations, at most `SHOWN_MAX`.
     pub first: Vec<Violation>,
     /// The seed of the first walk that broke no invariant but triggered the tripwire, so that a node took a new incarnation.
@@ -185,9 +185,9 @@ pub fn walk(seed: u64, steps: usize, options: Options) -> Result<Tally, Violatio
 
 /// Like [`walk`], but also describes every step, for debugging.
 pub fn trace(seed: u64, steps: usize, options: Options) -> (Result<Tally, Violation>, Vec<String>) {
-    let mut told = Vec::new();
-    let outcome = step::walk(seed, steps, options, Some(&mut told));
-    (outcome, told)
+    let mut lines = Vec::new();
+    let outcome = step::walk(seed, steps, options, Some(&mut lines));
+    (outcome, lines)
 }
 
 /// Runs `runs` walks with consecutive seeds from `first_seed`, and continues after violations.
@@ -200,7 +200,7 @@ pub fn campaign(first_seed: u64, runs: u64, steps: usize, options: Options) -> R
                 report.tripped = report.tripped.or((tally.trips > 0).then_some(seed));
             }
             Err(violation) => {
-                *report.broken.entry(violation.promise).or_default() += 1;
+                *report.broken.entry(violation.invariant).or_default() += 1;
                 if report.first.len() < SHOWN_MAX {
                     report.first.push(violation);
                 }

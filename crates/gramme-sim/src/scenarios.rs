@@ -12,8 +12,8 @@ use crate::check::evidence::{Evidence, Violation};
 use crate::harness::course::Facts;
 use crate::harness::run::Plan;
 use crate::scenarios::faults::Script;
-use crate::workload::nemesis::{Fault, Timed};
-use crate::workload::options::{Class, Healer, Knobs};
+use crate::workload::nemesis::{Fault, TimedFault};
+use crate::workload::options::{FaultClass, Healer, RunOptions};
 use crate::workload::{self, Action, Mix, Step};
 use crate::world::rng::Rng;
 use gramme_core::Outcome;
@@ -25,14 +25,14 @@ pub struct Scenario {
     /// What happens, in one line.
     pub about: &'static str,
     /// Sets the options that the scenario fixes.
-    pub set: fn(&mut Knobs, &mut Rng),
+    pub set: fn(&mut RunOptions, &mut Rng),
     pub faults: fn(&mut Script),
     /// Adjusts the randomly generated steps of the clients.
-    pub shape: fn(&Knobs, &mut Vec<Vec<Step>>),
+    pub shape: fn(&RunOptions, &mut Vec<Vec<Step>>),
     /// An additional checker for the runs of the scenario.
-    pub also: fn(&Evidence, &Facts) -> Vec<Violation>,
+    pub extra_check: fn(&Evidence, &Facts) -> Vec<Violation>,
     /// The events that a batch of [`BATCH`] or more runs must cover to prove anything.
-    pub must: &'static [&'static str],
+    pub must_cover: &'static [&'static str],
     /// An event that the guarantees allow but that must be rare, and how often it may happen in a thousand runs.
     pub rare: Option<(&'static str, u64)>,
 }
@@ -42,7 +42,7 @@ pub const BATCH: u64 = 20;
 
 impl Scenario {
     /// Returns the scenario with this id, in upper or lower case.
-    pub fn of(id: &str) -> Option<Scenario> {
+    pub fn find(id: &str) -> Option<Scenario> {
         ALL.into_iter().find(|scenario| scenario.id.eq_ignore_ascii_case(id))
     }
 
@@ -50,7 +50,7 @@ impl Scenario {
     pub fn family(id: &str) -> Vec<Scenario> {
         let is_member =
             |scenario: &Scenario| scenario.id.split_once('-').is_some_and(|(family, _)| family == id);
-        Scenario::of(id)
+        Scenario::find(id)
             .map_or_else(|| ALL.into_iter().filter(is_member).collect(), |scenario| vec![scenario])
     }
 
@@ -62,32 +62,33 @@ impl Scenario {
     }
 
     pub fn plan(&self, seed: u64) -> Plan {
-        let mut knobs = Knobs::draw(seed);
+        let mut options = RunOptions::draw(seed);
         let rng = &mut Rng::stream(seed, "scenario knobs", 0);
-        standard(&mut knobs);
-        (self.set)(&mut knobs, rng);
-        let mut script = Script::new(seed, &knobs);
+        standard(&mut options);
+        (self.set)(&mut options, rng);
+        let mut script = Script::new(seed, &options);
         (self.faults)(&mut script);
         let faults = script.finish();
-        let mut clients = workload::draw(seed, &knobs);
-        (self.shape)(&knobs, &mut clients);
-        let wild = |timed: &Timed| matches!(timed.fault, Fault::ClockJump { by_ms, .. } if by_ms > DAY_MS);
-        if faults.iter().any(wild) {
-            clients.iter_mut().flatten().for_each(immortal);
+        let mut clients = workload::draw(seed, &options);
+        (self.shape)(&options, &mut clients);
+        let is_large_jump =
+            |timed: &TimedFault| matches!(timed.fault, Fault::ClockJump { by_ms, .. } if by_ms > DAY_MS);
+        if faults.iter().any(is_large_jump) {
+            clients.iter_mut().flatten().for_each(remove_ttl);
         }
-        Plan { seed, schedule: seed, faults, clients, knobs }
+        Plan { seed, schedule: seed, faults, clients, knobs: options }
     }
 }
 
 /// Removes the TTL of a value, because its expiry is unpredictable when clocks jump by weeks.
-fn immortal(step: &mut Step) {
+fn remove_ttl(step: &mut Step) {
     if let Action::Put { ttl_ms, .. } = &mut step.action {
         *ttl_ms = 0;
     }
 }
 
 /// Resets a step's R and W to the defaults, because a client that requires all homes would wait for the slowest.
-fn undemanding(step: &mut Step) {
+fn default_quorums(step: &mut Step) {
     match &mut step.action {
         Action::Get { r, pr } => (*r, *pr) = (0, 0),
         Action::Put { w, pw, .. } => (*w, *pw) = (0, 0),
@@ -96,16 +97,16 @@ fn undemanding(step: &mut Step) {
 }
 
 /// Sets the usual cluster of a scenario: five nodes, three zones, N=3, R=W=2, and ordinary latencies.
-fn standard(knobs: &mut Knobs) {
-    (knobs.hosts, knobs.zones, knobs.n, knobs.r, knobs.w) = (5, 3, 3, 0, 0);
-    knobs.wall_offset_ms = (0..5).map(|host| host * 3).collect();
-    knobs.drift_ppm = (0..5).map(|host| 50 * host - 100).collect();
-    knobs.classes = vec![Class::Crash];
-    knobs.siblings_max = 100;
-    knobs.length_ms = 6_000;
-    knobs.clients = 4;
-    knobs.healer = Healer::Exchange;
-    (knobs.spares, knobs.loses_node, knobs.lost_return) = (0, false, false);
+fn standard(options: &mut RunOptions) {
+    (options.hosts, options.zones, options.n, options.r, options.w) = (5, 3, 3, 0, 0);
+    options.wall_offset_ms = (0..5).map(|host| host * 3).collect();
+    options.drift_ppm = (0..5).map(|host| 50 * host - 100).collect();
+    options.classes = vec![FaultClass::Crash];
+    options.siblings_max = 100;
+    options.length_ms = 6_000;
+    options.clients = 4;
+    options.healer = Healer::Exchange;
+    (options.spares, options.loses_node, options.lost_return) = (0, false, false);
 }
 
 const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)) -> Scenario {
@@ -115,8 +116,8 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
         set: |_, _| {},
         faults,
         shape: |_, _| {},
-        also: |_, _| Vec::new(),
-        must: &[],
+        extra_check: |_, _| Vec::new(),
+        must_cover: &[],
         rare: None,
     }
 }
@@ -146,16 +147,12 @@ pub const ALL: [Scenario; 52] = [
         }
     }),
     Scenario {
-        set: |knobs, _| knobs.linger_ms = LATE_MS,
-        ..scenario(
-            "D2",
-            "frames are lost, duplicated and reordered, and some are twenty minutes late",
-            |s| {
-                s.at(BEGIN_MS, Fault::Loss { permille: 100 });
-                s.at(BEGIN_MS, Fault::Duplicate { permille: 300 });
-                s.at(BEGIN_MS, Fault::Hold { permille: 20, up_to_ms: LATE_MS });
-            },
-        )
+        set: |options, _| options.linger_ms = LATE_MS,
+        ..scenario("D2", "frames are lost, duplicated and reordered, and some are twenty minutes late", |s| {
+            s.at(BEGIN_MS, Fault::Loss { permille: 100 });
+            s.at(BEGIN_MS, Fault::Duplicate { permille: 300 });
+            s.at(BEGIN_MS, Fault::Hold { permille: 20, up_to_ms: LATE_MS });
+        })
     },
     scenario("D3", "any subset of the nodes loses power, the whole cluster among them", |s| {
         let mut at = BEGIN_MS;
@@ -172,8 +169,8 @@ pub const ALL: [Scenario; 52] = [
         }
     }),
     Scenario {
-        set: |knobs, _| (knobs.classes, knobs.healer) = (vec![Class::Wipe], Healer::Exchange),
-        must: &["wiped", "refilled"],
+        set: |options, _| (options.classes, options.healer) = (vec![FaultClass::Wipe], Healer::Exchange),
+        must_cover: &["wiped", "refilled"],
         ..scenario("D4", "one directory is emptied while clients write", |s| {
             let host = s.host();
             let span = s.span(1_000, 4_000, 900);
@@ -182,8 +179,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| (knobs.classes, knobs.healer) = (vec![Class::Wipe], Healer::Exchange),
-        must: &["restored", "mistrusted", "refilled"],
+        set: |options, _| (options.classes, options.healer) = (vec![FaultClass::Wipe], Healer::Exchange),
+        must_cover: &["restored", "mistrusted", "refilled"],
         ..scenario(
             "D5",
             "one directory is replaced by an old copy of itself, sometimes three weeks old",
@@ -205,8 +202,8 @@ pub const ALL: [Scenario; 52] = [
     },
     Scenario {
         // Switches the cache off, because reads of cached records do not reach the disk.
-        set: |knobs, _| knobs.cache_bytes = 0,
-        must: &["read repair"],
+        set: |options, _| options.cache_bytes = 0,
+        must_cover: &["read repair"],
         ..scenario("D6", "reads of one disk fail their checksums", |s| {
             let host = s.host();
             let permille = s.rng.pick(&[200, 500, 1000]);
@@ -216,11 +213,11 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| {
-            knobs.classes = vec![Class::SilentLoss];
-            (knobs.audit_ms, knobs.scrub_ms) = (2_500, 30_000);
+        set: |options, _| {
+            options.classes = vec![FaultClass::SilentLoss];
+            (options.audit_ms, options.scrub_ms) = (2_500, 30_000);
         },
-        must: &["lost in silence", "tree mismatch", "audit repaired"],
+        must_cover: &["lost in silence", "tree mismatch", "audit repaired"],
         ..scenario("D7", "one key of one home is gone without a trace", |s| {
             let host = s.host();
             let at = s.rng.between(2_500, s.length_ms);
@@ -240,7 +237,7 @@ pub const ALL: [Scenario; 52] = [
         }
     }),
     Scenario {
-        set: |knobs, _| knobs.mix = Mix::Churn,
+        set: |options, _| options.mix = Mix::Churn,
         ..scenario("D10", "a node is down for three weeks while keys are deleted and recreated", |s| {
             let host = s.host();
             s.at(1_200, Fault::PowerOff { host });
@@ -252,8 +249,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| knobs.mix = Mix::Churn,
-        must: &["hint stored"],
+        set: |options, _| options.mix = Mix::Churn,
+        must_cover: &["hint stored"],
         ..scenario("D11", "a fallback with hints is cut off until everyone else has moved on", |s| {
             let (home, fallback) = s.pair();
             s.down(BEGIN_MS..1_800, home);
@@ -261,8 +258,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| knobs.healer = Healer::Exchange,
-        must: &["pull broken", "pull whole"],
+        set: |options, _| options.healer = Healer::Exchange,
+        must_cover: &["pull broken", "pull whole"],
         ..scenario("D12", "links break all the time while nodes catch up", |s| {
             let host = s.host();
             s.down(BEGIN_MS..2_000, host);
@@ -276,8 +273,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| (knobs.mix, knobs.keys) = (Mix::Churn, 1),
-        must: &["hint stored"],
+        set: |options, _| (options.mix, options.keys) = (Mix::Churn, 1),
+        must_cover: &["hint stored"],
         ..scenario(
             "D13",
             "a delete reaches two homes and a fallback, the key is recreated, the fallback returns",
@@ -295,8 +292,8 @@ pub const ALL: [Scenario; 52] = [
     ring::D18,
     ring::D18_LEFT,
     Scenario {
-        set: |knobs, _| (knobs.keys, knobs.hot_percent) = (2, 60),
-        must: &["hint stored", "forwarded"],
+        set: |options, _| (options.keys, options.hot_percent) = (2, 60),
+        must_cover: &["hint stored", "forwarded"],
         ..scenario("D19", "hot keys while homes leave and return in a loop", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
@@ -309,8 +306,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| (knobs.attempt_ms, knobs.mix) = (150, Mix::Blind),
-        must: &["retry adopted"],
+        set: |options, _| (options.attempt_ms, options.mix) = (150, Mix::Blind),
+        must_cover: &["retry adopted"],
         ..scenario("D20", "acknowledgements are lost and clients try again elsewhere", |s| {
             s.at(BEGIN_MS, Fault::Slower { by: 5 });
             let mut at = BEGIN_MS;
@@ -323,8 +320,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| (knobs.w, knobs.mix) = (3, Mix::Roaming),
-        must: &["put failed"],
+        set: |options, _| (options.w, options.mix) = (3, Mix::Roaming),
+        must_cover: &["put failed"],
         ..scenario("D21", "W cannot be reached for a long time; partial writes surface later", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
@@ -336,8 +333,8 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| knobs.mix = Mix::Roaming,
-        must: &["session waited"],
+        set: |options, _| options.mix = Mix::Roaming,
+        must_cover: &["session waited"],
         ..scenario("D22", "clients change nodes at every step and pass their tokens", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
@@ -357,8 +354,8 @@ pub const ALL: [Scenario; 52] = [
     },
     load::D23,
     Scenario {
-        also: |evidence, _| answered_at_least(evidence, 80),
-        must: &["hint stored"],
+        extra_check: |evidence, _| acknowledged_at_least(evidence, 80),
+        must_cover: &["hint stored"],
         ..scenario("D24", "a zone is gone, then two zones flap", |s| {
             let gone = s.zone(2);
             s.cut_off(BEGIN_MS..2_500, &gone, false);
@@ -373,25 +370,21 @@ pub const ALL: [Scenario; 52] = [
         })
     },
     Scenario {
-        set: |knobs, _| (knobs.mix, knobs.attempt_ms) = (Mix::Blind, 150),
-        must: &["thawed", "retry adopted"],
-        ..scenario(
-            "riak-2A9",
-            "coordinators are frozen in the middle of blind writes",
-            |s| {
-                let mut at = BEGIN_MS;
-                while at < s.length_ms {
-                    let host = s.host();
-                    let lasts = s.rng.between(550, 1_600);
-                    s.frozen(at..at + lasts, host);
-                    at += lasts + s.rng.between(50, 400);
-                }
-            },
-        )
+        set: |options, _| (options.mix, options.attempt_ms) = (Mix::Blind, 150),
+        must_cover: &["thawed", "retry adopted"],
+        ..scenario("riak-2A9", "coordinators are frozen in the middle of blind writes", |s| {
+            let mut at = BEGIN_MS;
+            while at < s.length_ms {
+                let host = s.host();
+                let lasts = s.rng.between(550, 1_600);
+                s.frozen(at..at + lasts, host);
+                at += lasts + s.rng.between(50, 400);
+            }
+        })
     },
     Scenario {
-        set: |knobs, _| (knobs.classes, knobs.healer) = (vec![Class::Wipe], Healer::Exchange),
-        must: &["hint stored", "wiped", "refilled"],
+        set: |options, _| (options.classes, options.healer) = (vec![FaultClass::Wipe], Healer::Exchange),
+        must_cover: &["hint stored", "wiped", "refilled"],
         ..scenario("riak-2C21", "the first home to come back takes all hints and loses its disk", |s| {
             let homes: Vec<usize> = (0..s.zones()).map(|zone| s.one_of(zone)).collect();
             let back_ms = s.rng.between(1_500, 2_500);
@@ -432,7 +425,7 @@ pub const ALL: [Scenario; 52] = [
 ];
 
 /// Returns a violation unless at least `percent` % of the clients' writes were acknowledged.
-fn answered_at_least(evidence: &Evidence, percent: usize) -> Vec<Violation> {
+fn acknowledged_at_least(evidence: &Evidence, percent: usize) -> Vec<Violation> {
     let puts = &evidence.history.puts;
     let acknowledged = puts.iter().filter(|op| op.outcome == Outcome::Applied).count();
     if acknowledged * 100 >= puts.len() * percent {

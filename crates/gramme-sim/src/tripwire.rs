@@ -11,7 +11,7 @@ use std::backtrace::Backtrace;
 use std::ffi::{c_char, c_int, c_long, c_uint, c_void};
 
 /// Does nothing; calling it keeps this module, and so its symbols, in the binary.
-pub(crate) fn lay() {}
+pub(crate) fn install() {}
 
 /// Reports the caller if the thread is running simulated code. The tripwire is disarmed during the report, which may open files and read
 /// clocks.
@@ -93,19 +93,24 @@ extern "C" fn clock_gettime(clock: c_int, time: *mut c_void) -> c_int {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn nanosleep(span: *const c_void, left: *mut c_void) -> c_int {
+extern "C" fn nanosleep(span: *const c_void, remaining: *mut c_void) -> c_int {
     touched("nanosleep");
     // SAFETY: the caller's arguments, as nanosleep(2) takes them.
-    unsafe { syscall(number::NANOSLEEP, span, left) as c_int }
+    unsafe { syscall(number::NANOSLEEP, span, remaining) as c_int }
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn clock_nanosleep(clock: c_int, flags: c_int, span: *const c_void, left: *mut c_void) -> c_int {
+extern "C" fn clock_nanosleep(
+    clock: c_int,
+    flags: c_int,
+    span: *const c_void,
+    remaining: *mut c_void,
+) -> c_int {
     touched("clock_nanosleep");
     // SAFETY: the caller's arguments, as clock_nanosleep(2) takes them. The function must return the number of an
     // error, but `syscall` returns -1 for every error, so this returns 1. That is enough for a caller that tries
     // again.
-    unsafe { -(syscall(number::CLOCK_NANOSLEEP, clock, flags, span, left) as c_int) }
+    unsafe { -(syscall(number::CLOCK_NANOSLEEP, clock, flags, span, remaining) as c_int) }
 }
 
 #[unsafe(no_mangle)]

@@ -15,7 +15,7 @@ pub mod queue;
 pub mod redis;
 pub mod watcher;
 
-use crate::workload::options::Knobs;
+use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ pub enum Action {
     /// Writes a value.
     Put {
         /// The context that the client sends.
-        with: With,
+        with: ContextSource,
         /// W: how many nodes must have the write; 0 uses the setting of the run.
         w: u8,
         /// How many of these nodes must be homes.
@@ -61,7 +61,7 @@ pub enum Action {
     },
     Delete {
         /// The context that the client sends.
-        with: With,
+        with: ContextSource,
     },
     /// Lists the keys of the key's partition, page by page.
     List {
@@ -88,7 +88,7 @@ pub enum Expected {
 
 /// The context that a client sends with a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum With {
+pub enum ContextSource {
     /// No context.
     Nothing,
     /// The context of the client's last read or write of the key; none if there was none.
@@ -111,40 +111,40 @@ pub enum Mix {
 }
 
 /// Returns the buckets and keys of a run.
-pub fn keys(knobs: &Knobs) -> Vec<(&'static str, String)> {
-    let of = |bucket: &'static str| (0..knobs.keys).map(move |k| (bucket, format!("key-{k}")));
-    of(SIBLINGS).chain(of(LWW)).chain(of(OWN)).collect()
+pub fn keys(options: &RunOptions) -> Vec<(&'static str, String)> {
+    let keys_in = |bucket: &'static str| (0..options.keys).map(move |k| (bucket, format!("key-{k}")));
+    keys_in(SIBLINGS).chain(keys_in(LWW)).chain(keys_in(OWN)).collect()
 }
 
-pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Vec<Step>> {
-    (0..knobs.clients)
+pub fn draw(seed: u64, options: &RunOptions) -> Vec<Vec<Step>> {
+    (0..options.clients)
         .map(|client| {
             let mut rng = Rng::stream(seed, "workload", client as u64);
             let mut more = Rng::stream(seed, "more workload", client as u64);
             let mut at_ms = BEGIN_MS;
             let mut steps = Vec::new();
-            while at_ms < knobs.length_ms && steps.len() < knobs.steps_max() {
-                let mut step = step(&mut rng, knobs, at_ms);
-                enrich(&mut more, knobs, &mut step);
+            while at_ms < options.length_ms && steps.len() < options.steps_max() {
+                let mut step = step(&mut rng, options, at_ms);
+                enrich(&mut more, options, &mut step);
                 steps.push(step);
-                at_ms += rng.spread(knobs.think_ms) + TYPICAL_MS;
+                at_ms += rng.spread(options.think_ms) + TYPICAL_MS;
             }
             steps
         })
         .collect()
 }
 
-fn step(rng: &mut Rng, knobs: &Knobs, at_ms: u64) -> Step {
-    let n = knobs.n as u64;
-    let hot = rng.chance(knobs.hot_percent * 10);
+fn step(rng: &mut Rng, options: &RunOptions, at_ms: u64) -> Step {
+    let n = options.n as u64;
+    let hot = rng.chance(options.hot_percent * 10);
     let bucket = rng.pick(&[0, 0, 0, 1, 1, 2]);
-    let key = bucket * knobs.keys + if hot { 0 } else { rng.index(knobs.keys) };
+    let key = bucket * options.keys + if hot { 0 } else { rng.index(options.keys) };
     let strict = rng.chance(300);
     let level = |rng: &mut Rng, least: u64| if strict { rng.between(least.min(n), n) as u8 } else { 0 };
-    let w_least = if knobs.loses() { 2 } else { 1 };
+    let w_least = if options.may_lose_data() { 2 } else { 1 };
     // A random number from 0 to 19 chooses the kind of step. These are the exclusive upper bounds for a read, a session read, a put and a
     // delete. The rest are listings.
-    let [gets, sessions, puts, deletes] = match knobs.mix {
+    let [gets, sessions, puts, deletes] = match options.mix {
         Mix::Ordinary => [5, 7, 16, 18],
         Mix::Churn => [4, 6, 13, 19],
         Mix::Roaming => [2, 11, 18, 20],
@@ -158,33 +158,36 @@ fn step(rng: &mut Rng, knobs: &Knobs, at_ms: u64) -> Step {
         dice if dice < sessions => Action::SessionGet,
         dice if dice < puts => {
             let w = level(rng, w_least);
-            let with = match knobs.mix {
-                Mix::Roaming => With::Held,
-                Mix::Blind => With::Nothing,
-                Mix::Ordinary | Mix::Churn => {
-                    rng.pick(&[With::Fresh, With::Fresh, With::Held, With::Nothing])
-                }
+            let with = match options.mix {
+                Mix::Roaming => ContextSource::Held,
+                Mix::Blind => ContextSource::Nothing,
+                Mix::Ordinary | Mix::Churn => rng.pick(&[
+                    ContextSource::Fresh,
+                    ContextSource::Fresh,
+                    ContextSource::Held,
+                    ContextSource::Nothing,
+                ]),
             };
             let ttl_ms = if rng.chance(50) { TTL_MS } else { 0 };
             Action::Put { with, w, pw: w, ttl_ms, expect: Expected::Anything, buffered: false }
         }
-        dice if dice < deletes => {
-            Action::Delete { with: rng.pick(&[With::Held, With::Fresh, With::Nothing]) }
-        }
+        dice if dice < deletes => Action::Delete {
+            with: rng.pick(&[ContextSource::Held, ContextSource::Fresh, ContextSource::Nothing]),
+        },
         _ => Action::List { keys_max: rng.pick(&[1, 2, 100]), values: rng.chance(500) },
     };
-    Step { at_ms, host: rng.index(knobs.machines()), key, action }
+    Step { at_ms, host: rng.index(options.machines()), key, action }
 }
 
 /// Gives some puts a condition, a time to live or an early acknowledgement, if the run has such puts.
-fn enrich(rng: &mut Rng, knobs: &Knobs, step: &mut Step) {
+fn enrich(rng: &mut Rng, options: &RunOptions, step: &mut Step) {
     let Action::Put { with, expect, ttl_ms, buffered, .. } = &mut step.action else { return };
-    *buffered = knobs.buffered && rng.chance(400);
-    if knobs.buries() && rng.chance(200) {
+    *buffered = options.buffered && rng.chance(400);
+    if options.buries() && rng.chance(200) {
         *ttl_ms = TTL_MS;
     }
-    if knobs.conditions && rng.chance(400) {
-        let tag = if *with == With::Nothing { Expected::Anything } else { Expected::Tag };
+    if options.conditions && rng.chance(400) {
+        let tag = if *with == ContextSource::Nothing { Expected::Anything } else { Expected::Tag };
         *expect = rng.pick(&[Expected::Absent, Expected::Present, tag, tag]);
     }
 }

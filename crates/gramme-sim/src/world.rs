@@ -4,7 +4,7 @@
 //! the next scheduled event and processes that event. Idle time costs no CPU.
 //!
 //! Invariant: everything that happens follows from the seed and from the calls of the driver ([`crate::harness::cluster`] and
-//! [`crate::harness::course`]). The world releases every borrow of its state before it polls or drops a task, or wakes a waker.
+//! [`crate::harness::describe_change`]). The world releases every borrow of its state before it polls or drops a task, or wakes a waker.
 //!
 //! The world does not know what runs on its hosts. The driver starts the nodes, and a node sees the world only through
 //! [`crate::world::env::SimEnv`].
@@ -22,12 +22,12 @@ pub mod net;
 pub mod rng;
 pub mod timer;
 
-use crate::world::agenda::{Agenda, Happening};
+use crate::world::agenda::{Agenda, ScheduledEvent};
 use crate::world::clock::HostClock;
 use crate::world::disk::{Disk, DiskProfile};
 use crate::world::executor::{Executor, Owner, Polled, Ready};
 use crate::world::log::{Log, Trace};
-use crate::world::net::{Consequences, Flight, Later, Net, NetProfile, Told};
+use crate::world::net::{Consequences, Flight, LinkChange, Net, NetEvent, NetProfile};
 use crate::world::rng::Rng;
 use crate::world::timer::Timers;
 use bytes::{Bytes, BytesMut};
@@ -42,7 +42,7 @@ use std::task::Waker;
 
 /// The options of a new world.
 #[derive(Clone, Debug)]
-pub struct Beginning {
+pub struct WorldOptions {
     /// The seed of all random streams but the scheduler's.
     pub seed: u64,
     /// The seed of the scheduler, so that one plan can be run with different orders of polling.
@@ -72,7 +72,7 @@ pub struct World {
     pub(crate) published: RefCell<Vec<String>>,
     /// The setting for keyspace notifications at all nodes.
     pub(crate) notifications: std::cell::Cell<gramme_core::notifications::Notifications>,
-    trouble: RefCell<Option<Trouble>>,
+    fatal_error: RefCell<Option<FatalError>>,
     events: Cell<u64>,
     seed: u64,
     shards: usize,
@@ -82,9 +82,9 @@ pub struct World {
 /// The simulator's stand-in for the server that surrounds a node in production.
 pub trait Server {
     /// Handles a new connection between two hosts: `host` learns which store id the peer remembers for it.
-    fn met(&self, host: usize, peer: usize);
+    fn on_connect(&self, host: usize, peer: usize);
     /// Handles a change of the ring that the node of a host reports.
-    fn ring_is(&self, host: usize, ring: &Ring);
+    fn on_ring_change(&self, host: usize, ring: &Ring);
 }
 
 /// One simulated machine.
@@ -108,12 +108,12 @@ pub(crate) struct Host {
 pub(crate) struct Shard {
     pub(crate) inbox: VecDeque<Event>,
     pub(crate) reader: Option<Waker>,
-    pub(crate) chance: Rng,
+    pub(crate) rng: Rng,
 }
 
 /// An error that ends a run at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct FatalError {
     /// The broken rule: `panic`, `livelock`, `trip-wire` or `codec`.
     pub rule: &'static str,
     pub text: String,
@@ -121,8 +121,8 @@ pub struct Trouble {
 
 impl World {
     /// Returns a world at time 0, in which every host is down.
-    pub fn new(beginning: Beginning) -> Rc<World> {
-        let Beginning { seed, schedule, hosts, shards, net, disk, trace } = beginning;
+    pub fn new(options: WorldOptions) -> Rc<World> {
+        let WorldOptions { seed, schedule, hosts, shards, net, disk, trace } = options;
         let host = |at| Host {
             boot: 0,
             up: false,
@@ -146,7 +146,7 @@ impl World {
             log: RefCell::new(Log::new(trace)),
             published: RefCell::default(),
             notifications: Default::default(),
-            trouble: RefCell::new(None),
+            fatal_error: RefCell::new(None),
             events: Cell::new(0),
             seed,
             server: OnceCell::new(),
@@ -179,8 +179,8 @@ impl World {
     }
 
     /// Returns the error that ended the run, if there was one. After an error the world does nothing more.
-    pub fn trouble(&self) -> Option<Trouble> {
-        self.trouble.borrow().clone()
+    pub fn fatal_error(&self) -> Option<FatalError> {
+        self.fatal_error.borrow().clone()
     }
 
     pub fn spawn(&self, owner: Owner, name: &'static str, task: impl Future<Output = ()> + 'static) {
@@ -203,17 +203,17 @@ impl World {
     /// Calls `work` with the network, and applies the consequences that it returns.
     pub fn with_net(&self, work: impl FnOnce(&mut Net) -> Consequences) {
         let consequences = work(&mut self.net.borrow_mut());
-        self.follow(consequences);
+        self.apply_consequences(consequences);
     }
 
     /// Adds to the log how often network and disk faults took effect.
-    pub fn count_bites(&self) {
+    pub fn count_fault_effects(&self) {
         let mut log = self.log.borrow_mut();
-        let mut note = |bites: &crate::world::net::Bites| {
-            bites.iter().for_each(|(what, many)| log.count_many(what, *many));
+        let mut note = |counts: &crate::world::net::FaultCounts| {
+            counts.iter().for_each(|(event, count)| log.count_many(event, *count));
         };
-        note(&self.net.borrow().bites);
-        self.hosts.borrow().iter().for_each(|host| note(&host.disk.bites));
+        note(&self.net.borrow().fault_counts);
+        self.hosts.borrow().iter().for_each(|host| note(&host.disk.fault_counts));
     }
 
     /// Returns a random latency from one host to another, in nanoseconds. Passing the same host twice means a client and that host.
@@ -222,15 +222,15 @@ impl World {
     }
 
     /// Delivers an event to a shard, unless its host is down or has restarted since `boot`.
-    pub fn tell(&self, host: usize, boot: u32, shard: usize, event: Event) {
+    pub fn deliver(&self, host: usize, boot: u32, shard: usize, event: Event) {
         let reader = {
             let mut hosts = self.hosts.borrow_mut();
-            let it = &mut hosts[host];
-            if !it.up || it.boot != boot {
+            let machine = &mut hosts[host];
+            if !machine.up || machine.boot != boot {
                 return;
             }
-            it.shards[shard].inbox.push_back(event);
-            it.shards[shard].reader.take()
+            machine.shards[shard].inbox.push_back(event);
+            machine.shards[shard].reader.take()
         };
         if let Some(reader) = reader {
             reader.wake();
@@ -238,17 +238,17 @@ impl World {
     }
 
     /// Delivers a fact to a shard after a delay.
-    pub fn tell_later(&self, delay: u64, host: usize, boot: u32, shard: usize, fact: Fact) {
-        self.at(delay, Happening::Fact { host, boot, shard, fact });
+    pub fn deliver_later(&self, delay: u64, host: usize, boot: u32, shard: usize, fact: Fact) {
+        self.schedule(delay, ScheduledEvent::Fact { host, boot, shard, fact });
     }
 
     /// Runs the world until a true time, or until an error ends the run.
     pub fn run_until(&self, until: u64) {
-        while self.trouble.borrow().is_none() {
+        while self.fatal_error.borrow().is_none() {
             self.poll_all();
-            let Some((at, what)) = self.next_before(until) else { break };
+            let Some((at, event)) = self.next_before(until) else { break };
             self.now.set(at);
-            self.happen(what);
+            self.process(event);
         }
         self.now.set(self.now().max(until));
     }
@@ -263,14 +263,14 @@ impl World {
             *to.borrow_mut() = Some(value);
         });
         let until = self.now() + limit;
-        while self.trouble.borrow().is_none() {
+        while self.fatal_error.borrow().is_none() {
             self.poll_all();
             if result.borrow().is_some() {
                 break;
             }
-            let Some((at, what)) = self.next_before(until) else { break };
+            let Some((at, event)) = self.next_before(until) else { break };
             self.now.set(at);
-            self.happen(what);
+            self.process(event);
         }
         result.take()
     }
@@ -281,7 +281,7 @@ impl World {
             host.up = false;
             host.parked.clear();
         }
-        drop(self.executor.take_away(|_| true));
+        drop(self.executor.remove_tasks(|_| true));
         let shards: Vec<Vec<Shard>> =
             self.hosts.borrow_mut().iter_mut().map(|host| std::mem::take(&mut host.shards)).collect();
         drop(shards);
@@ -297,7 +297,7 @@ impl World {
     /// Ends the run with an error. If there are several, the first is kept.
     pub fn fail(&self, rule: &'static str, text: String) {
         self.note("TROUBLE", 0, 0, || format!("{rule}: {text}"));
-        self.trouble.borrow_mut().get_or_insert(Trouble { rule, text });
+        self.fatal_error.borrow_mut().get_or_insert(FatalError { rule, text });
     }
 
     /// Sends a frame; returns `false` if it did not leave the sender.
@@ -321,62 +321,64 @@ impl World {
             format!("{} to {}, {} copies: {message:?}", name(from), name(to), arrivals.len())
         });
         for delay in arrivals {
-            self.at(delay, Happening::Frame(Flight { from, to, connection }, frame.clone()));
+            self.schedule(delay, ScheduledEvent::Frame(Flight { from, to, connection }, frame.clone()));
         }
         true
     }
 
     pub(crate) fn sync_ends(&self, delay: u64, host: usize, boot: u32) {
-        self.at(delay, Happening::Synced { host, boot });
+        self.schedule(delay, ScheduledEvent::Synced { host, boot });
     }
 
     pub(crate) fn timer_fires(&self, at: u64, slot: usize, generation: u64) {
-        self.at(at.saturating_sub(self.now()), Happening::Timer(slot, generation));
+        self.schedule(at.saturating_sub(self.now()), ScheduledEvent::Timer(slot, generation));
     }
 
-    fn at(&self, delay: u64, what: Happening) {
-        self.agenda.borrow_mut().add(self.now().saturating_add(delay), what);
+    fn schedule(&self, delay: u64, event: ScheduledEvent) {
+        self.agenda.borrow_mut().add(self.now().saturating_add(delay), event);
     }
 
     /// Removes and returns the next event up to `until`; skips cancelled timers.
-    fn next_before(&self, until: u64) -> Option<(u64, Happening)> {
+    fn next_before(&self, until: u64) -> Option<(u64, ScheduledEvent)> {
         self.agenda.borrow_mut().next_before(until, &self.timers.borrow())
     }
 
-    fn happen(&self, what: Happening) {
+    fn process(&self, event: ScheduledEvent) {
         self.events.set(self.events.get() + 1);
-        match what {
-            Happening::Timer(slot, generation) => {
+        match event {
+            ScheduledEvent::Timer(slot, generation) => {
                 let waker = self.timers.borrow_mut().fire(slot, generation);
                 if let Some(waker) = waker {
                     waker.wake();
                 }
             }
-            Happening::Frame(flight, frame) => self.frame_arrives(flight, frame),
-            Happening::Net(Later::Notice { host, peer, number }) => {
+            ScheduledEvent::Frame(flight, frame) => self.frame_arrives(flight, frame),
+            ScheduledEvent::Net(NetEvent::Notice { host, peer, number }) => {
                 let consequences = self.net.borrow_mut().notice(host, peer, number);
-                self.follow(consequences);
+                self.apply_consequences(consequences);
             }
-            Happening::Net(Later::Dial(a, b)) => {
+            ScheduledEvent::Net(NetEvent::Dial(a, b)) => {
                 // A host that is down connects to its peers when it listens again. If a host is frozen or the link is down, the network
                 // tries again later.
                 if self.listens(a) && self.listens(b) {
                     let able = !self.is_frozen(a) && !self.is_frozen(b);
                     let consequences = self.net.borrow_mut().dial(a, b, able);
-                    self.follow(consequences);
+                    self.apply_consequences(consequences);
                 } else {
                     self.net.borrow_mut().hang_up(a, b);
                 }
             }
-            Happening::Synced { host, boot } => self.sync_ended(host, boot),
-            Happening::Fact { host, boot, shard, fact } => self.tell(host, boot, shard, Event::Fact(fact)),
+            ScheduledEvent::Synced { host, boot } => self.sync_ended(host, boot),
+            ScheduledEvent::Fact { host, boot, shard, fact } => {
+                self.deliver(host, boot, shard, Event::Fact(fact))
+            }
         }
     }
 
     fn frame_arrives(&self, flight: Flight, frame: Bytes) {
         let Flight { from, to, connection } = flight;
         let (known, consequences) = self.net.borrow_mut().arrive(flight);
-        self.follow(consequences);
+        self.apply_consequences(consequences);
         let Some(boot) = self.boot_of(to).filter(|_| known) else { return };
         match decode(frame) {
             Ok(message) => {
@@ -384,7 +386,7 @@ impl World {
                 self.note("arrive", ((from as u64) << 32) | to as u64, message.correlation, || {
                     format!("{} from {}: {}", name(to), name(from), kind(&message))
                 });
-                self.tell(to, boot, shard, Event::Message { from: node_id(from), connection, message });
+                self.deliver(to, boot, shard, Event::Message { from: node_id(from), connection, message });
             }
             Err(error) => self.fail("codec", format!("a frame of {} to {}: {error}", name(from), name(to))),
         }
@@ -394,21 +396,21 @@ impl World {
         if self.boot_of(host) != Some(boot) {
             return;
         }
-        let (told, next) = self.with_disk(host, Disk::end_sync);
-        self.note("synced", host as u64, told.len() as u64, || {
-            format!("{}: {} batches", name(host), told.len())
+        let (results, next) = self.with_disk(host, Disk::end_sync);
+        self.note("synced", host as u64, results.len() as u64, || {
+            format!("{}: {} batches", name(host), results.len())
         });
         if let Some(delay) = next {
             self.sync_ends(delay, host, boot);
         }
-        for (answer, result) in told {
+        for (sender, result) in results {
             // The caller may have stopped waiting; the batch is durable nevertheless.
-            let _ = answer.send(result);
+            let _ = sender.send(result);
         }
     }
 
     /// Sets the stand-in for the server.
-    pub fn is_served_by(&self, server: Weak<dyn Server>) {
+    pub fn set_server(&self, server: Weak<dyn Server>) {
         // `set` fails only if a value is set already. That never happens, because a world has one cluster.
         let _ = self.server.set(server);
     }
@@ -418,31 +420,32 @@ impl World {
         self.server.get().and_then(Weak::upgrade)
     }
 
-    fn follow(&self, consequences: Consequences) {
-        for told in consequences.told {
-            if let Told::Up(host, peer) = told
+    fn apply_consequences(&self, consequences: Consequences) {
+        for change in consequences.changes {
+            if let LinkChange::Up(host, peer) = change
                 && let Some(server) = self.server()
             {
-                server.met(host, peer);
+                server.on_connect(host, peer);
             }
-            let (host, event) = match told {
-                Told::Up(host, peer) => (host, Event::PeerUp(node_id(peer))),
-                Told::Down(host, peer) => (host, Event::PeerDown(node_id(peer))),
-                Told::Refused(host, _) => (host, Event::Fact(Fact::Removed)),
+            let (host, event) = match change {
+                LinkChange::Up(host, peer) => (host, Event::PeerUp(node_id(peer))),
+                LinkChange::Down(host, peer) => (host, Event::PeerDown(node_id(peer))),
+                LinkChange::Refused(host, _) => (host, Event::Fact(Fact::Removed)),
             };
             self.note("link", host as u64, 0, || format!("{}: {event:?}", name(host)));
             let Some(boot) = self.boot_of(host) else { continue };
-            (0..self.shards).for_each(|shard| self.tell(host, boot, shard, event.clone()));
-            if let Told::Down(_, peer) = told
+            (0..self.shards).for_each(|shard| self.deliver(host, boot, shard, event.clone()));
+            if let LinkChange::Down(_, peer) = change
                 && self.hosts.borrow()[peer].refuses
                 && self.net.borrow().is_open(host, peer)
             {
                 let stopped = || Fact::Stopped(node_id(peer));
-                (0..self.shards).for_each(|shard| self.tell_later(REDIAL_NS, host, boot, shard, stopped()));
+                (0..self.shards)
+                    .for_each(|shard| self.deliver_later(REDIAL_NS, host, boot, shard, stopped()));
             }
         }
         for (delay, later) in consequences.later {
-            self.at(delay, Happening::Net(later));
+            self.schedule(delay, ScheduledEvent::Net(later));
         }
     }
 

@@ -5,7 +5,7 @@
 
 use gramme_core::closed::agreed;
 use gramme_core::planted::{Bug, with};
-use gramme_core::reclaim::{Arrival, admit};
+use gramme_core::reclaim::{Admission, admit};
 use gramme_core::record::checksum;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Content, Context, Dot, Frontier, Incarnation, NodeId, Record, RequestId, Sibling};
@@ -93,19 +93,19 @@ fn the_faults_that_no_walk_shows_fail_a_case_each() {
     // The sender's frontier is as far in the dot's incarnation, but not in another: it may have missed the delete.
     let stamp_per_dot = || {
         let late = value_at(1, 1);
-        admit(&Record::new(), &late, &of(&[(1, 1), (2, 1)]), &of(&[(1, 1)]), 0) == Arrival::Stale
+        admit(&Record::new(), &late, &of(&[(1, 1), (2, 1)]), &of(&[(1, 1)]), 0) == Admission::Stale
     };
     // A receiver that claimed the refused dot would make the one home that still has it drop it.
     let stale_dots_kept = || {
         let mixed = value_at(1, 1).join(&value_at(3, 1));
         match admit(&Record::new(), &mixed, &of(&[(1, 1)]), &Frontier::none(), 0) {
-            Arrival::Join(taken) => !taken.clock.covers(Dot::new(Incarnation(1), 1)),
-            Arrival::Stale => false,
+            Admission::Join(taken) => !taken.clock.covers(Dot::new(Incarnation(1), 1)),
+            Admission::Stale => false,
         }
     };
     // A write that only a hint holder has seen may be one of the two copies of an acknowledged write.
     let close_without_hints = || {
-        let row = |n| SeenRow::from_runs([(0, n)]);
+        let row = |n| SeenRow::from_ranges([(0, n)]);
         agreed(&[row(1), row(1)], &[row(2)]).is_none()
     };
     let cases: [(Bug, &dyn Fn() -> bool); 5] = [

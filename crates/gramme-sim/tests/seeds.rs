@@ -28,10 +28,10 @@ fn a_seed_runs_the_same_twice_and_in_a_child() {
 
 #[test]
 fn a_plan_is_data_and_runs_the_same_when_read_back() {
-    let plan = Plan::of(11);
+    let plan = Plan::from_seed(11);
     let read: Plan = serde_json::from_str(&serde_json::to_string(&plan).unwrap()).unwrap();
     assert_eq!(read, plan);
-    let digest = |plan: &Plan| batch::one(plan, gramme_sim::world::log::Trace::Off).digest;
+    let digest = |plan: &Plan| batch::run_one(plan, gramme_sim::world::log::Trace::Off).digest;
     assert_eq!(digest(&read), digest(&plan));
 }
 

@@ -11,7 +11,7 @@ use gramme_sim::world::executor::Owner;
 use gramme_sim::world::log::Trace;
 use gramme_sim::world::net::NetProfile;
 use gramme_sim::world::timer::Sleep;
-use gramme_sim::world::{Beginning, World, node_id};
+use gramme_sim::world::{World, WorldOptions, node_id};
 use gramme_storage::{Batch, Engine, EngineError, conformance};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};
 use std::cell::RefCell;
@@ -23,7 +23,7 @@ use std::time::Duration;
 const MS: u64 = 1_000_000;
 
 fn world(seed: u64, hosts: usize, shards: usize) -> Rc<World> {
-    World::new(Beginning {
+    World::new(WorldOptions {
         seed,
         schedule: seed,
         hosts,
@@ -44,15 +44,15 @@ fn world(seed: u64, hosts: usize, shards: usize) -> Rc<World> {
 const PONG: Body = Body::Reply(PeerReply::Merge);
 
 /// The events that a toy node has received, each with its time and shard. The toy also replies to pings.
-type Heard = Rc<RefCell<Vec<(u64, usize, Event)>>>;
+type Received = Rc<RefCell<Vec<(u64, usize, Event)>>>;
 
-fn start(world: &Rc<World>, host: usize) -> (Vec<Env>, Heard) {
+fn start(world: &Rc<World>, host: usize) -> (Vec<Env>, Received) {
     let boot = world.start(host);
-    let heard = Heard::default();
+    let received = Received::default();
     let envs: Vec<Env> =
         (0..world.shards()).map(|shard| Env::new(SimEnv::new(world.clone(), host, boot, shard))).collect();
     for (shard, env) in envs.iter().enumerate() {
-        let (env, heard, clock) = (env.clone(), heard.clone(), world.clone());
+        let (env, received, clock) = (env.clone(), received.clone(), world.clone());
         env.clone().spawn("toy", async move {
             let mut events = Vec::new();
             loop {
@@ -61,61 +61,68 @@ fn start(world: &Rc<World>, host: usize) -> (Vec<Env>, Heard) {
                     if let Event::Message { from, message, .. } = &event
                         && message.body == Body::Request(PeerRequest::Ping)
                     {
-                        env.send(*from, said(message.correlation, PONG));
+                        env.send(*from, new_message(message.correlation, PONG));
                     }
-                    heard.borrow_mut().push((clock.now(), shard, event));
+                    received.borrow_mut().push((clock.now(), shard, event));
                 }
             }
         });
     }
     world.listen(host);
-    (envs, heard)
+    (envs, received)
 }
 
-fn said(correlation: u64, body: Body) -> Message {
+fn new_message(correlation: u64, body: Body) -> Message {
     Message { correlation, partition: Message::NO_PARTITION, remaining_us: 0, sent_ns: 0, body }
 }
 
-fn pongs(heard: &Heard) -> usize {
+fn pongs(received: &Received) -> usize {
     let is_pong = |event: &Event| matches!(event, Event::Message { message, .. } if message.body == PONG);
-    heard.borrow().iter().filter(|(_, _, event)| is_pong(event)).count()
+    received.borrow().iter().filter(|(_, _, event)| is_pong(event)).count()
 }
 
 #[test]
 fn a_ping_is_answered_and_a_cut_swallows_it() {
     let world = world(1, 2, 1);
-    let (mine, heard) = start(&world, 0);
+    let (mine, received) = start(&world, 0);
     start(&world, 1);
-    assert!(!mine[0].send(node_id(1), said(1, Body::Request(PeerRequest::Ping))), "nobody is connected yet");
+    assert!(
+        !mine[0].send(node_id(1), new_message(1, Body::Request(PeerRequest::Ping))),
+        "nobody is connected yet"
+    );
     world.run_until(300 * MS);
-    assert!(mine[0].send(node_id(1), said(1, Body::Request(PeerRequest::Ping))));
+    assert!(mine[0].send(node_id(1), new_message(1, Body::Request(PeerRequest::Ping))));
     world.run_until(400 * MS);
-    assert_eq!(pongs(&heard), 1);
+    assert_eq!(pongs(&received), 1);
     world.with_net(|net| net.cut(1, 0));
-    assert!(mine[0].send(node_id(1), said(2, Body::Request(PeerRequest::Ping))), "a cut is silent");
+    assert!(mine[0].send(node_id(1), new_message(2, Body::Request(PeerRequest::Ping))), "a cut is silent");
     world.run_until(450 * MS);
-    assert_eq!(pongs(&heard), 1);
-    assert_eq!(world.trouble(), None);
+    assert_eq!(pongs(&received), 1);
+    assert_eq!(world.fatal_error(), None);
     world.end();
 }
 
 #[test]
 fn the_answer_comes_back_to_the_shard_that_asked() {
     let world = world(2, 2, 2);
-    let (mine, heard) = start(&world, 0);
+    let (mine, received) = start(&world, 0);
     start(&world, 1);
     world.run_until(300 * MS);
-    mine[1].send(node_id(1), said(1 << 56, Body::Request(PeerRequest::Ping)));
-    mine[1].tell_shards(Fact::Directory(DataState::Complete));
+    mine[1].send(node_id(1), new_message(1 << 56, Body::Request(PeerRequest::Ping)));
+    mine[1].notify_shards(Fact::Directory(DataState::Complete));
     world.run_until(400 * MS);
-    let heard = heard.borrow();
-    let of = |wanted: fn(&Event) -> bool| {
-        heard.iter().filter(|(_, _, event)| wanted(event)).map(|(_, shard, _)| *shard).collect::<Vec<_>>()
+    let received = received.borrow();
+    let shards_with = |wanted: fn(&Event) -> bool| {
+        received.iter().filter(|(_, _, event)| wanted(event)).map(|(_, shard, _)| *shard).collect::<Vec<_>>()
     };
-    assert_eq!(of(|event| matches!(event, Event::Message { .. })), [1]);
-    assert_eq!(of(|event| matches!(event, Event::Fact(_))), [0], "the others hear it, not who says it");
+    assert_eq!(shards_with(|event| matches!(event, Event::Message { .. })), [1]);
     assert_eq!(
-        of(|event| matches!(event, Event::PeerUp(NodeId(2)))).len(),
+        shards_with(|event| matches!(event, Event::Fact(_))),
+        [0],
+        "the others hear it, not who says it"
+    );
+    assert_eq!(
+        shards_with(|event| matches!(event, Event::PeerUp(NodeId(2)))).len(),
         2,
         "every shard is told of peers"
     );
@@ -126,7 +133,7 @@ fn the_answer_comes_back_to_the_shard_that_asked() {
 fn what_is_sent_to_a_frozen_host_waits_and_its_timers_wait_too() {
     let world = world(3, 2, 1);
     let (mine, _) = start(&world, 0);
-    let (theirs, heard) = start(&world, 1);
+    let (theirs, received) = start(&world, 1);
     let rang = Rc::new(RefCell::new(None));
     let (ring, clock, env) = (rang.clone(), world.clone(), theirs[0].clone());
     env.clone().spawn("timer", async move {
@@ -135,13 +142,13 @@ fn what_is_sent_to_a_frozen_host_waits_and_its_timers_wait_too() {
     });
     world.run_until(300 * MS);
     world.freeze(1);
-    mine[0].send(node_id(1), said(1, Body::Request(PeerRequest::Ping)));
+    mine[0].send(node_id(1), new_message(1, Body::Request(PeerRequest::Ping)));
     world.run_until(900 * MS);
-    let before = heard.borrow().len();
+    let before = received.borrow().len();
     assert_eq!(*rang.borrow(), None);
     world.thaw(1);
     world.run_until(901 * MS);
-    assert_eq!(heard.borrow().len(), before + 1);
+    assert_eq!(received.borrow().len(), before + 1);
     assert_eq!(*rang.borrow(), Some(900 * MS));
     world.end();
 }
@@ -149,24 +156,24 @@ fn what_is_sent_to_a_frozen_host_waits_and_its_timers_wait_too() {
 #[test]
 fn a_dead_life_does_nothing_and_its_peers_are_told() {
     let world = world(4, 2, 1);
-    let (mine, heard) = start(&world, 0);
+    let (mine, received) = start(&world, 0);
     let (theirs, _) = start(&world, 1);
     world.run_until(300 * MS);
     world.crash(1, false);
-    assert!(!theirs[0].send(node_id(0), said(1, Body::Request(PeerRequest::Ping))));
+    assert!(!theirs[0].send(node_id(0), new_message(1, Body::Request(PeerRequest::Ping))));
     let zombie = theirs[0].clone();
     assert_eq!(
         world.run_for(MS, async move { zombie.engine().get(b"\0\0k").await }),
         Some(Err(EngineError::Closed))
     );
     world.run_until(400 * MS);
-    let told = heard.borrow().iter().any(|(_, _, event)| matches!(event, Event::PeerDown(_)));
-    assert!(told, "a killed process resets its connections");
-    assert!(!mine[0].send(node_id(1), said(1, Body::Request(PeerRequest::Ping))));
+    let is_notified = received.borrow().iter().any(|(_, _, event)| matches!(event, Event::PeerDown(_)));
+    assert!(is_notified, "a killed process resets its connections");
+    assert!(!mine[0].send(node_id(1), new_message(1, Body::Request(PeerRequest::Ping))));
     start(&world, 1);
     world.run_until(900 * MS);
     assert!(
-        mine[0].send(node_id(1), said(1, Body::Request(PeerRequest::Ping))),
+        mine[0].send(node_id(1), new_message(1, Body::Request(PeerRequest::Ping))),
         "its next life is another connection"
     );
     world.end();
@@ -208,15 +215,15 @@ fn the_simulated_engine_does_what_every_engine_must() {
     for seed in 0..4 {
         let world = world(seed, 20, 1);
         let next = Rc::new(RefCell::new(0));
-        let of_world = world.clone();
+        let shared_world = world.clone();
         let fresh = async move || {
             let host = *next.borrow();
             *next.borrow_mut() += 1;
-            let boot = of_world.start(host);
-            SimEngine::new(of_world.clone(), host, boot)
+            let boot = shared_world.start(host);
+            SimEngine::new(shared_world.clone(), host, boot)
         };
         let checked = world.run_for(3_600_000 * MS, async move { conformance::check_all(fresh, seed).await });
-        assert_eq!(world.trouble(), None);
+        assert_eq!(world.fatal_error(), None);
         assert!(checked.is_some(), "it came to its end");
         world.end();
     }
@@ -228,9 +235,9 @@ fn a_panic_and_a_stuck_clock_end_the_run() {
     let boot = world.start(0);
     world.spawn(Owner::Host { host: 0, boot }, "faulty", async { panic!("no quorum of one") });
     world.run_until(MS);
-    let trouble = world.trouble().unwrap();
-    assert_eq!(trouble.rule, "panic");
-    assert!(trouble.text.contains("no quorum of one"), "{}", trouble.text);
+    let error = world.fatal_error().unwrap();
+    assert_eq!(error.rule, "panic");
+    assert!(error.text.contains("no quorum of one"), "{}", error.text);
     world.end();
 
     let stuck = self::world(6, 1, 1);
@@ -240,7 +247,7 @@ fn a_panic_and_a_stuck_clock_end_the_run() {
     });
     stuck.spawn(Owner::Harness, "restless", restless);
     stuck.run_until(MS);
-    assert_eq!(stuck.trouble().unwrap().rule, "livelock");
+    assert_eq!(stuck.fatal_error().unwrap().rule, "livelock");
     stuck.end();
 }
 

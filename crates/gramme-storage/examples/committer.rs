@@ -28,8 +28,8 @@ struct Load {
 }
 
 fn main() {
-    let load = parse(std::env::args().skip(1)).unwrap_or_else(|wrong| {
-        eprintln!("committer: {wrong}; the head of this example's source shows its options");
+    let load = parse(std::env::args().skip(1)).unwrap_or_else(|error| {
+        eprintln!("committer: {error}; the head of this example's source shows its options");
         std::process::exit(2);
     });
     let opening = Instant::now();
@@ -91,11 +91,11 @@ fn run_thread(thread: u64, load: &Load, engine: &impl Engine) -> Vec<u64> {
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts");
     let tasks = tokio::task::LocalSet::new();
     let deadline = Instant::now() + Duration::from_secs(load.seconds);
-    let left = Rc::new(Cell::new(load.ops / load.threads));
+    let remaining = Rc::new(Cell::new(load.ops / load.threads));
     let writers: Vec<_> = (thread..load.writers)
         .step_by(load.threads as usize)
         .map(|writer| {
-            tasks.spawn_local(run_writer(writer, load.clone(), engine.clone(), left.clone(), deadline))
+            tasks.spawn_local(run_writer(writer, load.clone(), engine.clone(), remaining.clone(), deadline))
         })
         .collect();
     tasks.block_on(&runtime, async {
@@ -111,13 +111,13 @@ async fn run_writer(
     writer: u64,
     load: Load,
     engine: impl Engine,
-    left: Rc<Cell<u64>>,
+    remaining: Rc<Cell<u64>>,
     deadline: Instant,
 ) -> Vec<u64> {
     let mut random = (writer + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut latencies = Vec::new();
-    while left.get() > 0 && Instant::now() < deadline {
-        left.set(left.get() - 1);
+    while remaining.get() > 0 && Instant::now() < deadline {
+        remaining.set(remaining.get() - 1);
         random ^= random << 13;
         random ^= random >> 7;
         random ^= random << 17;
@@ -153,8 +153,13 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Load, String> {
             continue;
         }
         let value = args.next().ok_or_else(|| format!("{name} needs a value"))?;
-        let number =
-            || value.parse::<u64>().ok().filter(|n| *n > 0).ok_or(format!("{name} {value} is not a positive integer"));
+        let number = || {
+            value
+                .parse::<u64>()
+                .ok()
+                .filter(|n| *n > 0)
+                .ok_or(format!("{name} {value} is not a positive integer"))
+        };
         match name.as_str() {
             "--dir" => load.dir = value,
             "--engine" if ["log", "fjall"].contains(&&*value) => load.log = value == "log",

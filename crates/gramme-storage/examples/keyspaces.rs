@@ -36,7 +36,7 @@ fn main() {
         .collect();
     println!("{mode}: {count} keyspaces open after {:?}, resident {} KiB", started.elapsed(), resident_kib());
 
-    let of = |partition: u16| &keyspaces[usize::from(partition % count)];
+    let keyspace_for = |partition: u16| &keyspaces[usize::from(partition % count)];
     let started = Instant::now();
     match mode.as_str() {
         "write" => {
@@ -44,7 +44,7 @@ fn main() {
             for row in 0..rows {
                 let mut batch = database.batch();
                 for partition in 0..256u16 {
-                    batch.insert(of(partition), key(partition, row), value.as_slice());
+                    batch.insert(keyspace_for(partition), key(partition, row), value.as_slice());
                 }
                 batch.commit().expect("the batch is written");
                 database.persist(PersistMode::SyncData).expect("the journal syncs");
@@ -52,13 +52,13 @@ fn main() {
             println!("{rows} rows of 1 KiB in each of 256 partitions after {:?}", started.elapsed());
         }
         "drop" if count == 256 => {
-            of(7).clear().expect("the keyspace clears");
+            keyspace_for(7).clear().expect("the keyspace clears");
             println!("one partition cleared after {:?}", started.elapsed());
         }
         "drop" => {
             let mut batch = database.batch();
-            for row in of(7).prefix(7u16.to_be_bytes()) {
-                batch.remove(of(7), row.key().expect("the key reads"));
+            for row in keyspace_for(7).prefix(7u16.to_be_bytes()) {
+                batch.remove(keyspace_for(7), row.key().expect("the key reads"));
             }
             let dropped = batch.len();
             batch.commit().expect("the batch is written");

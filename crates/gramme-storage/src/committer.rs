@@ -18,10 +18,10 @@ use tokio::sync::{oneshot, watch};
 /// What the committer writes to: a database's journal and tables.
 pub(crate) trait Log {
     /// Returns how many of these bytes fit on the disk, counting its reserve.
-    fn room(&mut self, bytes: usize) -> usize;
+    fn available_bytes(&mut self, bytes: usize) -> usize;
 
     /// Whether the only free disk space is the reserve.
-    fn is_short_of_room(&mut self) -> bool;
+    fn is_low_on_space(&mut self) -> bool;
 
     /// Appends the changes of these batches in order, as one unit that is atomic in a crash.
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended>;
@@ -31,7 +31,7 @@ pub(crate) trait Log {
 
     /// Does periodic maintenance. The committer calls this about once a second, even without writes. `is_idle` says whether the queue is
     /// empty; long work must stop when it is not. Returns an error if the database has failed in the background.
-    fn look_after(&mut self, is_idle: impl Fn() -> bool) -> Result<(), Fault>;
+    fn maintain(&mut self, is_idle: impl Fn() -> bool) -> Result<(), Fault>;
 
     /// Returns the bytes of the rows on disk. The committer calls this about once a second.
     fn stored_bytes(&mut self) -> u64;
@@ -41,7 +41,7 @@ pub(crate) trait Log {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotAppended {
     /// The disk turned out to be full. The log is unchanged.
-    NoRoom,
+    NoSpace,
     Fault(Fault),
 }
 
@@ -61,9 +61,9 @@ pub(crate) struct Bounds {
 pub(crate) struct Committer {
     bounds: Bounds,
     queue: Mutex<Queue>,
-    work_came: Condvar,
+    work_available: Condvar,
     failed: watch::Sender<Option<String>>,
-    is_short_of_room: AtomicBool,
+    is_low_on_space: AtomicBool,
     pub(crate) counts: Counts,
 }
 
@@ -103,7 +103,7 @@ struct Queue {
     /// works.
     is_idle: bool,
     /// Set once the committer accepts no more batches: the error to return.
-    end: Option<EngineError>,
+    stop_reason: Option<EngineError>,
 }
 
 struct Waiting {
@@ -117,9 +117,9 @@ impl Committer {
         Committer {
             bounds,
             queue: Mutex::default(),
-            work_came: Condvar::new(),
+            work_available: Condvar::new(),
             failed: watch::Sender::new(None),
-            is_short_of_room: AtomicBool::new(false),
+            is_low_on_space: AtomicBool::new(false),
             counts: Counts::default(),
         }
     }
@@ -130,8 +130,8 @@ impl Committer {
         check_rows(&batch)?;
         let bytes = batch.size_bytes() + ROW_OVERHEAD_BYTES * batch.changes.len();
         let mut queue = self.queue();
-        if let Some(end) = &queue.end {
-            return Err(end.clone());
+        if let Some(stop_reason) = &queue.stop_reason {
+            return Err(stop_reason.clone());
         }
         let is_over = queue.waiting.len() >= self.bounds.waiting_batches_max
             || queue.waiting_bytes + bytes > self.bounds.waiting_bytes_max;
@@ -145,7 +145,7 @@ impl Committer {
         let must_wake = std::mem::take(&mut queue.is_idle);
         drop(queue);
         if must_wake {
-            self.work_came.notify_one();
+            self.work_available.notify_one();
         }
         Ok(completion)
     }
@@ -156,22 +156,22 @@ impl Committer {
         batch: Batch,
     ) -> impl Future<Output = Result<(), EngineError>> + use<> {
         let (submitted, committer) = (self.commit(batch), self.clone());
-        async move { submitted?.await.unwrap_or_else(|_| Err(committer.end())) }
+        async move { submitted?.await.unwrap_or_else(|_| Err(committer.stop_reason())) }
     }
 
     /// Whether only the reserve was free when the committer last checked.
-    pub(crate) fn is_short_of_room(&self) -> bool {
-        self.is_short_of_room.load(Relaxed)
+    pub(crate) fn is_low_on_space(&self) -> bool {
+        self.is_low_on_space.load(Relaxed)
     }
 
     /// Checks whether the only free disk space is the reserve.
-    pub(crate) fn look_for_room(&self, log: &mut impl Log) {
-        self.is_short_of_room.store(log.is_short_of_room(), Relaxed);
+    pub(crate) fn check_space(&self, log: &mut impl Log) {
+        self.is_low_on_space.store(log.is_low_on_space(), Relaxed);
     }
 
     /// Returns the error for callers whose batch was never completed because the committer's thread has stopped.
-    pub(crate) fn end(&self) -> EngineError {
-        self.queue().end.clone().unwrap_or(EngineError::Closed)
+    pub(crate) fn stop_reason(&self) -> EngineError {
+        self.queue().stop_reason.clone().unwrap_or(EngineError::Closed)
     }
 
     /// Resolves with the fault once the store has failed.
@@ -189,22 +189,22 @@ impl Committer {
 
     /// Makes the committer refuse further batches. [`Committer::run`] finishes those that wait, then returns.
     pub(crate) fn close(&self) {
-        self.queue().end.get_or_insert(EngineError::Closed);
-        self.work_came.notify_one();
+        self.queue().stop_reason.get_or_insert(EngineError::Closed);
+        self.work_available.notify_one();
     }
 
     /// Commits batches until the committer is closed. The one thread per database runs this.
     pub(crate) fn run(&self, log: &mut impl Log) {
         // If the log panics, waiting callers get `Poisoned` instead of waiting forever.
         let _poison_on_panic = PoisonOnPanic(self);
-        let mut looked_after: Option<Instant> = None;
+        let mut last_maintenance: Option<Instant> = None;
         while let Some(group) = self.next_group() {
             let result = self.commit_group(log, group);
-            self.look_for_room(log);
-            if result.is_ok() && looked_after.is_none_or(|at| at.elapsed() >= LOOK_AFTER_EVERY) {
-                looked_after = Some(Instant::now());
+            self.check_space(log);
+            if result.is_ok() && last_maintenance.is_none_or(|at| at.elapsed() >= MAINTENANCE_INTERVAL) {
+                last_maintenance = Some(Instant::now());
                 self.counts.stored_bytes.store(log.stored_bytes(), Relaxed);
-                if let Err(fault) = log.look_after(|| self.queue().waiting.is_empty()) {
+                if let Err(fault) = log.maintain(|| self.queue().waiting.is_empty()) {
                     self.poison(&fault);
                 }
             }
@@ -222,7 +222,7 @@ impl Committer {
             let result = match log.append(&batches) {
                 Ok(()) => self.timed_sync(log),
                 Err(NotAppended::Fault(fault)) => Err(fault),
-                Err(NotAppended::NoRoom) => {
+                Err(NotAppended::NoSpace) => {
                     complete_all(group, &Err(EngineError::Full));
                     return Ok(());
                 }
@@ -241,10 +241,10 @@ impl Committer {
     /// Separates the batches that fit on the disk from those that must be refused.
     fn admit(&self, log: &mut impl Log, group: Vec<Waiting>) -> (Vec<Waiting>, Vec<Waiting>) {
         let bytes: usize = group.iter().map(|waiting| waiting.bytes).sum();
-        let mut room = if bytes == 0 { 0 } else { log.room(bytes) };
+        let mut available = if bytes == 0 { 0 } else { log.available_bytes(bytes) };
         group.into_iter().partition(|waiting| {
-            let fits = waiting.bytes <= room;
-            room -= if fits { waiting.bytes } else { 0 };
+            let fits = waiting.bytes <= available;
+            available -= if fits { waiting.bytes } else { 0 };
             fits
         })
     }
@@ -262,11 +262,11 @@ impl Committer {
     fn next_group(&self) -> Option<Vec<Waiting>> {
         let mut queue = self.queue();
         while queue.waiting.is_empty() {
-            if queue.end.is_some() {
+            if queue.stop_reason.is_some() {
                 return None;
             }
             queue.is_idle = true;
-            let waited = self.work_came.wait_timeout(queue, LOOK_AFTER_EVERY);
+            let waited = self.work_available.wait_timeout(queue, MAINTENANCE_INTERVAL);
             let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
             queue = woken;
             queue.is_idle = false;
@@ -291,7 +291,7 @@ impl Committer {
     /// Stops the store with this fault: all waiting batches fail, and later ones are refused.
     pub(crate) fn poison(&self, fault: &Fault) {
         let mut queue = self.queue();
-        queue.end = Some(EngineError::Poisoned(fault.0.clone()));
+        queue.stop_reason = Some(EngineError::Poisoned(fault.0.clone()));
         queue.waiting_bytes = 0;
         let waiting = std::mem::take(&mut queue.waiting);
         drop(queue);
@@ -374,7 +374,7 @@ const VALUE_BYTES_MAX: usize = 1 << 30;
 /// How many sync durations are kept for a histogram that is read every few seconds.
 const RECENT_SYNCS_MAX: usize = 4096;
 /// How often the committer calls [`Log::maintain`].
-const LOOK_AFTER_EVERY: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

@@ -30,14 +30,14 @@ pub async fn check_empty<E: Engine>(engine: &E) {
 /// The engine applies batches in the order of the calls, in whatever order their futures are polled, and even if the
 /// futures are dropped.
 pub async fn check_order<E: Engine>(engine: &E) {
-    let writes: Vec<_> = (0..50u8).map(|turn| Box::pin(engine.commit(one(b"\0\x01k", &[turn])))).collect();
+    let writes: Vec<_> = (0..50u8).map(|i| Box::pin(engine.commit(single_set(b"\0\x01k", &[i])))).collect();
     for write in writes.into_iter().rev() {
         assert_eq!(write.await, Ok(()));
     }
     let read = engine.get(b"\0\x01k").await;
     assert_eq!(read, Ok(Some(Bytes::from_static(&[49]))), "the last call wins, though it was polled first");
 
-    drop(engine.commit(one(b"\0\x01k", b"dropped")));
+    drop(engine.commit(single_set(b"\0\x01k", b"dropped")));
     assert_eq!(engine.commit(Batch::new()).await, Ok(()), "an empty batch waits for those before it");
     let read = engine.get(b"\0\x01k").await;
     assert_eq!(read, Ok(Some(Bytes::from_static(b"dropped"))), "a dropped future abandons nothing");
@@ -116,7 +116,7 @@ pub async fn check_sizes<E: Engine>(engine: &E) {
         assert!(read == Some(value(size)), "a value of {size} bytes");
     }
     let long_key = [&b"\0\x04"[..], &[7; 4000]].concat();
-    assert_eq!(engine.commit(one(&long_key, b"v")).await, Ok(()));
+    assert_eq!(engine.commit(single_set(&long_key, b"v")).await, Ok(()));
     assert_eq!(engine.get(&long_key).await, Ok(Some(Bytes::from_static(b"v"))));
 }
 
@@ -125,15 +125,15 @@ pub async fn check_random_walk<E: Engine>(engine: &E, seed: u64, steps: u32) {
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut model = BTreeMap::new();
     for step in 0..steps {
-        let story = format!("seed {seed}, step {step}");
+        let context = format!("seed {seed}, step {step}");
         match random.below(10) {
-            0..=4 => commit_some(engine, &mut model, &mut random, &story).await,
+            0..=4 => commit_some(engine, &mut model, &mut random, &context).await,
             5..=6 => {
                 let key = random.key();
-                assert_eq!(engine.get(&key).await, Ok(model.get(&key).cloned()), "{story}: get {key:?}");
+                assert_eq!(engine.get(&key).await, Ok(model.get(&key).cloned()), "{context}: get {key:?}");
             }
-            7..=8 => scan_all(engine, &model, &mut random, &story).await,
-            _ => assert_eq!(engine.commit(Batch::new()).await, Ok(()), "{story}"),
+            7..=8 => scan_all(engine, &model, &mut random, &context).await,
+            _ => assert_eq!(engine.commit(Batch::new()).await, Ok(()), "{context}"),
         }
     }
 }
@@ -143,7 +143,7 @@ async fn commit_some<E: Engine>(
     engine: &E,
     model: &mut BTreeMap<Bytes, Bytes>,
     random: &mut Random,
-    story: &str,
+    context: &str,
 ) {
     let mut waiting = Vec::new();
     for _ in 0..=random.below(8) {
@@ -163,12 +163,12 @@ async fn commit_some<E: Engine>(
     }
     while !waiting.is_empty() {
         let next = waiting.swap_remove(random.below(waiting.len()));
-        assert_eq!(next.await, Ok(()), "{story}: commit");
+        assert_eq!(next.await, Ok(()), "{context}: commit");
     }
 }
 
 /// Scans in pages of a random size, which together must be exactly what the model holds.
-async fn scan_all<E: Engine>(engine: &E, model: &BTreeMap<Bytes, Bytes>, random: &mut Random, story: &str) {
+async fn scan_all<E: Engine>(engine: &E, model: &BTreeMap<Bytes, Bytes>, random: &mut Random, context: &str) {
     let mut prefix = (random.below(PARTITIONS) as u16).to_be_bytes().to_vec();
     if random.below(3) == 0 {
         prefix.push(random.below(KEY_LETTERS) as u8);
@@ -188,23 +188,23 @@ async fn scan_all<E: Engine>(engine: &E, model: &BTreeMap<Bytes, Bytes>, random:
     loop {
         let scan = Scan { prefix: prefix.clone(), after: after.clone(), rows_max, bytes_max };
         let page = engine.scan(scan).await.expect("a sound engine scans");
-        assert!(page.rows.len() <= rows_max, "{story}: {} rows of {rows_max}", page.rows.len());
+        assert!(page.rows.len() <= rows_max, "{context}: {} rows of {rows_max}", page.rows.len());
         let bytes = |rows: &[(Bytes, Bytes)]| -> usize { rows.iter().map(|(k, v)| k.len() + v.len()).sum() };
         if let [_, .., _] = &page.rows[..] {
             let before_last = bytes(&page.rows[..page.rows.len() - 1]);
-            assert!(before_last < bytes_max, "{story}: {before_last} bytes were enough of {bytes_max}");
+            assert!(before_last < bytes_max, "{context}: {before_last} bytes were enough of {bytes_max}");
         }
-        assert!(!page.more || !page.rows.is_empty(), "{story}: a page that is empty ends the scan");
+        assert!(!page.more || !page.rows.is_empty(), "{context}: a page that is empty ends the scan");
         after = page.rows.last().map(|(key, _)| key.clone()).or(after);
         read.extend(page.rows);
         if !page.more {
             break;
         }
     }
-    assert_eq!(read, expected, "{story}: scan of {prefix:?}");
+    assert_eq!(read, expected, "{context}: scan of {prefix:?}");
 }
 
-fn one(key: &[u8], value: &[u8]) -> Batch {
+fn single_set(key: &[u8], value: &[u8]) -> Batch {
     let mut batch = Batch::new();
     batch.set(key.to_vec(), value.to_vec());
     batch

@@ -6,7 +6,7 @@
 //! A damaged row stays damaged: its value becomes `LOST`, which no node can decode. If the row were omitted, its node would treat it as
 //! deleted.
 
-use crate::directory::{Kind, OpenError, refused, sync_directories, sync_directory, write_format};
+use crate::directory::{Kind, OpenError, io_error, sync_directories, sync_directory, write_format};
 use crate::engine::{AnyEngine, Batch, Engine, EngineError, Scan};
 use crate::fjall::journal::remove_clean_mark;
 use crate::fjall::{FjallEngine, FjallOptions};
@@ -71,31 +71,35 @@ const NEW: &str = "new";
 const PAGE_ROWS: usize = 1000;
 const PAGE_BYTES: usize = 1 << 20;
 /// How many pages are written concurrently.
-const PAGES_UNDER_WAY: usize = 8;
+const PAGES_IN_FLIGHT: usize = 8;
 
 /// Converts the store in this directory to the engine `to`. Calls `progress` with the number of rows written so far. The disk must have
 /// space for both stores.
-pub async fn convert(path: &Path, to: Kind, mut told: impl FnMut(u64)) -> Result<Converted, ConvertError> {
-    let from = Kind::of(path).ok_or(ConvertError::Missing)?;
+pub async fn convert(
+    path: &Path,
+    to: Kind,
+    mut progress: impl FnMut(u64),
+) -> Result<Converted, ConvertError> {
+    let from = Kind::detect(path).ok_or(ConvertError::Missing)?;
     if from == to {
         return Err(ConvertError::Same(to));
     }
     let (new, database) = (path.join(NEW), path.join(to.database()));
-    let old = Open::store(path, from)?;
+    let old = OpenStore::open(path, from)?;
     // Remove the leftovers of an interrupted conversion.
     remove(&new)?;
     remove(&database)?;
-    let target = Open::store(&new, to)?;
-    let copied = copy(&old, target.engine(), &mut told).await?;
+    let target = OpenStore::open(&new, to)?;
+    let copied = copy(&old, target.engine(), &mut progress).await?;
     target.close();
-    fs::rename(new.join(to.database()), &database).map_err(|e| refused(&database, &e))?;
+    fs::rename(new.join(to.database()), &database).map_err(|e| io_error(&database, &e))?;
     if to == Kind::Fjall {
         let mark = path.join("CLEAN");
-        fs::rename(new.join("CLEAN"), &mark).map_err(|e| refused(&mark, &e))?;
+        fs::rename(new.join("CLEAN"), &mark).map_err(|e| io_error(&mark, &e))?;
     }
     sync_directories(&database)?;
     sync_directory(path)?;
-    write_format(path, to).map_err(|e| refused(path, &e))?;
+    write_format(path, to).map_err(|e| io_error(path, &e))?;
     sync_directory(path)?;
     old.close();
     if from == Kind::Fjall {
@@ -108,14 +112,18 @@ pub async fn convert(path: &Path, to: Kind, mut told: impl FnMut(u64)) -> Result
 
 fn remove(path: &Path) -> Result<(), OpenError> {
     match fs::remove_dir_all(path) {
-        Err(e) if e.kind() != ErrorKind::NotFound => Err(refused(path, &e)),
+        Err(e) if e.kind() != ErrorKind::NotFound => Err(io_error(path, &e)),
         _ => Ok(()),
     }
 }
 
-async fn copy(from: &Open, to: &dyn AnyEngine, told: &mut dyn FnMut(u64)) -> Result<Converted, EngineError> {
+async fn copy(
+    from: &OpenStore,
+    to: &dyn AnyEngine,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Converted, EngineError> {
     let mut copied = Converted::default();
-    let mut under_way = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     for partition in 0..=u16::MAX {
         let prefix = Bytes::copy_from_slice(&partition.to_be_bytes());
         let (mut after, mut is_damaged) = (None, false);
@@ -128,15 +136,15 @@ async fn copy(from: &Open, to: &dyn AnyEngine, told: &mut dyn FnMut(u64)) -> Res
             let mut batch = Batch::new();
             page.rows.into_iter().for_each(|(key, value)| batch.set(key, value));
             if !batch.changes.is_empty() {
-                under_way.push_back(to.commit(batch));
-                told(copied.rows);
+                in_flight.push_back(to.commit(batch));
+                progress(copied.rows);
             }
-            if under_way.len() > PAGES_UNDER_WAY
-                && let Some(first) = under_way.pop_front()
+            if in_flight.len() > PAGES_IN_FLIGHT
+                && let Some(first) = in_flight.pop_front()
             {
                 first.await?;
             }
-            if to.is_short_of_room() {
+            if to.is_low_on_space() {
                 return Err(EngineError::Full);
             }
             if !page.more {
@@ -147,18 +155,18 @@ async fn copy(from: &Open, to: &dyn AnyEngine, told: &mut dyn FnMut(u64)) -> Res
             let batch = damaged_rows(from, partition).await?;
             copied.rows += batch.changes.len() as u64;
             copied.damaged += batch.changes.len() as u64;
-            under_way.push_back(to.commit(batch));
+            in_flight.push_back(to.commit(batch));
         }
     }
-    for last in under_way {
+    for last in in_flight {
         last.await?;
     }
     Ok(copied)
 }
 
 /// Returns the rows of a partition that cannot be read, with the value [`LOST`].
-async fn damaged_rows(from: &Open, partition: u16) -> Result<Batch, EngineError> {
-    let Open::Log(log) = from else {
+async fn damaged_rows(from: &OpenStore, partition: u16) -> Result<Batch, EngineError> {
+    let OpenStore::Log(log) = from else {
         return Err(EngineError::Corrupt(format!(
             "rows of partition {partition}, and nobody knows their keys"
         )));
@@ -174,30 +182,30 @@ async fn damaged_rows(from: &Open, partition: u16) -> Result<Batch, EngineError>
 }
 
 /// An open store of either engine.
-enum Open {
+enum OpenStore {
     Fjall(FjallEngine),
     Log(LogEngine),
 }
 
-impl Open {
-    fn store(path: &Path, kind: Kind) -> Result<Open, OpenError> {
+impl OpenStore {
+    fn open(path: &Path, kind: Kind) -> Result<OpenStore, OpenError> {
         Ok(match kind {
-            Kind::Fjall => Open::Fjall(FjallEngine::open(FjallOptions::new(path))?),
-            Kind::Log => Open::Log(LogEngine::open(LogOptions::new(path))?),
+            Kind::Fjall => OpenStore::Fjall(FjallEngine::open(FjallOptions::new(path))?),
+            Kind::Log => OpenStore::Log(LogEngine::open(LogOptions::new(path))?),
         })
     }
 
     fn engine(&self) -> &dyn AnyEngine {
         match self {
-            Open::Fjall(engine) => engine,
-            Open::Log(engine) => engine,
+            OpenStore::Fjall(engine) => engine,
+            OpenStore::Log(engine) => engine,
         }
     }
 
     fn close(&self) {
         match self {
-            Open::Fjall(engine) => engine.close(),
-            Open::Log(engine) => engine.close(),
+            OpenStore::Fjall(engine) => engine.close(),
+            OpenStore::Log(engine) => engine.close(),
         }
     }
 }

@@ -41,7 +41,7 @@ impl fmt::Display for Kind {
 
 impl Kind {
     /// Returns the engine of the store in this directory, or `None` if there is no store that this program knows.
-    pub fn of(path: &Path) -> Option<Kind> {
+    pub fn detect(path: &Path) -> Option<Kind> {
         let version = parse_format(&fs::read(path.join("FORMAT")).ok()?).ok()?;
         [Kind::Fjall, Kind::Log].into_iter().find(|kind| kind.version() == version)
     }
@@ -136,19 +136,19 @@ pub(crate) struct Directory {
 impl Directory {
     /// Locks the directory and checks that its FORMAT file names this engine; creates both if there is no store yet.
     pub(crate) fn open(path: &Path, kind: Kind) -> Result<Directory, OpenError> {
-        let made: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
-        fs::create_dir_all(path).map_err(|e| refused(path, &e))?;
+        let created: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
+        fs::create_dir_all(path).map_err(|e| io_error(path, &e))?;
         let lock_path = path.join("lock");
         let lock = OpenOptions::new().create(true).write(true).truncate(false).open(&lock_path);
-        let lock = lock.map_err(|e| refused(&lock_path, &e))?;
+        let lock = lock.map_err(|e| io_error(&lock_path, &e))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(OpenError::InUse { path: path.to_owned() }),
-            Err(TryLockError::Error(e)) => return Err(refused(&lock_path, &e)),
+            Err(TryLockError::Error(e)) => return Err(io_error(&lock_path, &e)),
         }
         let directory = Directory { path: path.to_owned(), kind, _lock: lock };
         directory.check_format()?;
-        for parent in made.iter().filter_map(|directory| directory.parent()) {
+        for parent in created.iter().filter_map(|directory| directory.parent()) {
             sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
         }
         if kind == Kind::Fjall {
@@ -177,10 +177,10 @@ impl Directory {
                 if self.database_path().exists() {
                     return Err(OpenError::Garbled { path, cause: "is missing" });
                 }
-                write_format(&self.path, self.kind).map_err(|e| refused(&path, &e))?;
+                write_format(&self.path, self.kind).map_err(|e| io_error(&path, &e))?;
                 sync_directory(&self.path)
             }
-            Err(e) => Err(refused(&path, &e)),
+            Err(e) => Err(io_error(&path, &e)),
         }
     }
 
@@ -196,13 +196,13 @@ impl Directory {
         let is_empty = match fs::read_dir(&keyspaces) {
             Ok(mut entries) => entries.next().is_none(),
             Err(e) if e.kind() == io::ErrorKind::NotFound => true,
-            Err(e) => return Err(refused(&keyspaces, &e)),
+            Err(e) => return Err(io_error(&keyspaces, &e)),
         };
         if !is_empty {
             let cause = "the database's version marker is missing".to_owned();
             return Err(OpenError::Corrupt { path: self.path.clone(), cause });
         }
-        fs::remove_dir_all(&database).map_err(|e| refused(&database, &e))
+        fs::remove_dir_all(&database).map_err(|e| io_error(&database, &e))
     }
 }
 
@@ -239,14 +239,14 @@ fn parse_format(bytes: &[u8]) -> Result<u32, &'static str> {
 }
 
 pub(crate) fn sync_directory(path: &Path) -> Result<(), OpenError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(|e| refused(path, &e))
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(|e| io_error(path, &e))
 }
 
 /// Syncs this directory and all below it. If a file is synced but its directory is not, a power failure may lose the whole file.
 #[cfg(feature = "fjall")]
 pub(crate) fn sync_directories(path: &Path) -> Result<(), OpenError> {
-    for entry in fs::read_dir(path).map_err(|e| refused(path, &e))? {
-        let entry = entry.map_err(|e| refused(path, &e))?;
+    for entry in fs::read_dir(path).map_err(|e| io_error(path, &e))? {
+        let entry = entry.map_err(|e| io_error(path, &e))?;
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             sync_directories(&entry.path())?;
         }
@@ -256,11 +256,11 @@ pub(crate) fn sync_directories(path: &Path) -> Result<(), OpenError> {
 
 /// Whether a write failed only because the disk is full. Even an overwrite can, on file systems that copy on write: btrfs, ZFS, and any
 /// with snapshots.
-pub(crate) fn lacks_room(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-pub(crate) fn refused(path: &Path, cause: &io::Error) -> OpenError {
+pub(crate) fn io_error(path: &Path, cause: &io::Error) -> OpenError {
     OpenError::Io { path: path.to_owned(), cause: cause.to_string() }
 }
 
@@ -292,44 +292,44 @@ mod tests {
 
     #[test]
     fn a_directory_opens_again_after_it_was_let_go_and_not_before() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("a/b/store");
-        let held = Directory::open(&path, Kind::Fjall).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a/b/store");
+        let first = Directory::open(&path, Kind::Fjall).unwrap();
         let second = Directory::open(&path, Kind::Fjall).unwrap_err();
         assert!(matches!(second, OpenError::InUse { .. }), "{second}");
-        drop(held);
+        drop(first);
         Directory::open(&path, Kind::Fjall).unwrap();
     }
 
     #[test]
     fn a_store_of_a_newer_program_is_refused_by_its_version() {
-        let place = tempfile::tempdir().unwrap();
-        fs::write(place.path().join("FORMAT"), format_bytes(7)).unwrap();
-        let refusal = Directory::open(place.path(), Kind::Fjall).unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("FORMAT"), format_bytes(7)).unwrap();
+        let refusal = Directory::open(dir.path(), Kind::Fjall).unwrap_err();
         assert!(matches!(refusal, OpenError::Newer { found: 7, .. }), "{refusal}");
         assert!(refusal.to_string().contains("format version 7"));
-        assert_eq!(fs::read(place.path().join("FORMAT")).unwrap(), format_bytes(7));
+        assert_eq!(fs::read(dir.path().join("FORMAT")).unwrap(), format_bytes(7));
     }
 
     #[test]
     fn a_database_without_its_format_file_is_refused() {
-        let place = tempfile::tempdir().unwrap();
-        fs::create_dir(place.path().join("fjall")).unwrap();
-        let refusal = Directory::open(place.path(), Kind::Fjall).unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("fjall")).unwrap();
+        let refusal = Directory::open(dir.path(), Kind::Fjall).unwrap_err();
         assert!(matches!(refusal, OpenError::Garbled { cause: "is missing", .. }), "{refusal}");
     }
 
     #[test]
     fn a_database_that_crashed_while_it_was_created_is_created_anew() {
-        let place = tempfile::tempdir().unwrap();
-        drop(Directory::open(place.path(), Kind::Fjall).unwrap());
-        fs::create_dir_all(place.path().join("fjall/keyspaces")).unwrap();
-        fs::write(place.path().join("fjall/0.jnl"), b"").unwrap();
-        drop(Directory::open(place.path(), Kind::Fjall).unwrap());
-        assert!(!place.path().join("fjall").exists());
+        let dir = tempfile::tempdir().unwrap();
+        drop(Directory::open(dir.path(), Kind::Fjall).unwrap());
+        fs::create_dir_all(dir.path().join("fjall/keyspaces")).unwrap();
+        fs::write(dir.path().join("fjall/0.jnl"), b"").unwrap();
+        drop(Directory::open(dir.path(), Kind::Fjall).unwrap());
+        assert!(!dir.path().join("fjall").exists());
 
-        fs::create_dir_all(place.path().join("fjall/keyspaces/1")).unwrap();
-        let refusal = Directory::open(place.path(), Kind::Fjall).unwrap_err();
+        fs::create_dir_all(dir.path().join("fjall/keyspaces/1")).unwrap();
+        let refusal = Directory::open(dir.path(), Kind::Fjall).unwrap_err();
         assert!(matches!(refusal, OpenError::Corrupt { .. }), "{refusal}");
     }
 }

@@ -153,7 +153,7 @@ impl fmt::Display for EngineError {
             EngineError::Full => {
                 write!(f, "this node's disk has no space left: delete what you can spare, or make room on it")
             }
-            EngineError::OutOfMemory(sentence) => f.write_str(sentence),
+            EngineError::OutOfMemory(message) => f.write_str(message),
             EngineError::Busy => write!(f, "too many operations wait for the disk: try again later"),
             EngineError::Refused(cause) => write!(f, "the store cannot hold this row: {cause}"),
             EngineError::Poisoned(cause) => {
@@ -173,7 +173,7 @@ pub trait Engine: Clone + 'static {
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>>;
 
     /// Returns what [`Engine::get`] would, if the engine has it in memory; `None` if it may have to read the disk.
-    fn at_hand(&self, _key: &[u8]) -> Option<Option<Bytes>> {
+    fn get_cached(&self, _key: &[u8]) -> Option<Option<Bytes>> {
         None
     }
 
@@ -187,7 +187,7 @@ pub trait Engine: Clone + 'static {
 
     /// Whether the disk is nearly full. The engine then writes into a reserve, which callers should use only for writes that free space.
     /// Never blocks, and may be a second out of date.
-    fn is_short_of_room(&self) -> bool;
+    fn is_low_on_space(&self) -> bool;
 
     /// Returns the engine's statistics. Never blocks.
     fn stats(&self) -> Stats;
@@ -202,7 +202,7 @@ pub trait AnyEngine {
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Bytes>>;
 
     /// See [`Engine::get_cached`].
-    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>>;
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>>;
 
     /// See [`Engine::commit`].
     fn commit(&self, batch: Batch) -> Pending<'static, ()>;
@@ -211,7 +211,7 @@ pub trait AnyEngine {
     fn scan(&self, scan: Scan) -> Pending<'_, Page>;
 
     /// See [`Engine::is_low_on_space`].
-    fn is_short_of_room(&self) -> bool;
+    fn is_low_on_space(&self) -> bool;
 }
 
 impl<E: Engine> AnyEngine for E {
@@ -219,8 +219,8 @@ impl<E: Engine> AnyEngine for E {
         Box::pin(Engine::get(self, key))
     }
 
-    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        Engine::at_hand(self, key)
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        Engine::get_cached(self, key)
     }
 
     fn commit(&self, batch: Batch) -> Pending<'static, ()> {
@@ -231,8 +231,8 @@ impl<E: Engine> AnyEngine for E {
         Box::pin(Engine::scan(self, scan))
     }
 
-    fn is_short_of_room(&self) -> bool {
-        Engine::is_short_of_room(self)
+    fn is_low_on_space(&self) -> bool {
+        Engine::is_low_on_space(self)
     }
 }
 

@@ -25,11 +25,11 @@ pub use crate::directory::{FORMAT_VERSION, OpenError};
 use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats};
 pub use crate::fjall::journal::JournalCheck;
 use crate::fjall::journal::{check, remove_clean_mark, write_clean_mark};
-pub use crate::fjall::merging::MERGE_PUT_OFF;
-use crate::fjall::merging::{MERGING_THREAD, Merger, Merging};
+pub use crate::fjall::merging::COMPACTION_DEFERRED;
+use crate::fjall::merging::{COMPACTION_THREAD, Compaction, Compactor};
 use crate::fjall::rows::open_rows;
 use crate::fjall::space::Space;
-use crate::fjall::suspicion::{clear_suspicion, is_suspect, suspect};
+use crate::fjall::suspicion::{clear_suspicion, is_suspect, mark_suspect};
 use crate::fjall::writer::Writer;
 use crate::read_pool::ReadPool;
 use bytes::Bytes;
@@ -95,7 +95,7 @@ struct Store {
     path: PathBuf,
     committer: Arc<Committer>,
     reads: Arc<ReadPool>,
-    merging: Arc<Merging>,
+    merging: Arc<Compaction>,
     journal_check: JournalCheck,
     /// `None` once the store is closed.
     running: Mutex<Option<Running>>,
@@ -113,7 +113,7 @@ impl FjallEngine {
         let directory = Directory::open(&options.path, Kind::Fjall)?;
         let journal_check = check(&options.path, &directory.database_path())?;
         crate::fjall::manifest::check(&options.path, &directory.database_path())?;
-        let merging = Arc::new(Merging::new(Space::new(&options.path, options.reserve_bytes)));
+        let merging = Arc::new(Compaction::new(Space::new(&options.path, options.reserve_bytes)));
         let rows = open_rows(&options, &directory.database_path(), &merging)?;
         if is_suspect(&options.path) {
             rows.read_everything()
@@ -141,14 +141,14 @@ impl FjallEngine {
             running: Mutex::new(Some(Running { threads: Vec::new(), directory })),
         };
         let mut writer = Writer::new(rows.clone(), merging.clone(), &options);
-        committer.look_for_room(&mut writer);
-        let merger = Merger::new(merging, rows.clone());
+        committer.check_space(&mut writer);
+        let merger = Compactor::new(merging, rows.clone());
         let (path, failed) = (options.path.clone(), committer.clone());
         store.start("gramme-commit", move || committer.run(&mut writer))?;
-        store.start(MERGING_THREAD, move || {
+        store.start(COMPACTION_THREAD, move || {
             if let Err(fault) = merger.run() {
                 // A damaged table may be the cause, so the next start verifies all rows before it trusts the store.
-                suspect(&path);
+                mark_suspect(&path);
                 failed.poison(&fault);
             }
         })?;
@@ -185,8 +185,8 @@ impl FjallEngine {
 
 impl Engine for FjallEngine {
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
-        let asked = self.store.reads.get(key);
-        async move { asked?.await.unwrap_or(Err(EngineError::Closed)) }
+        let request = self.store.reads.get(key);
+        async move { request?.await.unwrap_or(Err(EngineError::Closed)) }
     }
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
@@ -194,12 +194,12 @@ impl Engine for FjallEngine {
     }
 
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
-        let asked = self.store.reads.scan(scan);
-        async move { asked?.await.unwrap_or(Err(EngineError::Closed)) }
+        let request = self.store.reads.scan(scan);
+        async move { request?.await.unwrap_or(Err(EngineError::Closed)) }
     }
 
-    fn is_short_of_room(&self) -> bool {
-        self.store.committer.is_short_of_room()
+    fn is_low_on_space(&self) -> bool {
+        self.store.committer.is_low_on_space()
     }
 
     fn stats(&self) -> Stats {
@@ -230,7 +230,7 @@ impl Store {
             // Ignores panics: a thread that panicked has already sent an error to all callers that waited for it.
             let _ = thread.join();
         }
-        if self.committer.end() == EngineError::Closed {
+        if self.committer.stop_reason() == EngineError::Closed {
             // Without the mark the next start checks the journals as after a crash.
             let _ = write_clean_mark(&self.path, &running.directory.database_path());
         }

@@ -43,7 +43,7 @@ mod writer;
 
 use crate::committer::{Bounds, Committer, Fault};
 pub use crate::directory::OpenError;
-use crate::directory::{Directory, Kind, refused, sync_directory};
+use crate::directory::{Directory, Kind, io_error, sync_directory};
 use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats};
 use crate::read_pool::ReadPool;
 #[cfg(any(test, feature = "brittle"))]
@@ -110,40 +110,40 @@ struct Shared<D: Disk> {
     /// The rows with unknown keys that were lost before this start.
     losses: OnceLock<Losses>,
     /// Whether the store is closed, which stops the compaction thread.
-    work: Mutex<bool>,
-    work_came: Condvar,
+    is_closed: Mutex<bool>,
+    wakeup: Condvar,
 }
 
 /// How often the compaction thread polls for work.
-const CLEANER_LOOKS_EVERY: Duration = Duration::from_secs(1);
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls after which the last segment's hint file is rewritten. If a key is damaged before it is in a hint file, the next
 /// start may lose the row.
-const LOOKS_PER_LAST_HINT: u32 = 60;
+const POLLS_PER_LAST_HINT: u32 = 60;
 
 impl<D: Disk> Shared<D> {
     fn free_bytes(&self) -> Option<u64> {
         self.segments.disk.free_bytes()
     }
 
-    fn wake_cleaner(&self) {
-        self.work_came.notify_one();
+    fn wake_compactor(&self) {
+        self.wakeup.notify_one();
     }
 
     fn close(&self) {
-        *self.work.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.is_closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.moves.close();
-        self.work_came.notify_all();
+        self.wakeup.notify_all();
     }
 
     /// The compaction thread: creates spare files, writes hint files and compacts, until the store is closed.
-    fn clean_for_ever(&self) -> Result<(), Fault> {
+    fn compaction_loop(&self) -> Result<(), Fault> {
         let fault = |e: std::io::Error| Fault(format!("the log could not be cleaned: {e}"));
-        let mut looks = 0;
+        let mut polls = 0;
         loop {
-            self.stock_up();
-            self.write_hints(looks % LOOKS_PER_LAST_HINT == 0);
-            if let Some(segment) = self.next_to_clean() {
-                if !self.gather(&segment).map_err(fault)? {
+            self.create_spares();
+            self.write_hints(polls % POLLS_PER_LAST_HINT == 0);
+            if let Some(segment) = self.next_to_compact() {
+                if !self.queue_live_records(&segment).map_err(fault)? {
                     return Ok(());
                 }
                 let mut is_spare = false;
@@ -155,12 +155,12 @@ impl<D: Disk> Shared<D> {
                 }
                 continue;
             }
-            looks += 1;
-            let is_closed = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+            polls += 1;
+            let is_closed = self.is_closed.lock().unwrap_or_else(PoisonError::into_inner);
             if *is_closed {
                 return Ok(());
             }
-            let waited = self.work_came.wait_timeout(is_closed, CLEANER_LOOKS_EVERY);
+            let waited = self.wakeup.wait_timeout(is_closed, COMPACTION_POLL_INTERVAL);
             if *waited.unwrap_or_else(PoisonError::into_inner).0 {
                 return Ok(());
             }
@@ -193,12 +193,12 @@ impl LogEngine {
     pub fn open(options: LogOptions) -> Result<LogEngine, OpenError> {
         let directory = Directory::open(&options.path, Kind::Log)?;
         let files = directory.database_path();
-        std::fs::create_dir_all(&files).map_err(|e| refused(&files, &e))?;
+        std::fs::create_dir_all(&files).map_err(|e| io_error(&files, &e))?;
         sync_directory(&options.path)?;
         let sizes = Sizes { dead_min: options.dead_bytes_min, ..Sizes::default() };
         let opened = recover::open(disk::Directory(files.clone()), options.reserve_bytes, sizes);
         let (shared, mut writer) = opened.map_err(|refusal| match refusal {
-            Refusal::Io(e) => refused(&files, &e),
+            Refusal::Io(e) => io_error(&files, &e),
             Refusal::Damaged(cause) => OpenError::Corrupt { path: options.path.clone(), cause },
         })?;
         let bounds = Bounds {
@@ -207,7 +207,7 @@ impl LogEngine {
             group_bytes_max: options.group_bytes_max,
         };
         let committer = Arc::new(Committer::new(bounds));
-        committer.look_for_room(&mut writer);
+        committer.check_space(&mut writer);
         let reads = Arc::new(ReadPool::new(options.waiting_reads_max));
         let store = Store {
             committer: committer.clone(),
@@ -215,10 +215,10 @@ impl LogEngine {
             shared: shared.clone(),
             running: Mutex::new(Some(Running { threads: Vec::new(), _directory: directory })),
         };
-        let (failed, cleaned) = (committer.clone(), shared.clone());
+        let (failed, compactor) = (committer.clone(), shared.clone());
         let start = |name: &str, body: Box<dyn FnOnce() + Send>| {
             let thread =
-                thread::Builder::new().name(name.to_owned()).spawn(body).map_err(|e| refused(&files, &e))?;
+                thread::Builder::new().name(name.to_owned()).spawn(body).map_err(|e| io_error(&files, &e))?;
             if let Some(running) = &mut *store.running.lock().unwrap_or_else(PoisonError::into_inner) {
                 running.threads.push(thread);
             }
@@ -228,7 +228,7 @@ impl LogEngine {
         start(
             "gramme-clean",
             Box::new(move || {
-                if let Err(fault) = cleaned.clean_for_ever() {
+                if let Err(fault) = compactor.compaction_loop() {
                     failed.poison(&fault);
                 }
             }),
@@ -275,19 +275,19 @@ impl LogEngine {
 
 impl Engine for LogEngine {
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
-        let found = self.store.shared.get_cached(key);
-        let asked = if found.is_none() { Some(self.store.reads.get(key)) } else { None };
+        let cached = self.store.shared.get_cached(key);
+        let request = if cached.is_none() { Some(self.store.reads.get(key)) } else { None };
         async move {
-            match (found, asked) {
-                (Some(found), _) => found,
-                (None, Some(asked)) => asked?.await.unwrap_or(Err(EngineError::Closed)),
+            match (cached, request) {
+                (Some(cached), _) => cached,
+                (None, Some(request)) => request?.await.unwrap_or(Err(EngineError::Closed)),
                 (None, None) => Err(EngineError::Closed),
             }
         }
     }
 
     /// The index knows which keys are absent. Values are left to [`Engine::get`], whose callers cache them.
-    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {
         (key != crate::LOSS_ROW && self.store.shared.index.get(key).is_none()).then_some(None)
     }
 
@@ -296,12 +296,12 @@ impl Engine for LogEngine {
     }
 
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
-        let asked = self.store.reads.scan(scan);
-        async move { asked?.await.unwrap_or(Err(EngineError::Closed)) }
+        let request = self.store.reads.scan(scan);
+        async move { request?.await.unwrap_or(Err(EngineError::Closed)) }
     }
 
-    fn is_short_of_room(&self) -> bool {
-        self.store.committer.is_short_of_room()
+    fn is_low_on_space(&self) -> bool {
+        self.store.committer.is_low_on_space()
     }
 
     fn stats(&self) -> Stats {

@@ -63,7 +63,7 @@ impl MemoryEngine {
 
     fn apply(&self, batch: &Batch) -> Result<(), EngineError> {
         let Some(first) = batch.changes.first() else { return Ok(()) };
-        if self.store.stored_bytes_max != u64::MAX && !self.has_room_for(batch) {
+        if self.store.stored_bytes_max != u64::MAX && !self.has_space_for(batch) {
             return Err(EngineError::Full);
         }
         let (mut grown, mut shrunk) = (0, 0);
@@ -81,7 +81,7 @@ impl MemoryEngine {
                 Change::Set(key, value) => {
                     grown += value.len();
                     match rows.by_key.get_mut(key) {
-                        Some(held) => shrunk += std::mem::replace(held, value.clone()).len(),
+                        Some(old) => shrunk += std::mem::replace(old, value.clone()).len(),
                         None => {
                             grown += key.len();
                             rows.by_key.insert(key.clone(), value.clone());
@@ -90,9 +90,9 @@ impl MemoryEngine {
                     }
                 }
                 Change::Remove(key) => {
-                    if let Some(held) = rows.by_key.remove(key) {
+                    if let Some(old) = rows.by_key.remove(key) {
                         rows.in_order.remove(key);
-                        shrunk += key.len() + held.len();
+                        shrunk += key.len() + old.len();
                     }
                 }
             }
@@ -103,7 +103,7 @@ impl MemoryEngine {
         Ok(())
     }
 
-    fn has_room_for(&self, batch: &Batch) -> bool {
+    fn has_space_for(&self, batch: &Batch) -> bool {
         let removes_only = batch.changes.iter().all(|change| matches!(change, Change::Remove(_)));
         let after = self.store.stored_bytes.load(Relaxed).saturating_add(batch.size_bytes() as u64);
         removes_only || after <= self.store.stored_bytes_max
@@ -145,7 +145,7 @@ impl Engine for MemoryEngine {
         ready(Ok(self.rows(slot_of(key)).by_key.get(key).cloned()))
     }
 
-    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {
         Some(self.rows(slot_of(key)).by_key.get(key).cloned())
     }
 
@@ -157,7 +157,7 @@ impl Engine for MemoryEngine {
         ready(Ok(self.page(&scan)))
     }
 
-    fn is_short_of_room(&self) -> bool {
+    fn is_low_on_space(&self) -> bool {
         self.store.stored_bytes.load(Relaxed) >= self.store.stored_bytes_max
     }
 

@@ -19,7 +19,7 @@ pub(crate) trait Tables {
 pub(crate) struct ReadPool {
     waiting_max: usize,
     queue: Mutex<Queue>,
-    work_came: Condvar,
+    work_available: Condvar,
 }
 
 #[derive(Default)]
@@ -29,36 +29,36 @@ struct Queue {
     is_closed: bool,
 }
 
-type Answer<T> = oneshot::Sender<Result<T, EngineError>>;
+type ResultSender<T> = oneshot::Sender<Result<T, EngineError>>;
 
 enum Read {
-    Get(Bytes, Answer<Option<Bytes>>),
-    Scan(Scan, Answer<Page>),
+    Get(Bytes, ResultSender<Option<Bytes>>),
+    Scan(Scan, ResultSender<Page>),
 }
 
-type Asked<T> = Result<oneshot::Receiver<Result<T, EngineError>>, EngineError>;
+type Submitted<T> = Result<oneshot::Receiver<Result<T, EngineError>>, EngineError>;
 
 impl ReadPool {
     pub(crate) fn new(waiting_max: usize) -> ReadPool {
-        ReadPool { waiting_max, queue: Mutex::default(), work_came: Condvar::new() }
+        ReadPool { waiting_max, queue: Mutex::default(), work_available: Condvar::new() }
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Asked<Option<Bytes>> {
-        let (answer, asked) = oneshot::channel();
-        self.submit(Read::Get(Bytes::copy_from_slice(key), answer))?;
-        Ok(asked)
+    pub(crate) fn get(&self, key: &[u8]) -> Submitted<Option<Bytes>> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(Read::Get(Bytes::copy_from_slice(key), sender))?;
+        Ok(receiver)
     }
 
-    pub(crate) fn scan(&self, scan: Scan) -> Asked<Page> {
-        let (answer, asked) = oneshot::channel();
-        self.submit(Read::Scan(scan, answer))?;
-        Ok(asked)
+    pub(crate) fn scan(&self, scan: Scan) -> Submitted<Page> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(Read::Scan(scan, sender))?;
+        Ok(receiver)
     }
 
     /// Makes the pool refuse further reads. The threads finish those that wait, then [`ReadPool::run`] returns.
     pub(crate) fn close(&self) {
         self.queue().is_closed = true;
-        self.work_came.notify_all();
+        self.work_available.notify_all();
     }
 
     /// Reads until the pool is closed. Each of the pool's threads runs this.
@@ -67,10 +67,10 @@ impl ReadPool {
             // Skips a read if its caller has dropped the future. If that happens during the read, sending the result fails, which is
             // harmless.
             match read {
-                Read::Get(_, answer) if answer.is_closed() => {}
-                Read::Scan(_, answer) if answer.is_closed() => {}
-                Read::Get(key, answer) => _ = answer.send(guarded(|| tables.get(&key))),
-                Read::Scan(scan, answer) => _ = answer.send(guarded(|| tables.scan(&scan))),
+                Read::Get(_, sender) if sender.is_closed() => {}
+                Read::Scan(_, sender) if sender.is_closed() => {}
+                Read::Get(key, sender) => _ = sender.send(guarded(|| tables.get(&key))),
+                Read::Scan(scan, sender) => _ = sender.send(guarded(|| tables.scan(&scan))),
             }
         }
     }
@@ -85,7 +85,7 @@ impl ReadPool {
                 return None;
             }
             queue.idle_threads += 1;
-            queue = self.work_came.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            queue = self.work_available.wait(queue).unwrap_or_else(PoisonError::into_inner);
             queue.idle_threads -= 1;
         }
     }
@@ -102,7 +102,7 @@ impl ReadPool {
         let must_wake = queue.idle_threads > 0;
         drop(queue);
         if must_wake {
-            self.work_came.notify_one();
+            self.work_available.notify_one();
         }
         Ok(())
     }
@@ -152,10 +152,10 @@ mod tests {
     fn a_panic_over_one_row_is_that_rows_error_and_no_other() {
         let pool = ReadPool::new(2);
         let damaged = pool.get(b"damaged").unwrap();
-        let sound = pool.get(b"sound").unwrap();
+        let intact = pool.get(b"sound").unwrap();
         pool.close();
         pool.run(&Scripted);
         assert!(matches!(damaged.blocking_recv().unwrap(), Err(EngineError::Corrupt(_))));
-        assert_eq!(sound.blocking_recv().unwrap(), Ok(Some(Bytes::from_static(b"sound"))));
+        assert_eq!(intact.blocking_recv().unwrap(), Ok(Some(Bytes::from_static(b"sound"))));
     }
 }

@@ -43,15 +43,15 @@ fn make_unreadable(path: &Path) {
 /// A store at the root of its own file system is next to `lost+found`, which belongs to root.
 #[test]
 fn a_store_opens_beside_a_directory_that_it_must_not_read() {
-    let place = tempfile::tempdir().unwrap();
-    make_unreadable(place.path());
-    open(place.path(), Kind::Fjall);
+    let dir = tempfile::tempdir().unwrap();
+    make_unreadable(dir.path());
+    open(dir.path(), Kind::Fjall);
 }
 
 #[tokio::test]
 async fn a_store_keeps_every_row_when_its_engine_changes() {
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
     assert!(matches!(convert(path, Kind::Log, |_| ()).await, Err(ConvertError::Missing)));
     make_unreadable(path);
     let written = {
@@ -78,7 +78,7 @@ async fn a_store_keeps_every_row_when_its_engine_changes() {
         let mut last = 0;
         let converted = convert(path, kind, |rows| last = rows).await.unwrap();
         assert_eq!(converted, Converted { rows: 9999, damaged: 0 });
-        assert_eq!((last, Kind::of(path)), (9999, Some(kind)));
+        assert_eq!((last, Kind::detect(path)), (9999, Some(kind)));
         assert!(matches!(convert(path, kind, |_| ()).await, Err(ConvertError::Same(_))));
         assert!(rows(&*open(path, kind)).await == written, "{kind}");
     }
@@ -88,8 +88,8 @@ async fn a_store_keeps_every_row_when_its_engine_changes() {
 /// One damaged row must not prevent the conversion of all others.
 #[tokio::test]
 async fn a_damaged_row_is_still_damaged_in_the_other_engine_and_all_others_are_right() {
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
     let key = |row: u8| vec![0, 7, b'k', row];
     {
         let engine = open(path, Kind::Log);

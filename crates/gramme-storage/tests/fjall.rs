@@ -68,11 +68,11 @@ fn damage_of(path: &Path) -> String {
 #[test]
 fn the_fjall_engine_conforms() {
     for seed in 1..=3 {
-        let place = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let stores = std::cell::Cell::new(0);
         let fresh = async || {
             stores.set(stores.get() + 1);
-            open(&place.path().join(stores.get().to_string()))
+            open(&dir.path().join(stores.get().to_string()))
         };
         block_on(conformance::check_all(fresh, seed));
     }
@@ -80,16 +80,16 @@ fn the_fjall_engine_conforms() {
 
 #[test]
 fn the_fjall_engine_conforms_when_every_few_rows_become_a_table() {
-    let place = tempfile::tempdir().unwrap();
-    let small = FjallOptions { memtable_bytes: 4 << 10, cache_bytes: 64 << 10, ..options(place.path()) };
+    let dir = tempfile::tempdir().unwrap();
+    let small = FjallOptions { memtable_bytes: 4 << 10, cache_bytes: 64 << 10, ..options(dir.path()) };
     let engine = FjallEngine::open(small).unwrap();
     block_on(conformance::check_random_walk(&engine, 99, 1500));
 }
 
 #[test]
 fn a_store_closed_and_opened_again_has_every_row() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     write_batches(&engine, 0..50);
     block_on(engine.commit(set(b"\0\x02gone", "v"))).unwrap();
     let mut removal = Batch::new();
@@ -97,7 +97,7 @@ fn a_store_closed_and_opened_again_has_every_row() {
     block_on(engine.commit(removal)).unwrap();
     drop(engine);
 
-    let engine = open(place.path());
+    let engine = open(dir.path());
     assert!(engine.journal_check().was_clean);
     for number in 0..50u8 {
         assert_eq!(block_on(engine.get(&[0, 1, number])), Ok(Some(Bytes::from(vec![number; 600]))));
@@ -107,21 +107,21 @@ fn a_store_closed_and_opened_again_has_every_row() {
 
 #[test]
 fn a_closed_store_refuses_work_and_its_directory_is_free() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     let other_handle = engine.clone();
     engine.close();
     engine.close();
     assert_eq!(block_on(other_handle.get(b"\0\x01k")), Err(EngineError::Closed));
     assert_eq!(block_on(other_handle.commit(set(b"\0\x01k", "v"))), Err(EngineError::Closed));
-    open(place.path());
+    open(dir.path());
 }
 
 #[test]
 fn a_second_open_of_a_store_is_refused_in_one_sentence() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
-    let refusal = FjallEngine::open(options(place.path())).err().expect("it is in use");
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    let refusal = FjallEngine::open(options(dir.path())).err().expect("it is in use");
     assert!(matches!(refusal, OpenError::InUse { .. }));
     let text = refusal.to_string();
     assert!(text.contains("is open in another process") && text.contains("directory of its own"), "{text}");
@@ -130,21 +130,21 @@ fn a_second_open_of_a_store_is_refused_in_one_sentence() {
 
 #[test]
 fn a_garbled_format_file_is_refused_and_nothing_is_changed() {
-    let place = tempfile::tempdir().unwrap();
-    drop(open(place.path()));
-    let format = place.path().join("FORMAT");
+    let dir = tempfile::tempdir().unwrap();
+    drop(open(dir.path()));
+    let format = dir.path().join("FORMAT");
     let mut bytes = fs::read(&format).unwrap();
     bytes[9] ^= 1;
     fs::write(&format, &bytes).unwrap();
-    let refusal = FjallEngine::open(options(place.path())).err().expect("it is garbled");
+    let refusal = FjallEngine::open(options(dir.path())).err().expect("it is garbled");
     assert!(matches!(refusal, OpenError::Garbled { cause: "fails its checksum", .. }), "{refusal}");
     assert_eq!(fs::read(&format).unwrap(), bytes);
 }
 
 #[test]
 fn a_file_in_place_of_the_directory_is_refused() {
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path().join("store");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
     fs::write(&path, b"not a directory").unwrap();
     let refusal = FjallEngine::open(options(&path)).err().expect("it is a file");
     assert!(matches!(refusal, OpenError::Io { .. }), "{refusal}");
@@ -153,21 +153,20 @@ fn a_file_in_place_of_the_directory_is_refused() {
 /// A node deletes by overwriting a long row with a short one.
 #[test]
 fn a_disk_that_is_short_of_room_says_so_and_takes_what_makes_room() {
-    let place = tempfile::tempdir().unwrap();
-    let engine =
-        FjallEngine::open(FjallOptions { reserve_bytes: u64::MAX, ..options(place.path()) }).unwrap();
-    assert!(engine.is_short_of_room());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = FjallEngine::open(FjallOptions { reserve_bytes: u64::MAX, ..options(dir.path()) }).unwrap();
+    assert!(engine.is_low_on_space());
     write_batches(&engine, 0..2);
     assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(Bytes::from(vec![1; 600]))));
     engine.close();
-    assert!(!open(place.path()).is_short_of_room());
+    assert!(!open(dir.path()).is_low_on_space());
 }
 
 /// Freeing the space of deleted values must not depend on further writes, which a full disk would refuse.
 #[test]
 fn on_a_disk_that_is_short_of_room_deleted_values_make_room() {
-    let place = tempfile::tempdir().unwrap();
-    let small = FjallOptions { memtable_bytes: 64 << 10, reserve_bytes: u64::MAX, ..options(place.path()) };
+    let dir = tempfile::tempdir().unwrap();
+    let small = FjallOptions { memtable_bytes: 64 << 10, reserve_bytes: u64::MAX, ..options(dir.path()) };
     let engine = FjallEngine::open(small).unwrap();
     let mut random = fastrand::Rng::with_seed(1);
     for number in 0..100u8 {
@@ -175,7 +174,7 @@ fn on_a_disk_that_is_short_of_room_deleted_values_make_room() {
         block_on(engine.commit(set(&[0, 1, number], value))).unwrap();
     }
     let tables = || -> u64 {
-        let entries = fs::read_dir(place.path().join("fjall/keyspaces/1/tables")).unwrap();
+        let entries = fs::read_dir(dir.path().join("fjall/keyspaces/1/tables")).unwrap();
         entries.map(|entry| entry.unwrap().metadata().map_or(0, |about| about.len())).sum()
     };
     while tables() < 1_000_000 {
@@ -197,20 +196,20 @@ fn a_torn_last_group_after_a_crash_is_cut_and_all_before_it_stays() {
         |group| group[200..400].fill(0),
     ];
     for (case, tear) in tears.into_iter().enumerate() {
-        let place = tempfile::tempdir().unwrap();
-        let engine = open(place.path());
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path());
         write_batches(&engine, 0..5);
         engine.close();
-        let synced = journal_end(place.path()) + 1;
-        let engine = open(place.path());
+        let synced = journal_end(dir.path()) + 1;
+        let engine = open(dir.path());
         write_batches(&engine, 5..6);
         engine.close();
-        forget_clean_close(place.path());
-        change_journal(place.path(), |bytes| tear(&mut bytes[synced..]));
+        forget_clean_close(dir.path());
+        change_journal(dir.path(), |bytes| tear(&mut bytes[synced..]));
 
-        let engine = open(place.path());
+        let engine = open(dir.path());
         assert!(!engine.journal_check().was_clean);
-        assert_eq!(engine.journal_check().cut_bytes > 0, case != 0, "case {case}");
+        assert_eq!(engine.journal_check().truncated_bytes > 0, case != 0, "case {case}");
         for number in 0..5u8 {
             let read = block_on(engine.get(&[0, 1, number]));
             assert_eq!(read, Ok(Some(Bytes::from(vec![number; 600]))), "case {case}");
@@ -218,20 +217,20 @@ fn a_torn_last_group_after_a_crash_is_cut_and_all_before_it_stays() {
         assert_eq!(block_on(engine.get(&[0, 1, 5])), Ok(None), "case {case}: whole or absent");
         write_batches(&engine, 6..8);
         engine.close();
-        assert_eq!(block_on(open(place.path()).get(&[0, 1, 7])), Ok(Some(Bytes::from(vec![7; 600]))));
+        assert_eq!(block_on(open(dir.path()).get(&[0, 1, 7])), Ok(Some(Bytes::from(vec![7; 600]))));
     }
 }
 
 #[test]
 fn a_journal_cut_short_by_a_crash_opens_with_a_prefix() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     write_batches(&engine, 0..6);
     engine.close();
-    forget_clean_close(place.path());
-    let end = journal_end(place.path());
-    change_journal(place.path(), |bytes| bytes.truncate(end - 100));
-    let engine = open(place.path());
+    forget_clean_close(dir.path());
+    let end = journal_end(dir.path());
+    change_journal(dir.path(), |bytes| bytes.truncate(end - 100));
+    let engine = open(dir.path());
     assert_eq!(block_on(engine.get(&[0, 1, 4])), Ok(Some(Bytes::from(vec![4; 600]))));
     assert_eq!(block_on(engine.get(&[0, 1, 5])), Ok(None));
 }
@@ -239,50 +238,50 @@ fn a_journal_cut_short_by_a_crash_opens_with_a_prefix() {
 #[test]
 fn damage_before_a_synced_group_is_refused_wherever_it_lies() {
     // The steps hit the start, the sequence number, the head, the key, the value or the end of some group.
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     write_batches(&engine, 0..4);
     engine.close();
-    forget_clean_close(place.path());
-    change_journal(place.path(), |_| {});
-    let sound = fs::read(journal(place.path())).unwrap();
-    let end = journal_end(place.path());
+    forget_clean_close(dir.path());
+    change_journal(dir.path(), |_| {});
+    let intact = fs::read(journal(dir.path())).unwrap();
+    let end = journal_end(dir.path());
     let group = (end + 1) / 4;
     for at in (0..3 * group).step_by(7) {
-        change_journal(place.path(), |bytes| bytes[at] ^= 0x80);
-        let cause = damage_of(place.path());
+        change_journal(dir.path(), |bytes| bytes[at] ^= 0x80);
+        let cause = damage_of(dir.path());
         assert!(cause.contains("0.jnl"), "byte {at}: {cause}");
-        fs::write(journal(place.path()), &sound).unwrap();
+        fs::write(journal(dir.path()), &intact).unwrap();
     }
-    let engine = open(place.path());
+    let engine = open(dir.path());
     assert_eq!(block_on(engine.get(&[0, 1, 3])), Ok(Some(Bytes::from(vec![3; 600]))));
 }
 
 #[test]
 fn damage_in_a_journal_is_refused_if_a_later_journal_holds_anything() {
     for (is_damaged, is_later_empty) in [(false, false), (true, false), (true, true)] {
-        let place = tempfile::tempdir().unwrap();
-        let engine = open(place.path());
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path());
         write_batches(&engine, 0..4);
         engine.close();
-        forget_clean_close(place.path());
+        forget_clean_close(dir.path());
         // As if the database had begun its second journal after the third batch.
-        let bytes = fs::read(journal(place.path())).unwrap();
-        let third_end = (journal_end(place.path()) + 1) / 4 * 3;
+        let bytes = fs::read(journal(dir.path())).unwrap();
+        let third_end = (journal_end(dir.path()) + 1) / 4 * 3;
         let (mut first, second) = (bytes[..third_end].to_vec(), bytes[third_end..third_end + 5000].to_vec());
         if is_damaged {
             first[third_end - 100] ^= 1;
         }
-        fs::write(journal(place.path()), first).unwrap();
+        fs::write(journal(dir.path()), first).unwrap();
         let later = if is_later_empty { vec![0; 5000] } else { second };
-        fs::write(place.path().join("fjall/1.jnl"), later).unwrap();
+        fs::write(dir.path().join("fjall/1.jnl"), later).unwrap();
 
         if is_damaged && !is_later_empty {
-            let cause = damage_of(place.path());
+            let cause = damage_of(dir.path());
             assert!(cause.contains("with a journal after it"), "{cause}");
             continue;
         }
-        let engine = open(place.path());
+        let engine = open(dir.path());
         assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(Bytes::from(vec![1; 600]))));
         assert_eq!(block_on(engine.get(&[0, 1, 2])).unwrap().is_some(), !is_damaged);
         assert_eq!(block_on(engine.get(&[0, 1, 3])).unwrap().is_some(), !is_later_empty);
@@ -292,40 +291,40 @@ fn damage_in_a_journal_is_refused_if_a_later_journal_holds_anything() {
 #[test]
 fn after_a_clean_close_damage_to_the_very_last_group_is_refused() {
     for at_from_end in [0, 3, 10, 100, 500] {
-        let place = tempfile::tempdir().unwrap();
-        let engine = open(place.path());
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path());
         write_batches(&engine, 0..3);
         engine.close();
-        let end = journal_end(place.path());
-        change_journal(place.path(), |bytes| bytes[end - at_from_end] ^= 1);
-        let cause = damage_of(place.path());
+        let end = journal_end(dir.path());
+        change_journal(dir.path(), |bytes| bytes[end - at_from_end] ^= 1);
+        let cause = damage_of(dir.path());
         assert!(cause.contains("should be whole"), "{cause}");
     }
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     write_batches(&engine, 0..3);
     engine.close();
-    let end = journal_end(place.path());
-    change_journal(place.path(), |bytes| bytes[end / 2..].fill(0));
-    damage_of(place.path());
+    let end = journal_end(dir.path());
+    change_journal(dir.path(), |bytes| bytes[end / 2..].fill(0));
+    damage_of(dir.path());
 }
 
 #[test]
 fn a_row_damaged_in_its_table_is_an_error_and_never_not_found() {
-    let place = tempfile::tempdir().unwrap();
-    let small = FjallOptions { memtable_bytes: 64 << 10, cache_bytes: 0, ..options(place.path()) };
+    let dir = tempfile::tempdir().unwrap();
+    let small = FjallOptions { memtable_bytes: 64 << 10, cache_bytes: 0, ..options(dir.path()) };
     let engine = FjallEngine::open(small.clone()).unwrap();
     // Enough rows that tables are written out while the store is open.
     for round in 0..20u8 {
         write_batches(&engine, 0..255);
-        let tables = place.path().join("fjall/keyspaces/1/tables");
+        let tables = dir.path().join("fjall/keyspaces/1/tables");
         if round > 3 && fs::read_dir(&tables).is_ok_and(|entries| entries.count() > 0) {
             break;
         }
     }
     engine.close();
     let mut damaged = 0;
-    for entry in fs::read_dir(place.path().join("fjall/keyspaces/1/tables")).unwrap() {
+    for entry in fs::read_dir(dir.path().join("fjall/keyspaces/1/tables")).unwrap() {
         let path = entry.unwrap().path();
         let mut bytes = fs::read(&path).unwrap();
         // Values are runs of one byte; a change inside such a run is under the checksum of a data block.
@@ -355,8 +354,8 @@ fn a_row_damaged_in_its_table_is_an_error_and_never_not_found() {
 
 #[test]
 fn figures_count_batches_and_syncs() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = open(place.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     write_batches(&engine, 0..10);
     let stats = engine.stats();
     assert_eq!((stats.batches, stats.syncs), (10, 10));

@@ -36,7 +36,7 @@ fn value(n: u16) -> Vec<u8> {
 }
 
 /// A store with tables of several levels, a journal, and every row written at least once and many twice.
-fn grown(path: &Path) {
+fn populate(path: &Path) {
     let engine = FjallEngine::open(options(path)).unwrap();
     for (round, rows) in [(0, 0..ROWS), (1, 0..ROWS / 2), (2, ROWS / 3..ROWS)] {
         for from in rows.clone().step_by(40) {
@@ -80,9 +80,9 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Came {
+enum Condition {
     /// Everything was read as it was written.
-    Sound,
+    Intact,
     /// Some rows were refused.
     Damaged,
     /// The store did not open.
@@ -90,53 +90,56 @@ enum Came {
 }
 
 /// Opens the store and reads everything, with both gets and scans.
-fn look(path: &Path, what: &str) -> Came {
+fn inspect(path: &Path, label: &str) -> Condition {
     let engine = match FjallEngine::open(options(path)) {
         Ok(engine) => engine,
         Err(refusal) => {
-            let sentence = refusal.to_string();
-            assert!(sentence.contains(&path.display().to_string()), "{what}: {sentence}");
+            let message = refusal.to_string();
+            assert!(message.contains(&path.display().to_string()), "{label}: {message}");
             let says_what_to_do = ["move it away", "start the newer program", "cannot use"];
-            assert!(says_what_to_do.iter().any(|words| sentence.contains(words)), "{what}: {sentence}");
-            return Came::Refused;
+            assert!(says_what_to_do.iter().any(|words| message.contains(words)), "{label}: {message}");
+            return Condition::Refused;
         }
     };
-    let mut came = Came::Sound;
+    let mut condition = Condition::Intact;
     for n in 0..ROWS {
         match block_on(engine.get(&key(n))) {
-            Ok(Some(found)) => assert!(found == value(n), "{what}: row {n} has a wrong value"),
-            Ok(None) => panic!("{what}: row {n} is not found"),
-            Err(EngineError::Corrupt(_) | EngineError::Io(_)) => came = Came::Damaged,
-            Err(other) => panic!("{what}: row {n}: {other}"),
+            Ok(Some(found)) => assert!(found == value(n), "{label}: row {n} has a wrong value"),
+            Ok(None) => panic!("{label}: row {n} is not found"),
+            Err(EngineError::Corrupt(_) | EngineError::Io(_)) => condition = Condition::Damaged,
+            Err(other) => panic!("{label}: row {n}: {other}"),
         }
     }
     let mut after = None;
     let mut seen = 0;
-    let mut whole = true;
+    let mut is_complete = true;
     loop {
         let scan = Scan { prefix: Bytes::from_static(b"\0\x01"), after, rows_max: 50, bytes_max: 1 << 20 };
         let page = match block_on(engine.scan(scan)) {
             Ok(page) => page,
             Err(EngineError::Corrupt(_) | EngineError::Io(_)) => {
-                whole = false;
+                is_complete = false;
                 break;
             }
-            Err(other) => panic!("{what}: {other}"),
+            Err(other) => panic!("{label}: {other}"),
         };
-        whole &= !page.damaged;
+        is_complete &= !page.damaged;
         seen += page.rows.len();
         for (found, shown) in &page.rows {
             let n = u16::from_be_bytes([found[2], found[3]]);
-            assert!(*shown == value(n), "{what}: a page shows a wrong value for row {n}");
+            assert!(*shown == value(n), "{label}: a page shows a wrong value for row {n}");
         }
         after = page.rows.last().map(|row| row.0.clone());
         if !page.more {
             break;
         }
-        assert!(after.is_some(), "{what}: an empty page leaves nowhere to go on");
+        assert!(after.is_some(), "{label}: an empty page leaves nowhere to go on");
     }
-    assert!(!whole || seen == usize::from(ROWS), "{what}: {seen} rows, and nothing said of the others");
-    if whole { came } else { Came::Damaged }
+    assert!(
+        !is_complete || seen == usize::from(ROWS),
+        "{label}: {seen} rows, and nothing said of the others"
+    );
+    if is_complete { condition } else { Condition::Damaged }
 }
 
 #[test]
@@ -148,41 +151,45 @@ fn rot_in_any_file_is_noticed_and_never_shown() {
 #[test]
 #[ignore = "takes minutes"]
 fn rot_in_many_places_is_noticed_and_never_shown() {
-    let drawn = std::process::id();
-    println!("seed {drawn}");
-    rot(u64::from(drawn).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, 12);
+    let seed = std::process::id();
+    println!("seed {seed}");
+    rot(u64::from(seed).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, 12);
 }
 
-fn rot(mut dice: u64, times: usize) {
-    let place = tempfile::tempdir().unwrap();
-    let sound = place.path().join("sound");
-    grown(&sound);
-    let mut outcomes: BTreeMap<(String, Came), usize> = BTreeMap::new();
+fn rot(mut random: u64, times: usize) {
+    let dir = tempfile::tempdir().unwrap();
+    let intact = dir.path().join("sound");
+    populate(&intact);
+    let mut outcomes: BTreeMap<(String, Condition), usize> = BTreeMap::new();
     let mut case = 0;
     let (tables, others): (Vec<PathBuf>, Vec<PathBuf>) =
-        files(&sound).into_iter().partition(|file| kind_of(file) == "table");
+        files(&intact).into_iter().partition(|file| kind_of(file) == "table");
     for file in others.into_iter().chain(tables.into_iter().take(TABLES)) {
-        let name = file.strip_prefix(&sound).unwrap().to_owned();
+        let name = file.strip_prefix(&intact).unwrap().to_owned();
         let kind = kind_of(&name);
-        for hurt in [Hurt::Flip, Hurt::Zero, Hurt::Cut].into_iter().cycle().take(3 * times) {
-            dice ^= dice << 13;
-            dice ^= dice >> 7;
-            dice ^= dice << 17;
+        for damage in [Damage::Flip, Damage::Zero, Damage::Truncate].into_iter().cycle().take(3 * times) {
+            random ^= random << 13;
+            random ^= random >> 7;
+            random ^= random << 17;
             case += 1;
-            let copied = place.path().join(format!("case-{case}"));
-            copy(&sound, &copied);
-            let what = format!("{hurt:?} {} ({dice:x})", name.display());
-            if !hurt.apply(&copied.join(&name), dice) {
+            let copied = dir.path().join(format!("case-{case}"));
+            copy(&intact, &copied);
+            let label = format!("{damage:?} {} ({random:x})", name.display());
+            if !damage.apply(&copied.join(&name), random) {
                 continue;
             }
-            *outcomes.entry((kind.clone(), look(&copied, &what))).or_default() += 1;
+            *outcomes.entry((kind.clone(), inspect(&copied, &label))).or_default() += 1;
             fs::remove_dir_all(copied).unwrap();
         }
     }
     println!("{outcomes:#?}");
-    let of = |came: Came| outcomes.iter().filter(|((_, c), _)| *c == came).map(|(_, n)| n).sum::<usize>();
-    assert!(of(Came::Damaged) > 0 && of(Came::Refused) > 0, "{outcomes:?}");
-    assert!(outcomes.keys().any(|(kind, came)| kind.contains("table") && *came == Came::Damaged));
+    let count = |condition: Condition| {
+        outcomes.iter().filter(|((_, c), _)| *c == condition).map(|(_, n)| n).sum::<usize>()
+    };
+    assert!(count(Condition::Damaged) > 0 && count(Condition::Refused) > 0, "{outcomes:?}");
+    assert!(
+        outcomes.keys().any(|(kind, condition)| kind.contains("table") && *condition == Condition::Damaged)
+    );
 }
 
 /// Files of one kind count together.
@@ -193,26 +200,26 @@ fn kind_of(name: &Path) -> String {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Hurt {
+enum Damage {
     Flip,
     Zero,
-    Cut,
+    Truncate,
 }
 
-impl Hurt {
+impl Damage {
     /// Damages the file. Returns whether anything changed.
-    fn apply(self, path: &Path, dice: u64) -> bool {
+    fn apply(self, path: &Path, random: u64) -> bool {
         let mut bytes = fs::read(path).unwrap();
         let before = bytes.clone();
         let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
         if end == 0 {
             return false;
         }
-        let at = (dice as usize >> 8) % end;
+        let at = (random as usize >> 8) % end;
         match self {
-            Hurt::Flip => bytes[at] ^= 1 << (dice % 8),
-            Hurt::Zero => bytes[at..(at + 512).min(end)].fill(0),
-            Hurt::Cut => bytes.truncate(at),
+            Damage::Flip => bytes[at] ^= 1 << (random % 8),
+            Damage::Zero => bytes[at..(at + 512).min(end)].fill(0),
+            Damage::Truncate => bytes.truncate(at),
         }
         fs::write(path, &bytes).unwrap();
         bytes != before

@@ -27,7 +27,7 @@ const ROWS: u16 = 3;
 fn the_child_that_writes_until_it_is_killed() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let engine = open(Path::new(&directory), &std::env::var(ENGINE).unwrap());
-    let mut next = block_on(count_of_whole_batches(&*engine));
+    let mut next = block_on(count_complete_batches(&*engine));
     let mut out = std::io::stdout();
     block_on(async {
         let mut waiting = VecDeque::new();
@@ -57,7 +57,7 @@ fn killed_at_random_moments_a_log_keeps_every_synced_batch_and_a_prefix_of_the_r
 }
 
 fn write_and_kill_often(kind: &str) {
-    let place = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut random = 0x5eed_0000_cafe_f00d_u64;
     let mut durable = 0;
     for round in 0..ROUNDS {
@@ -65,13 +65,13 @@ fn write_and_kill_often(kind: &str) {
         random ^= random >> 7;
         random ^= random << 17;
         let acks = random % 400;
-        durable = durable.max(write_and_kill(place.path(), kind, acks));
+        durable = durable.max(write_and_kill(dir.path(), kind, acks));
 
-        assert!(!place.path().join("CLEAN").exists(), "the child was killed");
-        let engine = open(place.path(), kind);
-        let whole = block_on(count_of_whole_batches(&*engine));
-        assert!(whole >= durable, "round {round}: {durable} batches were durable, {whole} are left");
-        durable = whole;
+        assert!(!dir.path().join("CLEAN").exists(), "the child was killed");
+        let engine = open(dir.path(), kind);
+        let complete = block_on(count_complete_batches(&*engine));
+        assert!(complete >= durable, "round {round}: {durable} batches were durable, {complete} are left");
+        durable = complete;
     }
     assert!(durable > ROUNDS, "the children wrote hardly anything: {durable}");
 }
@@ -107,7 +107,7 @@ fn write_and_kill(directory: &Path, kind: &str, acks: u64) -> u64 {
 }
 
 /// Checks that the store's batches are complete and numbered from 0 without gaps. Returns their count.
-async fn count_of_whole_batches(engine: &dyn AnyEngine) -> u64 {
+async fn count_complete_batches(engine: &dyn AnyEngine) -> u64 {
     let mut counts = Vec::new();
     for partition in 0..ROWS {
         let mut expected = 0u64;

@@ -129,7 +129,7 @@ impl From<BadKey> for WireError {
 pub struct FrameReader {
     bytes_max: usize,
     /// The header of the frame whose body is still incomplete. It has already been removed from the buffer.
-    open: Option<Header>,
+    pending: Option<Header>,
 }
 
 impl Default for FrameReader {
@@ -147,13 +147,13 @@ impl FrameReader {
     /// Returns a reader for bodies of up to `bytes_max` bytes. Unauthenticated peers may send [`crate::hello::HELLO_BYTES_MAX`]. After the
     /// handshake the caller creates a new reader for the same buffer.
     pub fn with_max(bytes_max: usize) -> FrameReader {
-        FrameReader { bytes_max: bytes_max.min(FRAME_BYTES_MAX), open: None }
+        FrameReader { bytes_max: bytes_max.min(FRAME_BYTES_MAX), pending: None }
     }
 
     /// Takes the next complete frame off the front of `buf`, or returns `None` if more bytes are needed.
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Frame>, WireError> {
         loop {
-            let header = match self.open.take() {
+            let header = match self.pending.take() {
                 Some(header) => header,
                 None => match Header::take(buf, self.bytes_max)? {
                     Some(header) => header,
@@ -161,7 +161,7 @@ impl FrameReader {
                 },
             };
             if buf.len() < header.body_len {
-                self.open = Some(header);
+                self.pending = Some(header);
                 return Ok(None);
             }
             let body = buf.split_to(header.body_len);
@@ -176,7 +176,7 @@ impl FrameReader {
 
     /// Returns how many more bytes the current frame needs, as a size hint for the next read. Returns 0 between frames.
     pub fn missing(&self, buf: &BytesMut) -> usize {
-        self.open.as_ref().map_or(0, |header| header.body_len.saturating_sub(buf.len()))
+        self.pending.as_ref().map_or(0, |header| header.body_len.saturating_sub(buf.len()))
     }
 }
 
@@ -223,8 +223,8 @@ pub(crate) fn header(kind: Kind, body_len: u32, checksum: u32) -> [u8; HEADER_BY
     bytes[2] = kind as u8;
     bytes[4..8].copy_from_slice(&body_len.to_le_bytes());
     bytes[8..12].copy_from_slice(&checksum.to_le_bytes());
-    let own = checksum32(&bytes[..12]);
-    bytes[12..].copy_from_slice(&own.to_le_bytes());
+    let header_checksum = checksum32(&bytes[..12]);
+    bytes[12..].copy_from_slice(&header_checksum.to_le_bytes());
     bytes
 }
 

@@ -30,7 +30,7 @@ use crate::refusal::{self, Refusal};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::{GROUPS, NUMBERS, USERS};
+use gramme_core::gossip::level::{COUNTERS, GROUPS, USERS};
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ pub struct Negotiated {
 
 /// Why a handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Broken {
+pub enum HandshakeError {
     /// The peer sent something that does not belong to a handshake.
     Wire(WireError),
     /// This node refuses the peer, and should send it the reason with [`Refusal::encode`].
@@ -86,33 +86,33 @@ pub enum Broken {
     RefusedByPeer(Refusal),
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Broken::Wire(error) => write!(f, "{error}"),
-            Broken::Refused(refusal) => write!(f, "the peer was refused: {refusal}"),
-            Broken::RefusedByPeer(refusal) => write!(f, "the peer refuses this node: {refusal}"),
+            HandshakeError::Wire(error) => write!(f, "{error}"),
+            HandshakeError::Refused(refusal) => write!(f, "the peer was refused: {refusal}"),
+            HandshakeError::RefusedByPeer(refusal) => write!(f, "the peer refuses this node: {refusal}"),
         }
     }
 }
 
-impl std::error::Error for Broken {}
+impl std::error::Error for HandshakeError {}
 
-impl From<WireError> for Broken {
-    fn from(error: WireError) -> Broken {
-        Broken::Wire(error)
+impl From<WireError> for HandshakeError {
+    fn from(error: WireError) -> HandshakeError {
+        HandshakeError::Wire(error)
     }
 }
 
-impl From<BadBytes> for Broken {
-    fn from(error: BadBytes) -> Broken {
-        Broken::Wire(error.into())
+impl From<BadBytes> for HandshakeError {
+    fn from(error: BadBytes) -> HandshakeError {
+        HandshakeError::Wire(error.into())
     }
 }
 
-impl From<Refusal> for Broken {
-    fn from(refusal: Refusal) -> Broken {
-        Broken::Refused(refusal)
+impl From<Refusal> for HandshakeError {
+    fn from(refusal: Refusal) -> HandshakeError {
+        HandshakeError::Refused(refusal)
     }
 }
 
@@ -120,15 +120,15 @@ impl From<Refusal> for Broken {
 #[derive(Debug)]
 pub struct Dialer {
     mine: Hello,
-    said: Bytes,
+    hello_bytes: Bytes,
 }
 
 impl Dialer {
     /// Begins a handshake, and appends its Hello to `out`.
     pub fn start(mine: Hello, out: &mut BytesMut) -> Dialer {
-        let said = mine.to_bytes();
-        append(Kind::Hello, out, &said);
-        Dialer { mine, said }
+        let hello_bytes = mine.to_bytes();
+        append(Kind::Hello, out, &hello_bytes);
+        Dialer { mine, hello_bytes }
     }
 
     /// Processes the acceptor's Welcome, and checks that the acceptor knows the secret. The caller then makes the store id in
@@ -138,18 +138,25 @@ impl Dialer {
         frame: &Frame,
         decommissioned: &BTreeSet<NodeId>,
         secret: &Secret,
-    ) -> Result<Met, Broken> {
+    ) -> Result<Handshake, HandshakeError> {
         let body = expect(frame, Kind::Welcome)?;
         let mut r = Reader::new(body);
-        let heard = r.bytes_of(body)?;
+        let welcome_bytes = r.bytes_of(body)?;
         let proof = r.u128()?;
-        let peer = Hello::from_bytes(&heard)?;
+        let peer = Hello::from_bytes(&welcome_bytes)?;
         let agreed = check_hello(&self.mine, &peer, decommissioned)?;
-        let met = Met { peer, agreed, role: Role::Dialer, hello: self.said, welcome: heard, secret: *secret };
-        if proof != met.proof(Kind::Welcome, &[]) {
+        let handshake = Handshake {
+            peer,
+            agreed,
+            role: Role::Dialer,
+            hello: self.hello_bytes,
+            welcome: welcome_bytes,
+            secret: *secret,
+        };
+        if proof != handshake.proof(Kind::Welcome, &[]) {
             return Err(Refusal::BadProof.into());
         }
-        Ok(met)
+        Ok(handshake)
     }
 }
 
@@ -161,21 +168,22 @@ pub fn accept(
     decommissioned: &BTreeSet<NodeId>,
     secret: &Secret,
     out: &mut BytesMut,
-) -> Result<Met, Broken> {
+) -> Result<Handshake, HandshakeError> {
     let hello = expect(frame, Kind::Hello)?.clone();
     let peer = Hello::from_bytes(&hello)?;
     let agreed = check_hello(mine, &peer, decommissioned)?;
-    let met = Met { peer, agreed, role: Role::Acceptor, hello, welcome: mine.to_bytes(), secret: *secret };
-    let mut w = Writer::with_capacity(met.welcome.len() + 24);
-    w.slice(&met.welcome);
-    w.u128(met.proof(Kind::Welcome, &[]));
+    let handshake =
+        Handshake { peer, agreed, role: Role::Acceptor, hello, welcome: mine.to_bytes(), secret: *secret };
+    let mut w = Writer::with_capacity(handshake.welcome.len() + 24);
+    w.slice(&handshake.welcome);
+    w.u128(handshake.proof(Kind::Welcome, &[]));
     append(Kind::Welcome, out, w.as_slice());
-    Ok(met)
+    Ok(handshake)
 }
 
 /// A handshake in which both sides have sent their facts.
 #[derive(Debug)]
-pub struct Met {
+pub struct Handshake {
     /// The peer's description of itself.
     pub peer: Hello,
     /// What both sides have agreed on.
@@ -187,11 +195,11 @@ pub struct Met {
     secret: Secret,
 }
 
-impl Met {
+impl Handshake {
     /// Appends this side's last frame: its proof, and the store id that it remembers for the peer (`None` if it has never met the peer).
     /// Call this only after the store id in [`Handshake::peer`] has been stored durably.
     pub fn remember(&self, remembered: Option<StoreId>, out: &mut BytesMut) {
-        let kind = self.role.last_word();
+        let kind = self.role.final_frame();
         let mut w = Writer::with_capacity(32);
         w.u8(remembered.is_some().into());
         w.u64(remembered.map_or(0, |store| store.0));
@@ -202,14 +210,14 @@ impl Met {
 
     /// Processes the peer's last frame, Proof or Ready, and checks that the peer knows the secret. Returns the store id that the peer
     /// remembers for this node.
-    pub fn take_remembered(&self, frame: &Frame) -> Result<Option<StoreId>, Broken> {
-        let kind = self.role.other().last_word();
+    pub fn take_remembered(&self, frame: &Frame) -> Result<Option<StoreId>, HandshakeError> {
+        let kind = self.role.other().final_frame();
         let body = expect(frame, kind)?;
         let mut r = Reader::new(body);
         let known = r.u8()?;
         let store = StoreId(r.u64()?);
-        let said = &body[..r.position()];
-        if r.u128()? != self.proof(kind, said) {
+        let payload = &body[..r.position()];
+        if r.u128()? != self.proof(kind, payload) {
             return Err(Refusal::BadProof.into());
         }
         match known {
@@ -220,11 +228,11 @@ impl Met {
     }
 
     /// Returns the proof as a single integer, so that callers compare it in constant time.
-    fn proof(&self, kind: Kind, said: &[u8]) -> u128 {
+    fn proof(&self, kind: Kind, payload: &[u8]) -> u128 {
         let mut sip = SipHasher24::new_with_key(&self.secret);
         sip.write(PROOF_LABEL);
         sip.write(&[kind as u8]);
-        for part in [&self.hello[..], &self.welcome[..], said] {
+        for part in [&self.hello[..], &self.welcome[..], payload] {
             sip.write(&(part.len() as u64).to_le_bytes());
             sip.write(part);
         }
@@ -262,7 +270,7 @@ pub fn check_hello(
 
 impl Hello {
     /// Parses a dialer's first frame without authenticating it. For proxies between nodes.
-    pub fn overheard(frame: &Frame) -> Result<Hello, WireError> {
+    pub fn parse_unverified(frame: &Frame) -> Result<Hello, WireError> {
         match frame.kind {
             Kind::Hello => Ok(Hello::from_bytes(&frame.body)?),
             other => Err(WireError::Unexpected(other)),
@@ -315,10 +323,10 @@ impl Hello {
 }
 
 /// Returns the body if the frame has the expected kind. A refusal can end the handshake at any moment.
-fn expect(frame: &Frame, kind: Kind) -> Result<&Bytes, Broken> {
+fn expect(frame: &Frame, kind: Kind) -> Result<&Bytes, HandshakeError> {
     match frame.kind {
         found if found == kind => Ok(&frame.body),
-        Kind::Refusal => Err(Broken::RefusedByPeer(refusal::decode(&frame.body)?)),
+        Kind::Refusal => Err(HandshakeError::RefusedByPeer(refusal::decode(&frame.body)?)),
         found => Err(WireError::Unexpected(found).into()),
     }
 }
@@ -343,7 +351,7 @@ impl Role {
         }
     }
 
-    fn last_word(self) -> Kind {
+    fn final_frame(self) -> Kind {
         match self {
             Role::Dialer => Kind::Proof,
             Role::Acceptor => Kind::Ready,
@@ -362,7 +370,7 @@ pub const EXTENDS: u64 = 1;
 pub const PUBSUB: u64 = 1 << 3;
 /// The feature of nodes that run Redis commands in rounds ([`crate::transact`]).
 pub const COMMANDS: u64 = 1 << 6;
-pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | NUMBERS | COMMANDS | GROUPS;
+pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

@@ -16,10 +16,10 @@ pub mod resp;
 pub mod transact;
 
 pub use frame::{Frame, FrameReader, Kind, WireError};
-pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, Told};
+pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, TimeReport};
 pub use message::{
-    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullOf, PullPage, Pulled, Reconcile,
-    Remembered, TreeRoot,
+    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled,
+    Reconcile, Remembered, TreeRoot,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

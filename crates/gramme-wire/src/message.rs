@@ -15,13 +15,14 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use replica::{
-    Compared, Difference, Digest, Entry, Generation, PullOf, PullPage, Pulled, Remembered, Told, TreeRoot,
+    Compared, Difference, Digest, Entry, Generation, PullPage, PullSource, Pulled, Remembered, TimeReport,
+    TreeRoot,
 };
 pub use reply::PeerReply;
 pub use request::PeerRequest;
 
 use gramme_core::PartitionId;
-use gramme_core::gossip::level::NUMBERS;
+use gramme_core::gossip::level::COUNTERS;
 
 /// One message between two nodes, sent as one frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,20 +78,20 @@ impl From<PeerReply> for Body {
 
 impl Body {
     /// Returns the features without which a peer would misread the message; see [`crate::hello::FEATURES`].
-    pub fn wants(&self) -> u64 {
+    pub fn required_features(&self) -> u64 {
         match self {
             Body::Request(PeerRequest::Reconcile(Reconcile::Entries(difference))) => {
-                difference.send.iter().fold(0, |wants, (name, _)| wants | name.wants())
+                difference.send.iter().fold(0, |features, (name, _)| features | name.required_features())
             }
             Body::Request(PeerRequest::Forward { put })
                 if matches!(put.op, Op::Add { .. })
                     || put.op.is_for_collection()
                     || put.expires_ms.is_some() =>
             {
-                NUMBERS
+                COUNTERS
             }
-            Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => NUMBERS,
-            Body::Request(PeerRequest::Fetch { .. } | PeerRequest::Watch { .. }) => NUMBERS,
+            Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => COUNTERS,
+            Body::Request(PeerRequest::Fetch { .. } | PeerRequest::Watch { .. }) => COUNTERS,
             Body::Request(
                 PeerRequest::Transact { .. }
                 | PeerRequest::Check { .. }

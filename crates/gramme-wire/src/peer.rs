@@ -41,7 +41,7 @@ pub fn queue(message: &Message, out: &mut Outgoing) -> Result<(), WireError> {
 
 /// Reads the body of a frame of kind [`Kind::Message`]; keys, values and records are slices of it.
 pub fn decode(body: Bytes) -> Result<Message, WireError> {
-    let mut r = Source { r: Reader::new(&body), whole: &body };
+    let mut r = Source { r: Reader::new(&body), buffer: &body };
     let tag = r.r.u8()?;
     let partition = PartitionId(r.u16()?);
     let correlation = r.r.u64()?;

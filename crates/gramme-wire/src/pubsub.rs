@@ -53,7 +53,7 @@ pub enum PubSub {
 
 impl PubSub {
     /// Returns the features that a peer needs to read the frame.
-    pub fn wants(&self) -> u64 {
+    pub fn required_features(&self) -> u64 {
         match self {
             PubSub::LoadScript { .. }
             | PubSub::FlushScripts { .. }
@@ -155,7 +155,7 @@ impl PubSub {
             }
             TAKEN => {
                 let key = Key::from_joined(r.bytes_of(body)?).map_err(|_| WireError::Malformed)?;
-                let kind = collection::Kind::of_letter(r.u8()?)?;
+                let kind = collection::Kind::from_letter(r.u8()?)?;
                 let count = r.count_of(2)?;
                 let elements = (0..count).map(|_| Ok((r.bytes_of(body)?, r.bytes_of(body)?)));
                 PubSub::Taken { number, key, kind, elements: elements.collect::<Result<_, WireError>>()? }

@@ -96,7 +96,7 @@ pub(crate) fn decode(body: &Bytes) -> Result<Refusal, BadBytes> {
     let mut r = Reader::new(body);
     let tag = r.u8()?;
     let mut detail = Reader::new(r.slice()?);
-    let sentence = r.text()?;
+    let message = r.text()?;
     Ok(match tag {
         1 => Refusal::OtherCluster { mine: ClusterId(detail.u128()?), theirs: ClusterId(detail.u128()?) },
         3 => Refusal::Yourself,
@@ -109,7 +109,7 @@ pub(crate) fn decode(body: &Bytes) -> Result<Refusal, BadBytes> {
         8 => Refusal::BadProof,
         9 => Refusal::OtherNode { expected: NodeId(detail.u64()?), found: NodeId(detail.u64()?) },
         10 => Refusal::Removed(NodeId(detail.u64()?)),
-        _ => Refusal::Unknown(sentence.to_owned()),
+        _ => Refusal::Unknown(message.to_owned()),
     })
 }
 
@@ -153,7 +153,7 @@ impl fmt::Display for Refusal {
                 f,
                 "node {node} was removed from this cluster and cannot come back: give it an empty data directory and a new node.id, and have it ask to join"
             ),
-            Refusal::Unknown(sentence) => write!(f, "{sentence}"),
+            Refusal::Unknown(message) => write!(f, "{message}"),
         }
     }
 }

@@ -141,8 +141,8 @@ mod tests {
             ("gramme dev --engine fjal", "fjall"),
             ("gramme export b --format tvs", "tsv"),
         ] {
-            let answer = refusal(line);
-            assert!(answer.contains(meant), "{line}: {answer}");
+            let message = refusal(line);
+            assert!(message.contains(meant), "{line}: {message}");
         }
     }
 

@@ -19,7 +19,7 @@ pub(crate) use restore::{Restore, retryable};
 use crate::support::failure::Failure;
 use clap::{Args, Subcommand};
 use gramme_client::Client;
-use manifest::{Manifest, Shelf};
+use manifest::{BackupDir, Manifest};
 use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 
@@ -59,7 +59,7 @@ impl Backup {
 
 /// A backup in a directory of backups.
 #[derive(Args, Clone, Debug)]
-struct Which {
+struct BackupSelector {
     /// The directory of the backups
     dir: PathBuf,
     /// The backup's name [default: the newest]
@@ -67,15 +67,15 @@ struct Which {
     backup: Option<String>,
 }
 
-impl Which {
+impl BackupSelector {
     /// Opens the backup that the user named, or the newest one.
-    fn open(&self) -> Result<(Shelf, Manifest), Failure> {
-        let shelf = Shelf::open(&self.dir)?;
+    fn open(&self) -> Result<(BackupDir, Manifest), Failure> {
+        let backup_dir = BackupDir::open(&self.dir)?;
         let manifest = match &self.backup {
-            Some(name) => shelf.manifest(name)?,
-            None => shelf.newest()?.ok_or_else(|| nothing_in(&self.dir))?,
+            Some(name) => backup_dir.manifest(name)?,
+            None => backup_dir.newest()?.ok_or_else(|| no_backup_in(&self.dir))?,
         };
-        Ok((shelf, manifest))
+        Ok((backup_dir, manifest))
     }
 }
 
@@ -88,7 +88,7 @@ async fn status(client: &Client) -> Result<Json, Failure> {
     }
 }
 
-fn nothing_in(dir: &Path) -> Failure {
+fn no_backup_in(dir: &Path) -> Failure {
     Failure::missing(format!(
         "there is no complete backup in {}: make one with `gramme backup create {}`",
         dir.display(),

@@ -129,7 +129,7 @@ impl Chaos {
         if !self.redis.is_empty() {
             let grade =
                 runtime()?.block_on(LocalSet::new().run_until(redis::at_servers(&self.redis, &self)))?;
-            return grade.failure().map_or(Ok(()), |what| Err(Failure::failed(what)));
+            return grade.failure().map_or(Ok(()), |message| Err(Failure::failed(message)));
         }
         if self.workload == Workload::Redis
             && self.scenario.is_some_and(|scenario| scenario != Scenario::Ring)
@@ -144,33 +144,33 @@ impl Chaos {
         };
         let grade = runtime()?.block_on(LocalSet::new().run_until(self.rounds(&dir)))?;
         match grade.failure() {
-            Some(what) => Err(logged(&format!("{what} (seed {})", self.seed), &dir)),
+            Some(message) => Err(failure_with_logs(&format!("{message} (seed {})", self.seed), &dir)),
             None if self.dir.is_none() => test_cluster::remove_dir(&dir),
             None => Ok(()),
         }
     }
 
     async fn rounds(&self, dir: &Path) -> Result<Grade, Failure> {
-        let later = if self.scenario == Some(Scenario::Ring) { ring::COME } else { 0 };
+        let later = if self.scenario == Some(Scenario::Ring) { ring::JOINING } else { 0 };
         let mut cluster = TestCluster::start(dir, self.port, self.members().into(), later).await?;
-        let within = Duration::from_secs(self.settle_secs);
+        let timeout = Duration::from_secs(self.settle_secs);
         let grade = match self.scenario {
             None if self.workload == Workload::Redis => redis::with_faults(&mut cluster, self).await,
             Some(_) if self.workload == Workload::Redis => redis::with_ring_changes(&mut cluster, self).await,
             Some(Scenario::CatchUp) => {
                 let writes = self.writes.unwrap_or(CATCH_UP_WRITES);
-                catch_up::catch_up(&mut cluster, writes, within, self.json).await
+                catch_up::catch_up(&mut cluster, writes, timeout, self.json).await
             }
             Some(Scenario::Deletes) => {
                 let writes = self.writes.unwrap_or(DELETES);
-                deletes::deletes(&mut cluster, writes, within, self.json).await
+                deletes::deletes(&mut cluster, writes, timeout, self.json).await
             }
             Some(Scenario::Ring) => ring::ring(&mut cluster, self).await,
             Some(Scenario::Direct) => direct::direct(&mut cluster, self.json).await,
             None => self.faults(&mut cluster).await,
         };
         cluster.stop().await;
-        grade.map_err(|failure| logged(failure.sentence(), dir))
+        grade.map_err(|failure| failure_with_logs(failure.message(), dir))
     }
 
     async fn faults(&self, cluster: &mut TestCluster) -> Result<Grade, Failure> {
@@ -178,16 +178,17 @@ impl Chaos {
         let times = self.times();
         for number in 0..self.rounds {
             let fault = self.faults[usize::from(number) % self.faults.len()];
-            let mut plan = faults::draw(fault, cluster.there().len(), &mut run.rng);
-            let mut round = Round { what: plan.what.clone(), fault: fault.as_str(), ..Round::default() };
+            let mut plan = faults::draw(fault, cluster.members().len(), &mut run.rng);
+            let mut round =
+                Round { description: plan.description.clone(), fault: fault.as_str(), ..Round::default() };
             plan.prepare(cluster).await?;
             let load = run.begin(&cluster.urls())?;
             sleep(plan.lead(self.quarter(), &times)).await;
-            let started = plan.inflict(cluster, &times).await;
+            let started = plan.inject(cluster, &times).await;
             sleep(self.quarter()).await;
-            let of_round = load.end(&mut round).await?;
+            let results = load.end(&mut round).await?;
             round.started_in = started?;
-            run.settle(cluster, round, of_round).await?;
+            run.settle(cluster, round, results).await?;
         }
         run.end(cluster).await
     }
@@ -216,8 +217,8 @@ impl Chaos {
     }
 }
 
-fn logged(what: &str, dir: &Path) -> Failure {
-    Failure::failed(format!("{what}; the nodes' logs are in {}", dir.display()))
+fn failure_with_logs(message: &str, dir: &Path) -> Failure {
+    Failure::failed(format!("{message}; the nodes' logs are in {}", dir.display()))
 }
 
 const NODES: u16 = 5;

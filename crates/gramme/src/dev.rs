@@ -26,7 +26,7 @@ use std::path::PathBuf;
 )]
 pub(crate) struct Dev {
     #[command(subcommand)]
-    order: Option<OrderCommand>,
+    order: Option<DevCommand>,
     #[command(flatten)]
     start: Start,
 }
@@ -43,12 +43,12 @@ struct Start {
     #[arg(long, ignore_case = true)]
     engine: Option<Engine>,
     #[command(flatten)]
-    place: Place,
+    place: GlobalOptions,
 }
 
 /// The cluster's directory and the output format. These flags may come before or after a subcommand.
 #[derive(Args, Clone, Debug)]
-struct Place {
+struct GlobalOptions {
     /// The cluster's directory
     #[arg(long, global = true, value_name = "DIR", default_value = "gramme-dev", value_parser = crate::support::paths::whole())]
     dir: PathBuf,
@@ -58,7 +58,7 @@ struct Place {
 }
 
 #[derive(Subcommand, Clone, Debug)]
-enum OrderCommand {
+enum DevCommand {
     /// Create and start another node, and stage its join
     #[command(
         after_help = "Examples:\n  gramme dev add\n  gramme dev add --zone rack-b\n\nThen: gramme cluster plan, and commit it by its hash."
@@ -68,19 +68,19 @@ enum OrderCommand {
     #[command(
         after_help = "Example:\n  gramme dev remove 1\n\nThen: gramme cluster plan, and commit it by its hash."
     )]
-    Remove(NodeOrder),
+    Remove(NodeArgument),
     /// Kill a node immediately, like a crash (SIGKILL)
     #[command(after_help = "Example:\n  gramme dev kill 1")]
-    Kill(NodeOrder),
+    Kill(NodeArgument),
     /// Start a node that was killed or has exited
     #[command(after_help = "Example:\n  gramme dev start 1")]
-    Start(NodeOrder),
+    Start(NodeArgument),
     /// Pause a node: it keeps its connections but stops responding (SIGSTOP)
     #[command(after_help = "Example:\n  gramme dev pause 1")]
-    Pause(NodeOrder),
+    Pause(NodeArgument),
     /// Resume a paused node
     #[command(after_help = "Example:\n  gramme dev resume 1")]
-    Resume(NodeOrder),
+    Resume(NodeArgument),
     /// Show the state of each node's process
     #[command(after_help = "Example:\n  gramme dev status --dir gramme-dev")]
     Status,
@@ -94,7 +94,7 @@ struct Add {
 }
 
 #[derive(Args, Clone, Debug)]
-struct NodeOrder {
+struct NodeArgument {
     /// The node's number, from 0
     #[arg(value_name = "N")]
     node: usize,
@@ -124,35 +124,35 @@ impl Engine {
 
 impl Dev {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        use control::{Order, give};
-        let Some(order) = self.order else { return self.start.run() };
-        if self.start.makes_cluster() {
+        use control::{Request, send_and_print};
+        let Some(command) = self.order else { return self.start.run() };
+        if self.start.has_creation_flags() {
             return Err(Failure::usage(
                 "--nodes, --port and --engine only apply when starting a cluster: leave them out of a command to a running one",
             ));
         }
-        let place = &self.start.place;
-        match order {
-            OrderCommand::Add(add) => membership::add(place, add.zone),
-            OrderCommand::Remove(to) => membership::remove(place, to.node),
-            OrderCommand::Kill(to) => give(place, Order::Kill(to.node)),
-            OrderCommand::Start(to) => give(place, Order::Start(to.node)),
-            OrderCommand::Pause(to) => give(place, Order::Pause(to.node)),
-            OrderCommand::Resume(to) => give(place, Order::Resume(to.node)),
-            OrderCommand::Status => give(place, Order::Status),
+        let options = &self.start.place;
+        match command {
+            DevCommand::Add(add) => membership::add(options, add.zone),
+            DevCommand::Remove(target) => membership::remove(options, target.node),
+            DevCommand::Kill(target) => send_and_print(options, Request::Kill(target.node)),
+            DevCommand::Start(target) => send_and_print(options, Request::Start(target.node)),
+            DevCommand::Pause(target) => send_and_print(options, Request::Pause(target.node)),
+            DevCommand::Resume(target) => send_and_print(options, Request::Resume(target.node)),
+            DevCommand::Status => send_and_print(options, Request::Status),
         }
     }
 }
 
 impl Start {
     /// Returns whether any flag for creating a cluster was given.
-    fn makes_cluster(&self) -> bool {
+    fn has_creation_flags(&self) -> bool {
         self.nodes.is_some() || self.port.is_some() || self.engine.is_some()
     }
 
     fn run(self) -> Result<(), Failure> {
-        let (cluster, owned) = directory::open(&self)?;
-        runtime()?.block_on(supervisor::supervise(cluster, self.place.json, owned))
+        let (cluster, lock) = directory::open(&self)?;
+        runtime()?.block_on(supervisor::supervise(cluster, self.place.json, lock))
     }
 }
 

@@ -26,8 +26,8 @@ use support::verbs;
 
 fn main() -> ExitCode {
     let command = paths::check_all(Arguments::command());
-    let words = verbs::in_order(&command, std::env::args_os().collect());
-    let arguments = Arguments::from_arg_matches(&command.get_matches_from(words));
+    let args = verbs::reorder(&command, std::env::args_os().collect());
+    let arguments = Arguments::from_arg_matches(&command.get_matches_from(args));
     match arguments.unwrap_or_else(|error| error.exit()).run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

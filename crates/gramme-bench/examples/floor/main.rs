@@ -24,7 +24,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 const NODES: u16 = 3;
 /// The offset from a node's client port to its peer port.
-const PEER_PORT: u16 = 10;
+const PEER_PORT_OFFSET: u16 = 10;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -65,8 +65,8 @@ async fn serve(port: u16, node: u16) -> Result<()> {
     let local = |port: u16| format!("127.0.0.1:{port}");
     let map = Arc::new(Map::new());
     let clients = TcpListener::bind(local(port + node)).await?;
-    let peers = TcpListener::bind(local(port + node + PEER_PORT)).await?;
-    let others = [1, 2].map(|next| Peer::start(local(port + PEER_PORT + (node + next) % NODES)));
+    let peers = TcpListener::bind(local(port + node + PEER_PORT_OFFSET)).await?;
+    let others = [1, 2].map(|next| Peer::start(local(port + PEER_PORT_OFFSET + (node + next) % NODES)));
     let replica = map.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = peers.accept().await {

@@ -22,7 +22,7 @@ const PUT: u8 = 1;
 const BUFFER: usize = 64 * 1024;
 
 /// A replica's reply to a get. For a put it is always `None`.
-pub(crate) type Answer = Option<Bytes>;
+pub(crate) type Reply = Option<Bytes>;
 
 /// The client side of the connection to another node.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ struct State {
     connected: bool,
     next: u64,
     out: BytesMut,
-    waiting: HashMap<u64, oneshot::Sender<Answer>>,
+    waiting: HashMap<u64, oneshot::Sender<Reply>>,
 }
 
 impl Peer {
@@ -48,20 +48,20 @@ impl Peer {
         peer
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> oneshot::Receiver<Answer> {
+    pub(crate) fn get(&self, key: &[u8]) -> oneshot::Receiver<Reply> {
         self.send(GET, key, b"")
     }
 
-    pub(crate) fn put(&self, key: &[u8], value: &[u8]) -> oneshot::Receiver<Answer> {
+    pub(crate) fn put(&self, key: &[u8], value: &[u8]) -> oneshot::Receiver<Reply> {
         self.send(PUT, key, value)
     }
 
     /// The receiver fails if the connection is down or breaks.
-    fn send(&self, op: u8, key: &[u8], value: &[u8]) -> oneshot::Receiver<Answer> {
-        let (done, answer) = oneshot::channel();
+    fn send(&self, op: u8, key: &[u8], value: &[u8]) -> oneshot::Receiver<Reply> {
+        let (done, reply) = oneshot::channel();
         let mut state = self.0.state.lock().expect("no holder panics");
         if !state.connected {
-            return answer;
+            return reply;
         }
         let id = state.next;
         state.next += 1;
@@ -77,7 +77,7 @@ impl Peer {
         if first {
             self.0.wake.notify_one();
         }
-        answer
+        reply
     }
 }
 
@@ -134,17 +134,17 @@ pub(crate) async fn serve(mut stream: TcpStream, map: Arc<Map>) {
             let op = frame.get_u8();
             let len = frame.get_u16() as usize;
             let key = frame.split_to(len);
-            let answer = match op {
+            let reply = match op {
                 GET => map.get(&key),
                 _ => {
                     map.put(&key, &frame);
                     None
                 }
             };
-            out.put_u32((8 + 1 + answer.as_ref().map_or(0, |v| v.len())) as u32);
+            out.put_u32((8 + 1 + reply.as_ref().map_or(0, |v| v.len())) as u32);
             out.put_u64(id);
-            out.put_u8(answer.is_some() as u8);
-            out.put_slice(answer.as_deref().unwrap_or(b""));
+            out.put_u8(reply.is_some() as u8);
+            out.put_slice(reply.as_deref().unwrap_or(b""));
         }
         if stream.write_all(&out).await.is_err() {
             return;

@@ -8,15 +8,15 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use crate::map::Map;
-use crate::peer::{Answer, Peer};
+use crate::peer::{Peer, Reply};
 
 const BUFFER: usize = 64 * 1024;
 
-type Remote = oneshot::Receiver<Answer>;
+type Remote = oneshot::Receiver<Reply>;
 
 /// An operation that has finished locally, and is in flight at both other nodes.
 enum Started {
-    Get(Answer, [Remote; 2]),
+    Get(Reply, [Remote; 2]),
     Put([Remote; 2]),
     Other(&'static [u8]),
 }
@@ -64,9 +64,9 @@ fn start(command: &[Bytes], map: &Map, others: &[Peer; 2]) -> Started {
 /// Waits for a quorum of two, then writes the reply.
 async fn finish(op: Started, out: &mut Vec<u8>) {
     match op {
-        Started::Get(local, remote) => match first(remote).await {
+        Started::Get(local, remote) => match first_reply(remote).await {
             // Without versions, any reply will do. Prefer one that has the key.
-            Some(answer) => match local.or(answer) {
+            Some(peer_value) => match local.or(peer_value) {
                 Some(value) => {
                     out.extend_from_slice(format!("${}\r\n", value.len()).as_bytes());
                     out.extend_from_slice(&value);
@@ -76,7 +76,7 @@ async fn finish(op: Started, out: &mut Vec<u8>) {
             },
             None => out.extend_from_slice(b"-UNAVAILABLE no quorum\r\n"),
         },
-        Started::Put(remote) => match first(remote).await {
+        Started::Put(remote) => match first_reply(remote).await {
             Some(_) => out.extend_from_slice(b"+OK\r\n"),
             None => out.extend_from_slice(b"-UNAVAILABLE no quorum\r\n"),
         },
@@ -85,15 +85,15 @@ async fn finish(op: Started, out: &mut Vec<u8>) {
 }
 
 /// Returns the first reply from the two other nodes, or `None` if both fail.
-async fn first([mut a, mut b]: [Remote; 2]) -> Option<Answer> {
+async fn first_reply([mut a, mut b]: [Remote; 2]) -> Option<Reply> {
     tokio::select! {
         biased;
-        answer = &mut a => match answer {
-            Ok(answer) => Some(answer),
+        result = &mut a => match result {
+            Ok(reply) => Some(reply),
             Err(_) => b.await.ok(),
         },
-        answer = &mut b => match answer {
-            Ok(answer) => Some(answer),
+        result = &mut b => match result {
+            Ok(reply) => Some(reply),
             Err(_) => a.await.ok(),
         },
     }

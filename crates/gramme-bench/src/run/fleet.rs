@@ -2,7 +2,7 @@
 
 use crate::link::{Link, Tls};
 use crate::mix::{Kind, Operation};
-use crate::speech::{Answer, Door, Reply, Slots, Speech, command};
+use crate::speech::{Door, Protocol, Reply, Response, Slots, command};
 use rustix::event::{Timespec, poll};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -41,8 +41,8 @@ pub(super) struct Fleet {
     tls: Option<Tls>,
     /// Which node has which keys, if the store is a Redis Cluster.
     slots: Option<Slots>,
-    speech: Speech,
-    patience: Duration,
+    protocol: Protocol,
+    timeout: Duration,
     /// How many operations each client sends at once.
     pipeline: usize,
     clients: Vec<Client>,
@@ -53,11 +53,11 @@ struct Client {
     node: usize,
     links: Vec<Option<Link>>,
     /// The operations in flight, in the order in which they were sent.
-    busy: VecDeque<Busy>,
+    in_flight: VecDeque<InFlight>,
 }
 
 /// An operation in flight.
-struct Busy {
+struct InFlight {
     operation: Operation,
     due: Instant,
     began: Instant,
@@ -69,31 +69,31 @@ struct Busy {
 }
 
 /// The timeout for the first connection.
-const GREETING: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Fleet {
     /// Checks that the store responds, and detects whether it is a Redis Cluster.
     pub(super) fn new(
         nodes: &[SocketAddr],
         tls: Option<Tls>,
-        speech: Speech,
+        protocol: Protocol,
         clients: usize,
-        patience: Duration,
+        timeout: Duration,
         pipeline: usize,
         size: usize,
     ) -> Result<Fleet, String> {
-        let slots = greet(nodes, tls.as_ref(), &speech)?;
+        let slots = detect_cluster(nodes, tls.as_ref(), &protocol)?;
         let nodes = slots.as_ref().map_or(nodes, |slots| &slots.nodes).to_vec();
         let client = |at: usize| Client {
             node: at % nodes.len(),
             links: nodes.iter().map(|_| None).collect(),
-            busy: VecDeque::new(),
+            in_flight: VecDeque::new(),
         };
         let clients = (0..clients).map(client).collect();
         // In a Redis Cluster, a pipeline's keys would be on different nodes.
         let pipeline = if slots.is_some() { 1 } else { pipeline };
         let mut fleet =
-            Fleet { nodes, tls, slots, speech, patience, pipeline, clients, value: Value::new(size) };
+            Fleet { nodes, tls, slots, protocol, timeout, pipeline, clients, value: Value::new(size) };
         fleet.shake_hands();
         Ok(fleet)
     }
@@ -104,38 +104,38 @@ impl Fleet {
         for (at, node) in self.nodes.iter().enumerate() {
             for client in self.clients.iter_mut().filter(|client| client.node == at) {
                 // The run will hit the same failure, and report it.
-                let Ok(mut link) = Link::ready(*node, Some(tls), Instant::now() + self.patience) else {
+                let Ok(mut link) = Link::ready(*node, Some(tls), Instant::now() + self.timeout) else {
                     break;
                 };
-                link.awaits_hello = self.speech.hello(&mut link.output);
+                link.awaits_hello = self.protocol.hello(&mut link.output);
                 client.links[at] = Some(link);
             }
         }
     }
 
     /// Runs the clients until there is nothing left to do.
-    pub(super) fn go(&mut self, work: &mut impl Work) {
+    pub(super) fn run(&mut self, work: &mut impl Work) {
         let mut idle: VecDeque<usize> = (0..self.clients.len()).collect();
         let mut is_over = false;
         loop {
             let mut wake = None;
             while let Some(&client) = idle.front().filter(|_| !is_over && wake.is_none()) {
-                while self.clients[client].busy.len() < self.pipeline && !is_over && wake.is_none() {
+                while self.clients[client].in_flight.len() < self.pipeline && !is_over && wake.is_none() {
                     let now = Instant::now();
                     match work.next(now) {
                         Next::End => is_over = true,
                         Next::Wait(until) => wake = Some(until),
                         Next::Do(operation, due) => {
                             let reads = operation.kind != Kind::Write;
-                            let busy =
-                                Busy { operation, due, began: now, sent: now, reads, was_retried: false };
-                            self.clients[client].busy.push_back(busy);
+                            let pending =
+                                InFlight { operation, due, began: now, sent: now, reads, was_retried: false };
+                            self.clients[client].in_flight.push_back(pending);
                         }
                     }
                 }
-                if !self.clients[client].busy.is_empty() {
+                if !self.clients[client].in_flight.is_empty() {
                     idle.pop_front();
-                    if self.request(client).is_err_and(|why| self.fails(client, why, work)) {
+                    if self.request(client).is_err_and(|reason| self.retry_or_fail(client, reason, work)) {
                         idle.push_back(client);
                     }
                 }
@@ -144,9 +144,9 @@ impl Fleet {
                 return;
             }
             for client in self.wait(wake) {
-                let is_free = match self.listen(client, work) {
+                let is_free = match self.receive(client, work) {
                     Ok(is_free) => is_free,
-                    Err(why) => self.fails(client, why, work),
+                    Err(reason) => self.retry_or_fail(client, reason, work),
                 };
                 if is_free {
                     idle.push_back(client);
@@ -162,22 +162,23 @@ impl Fleet {
         let mut sockets = Vec::with_capacity(self.clients.len());
         let mut until = wake;
         for (at, client) in self.clients.iter().enumerate() {
-            let (Some(doing), Some(link)) = (client.busy.front(), &client.links[client.node]) else {
+            let (Some(pending), Some(link)) = (client.in_flight.front(), &client.links[client.node]) else {
                 continue;
             };
-            let gives_up = doing.sent + self.patience;
-            until = Some(until.map_or(gives_up, |until| until.min(gives_up)));
+            let deadline = pending.sent + self.timeout;
+            until = Some(until.map_or(deadline, |until| until.min(deadline)));
             busy.push(at);
-            sockets.push(link.awaited());
+            sockets.push(link.poll_fd());
         }
         let now = Instant::now();
-        let left = until.map(|until| until.saturating_duration_since(now));
-        let left = left.and_then(|left| Timespec::try_from(left).ok());
+        let remaining = until.map(|until| until.saturating_duration_since(now));
+        let remaining = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
         // If the wait is interrupted, no socket is ready, and the caller loops.
-        let _ = poll(&mut sockets, left.as_ref());
+        let _ = poll(&mut sockets, remaining.as_ref());
         let now = Instant::now();
-        let is_due =
-            |at: usize| self.clients[at].busy.front().is_some_and(|doing| now >= doing.sent + self.patience);
+        let is_due = |at: usize| {
+            self.clients[at].in_flight.front().is_some_and(|pending| now >= pending.sent + self.timeout)
+        };
         busy.iter()
             .zip(&sockets)
             .filter(|(at, socket)| !socket.revents().is_empty() || is_due(**at))
@@ -187,86 +188,89 @@ impl Fleet {
 
     /// Sends all of a client's in-flight operations.
     fn request(&mut self, client: usize) -> Result<(), String> {
-        let Client { node, links, busy } = &mut self.clients[client];
+        let Client { node, links, in_flight } = &mut self.clients[client];
         // A Redis Cluster gets one operation at a time.
-        if let (Some(slots), Some(doing)) = (&self.slots, busy.front()) {
-            *node = slots.node_of(&name_of(doing.operation.key));
+        if let (Some(slots), Some(pending)) = (&self.slots, in_flight.front()) {
+            *node = slots.node_of(&name_of(pending.operation.key));
         }
         let link = match &mut links[*node] {
             Some(link) => link,
             none => {
                 let link =
                     none.insert(Link::open(self.nodes[*node], self.tls.as_ref()).map_err(|e| e.to_string())?);
-                link.awaits_hello = self.speech.hello(&mut link.output);
+                link.awaits_hello = self.protocol.hello(&mut link.output);
                 link
             }
         };
-        for doing in busy {
-            let key = name_of(doing.operation.key);
-            if doing.reads {
-                self.speech.read(&mut link.output, &key);
+        for pending in in_flight {
+            let key = name_of(pending.operation.key);
+            if pending.reads {
+                self.protocol.read(&mut link.output, &key);
             } else {
-                self.speech.write(&mut link.output, &key, self.value.of(doing.operation.number));
+                self.protocol.write(&mut link.output, &key, self.value.for_write(pending.operation.number));
             }
         }
         link.push().map_err(|e| e.to_string())
     }
 
     /// Processes a client's input. Returns whether all its operations have finished.
-    fn listen(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
+    fn receive(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
         let Client { node, links, .. } = &mut self.clients[client];
         let Some(link) = &mut links[*node] else { return Ok(false) };
         link.push_and_pull().map_err(|e| e.to_string())?;
         if link.awaits_hello {
             match Reply::read(&link.input, 0)? {
                 None => {}
-                Some((Reply::Refusal(why), _)) => return Err(why),
+                Some((Reply::Error(reason), _)) => return Err(reason),
                 Some((_, end)) => {
                     link.input.drain(..end);
                     link.awaits_hello = false;
                 }
             }
         }
-        while self.take(client, work)? {}
-        Ok(self.clients[client].busy.is_empty())
+        while self.take_reply(client, work)? {}
+        Ok(self.clients[client].in_flight.is_empty())
     }
 
     /// Processes the reply to a client's oldest in-flight operation, if it has arrived.
-    fn take(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
-        let Client { node, links, busy } = &mut self.clients[client];
-        let (Some(link), Some(doing)) = (&mut links[*node], busy.front_mut()) else { return Ok(false) };
-        let asked = if doing.reads { Kind::Read } else { Kind::Write };
-        let answer = if link.awaits_hello { None } else { self.speech.answer(&link.input, asked)? };
+    fn take_reply(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
+        let Client { node, links, in_flight } = &mut self.clients[client];
+        let (Some(link), Some(pending)) = (&mut links[*node], in_flight.front_mut()) else {
+            return Ok(false);
+        };
+        let kind = if pending.reads { Kind::Read } else { Kind::Write };
+        let response =
+            if link.awaits_hello { None } else { self.protocol.parse_response(&link.input, kind)? };
         let now = Instant::now();
-        let value = match answer {
-            None if now >= doing.sent + self.patience => return Err("no answer in time".into()),
+        let value = match response {
+            None if now >= pending.sent + self.timeout => return Err("no answer in time".into()),
             None => return Ok(false),
-            Some((Answer::Refused(why), end)) => {
+            Some((Response::Refused(reason), end)) => {
                 link.input.drain(..end);
-                return Err(why);
+                return Err(reason);
             }
-            Some((_, end)) if doing.reads && doing.operation.kind == Kind::Modify => {
+            Some((_, end)) if pending.reads && pending.operation.kind == Kind::Modify => {
                 link.input.drain(..end);
-                (doing.reads, doing.sent) = (false, now);
+                (pending.reads, pending.sent) = (false, now);
                 return self.request(client).map(|()| false);
             }
-            Some((Answer::Value(value), end)) => (Some(value), end),
+            Some((Response::Value(value), end)) => (Some(value), end),
             Some((_, end)) => (None, end),
         };
         let (value, end) = value;
-        let &mut Busy { operation, due, began, was_retried, .. } = doing;
+        let &mut InFlight { operation, due, began, was_retried, .. } = pending;
         let result = Ok(value.map(|value| &link.input[value]));
         work.ended(Done { operation, due, began, at: now, result, was_retried });
         link.input.drain(..end);
-        busy.pop_front();
+        in_flight.pop_front();
         Ok(true)
     }
 
     /// Retries a client's requests at the next node, unless this was the second attempt. Returns whether the operations have finished.
-    fn fails(&mut self, client: usize, why: String, work: &mut impl Work) -> bool {
+    fn retry_or_fail(&mut self, client: usize, reason: String, work: &mut impl Work) -> bool {
         let nodes = self.nodes.len();
-        let Client { node, links, busy } = &mut self.clients[client];
-        let Some(first) = busy.front() else { return true };
+        let Client { node, links, in_flight } = &mut self.clients[client];
+        let Some(first) = in_flight.front() else { return true };
         let was_retried = first.was_retried;
         // Drops the connection, because a late reply may still arrive on it.
         links[*node] = None;
@@ -275,25 +279,37 @@ impl Fleet {
         }
         let now = Instant::now();
         if !was_retried {
-            busy.iter_mut().for_each(|doing| (doing.was_retried, doing.sent) = (true, now));
-            return self.request(client).is_err_and(|why| self.fails(client, why, work));
+            in_flight.iter_mut().for_each(|pending| (pending.was_retried, pending.sent) = (true, now));
+            return self.request(client).is_err_and(|error| self.retry_or_fail(client, error, work));
         }
-        for Busy { operation, due, began, .. } in busy.drain(..) {
-            work.ended(Done { operation, due, began, at: now, result: Err(why.clone()), was_retried: true });
+        for InFlight { operation, due, began, .. } in in_flight.drain(..) {
+            work.ended(Done {
+                operation,
+                due,
+                began,
+                at: now,
+                result: Err(reason.clone()),
+                was_retried: true,
+            });
         }
         true
     }
 }
 
 /// Connects to the first node that responds, and detects whether it is a Redis Cluster.
-fn greet(nodes: &[SocketAddr], tls: Option<&Tls>, speech: &Speech) -> Result<Option<Slots>, String> {
+fn detect_cluster(
+    nodes: &[SocketAddr],
+    tls: Option<&Tls>,
+    protocol: &Protocol,
+) -> Result<Option<Slots>, String> {
     let mut failure = "no node was named".to_string();
     for node in nodes {
-        let said = Link::ready(*node, tls, Instant::now() + GREETING).map_err(|e| e.to_string());
-        match said.and_then(|link| if speech.door == Door::Resp { ask_slots(link, speech) } else { Ok(None) })
+        let connected = Link::ready(*node, tls, Instant::now() + CONNECT_TIMEOUT).map_err(|e| e.to_string());
+        match connected
+            .and_then(|link| if protocol.door == Door::Resp { fetch_slots(link, protocol) } else { Ok(None) })
         {
             Ok(slots) => return Ok(slots),
-            Err(why) => failure = format!("{node} does not answer: {why}"),
+            Err(reason) => failure = format!("{node} does not answer: {reason}"),
         }
     }
     Err(failure)
@@ -301,35 +317,35 @@ fn greet(nodes: &[SocketAddr], tls: Option<&Tls>, speech: &Speech) -> Result<Opt
 
 /// Returns the slot map if the server is a Redis Cluster. Gramme also assigns slots, for cluster clients, but each of its nodes serves
 /// every key.
-fn ask_slots(mut link: Link, speech: &Speech) -> Result<Option<Slots>, String> {
+fn fetch_slots(mut link: Link, protocol: &Protocol) -> Result<Option<Slots>, String> {
     let mut hello = Vec::new();
-    if speech.hello(&mut hello)
-        && let (_, Reply::Refusal(why)) = ask(&mut link, &hello)?
+    if protocol.hello(&mut hello)
+        && let (_, Reply::Error(reason)) = call(&mut link, &hello)?
     {
-        return Err(why);
+        return Err(reason);
     }
-    let mut asked = Vec::new();
-    command(&mut asked, &[b"INFO", b"server"]);
-    let (input, mode) = ask(&mut link, &asked)?;
-    let is_cluster = matches!(mode, Reply::Text(at) if input[at.clone()].windows(18).any(|it| it == b"redis_mode:cluster"));
+    let mut request = Vec::new();
+    command(&mut request, &[b"INFO", b"server"]);
+    let (input, mode) = call(&mut link, &request)?;
+    let is_cluster = matches!(mode, Reply::Bulk(at) if input[at.clone()].windows(18).any(|window| window == b"redis_mode:cluster"));
     if !is_cluster {
         return Ok(None);
     }
-    asked.clear();
-    command(&mut asked, &[b"CLUSTER", b"SLOTS"]);
-    let (input, slots) = ask(&mut link, &asked)?;
+    request.clear();
+    command(&mut request, &[b"CLUSTER", b"SLOTS"]);
+    let (input, slots) = call(&mut link, &request)?;
     Ok(Slots::read(&input, &slots))
 }
 
 /// Sends a command. Returns the received bytes, and the reply that refers to them.
-fn ask(link: &mut Link, asked: &[u8]) -> Result<(Vec<u8>, Reply), String> {
-    let until = Instant::now() + GREETING;
-    link.output.extend_from_slice(asked);
+fn call(link: &mut Link, request: &[u8]) -> Result<(Vec<u8>, Reply), String> {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    link.output.extend_from_slice(request);
     loop {
         if let Some((reply, _)) = Reply::read(&link.input, 0)? {
             return Ok((std::mem::take(&mut link.input), reply));
         }
-        link.wait(until).map_err(|e| e.to_string())?;
+        link.wait(deadline).map_err(|e| e.to_string())?;
     }
 }
 
@@ -350,7 +366,7 @@ impl Value {
         Value { bytes: (0..size).map(|_| rng.alphanumeric() as u8).collect() }
     }
 
-    fn of(&mut self, number: u64) -> &[u8] {
+    fn for_write(&mut self, number: u64) -> &[u8] {
         let digits = format!("{number:016x}");
         let len = self.bytes.len().min(NUMBER_LEN);
         self.bytes[..len].copy_from_slice(&digits.as_bytes()[..len]);

@@ -50,7 +50,8 @@ pub(super) fn effects(operation: &Operation) -> Vec<Effect<'_>> {
             continue;
         }
         let call = Script::called_by(words);
-        let changes = call.as_ref().map_or_else(|| of_command(words, reply), |call| of_script(call, reply));
+        let changes =
+            call.as_ref().map_or_else(|| command_changes(words, reply), |call| script_changes(call, reply));
         let is_in_transaction = is_multi || changes.len() > 1;
         // The reply of this script does not say which key it chose.
         let is_certain = call.is_none_or(|call| call.script != Script::Follow);
@@ -62,7 +63,7 @@ pub(super) fn effects(operation: &Operation) -> Vec<Effect<'_>> {
     effects
 }
 
-fn of_command<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Change<'a>)> {
+fn command_changes<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Change<'a>)> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let changes = match (&words[..], reply) {
         (["SET" | "LPOP" | "RPOP" | "LMOVE", ..], Reply::Nil)
@@ -92,7 +93,7 @@ fn of_command<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Change<
     changes.into_iter().map(|(key, change)| (key.to_owned(), change)).collect()
 }
 
-fn of_script<'a>(call: &Call<'a>, reply: &'a Reply) -> Vec<(String, Change<'a>)> {
+fn script_changes<'a>(call: &Call<'a>, reply: &'a Reply) -> Vec<(String, Change<'a>)> {
     match (call.script, call.keys, call.args) {
         (Script::Transfer | Script::Unlock | Script::Extend, ..) if *reply == Reply::Integer(0) => Vec::new(),
         (Script::Transfer, [from, to], [amount]) => {

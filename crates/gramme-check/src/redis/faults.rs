@@ -46,21 +46,21 @@ pub fn final_reads(history: &[Operation]) -> Vec<Request> {
 /// Checks a history with faults against the results of its [`final_reads`]. `clock_error` is the maximum clock skew between two nodes, in
 /// microseconds: of two writes closer than that, either may win. Use `u64::MAX` if it is unknown.
 pub fn check_with_faults(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
-    check(history, finals, Excuses { clock_error, has_crashes: true })
+    check(history, finals, Tolerances { clock_error, has_crashes: true })
 }
 
 /// Like [`check_with_faults`], for a run in which no process has crashed. Then no addition may count twice.
 pub fn check_without_crashes(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
-    check(history, finals, Excuses { clock_error, has_crashes: false })
+    check(history, finals, Tolerances { clock_error, has_crashes: false })
 }
 
 #[derive(Clone, Copy)]
-struct Excuses {
+struct Tolerances {
     clock_error: u64,
     has_crashes: bool,
 }
 
-fn check(history: &[Operation], finals: &[Operation], excuses: Excuses) -> Verdict {
+fn check(history: &[Operation], finals: &[Operation], tolerances: Tolerances) -> Verdict {
     let mut verdict = Verdict::default();
     let mut finals = by_group(finals);
     for (group, operations) in by_group(history) {
@@ -87,7 +87,7 @@ fn check(history: &[Operation], finals: &[Operation], excuses: Excuses) -> Verdi
         for (key, effects) in &by_key {
             let is_cleared = cleared.iter().any(|prefix| key.starts_with(prefix));
             if let Some(value) = final_values.get(key).filter(|_| !is_cleared) {
-                findings.extend(check_key(key, effects, value, excuses));
+                findings.extend(check_key(key, effects, value, tolerances));
             }
         }
         verdict.torn += operations.iter().filter(|operation| is_torn(operation, &final_values)).count();
@@ -142,12 +142,12 @@ fn phantom<'a>(
     })
 }
 
-fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, excuses: Excuses) -> Option<Finding> {
+fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, tolerances: Tolerances) -> Option<Finding> {
     let all = |test: fn(Change<'_>) -> bool| effects.iter().all(|effect| test(effect.change));
     if all(|change| matches!(change, Change::Add(_))) {
-        check_counter(key, effects, value, excuses.has_crashes)
+        check_counter(key, effects, value, tolerances.has_crashes)
     } else if all(|change| matches!(change, Change::Store(_))) {
-        check_string(key, effects, value, excuses.clock_error)
+        check_string(key, effects, value, tolerances.clock_error)
     } else if all(|change| matches!(change, Change::Insert(Collection::HyperLogLog, _))) {
         check_hyperloglog(key, effects, value)
     } else if all(|change| matches!(change, Change::Insert(..) | Change::Remove(_))) {

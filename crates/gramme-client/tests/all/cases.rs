@@ -1,6 +1,6 @@
 //! Runs the cases in `clients/cases`, which keep the clients of all languages consistent. The README there describes the format.
 
-use crate::script::{Node, Reply, Seen, nobody};
+use crate::script::{Node, RecordedRequest, Reply, dead_addresses};
 use gramme_client::{Bucket, Client, Error, Outcome, RequestId, Write};
 use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeMap;
@@ -36,17 +36,20 @@ fn list(json: &Json) -> impl Iterator<Item = &Json> {
 /// Runs a case, and returns what differs from it.
 async fn run(case: &Json) -> Vec<String> {
     let (ring, waiting) = (Arc::new(OnceLock::new()), Waiting::default());
-    let mut down = nobody().into_iter();
+    let mut down = dead_addresses().into_iter();
     let (mut nodes, mut urls) = (BTreeMap::new(), Urls::new());
     for (name, script) in case["nodes"].as_object().unwrap() {
         if script == "down" {
             urls.insert(name.clone(), down.next().unwrap());
             continue;
         }
-        let replies = list(script).map(|answer| reply(name, answer, &waiting)).collect::<Vec<_>>();
+        let replies = list(script).map(|spec| reply(name, spec, &waiting)).collect::<Vec<_>>();
         let (ring, waiting, settings, id) =
             (ring.clone(), waiting.clone(), case["settings"].clone(), name.clone());
-        let node = Node::beside(Arc::new(move |seen| aside(seen, &id, &ring, &settings, &waiting)), replies);
+        let node = Node::with_interceptor(
+            Arc::new(move |request| intercept(request, &id, &ring, &settings, &waiting)),
+            replies,
+        );
         urls.insert(name.clone(), node.url.clone());
         nodes.insert(name.clone(), node);
     }
@@ -58,26 +61,27 @@ async fn run(case: &Json) -> Vec<String> {
     }
     let mut names = BTreeMap::new();
     for (node, expected) in case["requests"].as_object().unwrap_or(&Map::new()) {
-        let seen = nodes[node].seen();
-        if seen.len() != expected.as_array().unwrap().len() {
-            let came: Vec<_> = seen.iter().map(|seen| format!("{} {}", seen.method, seen.path)).collect();
-            caller.wrong.push(format!("{node} got {came:?}"));
+        let actual = nodes[node].requests();
+        if actual.len() != expected.as_array().unwrap().len() {
+            let lines: Vec<_> =
+                actual.iter().map(|request| format!("{} {}", request.method, request.path)).collect();
+            caller.mismatches.push(format!("{node} got {lines:?}"));
         }
-        for (request, seen) in list(expected).zip(&seen) {
+        for (spec, actual) in list(expected).zip(&actual) {
             caller
-                .wrong
-                .extend(differences(request, seen, &mut names).map(|what| format!("at {node}, {what}")));
+                .mismatches
+                .extend(differences(spec, actual, &mut names).map(|what| format!("at {node}, {what}")));
         }
     }
-    caller.wrong
+    caller.mismatches
 }
 
 /// Returns the case's ring, with the real addresses.
 fn ring_of(case: &Json, urls: &Urls) -> Option<Json> {
     let members = case["ring"]["members"].as_object()?;
-    let place = |name: &Json| members.keys().position(|known| name == known).unwrap();
+    let index = |name: &Json| members.keys().position(|known| name == known).unwrap();
     let homes: Vec<Vec<usize>> =
-        list(&case["ring"]["homes"]).map(|homes| list(homes).map(place).collect()).collect();
+        list(&case["ring"]["homes"]).map(|homes| list(homes).map(index).collect()).collect();
     let members = members.iter().map(|(id, at)| {
         let url = &urls[at.as_str().unwrap()];
         json!({ "id": id, "http": url.trim_start_matches("http://"), "resp": null })
@@ -88,25 +92,25 @@ fn ring_of(case: &Json, urls: &Urls) -> Option<Json> {
 }
 
 /// Serves requests for the ring and for the bucket's settings.
-fn aside(
-    seen: &Seen,
+fn intercept(
+    request: &RecordedRequest,
     id: &str,
     ring: &OnceLock<Option<Json>>,
     settings: &Json,
     waiting: &Waiting,
 ) -> Option<Reply> {
-    let say = |status, body: &Json| {
-        Some(Reply::Say(status, vec![("gramme-node", id.to_string())], body.to_string()))
+    let respond = |status, body: &Json| {
+        Some(Reply::Respond(status, vec![("gramme-node", id.to_string())], body.to_string()))
     };
-    match &*seen.path {
+    match &*request.path {
         "/v1/cluster/ring" => match ring.get().unwrap() {
-            Some(ring) => say(200, ring),
-            None => say(403, &json!({ "detail": "the user lacks the right metrics" })),
+            Some(ring) => respond(200, ring),
+            None => respond(403, &json!({ "detail": "the user lacks the right metrics" })),
         },
         "/v1/buckets/b" => {
             let mut all = json!({ "mode": "siblings", "require_context": false });
             all.as_object_mut().unwrap().extend(settings.as_object().cloned().unwrap_or_default());
-            say(200, &all)
+            respond(200, &all)
         }
         _ => {
             let waiting = waiting.lock().unwrap().remove(id).unwrap_or_default();
@@ -117,77 +121,77 @@ fn aside(
 }
 
 /// Expands a case's shorthand for a response.
-fn reply(id: &str, answer: &Json, waiting: &Waiting) -> Reply {
-    if answer == "hang up" {
+fn reply(id: &str, spec: &Json, waiting: &Waiting) -> Reply {
+    if spec == "hang up" {
         return Reply::HangUp;
     }
-    if answer == "silence" {
+    if spec == "silence" {
         return Reply::Silence;
     }
     let mut headers = json!({ "gramme-node": id, "content-type": "application/json" });
     let mut put = |name: &str, value: Json| headers[name.to_lowercase()] = value;
-    let mut body = match &answer["body"] {
+    let mut body = match &spec["body"] {
         Json::Null => String::new(),
         Json::String(text) => text.clone(),
         other => other.to_string(),
     };
-    if let Some(context) = answer["context"].as_str() {
+    if let Some(context) = spec["context"].as_str() {
         put("gramme-context", context.into());
         put("etag", format!("\"{context}\"").into());
     }
-    if let Some(value) = answer.get("value") {
+    if let Some(value) = spec.get("value") {
         body = value.to_string();
     }
-    if answer["values"].is_array() {
-        let siblings = list(&answer["values"]).enumerate();
+    if spec["values"].is_array() {
+        let siblings = list(&spec["values"]).enumerate();
         let siblings =
             siblings.map(|(at, value)| json!({ "id": format!("{at}.1"), "text": value.to_string() }));
-        body = json!({ "context": answer["context"], "siblings": siblings.collect::<Vec<_>>() }).to_string();
+        body = json!({ "context": spec["context"], "siblings": siblings.collect::<Vec<_>>() }).to_string();
     }
-    answer["headers"].as_object().into_iter().flatten().for_each(|(name, value)| put(name, value.clone()));
-    if answer["breaks"] == true {
-        return Reply::Half(body);
+    spec["headers"].as_object().into_iter().flatten().for_each(|(name, value)| put(name, value.clone()));
+    if spec["breaks"] == true {
+        return Reply::Truncated(body);
     }
     let headers = headers.as_object().unwrap().iter();
     // The few names of a test live as long as it does.
     let headers =
         headers.filter_map(|(name, value)| Some((&*name.clone().leak(), value.as_str()?.to_string())));
-    let reply = Reply::Say(answer["status"].as_u64().unwrap_or(200) as u16, headers.collect(), body);
-    match answer["after"].as_str() {
+    let reply = Reply::Respond(spec["status"].as_u64().unwrap_or(200) as u16, headers.collect(), body);
+    match spec["after"].as_str() {
         None => reply,
         Some(other) => {
-            let (release, held) = Reply::held(reply);
+            let (release, delayed) = Reply::delayed(reply);
             waiting.lock().unwrap().entry(other.to_string()).or_default().push(release);
-            held
+            delayed
         }
     }
 }
 
 /// Returns how a request differs from what the case expects. `names` holds the values of placeholders such as `$id`.
 fn differences(
-    request: &Json,
-    seen: &Seen,
+    spec: &Json,
+    request: &RecordedRequest,
     names: &mut BTreeMap<String, String>,
 ) -> impl Iterator<Item = String> {
-    let mut all = vec![(request["request"].clone(), json!(format!("{} {}", seen.method, seen.path)))];
-    for (name, value) in request["headers"].as_object().into_iter().flatten() {
-        let came = seen.header(&name.to_lowercase());
-        let should = match (value.as_str().filter(|text| text.starts_with('$')), came) {
-            (Some(name), Some(came)) => {
-                json!(names.entry(name.to_string()).or_insert_with(|| came.to_string()))
+    let mut all = vec![(spec["request"].clone(), json!(format!("{} {}", request.method, request.path)))];
+    for (name, value) in spec["headers"].as_object().into_iter().flatten() {
+        let actual = request.header(&name.to_lowercase());
+        let expected = match (value.as_str().filter(|text| text.starts_with('$')), actual) {
+            (Some(name), Some(actual)) => {
+                json!(names.entry(name.to_string()).or_insert_with(|| actual.to_string()))
             }
             _ => value.clone(),
         };
-        all.push((should, json!(came)));
+        all.push((expected, json!(actual)));
     }
-    if let Some(value) = request.get("value") {
-        all.push((value.clone(), serde_json::from_slice(&seen.body).unwrap_or_default()));
+    if let Some(value) = spec.get("value") {
+        all.push((value.clone(), serde_json::from_slice(&request.body).unwrap_or_default()));
     }
-    if let Some(size) = request.get("size") {
-        all.push((size.clone(), json!(seen.body.len())));
+    if let Some(size) = spec.get("size") {
+        all.push((size.clone(), json!(request.body.len())));
     }
-    let differ = all.into_iter().filter(|(should, came)| should != came);
-    differ.map(|(should, came)| format!("{should} should have come, and not {came}"))
+    let differ = all.into_iter().filter(|(expected, actual)| expected != actual);
+    differ.map(|(expected, actual)| format!("{expected} should have come, and not {actual}"))
 }
 
 /// Makes the calls of a case.
@@ -198,7 +202,7 @@ struct Caller {
     client: Client,
     last: Json,
     error: Option<Error>,
-    wrong: Vec<String>,
+    mismatches: Vec<String>,
 }
 
 impl Caller {
@@ -218,7 +222,7 @@ impl Caller {
         let db = builder.without_asking(&named).unwrap();
         let client = if case["session"] == true { db.session("") } else { db.clone() };
         let (last, has_merge) = (Json::Null, case["merge"].is_string());
-        Caller { urls, has_merge, db, client, last, error: None, wrong: Vec::new() }
+        Caller { urls, has_merge, db, client, last, error: None, mismatches: Vec::new() }
     }
 
     fn bucket(&self, call: &Json) -> Bucket<Json> {
@@ -244,24 +248,24 @@ impl Caller {
         self.last = made;
         match result {
             Ok(value) if call.get("fails").is_some() || value != call["returns"] => {
-                self.wrong.push(format!("{call} returned {value}"));
+                self.mismatches.push(format!("{call} returned {value}"));
             }
             Ok(_) => {}
             Err(error) => {
                 let fails = &call["fails"];
                 let kind = format!("{:?}", error.kind()).to_lowercase();
-                let mut is_meant =
+                let mut is_expected =
                     fails.is_object() && kind == fails["kind"].as_str().unwrap().replace('_', "");
-                is_meant &= fails["outcome"] == name_of(error.outcome());
-                is_meant &= fails["status"].is_null() || fails["status"] == json!(error.status());
-                is_meant &= list(&fails["says"]).map(|words| words.as_str().unwrap()).all(|words| {
+                is_expected &= fails["outcome"] == name_of(error.outcome());
+                is_expected &= fails["status"].is_null() || fails["status"] == json!(error.status());
+                is_expected &= list(&fails["says"]).map(|words| words.as_str().unwrap()).all(|words| {
                     error.to_string().contains(words.strip_prefix('$').map_or(words, |node| &self.urls[node]))
                 });
                 let versions = error.siblings().into_iter().flat_map(|several| &several.siblings);
                 let versions = versions.filter_map(|one| serde_json::from_slice(one.bytes.as_ref()?).ok());
-                is_meant &= list(&fails["versions"]).cloned().eq(versions.collect::<Vec<Json>>());
-                if !is_meant {
-                    self.wrong.push(format!("{call} failed: {error:?}"));
+                is_expected &= list(&fails["versions"]).cloned().eq(versions.collect::<Vec<Json>>());
+                if !is_expected {
+                    self.mismatches.push(format!("{call} failed: {error:?}"));
                 }
                 self.error = Some(error);
             }
@@ -286,13 +290,13 @@ impl Caller {
             "delete" => Ok(bucket.delete(key).await?.into()),
             "update" => {
                 let (mut runs, add) = (0, &call["add"]);
-                let change = |seen: Option<Json>| {
+                let change = |current: Option<Json>| {
                     runs += 1;
-                    (!add.is_null()).then(|| union(seen.unwrap_or(json!([])), json!([add])))
+                    (!add.is_null()).then(|| union(current.unwrap_or(json!([])), json!([add])))
                 };
                 let updated = bucket.update(key, change).await;
                 if runs != call["runs"].as_u64().unwrap_or(1) {
-                    self.wrong.push(format!("the change ran {runs} times"));
+                    self.mismatches.push(format!("the change ran {runs} times"));
                 }
                 Ok(updated?.into())
             }

@@ -1,6 +1,6 @@
 //! Tests of which home a client chooses for a request.
 
-use crate::script::{Node, Reply, Seen};
+use crate::script::{Node, RecordedRequest, Reply};
 use gramme_client::{Client, Expected, Got, Write};
 use serde_json::json;
 use std::sync::{Arc, OnceLock};
@@ -12,21 +12,26 @@ fn three(replies: [fn(&str) -> Reply; 3]) -> [Node; 3] {
     let ring = Arc::new(OnceLock::new());
     let nodes = [0, 1, 2].map(|at: usize| {
         let ring = ring.clone();
-        let aside = move |seen: &Seen| {
-            let told: &String = ring.get().unwrap();
+        let intercept = move |request: &RecordedRequest| {
+            let body: &String = ring.get().unwrap();
             let headers = vec![("gramme-node", IDS[at].to_string()), ("etag", "\"ring\"".to_string())];
-            (seen.path == "/v1/cluster/ring").then(|| Reply::Say(200, headers, told.clone()))
+            (request.path == "/v1/cluster/ring").then(|| Reply::Respond(200, headers, body.clone()))
         };
-        Node::beside(Arc::new(aside), [replies[at](IDS[at])])
+        Node::with_interceptor(Arc::new(intercept), [replies[at](IDS[at])])
     });
     let member = |at: usize| json!({ "id": IDS[at], "http": nodes[at].url.trim_start_matches("http://") });
-    let told = json!({ "partitions": 1, "members": [member(0), member(1), member(2)], "homes": [[2, 0, 1]] });
-    ring.set(told.to_string()).unwrap();
+    let ring_json =
+        json!({ "partitions": 1, "members": [member(0), member(1), member(2)], "homes": [[2, 0, 1]] });
+    ring.set(ring_json.to_string()).unwrap();
     nodes
 }
 
 fn served(id: &str) -> Reply {
-    Reply::Say(200, vec![("gramme-node", id.to_string()), ("gramme-context", "seen".into())], "pen".into())
+    Reply::Respond(
+        200,
+        vec![("gramme-node", id.to_string()), ("gramme-context", "seen".into())],
+        "pen".into(),
+    )
 }
 
 async fn client(nodes: &[Node; 3]) -> Client {
@@ -45,7 +50,7 @@ async fn a_write_goes_to_the_home_that_answered_the_read() {
         let write = Write { context: Some(value.context), ..Write::default() };
         assert_eq!(client.put_with("b", "k", "ink", &write).await.unwrap().via.node, via.node);
     }
-    assert!(nodes.iter().all(|node| !node.seen().is_empty()), "reads take turns");
+    assert!(nodes.iter().all(|node| !node.requests().is_empty()), "reads take turns");
 }
 
 #[tokio::test]
@@ -62,11 +67,11 @@ async fn a_conditional_write_goes_to_the_first_home_which_checks_it() {
 async fn a_home_that_hangs_up_costs_no_call_and_is_asked_last_for_a_while() {
     let nodes = three([served, |_| Reply::HangUp, served]);
     let client = client(&nodes).await;
-    while nodes[1].seen().is_empty() {
+    while nodes[1].requests().is_empty() {
         client.get("b", "k").await.unwrap();
     }
     for _ in 0..5 {
         client.get("b", "k").await.unwrap();
     }
-    assert_eq!(nodes[1].seen().len(), 1);
+    assert_eq!(nodes[1].requests().len(), 1);
 }

@@ -4,7 +4,7 @@
 //! they do the work. Once it is exceeded, the draft is discarded and the client gets an error instead of the replies.
 
 use super::{Change, Draft};
-use gramme_core::collection::{Edit, Elements, To};
+use gramme_core::collection::{Edit, EditOp, Elements};
 use gramme_core::limits::{
     COMMAND_VISITS_MAX, DRAFT_BYTES_MAX, DRAFT_ELEMENTS_MAX, REPLY_BYTES_MAX, REPLY_ELEMENT_BYTES,
     RESULT_ELEMENTS_MAX, SCRIPT_MEMORY_BYTES_MAX, VISIT_BYTES,
@@ -178,9 +178,9 @@ impl Draft<'_> {
     /// Charges for edits of a collection, before they are made.
     pub(crate) fn charge_edits(&mut self, edits: &[Edit]) -> Result<(), Exceeded> {
         let bytes = |edit: &Edit| match &edit.to {
-            To::Value(value) => edit.name.len() + value.len(),
-            To::Sum(_) => edit.name.len(),
-            To::Gone => 0,
+            EditOp::Value(value) => edit.name.len() + value.len(),
+            EditOp::Sum(_) => edit.name.len(),
+            EditOp::Remove => 0,
         };
         self.budget.visit(edits.len())?;
         self.charge(edits.iter().map(bytes).sum(), edits.len())

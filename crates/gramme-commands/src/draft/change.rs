@@ -1,7 +1,7 @@
 //! The combined change that commands have made to one key.
 
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Edits, To};
+use gramme_core::collection::{Edit, EditOp, Edits};
 use gramme_core::record::{Content, Sibling};
 use gramme_core::{Clock, Context, Dot, Key, NodeId, RequestId, Stamp, counter};
 use gramme_wire::{Op, Put, Reason};
@@ -12,8 +12,8 @@ pub struct Change {
     /// Only the content, TTL, content type and metadata matter. The TTL counts from the stamp.
     pub sibling: Sibling,
     /// Whether the bucket's default TTL applies.
-    pub by_bucket: bool,
-    pub over: Over,
+    pub uses_bucket_ttl: bool,
+    pub precondition: Precondition,
     /// Set if the commands only add to a counter, and perhaps change its TTL.
     pub sum: Option<Sum>,
     /// Set if the commands have changed elements of a collection.
@@ -43,11 +43,11 @@ impl Change {
             _ => Ok(()),
         };
         let mut edits =
-            self.edits.iter().flat_map(|(edits, _)| &edits.list).filter(|edit| edit.to != To::Gone);
+            self.edits.iter().flat_map(|(edits, _)| &edits.list).filter(|edit| edit.to != EditOp::Remove);
         let grows = self.edits.as_ref().is_some_and(|(edits, _)| !edits.only_remove());
         edits.try_for_each(|Edit { name, to }| match to {
-            To::Value(value) => check(name.len().max(value.len())),
-            To::Sum(_) | To::Gone => check(name.len()),
+            EditOp::Value(value) => check(name.len().max(value.len())),
+            EditOp::Sum(_) | EditOp::Remove => check(name.len()),
         })?;
         match &self.sibling.content {
             Content::Value(value) => check(value.len()),
@@ -70,16 +70,16 @@ impl Change {
 
     /// Returns the write that stores this change under the key's lock. `clock` covers what the commands have seen of the key.
     pub fn into_put(self, key: Key, request: RequestId, clock: Clock) -> Put {
-        let Change { sibling, over, sum, edits, .. } = self;
+        let Change { sibling, precondition, sum, edits, .. } = self;
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
-        let op = match (edits, &sibling.content, sum, over) {
+        let op = match (edits, &sibling.content, sum, precondition) {
             (Some((edits, expires)), ..) => Op::Edit { edits, sets_ttl: expires == Expires::Changed },
             (None, Content::Tombstone, ..) => Op::Delete { collection: None },
             (None, _, Some(Sum { by, expires }), _) => {
-                Op::Add { by, named: false, sets_ttl: expires, expected_sum: counter::whole(&value) }
+                Op::Add { by, named: false, sets_ttl: expires, expected_sum: counter::parse_integer(&value) }
             }
-            (None, _, None, Over::Same(stamp)) => Op::SetTtl { stamp, value },
-            (None, _, None, Over::Registers) => Op::AddRegisters(value),
+            (None, _, None, Precondition::TtlOnly(stamp)) => Op::SetTtl { stamp, value },
+            (None, _, None, Precondition::Registers) => Op::AddRegisters(value),
             (None, content, None, _) => Op::from(content.clone()),
         };
         Put {
@@ -93,13 +93,13 @@ impl Change {
     }
 
     /// Whether this writes a counter or a collection, which older releases cannot read.
-    pub fn needs_numbers(&self) -> bool {
+    pub fn requires_format_2(&self) -> bool {
         self.sum.is_some() || self.edits.is_some()
     }
 
     /// Returns whether the key loses its value or some of its elements.
-    pub fn takes_away(&self) -> bool {
-        let is_gone = |edit: &Edit| edit.to == To::Gone;
+    pub fn removes_data(&self) -> bool {
+        let is_gone = |edit: &Edit| edit.to == EditOp::Remove;
         self.sibling.content == Content::Tombstone
             || self.edits.as_ref().is_some_and(|(edits, _)| edits.list.iter().any(is_gone))
     }
@@ -107,18 +107,18 @@ impl Change {
 
 /// What a change replaces. Without locks, this is the precondition of the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Over {
+pub enum Precondition {
     /// Any value.
     Anything,
     /// The value that was read. Concurrent writes survive.
-    Found,
+    ReadValue,
     /// The value that was read, if the key has not changed since. Otherwise the commands rerun.
     Unchanged,
     /// The elements that the change names, if they have not changed since, and the first is still at this index. Otherwise the commands
     /// rerun.
     Elements(Option<i64>),
     /// Changes only the TTL of the value with this stamp. The stamp stays the same, so a concurrent write is newer, and wins.
-    Same(Stamp),
+    TtlOnly(Stamp),
     /// Like `Unchanged`, for a HyperLogLog that includes all registers that were read. It merges with concurrent additions.
     Registers,
 }

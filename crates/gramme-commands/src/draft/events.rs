@@ -55,7 +55,8 @@ impl Draft<'_> {
         for (at, (key, (mut effect, raised))) in keys.iter().zip(running).enumerate() {
             let Some(key) = key else { continue };
             let current = self.current(at);
-            (effect.after, effect.expires) = (size_of(current), matches!(current.expiry(), Expiry::At(_)));
+            (effect.after, effect.expires) =
+                (element_count(current), matches!(current.expiry(), Expiry::At(_)));
             let is_miss = rule.reads(at) && effect.before.is_none();
             if effect.is_written && !written.insert(key) {
                 // The command names the key twice. MSET sets it twice, and LMOVE has both events already.
@@ -67,9 +68,9 @@ impl Draft<'_> {
             let events =
                 is_miss.then_some(Event::Keymiss).into_iter().chain(rule.events(at, effect, &raised, &reply));
             let Events { flags, list, .. } = &mut self.events;
-            let room = ROUND_EVENTS_MAX.saturating_sub(list.len());
+            let capacity = ROUND_EVENTS_MAX.saturating_sub(list.len());
             list.extend(
-                events.filter(|event| flags.wants(*event)).take(room).map(|event| (key.clone(), event)),
+                events.filter(|event| flags.wants(*event)).take(capacity).map(|event| (key.clone(), event)),
             );
         }
         reply
@@ -78,11 +79,11 @@ impl Draft<'_> {
     /// Returns a key's size before the command. A key that is only overwritten has not been read, and is loaded only for the `new` event.
     fn size_before(&mut self, at: usize) -> Option<usize> {
         let key = self.keys[at].as_ref()?;
-        let is_known = self.changes.contains_key(key) || self.found.contains_key(key);
+        let is_known = self.changes.contains_key(key) || self.loaded.contains_key(key);
         if is_known || !self.events.flags.wants(Event::New) {
-            return size_of(self.current(at));
+            return element_count(self.current(at));
         }
-        size_of(Current::new(self.source.load(key)?.as_ref(), self.now_ms))
+        element_count(Current::new(self.source.load(key)?.as_ref(), self.now_ms))
     }
 
     /// Takes the events of all commands, by key.
@@ -93,6 +94,6 @@ impl Draft<'_> {
     }
 }
 
-fn size_of(current: Current<'_>) -> Option<usize> {
+fn element_count(current: Current<'_>) -> Option<usize> {
     current.sibling().map(|sibling| elements_of(sibling).map_or(0, |elements| elements.len()))
 }

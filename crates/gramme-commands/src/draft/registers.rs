@@ -1,6 +1,6 @@
 //! Changes a HyperLogLog so that it merges with what the other side of a network partition adds.
 
-use super::{Draft, Over};
+use super::{Draft, Precondition};
 use bytes::Bytes;
 use gramme_core::record::Content;
 
@@ -9,12 +9,12 @@ impl Draft<'_> {
     pub(crate) fn add_registers(&mut self, at: usize, value: Bytes) {
         // After an earlier SET or DEL, the write must still replace what other clients added before.
         let only_adds = self.changed(at).is_none_or(|change| {
-            matches!(change.over, Over::Same(_) | Over::Registers)
+            matches!(change.precondition, Precondition::TtlOnly(_) | Precondition::Registers)
                 && change.sibling.content != Content::Tombstone
         });
         self.edit(at, value);
         if only_adds && let Some(change) = self.keys[at].as_ref().and_then(|key| self.changes.get_mut(key)) {
-            change.over = Over::Registers;
+            change.precondition = Precondition::Registers;
         }
     }
 }

@@ -21,7 +21,7 @@ impl Draft<'_> {
     }
 
     /// Sets a checkpoint and starts a fresh budget, independent of what earlier commands have written.
-    pub(crate) fn begin_alone(&mut self, budget: Budget) {
+    pub(crate) fn begin_with_budget(&mut self, budget: Budget) {
         (self.budget, self.pending) = (budget, Pending::default());
         self.begin_undo();
     }

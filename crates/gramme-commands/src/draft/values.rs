@@ -1,11 +1,11 @@
 //! Reads and changes the running command's keys, which it addresses by position.
 
-use super::{Change, Draft, Expires, Over, Sum, new_sibling};
+use super::{Change, Draft, Expires, Precondition, Sum, new_sibling};
 use crate::{Current, Expiry};
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::collection::Edits;
-use gramme_core::counter::{self, NoSum};
+use gramme_core::counter::{self, IncrementError};
 use gramme_core::record::{Content, Sibling};
 
 impl Draft<'_> {
@@ -22,11 +22,11 @@ impl Draft<'_> {
         &mut self,
         at: usize,
         sibling: Sibling,
-        by_bucket: bool,
-        over: Over,
+        uses_bucket_ttl: bool,
+        precondition: Precondition,
         edits: (Edits, Expires),
     ) {
-        self.change(at, Change { sibling, by_bucket, over, sum: None, edits: Some(edits) });
+        self.change(at, Change { sibling, uses_bucket_ttl, precondition, sum: None, edits: Some(edits) });
     }
 
     /// Returns how many keys the command has.
@@ -48,7 +48,7 @@ impl Draft<'_> {
 
     pub(super) fn value_of(&self, key: Option<&Key>) -> Current<'_> {
         let changed = key.and_then(|key| self.changes.get(key)).map(|change| &change.sibling);
-        Current::new(changed.or_else(|| self.found.get(key?)?.as_ref()), self.now_ms)
+        Current::new(changed.or_else(|| self.loaded.get(key?)?.as_ref()), self.now_ms)
     }
 
     /// Returns whether two positions have the same key.
@@ -56,38 +56,44 @@ impl Draft<'_> {
         self.keys[one] == self.keys[other]
     }
 
-    pub(crate) fn is_there(&self, at: usize) -> bool {
+    pub(crate) fn exists(&self, at: usize) -> bool {
         self.current(at).sibling().is_some()
     }
 
     /// Gives a key a new value.
     pub(crate) fn set(&mut self, at: usize, value: Bytes, expiry: Expiry) {
-        let (content, ttl_ms) = (expiry.begin(value, self.now_ms), expiry.ttl_ms(self.now_ms));
+        let (content, ttl_ms) = (expiry.content(value, self.now_ms), expiry.ttl_ms(self.now_ms));
         let sibling = new_sibling(content, self.now_ms, ttl_ms.unwrap_or(self.ttl_ms));
         self.change(
             at,
-            Change { sibling, by_bucket: ttl_ms.is_none(), over: self.over(at), sum: None, edits: None },
+            Change {
+                sibling,
+                uses_bucket_ttl: ttl_ms.is_none(),
+                precondition: self.precondition(at),
+                sum: None,
+                edits: None,
+            },
         );
     }
 
     /// Replaces the value of a key. Its expiry, content type and metadata stay.
     pub(crate) fn edit(&mut self, at: usize, value: Bytes) {
         match self.current(at).sibling().cloned() {
-            Some(held) => self.put_copy(at, &held, Content::Value(value)),
+            Some(existing) => self.put_copy(at, &existing, Content::Value(value)),
             None => self.set(at, value, Expiry::ByBucket),
         }
     }
 
     /// Adds to the counter at a key, and returns the sum. Its expiry stays.
-    pub(crate) fn add(&mut self, at: usize, by: i64) -> Result<i64, NoSum> {
+    pub(crate) fn add(&mut self, at: usize, by: i64) -> Result<i64, IncrementError> {
         let before = match self.current(at).value() {
-            Some(value) => counter::whole(value).ok_or(NoSum::NoInteger)?,
+            Some(value) => counter::parse_integer(value).ok_or(IncrementError::NotAnInteger)?,
             None => 0,
         };
-        let number = before.checked_add(by).ok_or(NoSum::Overflow)?;
+        let number = before.checked_add(by).ok_or(IncrementError::Overflow)?;
         let sum = match self.changed(at) {
             None => Some(Sum { by, expires: false }),
-            Some(Change { over: Over::Same(_), sibling, .. }) => {
+            Some(Change { precondition: Precondition::TtlOnly(_), sibling, .. }) => {
                 (sibling.content != Content::Tombstone).then_some(Sum { by, expires: true })
             }
             // A sum that needs more than 64 bits is written as a new value.
@@ -102,73 +108,83 @@ impl Draft<'_> {
 
     /// Gives the key at `to` the value of the one at `from`, with its expiry, content type and metadata.
     pub(crate) fn copy(&mut self, from: usize, to: usize) {
-        if let Some(held) = self.current(from).sibling().cloned() {
-            let content = held.content.clone();
+        if let Some(existing) = self.current(from).sibling().cloned() {
+            let content = existing.content.clone();
             self.charge_copy(&content);
-            self.put_copy(to, &held, content);
+            self.put_copy(to, &existing, content);
         }
     }
 
-    fn put_copy(&mut self, at: usize, held: &Sibling, content: Content) {
-        let ttl_ms = held.expires_ms().map_or(0, |at| at.saturating_sub(self.now_ms).max(1));
-        let Sibling { content_type, meta, .. } = held.clone();
+    fn put_copy(&mut self, at: usize, existing: &Sibling, content: Content) {
+        let ttl_ms = existing.expires_ms().map_or(0, |at| at.saturating_sub(self.now_ms).max(1));
+        let Sibling { content_type, meta, .. } = existing.clone();
         let new = new_sibling(content, self.now_ms, ttl_ms);
         let sibling = Sibling { content_type, meta, ..new };
-        self.change(at, Change { sibling, by_bucket: false, over: self.over(at), sum: None, edits: None });
+        self.change(
+            at,
+            Change {
+                sibling,
+                uses_bucket_ttl: false,
+                precondition: self.precondition(at),
+                sum: None,
+                edits: None,
+            },
+        );
     }
 
     /// Changes a key's TTL.
     pub(crate) fn expire(&mut self, at: usize, expiry: Expiry) {
-        let Some(held) = self.current(at).sibling().cloned() else { return };
+        let Some(existing) = self.current(at).sibling().cloned() else { return };
         let before = self.take_change(at);
-        let over = before.as_ref().map_or(Over::Same(held.stamp), |change| change.over);
+        let precondition =
+            before.as_ref().map_or(Precondition::TtlOnly(existing.stamp), |change| change.precondition);
         let sibling = match expiry.at(self.now_ms) {
             Some(at) if at <= self.now_ms => new_sibling(Content::Tombstone, 0, 0),
-            Some(at) => Sibling { ttl_ms: at.saturating_sub(held.stamp.ms()).max(1), ..held },
-            None => Sibling { ttl_ms: 0, ..held },
+            Some(at) => Sibling { ttl_ms: at.saturating_sub(existing.stamp.ms()).max(1), ..existing },
+            None => Sibling { ttl_ms: 0, ..existing },
         };
         let before = before.filter(|_| sibling.content != Content::Tombstone);
         let (sum, edits) = before.map_or((None, None), |change| (change.sum, change.edits));
         let sum = sum.map(|sum| Sum { expires: true, ..sum });
         let edits = edits.map(|(edits, _)| (edits, Expires::Changed));
-        self.change(at, Change { sibling, by_bucket: false, over, sum, edits });
+        self.change(at, Change { sibling, uses_bucket_ttl: false, precondition, sum, edits });
     }
 
     /// Deletes a key, and returns whether it existed. Concurrent writes survive.
     pub(crate) fn delete(&mut self, at: usize) -> bool {
-        let is_there = self.is_there(at);
-        if is_there {
+        let exists = self.exists(at);
+        if exists {
             // Deleting a collection would also remove concurrent additions, and an earlier command may have read all of it.
             let is_read = self.current(at).kind().is_some() && (self.ran > 1 || self.is_script);
-            let over = match self.changed(at).map(|change| change.over) {
-                None | Some(Over::Same(_)) if is_read => Over::Unchanged,
-                None | Some(Over::Same(_)) => Over::Found,
-                Some(over) => over,
+            let precondition = match self.changed(at).map(|change| change.precondition) {
+                None | Some(Precondition::TtlOnly(_)) if is_read => Precondition::Unchanged,
+                None | Some(Precondition::TtlOnly(_)) => Precondition::ReadValue,
+                Some(precondition) => precondition,
             };
-            self.remove(at, over);
+            self.remove(at, precondition);
         }
-        is_there
+        exists
     }
 
     /// Deletes a key whose value the command has used. If another client changes it concurrently, the command reruns.
     pub(crate) fn take(&mut self, at: usize) {
-        if self.is_there(at) {
-            self.remove(at, self.over(at));
+        if self.exists(at) {
+            self.remove(at, self.precondition(at));
         }
     }
 
-    fn remove(&mut self, at: usize, over: Over) {
+    fn remove(&mut self, at: usize, precondition: Precondition) {
         let sibling = new_sibling(Content::Tombstone, 0, 0);
-        self.change(at, Change { sibling, by_bucket: false, over, sum: None, edits: None });
+        self.change(at, Change { sibling, uses_bucket_ttl: false, precondition, sum: None, edits: None });
     }
 
     /// Returns the precondition for a new value that depends on everything that the commands have read.
-    pub(super) fn over(&self, at: usize) -> Over {
-        let is_read = || self.keys[at].as_ref().is_some_and(|key| self.found.contains_key(key));
-        match self.changed(at).map(|change| change.over) {
-            Some(Over::Anything) => Over::Anything,
-            None if !self.looks && !is_read() => Over::Anything,
-            _ => Over::Unchanged,
+    pub(super) fn precondition(&self, at: usize) -> Precondition {
+        let is_read = || self.keys[at].as_ref().is_some_and(|key| self.loaded.contains_key(key));
+        match self.changed(at).map(|change| change.precondition) {
+            Some(Precondition::Anything) => Precondition::Anything,
+            None if !self.reads_keys && !is_read() => Precondition::Anything,
+            _ => Precondition::Unchanged,
         }
     }
 

@@ -1,9 +1,9 @@
 //! Parses a run's commands into a program, and chooses the run's queue.
 
-use crate::errors::wrong_number;
+use crate::errors::wrong_arity;
 use crate::script::{self, ScriptCache, Text};
 use crate::table::{self, Entry};
-use crate::{KeyCommand, Looks, word};
+use crate::{KeyCommand, ReadMode, word};
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
@@ -16,7 +16,7 @@ pub struct Program {
     /// One for each command.
     pub(super) steps: Vec<Step>,
     /// Whether the door has sent more commands than these.
-    pub(super) is_cut: bool,
+    pub(super) is_truncated: bool,
 }
 
 pub(super) enum Step {
@@ -33,7 +33,7 @@ impl Program {
             let command = &run.commands[position];
             let Some(name) = script_name(command) else { continue };
             match &command.script {
-                Some(source) => scripts.keep(&Text { source: source.clone(), name }),
+                Some(source) => scripts.insert(&Text { source: source.clone(), name }),
                 None => Arc::make_mut(&mut run).commands[position].script = Some(scripts.find(&name)?.source),
             }
         }
@@ -44,7 +44,7 @@ impl Program {
     pub fn new(run: Arc<Run>) -> Program {
         let steps =
             run.commands.iter().map(|command| Step::parse(command).unwrap_or_else(Step::Refused)).collect();
-        Program { run, steps, is_cut: false }
+        Program { run, steps, is_truncated: false }
     }
 
     pub fn run(&self) -> &Arc<Run> {
@@ -59,19 +59,19 @@ impl Program {
             .get(..self.steps.len() / 2)
             .filter(|half| !half.is_empty() && !self.run.is_multi)?;
         let run = Run { commands: commands.to_vec(), watched: Vec::new(), ..*self.run };
-        Some(Program { is_cut: true, ..Program::new(Arc::new(run)) })
+        Some(Program { is_truncated: true, ..Program::new(Arc::new(run)) })
     }
 
     /// Returns a function that rebuilds this program on another thread.
     pub fn for_thread(&self) -> impl FnOnce() -> Program + Send + use<> {
-        let (run, is_cut) = (self.run.clone(), self.is_cut);
-        move || Program { is_cut, ..Program::new(run) }
+        let (run, is_truncated) = (self.run.clone(), self.is_truncated);
+        move || Program { is_truncated, ..Program::new(run) }
     }
 
     /// Returns the declared keys, each with how much of it must be read. A key may appear several times.
     pub fn keys(&self) -> impl Iterator<Item = (&Key, Read)> {
-        let named = self.steps.iter().flat_map(|step| step.keys().map(|key| (key, step.read())));
-        named.chain(self.run.watched.iter().map(|watched| (&watched.key, Read::Presence)))
+        let declared = self.steps.iter().flat_map(|step| step.keys().map(|key| (key, step.read())));
+        declared.chain(self.run.watched.iter().map(|watched| (&watched.key, Read::Presence)))
     }
 
     /// Whether it may change a key, or publish.
@@ -99,8 +99,8 @@ impl Step {
         let (words, bucket) = (&command.words, command.bucket());
         let not_for_rounds = || Reply::err("this is not a key command");
         let entry = table::find(&words[0]).ok_or_else(not_for_rounds)?;
-        if !entry.takes(words.len()) {
-            return Err(wrong_number(entry.name));
+        if !entry.accepts_arity(words.len()) {
+            return Err(wrong_arity(entry.name));
         }
         if entry.name == "watch" {
             let keys = words[1..].iter().map(|name| Key::new(bucket, name).map_err(Reply::err));
@@ -127,10 +127,10 @@ impl Step {
 
     fn read(&self) -> Read {
         let Step::Keys(command) = self else { return Read::Presence };
-        match command.looks() {
-            Looks::Nothing => Read::Nothing,
-            Looks::Hopes | Looks::Presence => Read::Presence,
-            Looks::Values | Looks::Anything => Read::Value,
+        match command.read_mode() {
+            ReadMode::Nothing => Read::Nothing,
+            ReadMode::AssumeAbsent | ReadMode::Presence => Read::Presence,
+            ReadMode::Values | ReadMode::Anything => Read::Value,
         }
     }
 }
@@ -153,14 +153,14 @@ pub struct Route {
 /// Chooses the queue of a run (`docs/commands.md#where-a-command-runs`). Runs that are likely to use the same keys meet in one queue,
 /// and share its rounds. The choice affects only speed.
 pub fn route(run: &Run) -> Route {
-    let (mut writes, mut has_scripts, mut is_plain) = (false, false, true);
+    let (mut writes, mut has_scripts, mut is_independent) = (false, false, true);
     let (mut first, mut shared, mut has_several) = (None::<(&str, &Bytes)>, 0, false);
     for command in &run.commands {
-        let entry = table::find(&command.words[0]).filter(|entry| entry.takes(command.words.len()));
+        let entry = table::find(&command.words[0]).filter(|entry| entry.accepts_arity(command.words.len()));
         let Some(entry) = entry else { continue };
         let is_script = matches!(entry.run, table::Run::Script);
         (writes, has_scripts) = (writes || entry.writes(), has_scripts || is_script);
-        is_plain &= is_plain_command(entry, &command.words);
+        is_independent &= handles_keys_independently(entry, &command.words);
         let declared = if is_script { script::keys_among(&command.words).unwrap_or_default() } else { &[] };
         for key in entry.keys_among(&command.words).chain(declared) {
             let Some((_, first)) = first else {
@@ -171,7 +171,7 @@ pub fn route(run: &Run) -> Route {
             shared = first[..shared].iter().zip(key.iter()).take_while(|(one, other)| one == other).count();
         }
     }
-    let queue = first.filter(|_| !(has_several && is_plain)).and_then(|(bucket, first)| {
+    let queue = first.filter(|_| !(has_several && is_independent)).and_then(|(bucket, first)| {
         let is_grouped = has_several && (has_scripts || run.commands.len() > 1);
         let colon = first[..shared].iter().rposition(|&byte| byte == b':').filter(|_| is_grouped);
         Key::new(bucket, colon.map_or(&first[..], |at| &first[..=at])).ok()
@@ -180,7 +180,7 @@ pub fn route(run: &Run) -> Route {
 }
 
 /// Whether a command handles each of its keys independently, so that it gains nothing from sharing a queue with other runs.
-fn is_plain_command(entry: &Entry, words: &[Bytes]) -> bool {
+fn handles_keys_independently(entry: &Entry, words: &[Bytes]) -> bool {
     match entry.name {
         "set" => !words[3..].iter().any(|option| matches!(&*word(option), "nx" | "xx" | "get" | "keepttl")),
         "setex" | "psetex" | "mset" | "del" | "unlink" | "watch" => true,

@@ -37,7 +37,7 @@ impl Executor {
     /// Starts with the values that these commands leave.
     fn after(commands: &[&str]) -> Executor {
         let conditions = Conditions {
-            settings: BTreeMap::from([(0, BucketSettings::default_of("default"))]),
+            settings: BTreeMap::from([(0, BucketSettings::default_for("default"))]),
             now_ms: WRITTEN_MS,
             script_limits: script::Limits { time_ms: 5, visits_max: 1000, meter: script::count_checks },
             visits_max: SHARD_VISITS_MAX,
@@ -240,8 +240,8 @@ fn a_round_with_enough_output_pauses_a_pipeline_and_defers_later_runs() {
     assert!(matches!(executed.outcomes[1], Outcome::Deferred));
     assert_eq!(changed(&executed), []);
 
-    let whole = executor.run([multi(&["GET k", "GET k", "SET a 1"])]);
-    assert_eq!((ran(&whole, 0).replies.len(), &ran(&whole, 0).end), (3, &End::Complete));
+    let atomic = executor.run([multi(&["GET k", "GET k", "SET a 1"])]);
+    assert_eq!((ran(&atomic, 0).replies.len(), &ran(&atomic, 0).end), (3, &End::Complete));
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn the_change_of_a_collection_names_only_the_elements_that_differ() {
     let (mut changes, sets_ttl) = edits(executor.put(&["HSET k a 9", "HDEL k b"]));
     changes.list.sort_by(|one, other| one.name.cmp(&other.name));
     let list: Vec<_> = changes.list.into_iter().map(|edit| (edit.name, edit.to)).collect();
-    assert_eq!(list, [("a".into(), To::Value("9".into())), ("b".into(), To::Gone)]);
+    assert_eq!(list, [("a".into(), EditOp::Value("9".into())), ("b".into(), EditOp::Remove)]);
     assert_eq!((changes.kind, changes.clears, sets_ttl), (Kind::Hash, false, false));
 
     let put = executor.put(&["HSET k a 9", "PEXPIRE k 500"]);

@@ -37,7 +37,7 @@ impl ScriptCache {
     }
 
     /// Caches a script, and evicts the oldest ones if the cache is full. Their clients will resend them.
-    pub fn keep(&mut self, text: &Text) {
+    pub fn insert(&mut self, text: &Text) {
         if self.sources.contains_key(&text.name) {
             return;
         }

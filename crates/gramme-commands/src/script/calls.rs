@@ -4,7 +4,7 @@ mod databases;
 mod queries;
 
 use super::watchdog::Abort;
-use crate::errors::wrong_number;
+use crate::errors::wrong_arity;
 use crate::table::{self, Entry, Run};
 use crate::{Draft, Exceeded, Interrupt, KeyCommand, word};
 use bytes::Bytes;
@@ -38,12 +38,12 @@ impl<'r> Calls<'r> {
     pub(super) fn call(&mut self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
         let Some(entry) = table::find(&words[0]) else {
             let name = word(&words[0].slice(..words[0].len().min(NAME_BYTES_MAX)));
-            return match table::instead_of(&name).is_some() || is_beyond_redis_7_2(&name) {
+            return match table::alternative_to(&name).is_some() || is_beyond_redis_7_2(&name) {
                 true => refuse(&name),
                 false => Ok(Reply::err("Unknown Redis command called from script")),
             };
         };
-        if !entry.takes(words.len()) {
+        if !entry.accepts_arity(words.len()) {
             return Ok(Reply::err("Wrong number of args calling Redis command from script"));
         }
         if !matches!(entry.run, Run::Keys(_) | Run::Strings(_)) {
@@ -75,7 +75,7 @@ impl<'r> Calls<'r> {
         match (entry.name, &words[1..]) {
             ("ping", []) => Ok(Reply::Simple("PONG")),
             ("ping" | "echo", [text]) => Ok(Reply::Value(text.clone())),
-            ("ping", _) => Ok(wrong_number("ping")),
+            ("ping", _) => Ok(wrong_arity("ping")),
             ("readonly" | "readwrite" | "asking", _) => Ok(Reply::Ok),
             // No node has the script's writes yet.
             ("wait", _) => Ok(Reply::Integer(0)),
@@ -95,13 +95,13 @@ impl<'r> Calls<'r> {
             ("randomkey", _) => self.random_key(draft),
             ("select", [number]) => self.select(draft, number),
             ("flushdb" | "flushall", options) => self.flush(draft, entry.name, options),
-            ("cluster", [question, ..])
-                if self.rules.declared_only.is_some() && word(question) == "countkeysinslot" =>
+            ("cluster", [subcommand, ..])
+                if self.rules.declared_only.is_some() && word(subcommand) == "countkeysinslot" =>
             {
                 Err(Abort::UndeclaredKey)
             }
             ("info" | "pubsub" | "cluster" | "command" | "slowlog", arguments) => {
-                self.ask(draft, entry.name, arguments)
+                self.query_door(draft, entry.name, arguments)
             }
             _ => refuse(entry.name),
         }
@@ -121,10 +121,10 @@ impl<'r> Calls<'r> {
             _ if self.rules.reads_only && entry.writes() => false,
             // Only the door knows these permissions.
             "select" | "flushall" | "slowlog" | "pubsub" => {
-                return self.ask(draft, "acl", &[entry.name.into()]);
+                return self.query_door(draft, "acl", &[entry.name.into()]);
             }
             "keys" | "scan" | "dbsize" | "randomkey" | "flushdb" => self.rules.declared_only.is_none(),
-            _ => !entry.takes(words.len()) || entry.keys_among(words).all(is_declared),
+            _ => !entry.accepts_arity(words.len()) || entry.keys_among(words).all(is_declared),
         }))
     }
 
@@ -137,7 +137,7 @@ impl<'r> Calls<'r> {
         let inner = draft.budget.for_script_call(draft.script_limits.visits_max);
         let outer = std::mem::replace(&mut draft.budget, inner);
         // If a key has not been read yet, the reply does not matter: the script will run again.
-        let reply = draft.within(command).or_else(|| draft.reads_later().then_some(Reply::Null));
+        let reply = draft.run_in_script(command).or_else(|| draft.reads_later().then_some(Reply::Null));
         match std::mem::replace(&mut draft.budget, outer).exceeded() {
             Some(limit) => {
                 if let Exceeded::Visits(_) = limit {
@@ -187,14 +187,14 @@ fn is_beyond_redis_7_2(name: &str) -> bool {
 
 fn abort_if_unsupported(name: &str, reply: Reply) -> Result<Reply, Abort> {
     match reply {
-        Reply::Unsupported(why) => Err(failed(name, why)),
+        Reply::Unsupported(reason) => Err(failed(name, reason)),
         Reply::Failed(failure) => Err(failed(name, failure)),
         other => Ok(other),
     }
 }
 
-fn failed(name: &str, why: impl std::fmt::Display) -> Abort {
-    Abort::Unsupported(format!("in {}, {why}", name.to_ascii_uppercase()))
+fn failed(name: &str, reason: impl std::fmt::Display) -> Abort {
+    Abort::Unsupported(format!("in {}, {reason}", name.to_ascii_uppercase()))
 }
 
 const READS_ONLY: &str = "Write commands are not allowed from read-only scripts.";

@@ -82,7 +82,7 @@ impl<'l> Conversion<'l> {
             Reply::Text(text) | Reply::Verbatim(text) => lua.create_string(text).map(Value::String),
             Reply::Array(all) | Reply::Set(all) => self.sequence(all.into_iter()),
             Reply::ByKey(pairs) => {
-                self.sequence(pairs.into_iter().map(|(key, found)| Reply::Array(vec![key, found])))
+                self.sequence(pairs.into_iter().map(|(key, value)| Reply::Array(vec![key, value])))
             }
             Reply::Map(pairs) | Reply::Pairs(pairs) => {
                 self.sequence(pairs.into_iter().flat_map(|(name, value)| [name, value]))
@@ -129,7 +129,7 @@ impl<'l> Conversion<'l> {
                 return Err(unsupported(format!("its reply has more than {DEPTH_MAX} levels of tables")));
             }
             Value::Table(table) => self.table_reply(&table, depth + 1)?,
-            Value::Error(why) => return Err(*why),
+            Value::Error(error) => return Err(*error),
             _ => Reply::Null,
         })
     }
@@ -204,8 +204,8 @@ impl<'l> Conversion<'l> {
     }
 }
 
-fn unsupported(why: impl Into<String>) -> mlua::Error {
-    Abort::Unsupported(why.into()).raise()
+fn unsupported(reason: impl Into<String>) -> mlua::Error {
+    Abort::Unsupported(reason.into()).raise()
 }
 
 const DEPTH_MAX: usize = 64;

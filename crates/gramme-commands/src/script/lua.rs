@@ -71,13 +71,13 @@ fn with_engine(
 ) -> Result<Reply, Abort> {
     let idle = IDLE.take().map_or_else(Engine::new, Ok);
     let mut engine =
-        idle.map_err(|why| Abort::Unsupported(format!("this node cannot run scripts: {why}")))?;
+        idle.map_err(|error| Abort::Unsupported(format!("this node cannot run scripts: {error}")))?;
     let heap_bytes = engine.lua.used_memory();
     host::reset(seed);
     libraries::reset_settings();
     watchdog::start(timer);
     let result = work(&mut engine);
-    let reply = watchdog::finish().map_or_else(|| result.map_err(|why| Abort::caused_by(&why)), Err);
+    let reply = watchdog::finish().map_or_else(|| result.map_err(|error| Abort::caused_by(&error)), Err);
     let has_grown = engine.lua.used_memory() > heap_bytes + GARBAGE_MAX;
     let is_exhausted = host::has_overflowed() || reply == Err(Abort::Memory);
     if !is_exhausted && (!has_grown || engine.lua.gc_collect().is_ok()) {
@@ -147,16 +147,16 @@ impl Engine {
 /// Implements `redis.call`, `redis.pcall` and `redis.acl_check_cmd`. Returns the reply, and the protocol version in which the script sees
 /// it.
 fn command(lua: &Lua, mut values: MultiValue, call: Call<'_>) -> mlua::Result<(Reply, Version)> {
-    let only_asks = values.front() == Some(&host::IS_ALLOWED) && values.pop_front().is_some();
+    let is_acl_check = values.front() == Some(&host::IS_ALLOWED) && values.pop_front().is_some();
     let reply = match Conversion::new(lua, Version::Resp2).arguments(&values)? {
         None => Ok(Reply::err("Lua redis lib command arguments must be strings or integers")),
         Some(words) if words.is_empty() => {
             Ok(Reply::err("Please specify at least one argument for this redis lib call"))
         }
-        Some(words) if only_asks => call(Request::IsAllowed(&words)),
+        Some(words) if is_acl_check => call(Request::IsAllowed(&words)),
         Some(words) => call(Request::Run(&words)),
     };
-    Ok((reply.map_err(Abort::raise)?, if only_asks { Version::Resp3 } else { host::version() }))
+    Ok((reply.map_err(Abort::raise)?, if is_acl_check { Version::Resp3 } else { host::version() }))
 }
 
 fn to_script(lua: &Lua, reply: Reply, version: Version) -> mlua::Result<Value> {

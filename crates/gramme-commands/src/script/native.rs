@@ -36,8 +36,8 @@ pub(super) fn error_value(lua: &Lua, caught: Value) -> mlua::Result<Value> {
         Some(ScriptError::Reply(text)) => lua.create_table_from([("err", &**text)]).map(Value::Table),
         None => match Abort::caused_by(&error) {
             // The script has recursed too deeply, and the last call happened to be in mlua.
-            Abort::Unsupported(why) if why.ends_with("stack overflow") => {
-                lua.create_string(why.trim_start_matches("runtime error: ")).map(Value::String)
+            Abort::Unsupported(reason) if reason.ends_with("stack overflow") => {
+                lua.create_string(reason.trim_start_matches("runtime error: ")).map(Value::String)
             }
             abort => Err(abort.raise()),
         },
@@ -114,13 +114,13 @@ impl Arguments<'_> {
     }
 
     /// Returns the error for a bad argument. Lua names a function as its caller did, and does not count the `self` of a method.
-    pub(super) fn invalid(&self, position: usize, why: impl Display) -> mlua::Error {
+    pub(super) fn invalid(&self, position: usize, reason: impl Display) -> mlua::Error {
         let message = self.lua.inspect_stack(0, |function| {
             let names = function.names();
             let name = names.name.as_deref().unwrap_or("?");
             match position as i64 - i64::from(names.name_what == Some("method")) {
-                0 if position == 1 => format!("calling '{name}' on bad self ({why})"),
-                position => format!("bad argument #{position} to '{name}' ({why})"),
+                0 if position == 1 => format!("calling '{name}' on bad self ({reason})"),
+                position => format!("bad argument #{position} to '{name}' ({reason})"),
             }
         });
         error(self.lua, message.unwrap_or_default())

@@ -52,7 +52,7 @@ impl Abort {
             Abort::UndeclaredKey => Reply::Error(
                 "NOPERM a user with permissions on only some keys must declare a script's keys in KEYS, so it was ended and changed nothing".into(),
             ),
-            Abort::Unsupported(why) => Reply::err(format_args!("the script was ended and changed nothing: {why}")),
+            Abort::Unsupported(reason) => Reply::err(format_args!("the script was ended and changed nothing: {reason}")),
         }
     }
 

@@ -5,8 +5,8 @@ use crate::word;
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Places {
-    Nowhere,
+pub(super) enum KeySpec {
+    NoKeys,
     /// The first, the last (negative: from the end) and the step.
     At(i64, i64, i64),
     /// After their count, which is at this position.
@@ -19,13 +19,13 @@ pub(super) enum Places {
     Sorted,
 }
 
-impl Places {
+impl KeySpec {
     /// Returns the first and the last position and the step, as COMMAND gives them.
-    pub(super) fn told(self) -> (i64, i64, i64) {
+    pub(super) fn first_last_step(self) -> (i64, i64, i64) {
         match self {
-            Places::At(first, last, step) => (first, last, step),
-            Places::Stored | Places::Sorted => (1, 1, 1),
-            Places::Nowhere | Places::Counted(_) | Places::Streams => (0, 0, 0),
+            KeySpec::At(first, last, step) => (first, last, step),
+            KeySpec::Stored | KeySpec::Sorted => (1, 1, 1),
+            KeySpec::NoKeys | KeySpec::Counted(_) | KeySpec::Streams => (0, 0, 0),
         }
     }
 
@@ -39,15 +39,15 @@ impl Places {
             count.and_then(|count| args.get(at + 1..)?.get(..count)).unwrap_or_default()
         };
         let (one, others, step) = match self {
-            Places::Nowhere => (None, &[][..], 1),
-            Places::At(first, last, step) => {
+            KeySpec::NoKeys => (None, &[][..], 1),
+            KeySpec::At(first, last, step) => {
                 let last = if last < 0 { args.len() as i64 + last } else { last };
                 (None, args.get(first as usize..=last as usize).unwrap_or_default(), step)
             }
-            Places::Counted(at) => (None, counted(at), 1),
-            Places::Streams => (None, streams(args), 1),
-            Places::Stored => (args.get(1).filter(|_| !counted(2).is_empty()), counted(2), 1),
-            Places::Sorted => (args.get(1), stored(args), 1),
+            KeySpec::Counted(at) => (None, counted(at), 1),
+            KeySpec::Streams => (None, streams(args), 1),
+            KeySpec::Stored => (args.get(1).filter(|_| !counted(2).is_empty()), counted(2), 1),
+            KeySpec::Sorted => (args.get(1), stored(args), 1),
         };
         one.into_iter().chain(others.iter().step_by(step as usize))
     }

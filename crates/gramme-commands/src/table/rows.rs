@@ -1,7 +1,7 @@
 //! The rows of the command table, in the order in which docs/redis.md lists them.
 
 use super::Run::{Door, Keys, Script, Strings};
-use super::{Entry, Needs, Places, Run};
+use super::{Entry, KeySpec, Needs, Run};
 use crate::types::bitmaps::{self, fields};
 use crate::types::sorted_sets::{ranges, unions};
 use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
@@ -173,12 +173,12 @@ pub(super) const ROWS: &[Entry] = &[
     row("xlen", 2, READ_FAST, (ONE, READS), ("stream", "5.0.0", "Returns the number of entries of a stream."), "", Keys(streams::xlen)),
     row("xrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids."), "", Keys(streams::xrange)),
     row("xrevrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids, in reverse order."), "", Keys(streams::xrevrange)),
-    row("xread", -4, READ_COUNTED, (Places::Streams, READS), ("stream", "5.0.0", "Returns the entries after the given ids."), "", Keys(streams::xread)),
+    row("xread", -4, READ_COUNTED, (KeySpec::Streams, READS), ("stream", "5.0.0", "Returns the entries after the given ids."), "", Keys(streams::xread)),
     row("xinfo", -2, READ, (SECOND, READS), ("stream", "5.0.0", "Describes a stream, its groups or their consumers."),
         "The size of the radix tree is an estimate, and a consumer's `idle` is accurate to one second.", Keys(streams::xinfo)),
     row("xsetid", -3, WRITE_FAST, (ONE, BOTH), ("stream", "5.0.0", "Sets the last id and the counters of a stream."), "", Keys(streams::xsetid)),
     row("xgroup", -2, WRITE, (SECOND, BOTH), ("stream", "5.0.0", "Creates, moves and destroys consumer groups and consumers."), "", Keys(streams::xgroup)),
-    row("xreadgroup", -7, &["write", "blocking", "movablekeys"], (Places::Streams, BOTH), ("stream", "5.0.0", "Delivers entries to a consumer of a group."),
+    row("xreadgroup", -7, &["write", "blocking", "movablekeys"], (KeySpec::Streams, BOTH), ("stream", "5.0.0", "Delivers entries to a consumer of a group."),
         "See Consumer groups.", Keys(streams::xreadgroup)),
     row("xack", -4, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Acknowledges pending entries."), "", Keys(streams::xack)),
     row("xpending", -3, READ, (ONE, READS), ("stream", "5.0.0", "Returns the pending entries of a group."), "", Keys(streams::xpending)),
@@ -186,7 +186,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("xautoclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "6.2.0", "Transfers idle pending entries to another consumer."), "", Keys(streams::xautoclaim)),
 
     row("sort_ro", -2, &["readonly", "movablekeys"], (ONE, Needs::Arguments), ("generic", "7.0.0", "Sorts the elements of a list, a set or a sorted set."), SORTS, Keys(sort::sort_ro)),
-    row("sort", -2, &["write", "denyoom", "movablekeys"], (Places::Sorted, Needs::Arguments), ("generic", "1.0.0", "Sorts the elements of a list, a set or a sorted set, and may store them."), SORTS, Keys(sort::sort)),
+    row("sort", -2, &["write", "denyoom", "movablekeys"], (KeySpec::Sorted, Needs::Arguments), ("generic", "1.0.0", "Sorts the elements of a list, a set or a sorted set, and may store them."), SORTS, Keys(sort::sort)),
 
     row("rename", 3, &["write"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key, and overwrites the destination."), "", Keys(generic::rename)),
     row("renamenx", 3, &["write", "fast"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key if the destination does not exist."), "", Keys(generic::renamenx)),
@@ -205,15 +205,15 @@ pub(super) const ROWS: &[Entry] = &[
     row("dbsize", 1, READ, (NONE, Needs::Database(Read)), ("server", "1.0.0", "Returns the number of keys in the database, counted or estimated."),
         "Exact up to 10,000 keys, apart from concurrent changes. Above that, an estimate from a sample of partitions, within a few percent.", Door),
 
-    row("multi", 1, QUEUES, (NONE, FREE), ("transactions", "1.2.0", "Starts a transaction: the commands that follow are queued."),
+    row("multi", 1, QUEUES, (NONE, ANYONE), ("transactions", "1.2.0", "Starts a transaction: the commands that follow are queued."),
         TRANSACTIONS, Door),
-    row("exec", 1, QUEUES, (NONE, FREE), ("transactions", "1.2.0", "Runs all commands of a transaction."),
+    row("exec", 1, QUEUES, (NONE, ANYONE), ("transactions", "1.2.0", "Runs all commands of a transaction."),
         TRANSACTIONS, Door),
-    row("discard", 1, QUEUES, (NONE, FREE), ("transactions", "2.0.0", "Discards a transaction."),
+    row("discard", 1, QUEUES, (NONE, ANYONE), ("transactions", "2.0.0", "Discards a transaction."),
         TRANSACTIONS, Door),
     row("watch", -2, QUEUES, (ALL, READS), ("transactions", "2.2.0", "Aborts the next EXEC if one of the keys changes before it."),
         TRANSACTIONS, Door),
-    row("unwatch", 1, QUEUES, (NONE, FREE), ("transactions", "2.2.0", "Forgets the watched keys."),
+    row("unwatch", 1, QUEUES, (NONE, ANYONE), ("transactions", "2.2.0", "Forgets the watched keys."),
         TRANSACTIONS, Door),
 
     row("eval", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script."),
@@ -224,68 +224,68 @@ pub(super) const ROWS: &[Entry] = &[
         RUNS, Script),
     row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a cached, read-only Lua script."),
         RUNS, Script),
-    row("script", -2, &["noscript"], (NONE, FREE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
+    row("script", -2, &["noscript"], (NONE, ANYONE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
         "LOAD, EXISTS, FLUSH and KILL, which never stops a script. LOAD and FLUSH reach all nodes. FLUSH needs the permission to write the whole database.", Door),
 
-    row("ping", -1, &["fast"], (NONE, FREE), ("connection", "1.0.0", "Returns the server's liveliness response."),
+    row("ping", -1, &["fast"], (NONE, ANYONE), ("connection", "1.0.0", "Returns the server's liveliness response."),
         "Returns a LOADING error until the node is ready.", Door),
-    row("echo", 2, ALWAYS_FAST, (NONE, FREE), ("connection", "1.0.0", "Returns the given string."), "", Door),
-    row("quit", -1, BEFORE_AUTH, (NONE, FREE), ("connection", "1.0.0", "Closes the connection."), "", Door),
-    row("reset", 1, BEFORE_AUTH, (NONE, FREE), ("connection", "6.2.0", "Resets the connection."), "", Door),
-    row("auth", -2, BEFORE_AUTH, (NONE, FREE), ("connection", "1.0.0", "Authenticates the connection."), "", Door),
+    row("echo", 2, ALWAYS_FAST, (NONE, ANYONE), ("connection", "1.0.0", "Returns the given string."), "", Door),
+    row("quit", -1, BEFORE_AUTH, (NONE, ANYONE), ("connection", "1.0.0", "Closes the connection."), "", Door),
+    row("reset", 1, BEFORE_AUTH, (NONE, ANYONE), ("connection", "6.2.0", "Resets the connection."), "", Door),
+    row("auth", -2, BEFORE_AUTH, (NONE, ANYONE), ("connection", "1.0.0", "Authenticates the connection."), "", Door),
     row("acl", -2, ALWAYS, (NONE, Needs::Arguments), ("server", "6.0.0", "A container for commands about users."),
         "WHOAMI, USERS, LIST, GETUSER, SETUSER, DELUSER, CAT and GENPASS; see users.md.", Door),
     row("select", 2, ALWAYS_FAST, (NONE, Needs::Arguments), ("connection", "1.0.0", "Changes the selected database."),
         "0 to 15; see Databases.", Door),
-    row("hello", -1, BEFORE_AUTH, (NONE, FREE), ("connection", "6.0.0", "Handshakes with the server."),
+    row("hello", -1, BEFORE_AUTH, (NONE, ANYONE), ("connection", "6.0.0", "Handshakes with the server."),
         "Reports `server gramme`.", Door),
     row("client", -2, &[], (NONE, Needs::Arguments), ("connection", "2.4.0", "A container for client connection commands."),
         "ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, UNBLOCK, REPLY (not in MULTI), NO-EVICT and NO-TOUCH.", Door),
-    row("command", -1, ALWAYS, (NONE, FREE), ("server", "2.8.13", "Returns detailed information about all commands."),
+    row("command", -1, ALWAYS, (NONE, ANYONE), ("server", "2.8.13", "Returns detailed information about all commands."),
         "COUNT, LIST, INFO, DOCS and GETKEYS, for the commands in this table.", Door),
     row("config", -2, &[], (NONE, Needs::All(Metrics)), ("server", "2.0.0", "A container for server configuration commands."),
         "GET supports the settings that tools read, such as databases and maxmemory. SET supports notify-keyspace-events, and accepts but ignores Redis's encoding settings, such as hash-max-listpack-entries.", Door),
-    row("info", -1, ALWAYS, (NONE, FREE), ("server", "1.0.0", "Returns information and statistics about the server."),
+    row("info", -1, ALWAYS, (NONE, ANYONE), ("server", "1.0.0", "Returns information and statistics about the server."),
         "`redis_version:7.2.5`, `server_name:gramme`, and a Gramme section. The Keyspace section counts keys as DBSIZE does, and may be a few seconds old. After a start it is empty until the first count.", Door),
     row("slowlog", -2, ALWAYS, (NONE, Needs::All(Admin)), ("server", "2.2.12", "A container for slow log commands."),
         "The last 128 commands that took 100 ms or longer.", Door),
     row("latency", -2, ALWAYS, (NONE, Needs::All(Metrics)), ("server", "2.8.13", "A container for latency diagnostics commands."),
         "LATEST, HISTORY and RESET, for the same commands as SLOWLOG.", Door),
 
-    row("time", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.6.0", "Returns the time."),
+    row("time", 1, ALWAYS_FAST, (NONE, ANYONE), ("server", "2.6.0", "Returns the time."),
         "The cluster's time, with millisecond resolution.", Door),
-    row("sentinel", -2, ALWAYS, (NONE, FREE), ("server", "2.8.4", "Tells Sentinel clients which node to use."),
+    row("sentinel", -2, ALWAYS, (NONE, ANYONE), ("server", "2.8.4", "Tells Sentinel clients which node to use."),
         "MASTERS, MASTER, GET-MASTER-ADDR-BY-NAME, SENTINELS, REPLICAS, SLAVES, CKQUORUM and MYID; see When a node dies.", Door),
     row("cluster", -2, &[], (NONE, Needs::Arguments), ("cluster", "3.0.0", "Tells clients in cluster mode where the nodes are."),
         "SLOTS, SHARDS, NODES, INFO, MYID, MYSHARDID, KEYSLOT, COUNTKEYSINSLOT, REPLICAS, SLAVES and LINKS; see Cluster mode.", Door),
-    row("readonly", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
-        ANSWERS_ALL, Door),
-    row("readwrite", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
-        ANSWERS_ALL, Door),
-    row("asking", 1, &["fast"], (NONE, FREE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
-        ANSWERS_ALL, Door),
-    row("wait", 3, &[], (NONE, FREE), ("generic", "3.0.0", "Waits until a given number of replicas have this connection's writes."),
+    row("readonly", 1, ALWAYS_FAST, (NONE, ANYONE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
+        NO_EFFECT, Door),
+    row("readwrite", 1, ALWAYS_FAST, (NONE, ANYONE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
+        NO_EFFECT, Door),
+    row("asking", 1, &["fast"], (NONE, ANYONE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
+        NO_EFFECT, Door),
+    row("wait", 3, &[], (NONE, ANYONE), ("generic", "3.0.0", "Waits until a given number of replicas have this connection's writes."),
         CONFIRMS, Door),
-    row("waitaof", 4, &["noscript"], (NONE, FREE), ("generic", "7.2.0", "Waits until a given number of nodes have this connection's writes on disk."),
+    row("waitaof", 4, &["noscript"], (NONE, ANYONE), ("generic", "7.2.0", "Waits until a given number of nodes have this connection's writes on disk."),
         CONFIRMS, Door),
-    row("role", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.8.12", "Returns the replication role: a master."), "", Door),
+    row("role", 1, ALWAYS_FAST, (NONE, ANYONE), ("server", "2.8.12", "Returns the replication role: a master."), "", Door),
 
     row("publish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Sends a message to the subscribers of a channel on all nodes."),
         PUBLISHES, Door),
     row("spublish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Sends a message to the subscribers of a shard channel."),
         PUBLISHES, Door),
     row("subscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages on channels."),
-        HEARS, Door),
+        AT_MOST_ONCE, Door),
     row("psubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages on all channels that match patterns."),
-        HEARS, Door),
+        AT_MOST_ONCE, Door),
     row("ssubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Listens for messages on shard channels."),
-        HEARS, Door),
-    row("unsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels."),
-        HEARS, Door),
-    row("punsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels that match patterns."),
-        HEARS, Door),
-    row("sunsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "7.0.0", "Stops listening to shard channels."),
-        HEARS, Door),
+        AT_MOST_ONCE, Door),
+    row("unsubscribe", -1, UNSUBSCRIBES, (NONE, ANYONE), ("pubsub", "2.0.0", "Stops listening to channels."),
+        AT_MOST_ONCE, Door),
+    row("punsubscribe", -1, UNSUBSCRIBES, (NONE, ANYONE), ("pubsub", "2.0.0", "Stops listening to channels that match patterns."),
+        AT_MOST_ONCE, Door),
+    row("sunsubscribe", -1, UNSUBSCRIBES, (NONE, ANYONE), ("pubsub", "7.0.0", "Stops listening to shard channels."),
+        AT_MOST_ONCE, Door),
     row("pubsub", -2, &["pubsub", "loading", "stale"], (NONE, Needs::Arguments), ("pubsub", "2.8.0", "Inspects the subscriptions on all nodes."),
         "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB, for all nodes that reply within 100 ms.", Door),
 
@@ -296,14 +296,14 @@ pub(super) const ROWS: &[Entry] = &[
     row("gramme.conflicts", -2, READ, (NONE, Needs::Arguments), ("gramme", OWN, "Iterates over the keys of a bucket that have siblings."), "", Door),
     row("gramme.buckets", 1, READ, (NONE, Needs::All(Read)), ("gramme", OWN, "Returns the names of all buckets."), "", Door),
     row("gramme.explain", -2, &["write"], (NONE, Needs::Arguments), ("gramme", OWN, "Runs a key command, and returns its reply with the steps that it took."), "", Door),
-    row("gramme.consistency", -1, &["fast"], (NONE, FREE), ("gramme", OWN, "Sets this connection's consistency level: one, quorum, all, a number, or default."), "", Door),
+    row("gramme.consistency", -1, &["fast"], (NONE, ANYONE), ("gramme", OWN, "Sets this connection's consistency level: one, quorum, all, a number, or default."), "", Door),
 ];
 
 const fn row(
     name: &'static str,
     arity: i64,
     flags: &'static [&'static str],
-    (keys, needs): (Places, Needs),
+    (keys, needs): (KeySpec, Needs),
     (group, since, summary): (&'static str, &'static str, &'static str),
     differs: &'static str,
     run: Run,
@@ -339,34 +339,32 @@ const LISTENS: &[&str] = &["pubsub", "noscript", "loading", "stale", "no_multi"]
 const UNSUBSCRIBES: &[&str] = &["pubsub", "noscript", "loading", "stale"];
 const QUEUES: &[&str] = &["noscript", "loading", "stale", "fast"];
 
-const FREE: Needs = Needs::Nothing;
+const ANYONE: Needs = Needs::Nothing;
 const READS: Needs = Needs::Keys(&[Read]);
 const WRITES: Needs = Needs::Keys(&[Write]);
 /// For commands that write, and also return values.
 const BOTH: Needs = Needs::Keys(&[Read, Write]);
 
-const NONE: Places = Places::Nowhere;
-const ONE: Places = Places::At(1, 1, 1);
-const ALL: Places = Places::At(1, -1, 1);
-const SECOND: Places = Places::At(2, 2, 1);
-const FROM_SECOND: Places = Places::At(2, -1, 1);
+const NONE: KeySpec = KeySpec::NoKeys;
+const ONE: KeySpec = KeySpec::At(1, 1, 1);
+const ALL: KeySpec = KeySpec::At(1, -1, 1);
+const SECOND: KeySpec = KeySpec::At(2, 2, 1);
+const FROM_SECOND: KeySpec = KeySpec::At(2, -1, 1);
 /// The keys follow their count.
-const COUNTED: Places = Places::Counted(1);
+const COUNTED: KeySpec = KeySpec::Counted(1);
 /// A timeout follows the keys.
-const TIMED: Places = Places::At(1, -2, 1);
+const TIMED: KeySpec = KeySpec::At(1, -2, 1);
 /// A timeout, the count of the keys, and the keys.
-const TIMED_COUNTED: Places = Places::Counted(2);
+const TIMED_COUNTED: KeySpec = KeySpec::Counted(2);
 /// A destination, the count of the other keys, and those keys.
-const STORED: Places = Places::Stored;
-const PAIR: Places = Places::At(1, 2, 1);
-const PAIRS: Places = Places::At(1, -1, 2);
+const STORED: KeySpec = KeySpec::Stored;
+const PAIR: KeySpec = KeySpec::At(1, 2, 1);
+const PAIRS: KeySpec = KeySpec::At(1, -1, 2);
 
-const PUBLISHES: &str =
-    "Returns the number of receivers on all nodes that reply within 100 ms.";
-const HEARS: &str = "At most once, as in Redis; see Messages.";
-const ANSWERS_ALL: &str = "Has no effect: every node serves every key.";
-const TRANSACTIONS: &str =
-    "A few commands, such as KEYS and FLUSHDB, split a transaction; see Transactions.";
+const PUBLISHES: &str = "Returns the number of receivers on all nodes that reply within 100 ms.";
+const AT_MOST_ONCE: &str = "At most once, as in Redis; see Messages.";
+const NO_EFFECT: &str = "Has no effect: every node serves every key.";
+const TRANSACTIONS: &str = "A few commands, such as KEYS and FLUSHDB, split a transaction; see Transactions.";
 const FLUSHES: &str = "Deletes key by key, which may outlast a client's timeout on a large database, and continues if the client disconnects. Keys written meanwhile may survive. If some keys cannot be deleted, the error says how many were.";
 
 /// The value of `since` for the commands that Redis does not have.

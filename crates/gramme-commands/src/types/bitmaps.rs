@@ -16,7 +16,7 @@ use std::ops::Range;
 /// `GETBIT key offset`.
 pub(crate) fn getbit(args: &[Bytes]) -> Result<Action, Reply> {
     let offset = bit_offset(&args[2], 1)?;
-    Ok(Action::look(move |draft| Reply::Integer(bit_at(draft.current(0).bytes(), offset).into())))
+    Ok(Action::read_only(move |draft| Reply::Integer(bit_at(draft.current(0).bytes(), offset).into())))
 }
 
 /// `SETBIT key offset 0|1`: returns the previous bit.
@@ -39,8 +39,8 @@ pub(crate) fn setbit(args: &[Bytes]) -> Result<Action, Reply> {
 /// `BITCOUNT key [start end [BYTE | BIT]]`.
 pub(crate) fn bitcount(args: &[Bytes]) -> Result<Action, Reply> {
     // As in Redis, invalid arguments are an error only if the key exists.
-    let span = if args.len() == 3 { Err(syntax_error()) } else { Span::read(&args[2..]) };
-    Ok(Action::look(move |draft| {
+    let span = if args.len() == 3 { Err(syntax_error()) } else { Span::parse(&args[2..]) };
+    Ok(Action::read_only(move |draft| {
         let count = |bytes: &Bytes| {
             let span = span.clone()?;
             if span.end.is_some_and(|end| end < span.start && span.start < 0) {
@@ -63,8 +63,8 @@ pub(crate) fn bitpos(args: &[Bytes]) -> Result<Action, Reply> {
         1 => true,
         _ => return Err(Reply::err("The bit argument must be 1 or 0.")),
     };
-    let span = Span::read(&args[3..]);
-    Ok(Action::look(move |draft| {
+    let span = Span::parse(&args[3..]);
+    Ok(Action::read_only(move |draft| {
         let find = |bytes: &Bytes| {
             let span = span.clone()?;
             let bits = span.bits(bytes.len());
@@ -153,7 +153,7 @@ struct Span {
 
 impl Span {
     /// Parses `[start [end [BYTE | BIT]]]`.
-    fn read(args: &[Bytes]) -> Result<Span, Reply> {
+    fn parse(args: &[Bytes]) -> Result<Span, Reply> {
         if args.len() > 3 {
             return Err(syntax_error());
         }

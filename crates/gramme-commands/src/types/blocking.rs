@@ -1,5 +1,4 @@
-//! Commands that wait until another client has put something into a list or a sorted set. In a transaction or
-//! a script they do not wait.
+//! Blocking commands, which wait until another client adds to a list or sorted set. In a transaction or script they do not wait.
 
 use super::collections::change;
 use super::lists::{End, lmove, lmpop, pop_first, rpoplpush};
@@ -9,7 +8,7 @@ use bytes::Bytes;
 use gramme_wire::resp::Reply;
 use std::time::Duration;
 
-/// `BLPOP` and `BRPOP key [key...] timeout`: answers the key and the item.
+/// `BLPOP` and `BRPOP key [key...] timeout`: returns the key and the item.
 pub(crate) fn blpop(args: &[Bytes]) -> Result<Action, Reply> {
     first_item(args, End::Left)
 }
@@ -19,7 +18,7 @@ pub(crate) fn brpop(args: &[Bytes]) -> Result<Action, Reply> {
 }
 
 fn first_item(args: &[Bytes], end: End) -> Result<Action, Reply> {
-    let (keys, patience) = last_is_timeout(args)?;
+    let (keys, timeout) = split_last_timeout(args)?;
     let keys = keys[1..].to_vec();
     let pop = change(move |draft| {
         let popped = pop_first(draft, 0..keys.len(), end, 1)?;
@@ -29,28 +28,28 @@ fn first_item(args: &[Bytes], end: End) -> Result<Action, Reply> {
         };
         Ok(popped.map_or(Reply::NoArray, pair))
     });
-    Ok(Action::Wait(patience, Box::new(pop)))
+    Ok(Action::Wait(timeout, Box::new(pop)))
 }
 
 /// `BLMPOP timeout numkeys key [key...] LEFT|RIGHT [COUNT count]`.
 pub(crate) fn blmpop(args: &[Bytes]) -> Result<Action, Reply> {
-    let (rest, patience) = first_is_timeout(args)?;
-    Ok(Action::Wait(patience, Box::new(lmpop(&rest)?)))
+    let (rest, timeout) = split_first_timeout(args)?;
+    Ok(Action::Wait(timeout, Box::new(lmpop(&rest)?)))
 }
 
 /// `BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout`.
 pub(crate) fn blmove(args: &[Bytes]) -> Result<Action, Reply> {
-    let (rest, patience) = last_is_timeout(args)?;
-    Ok(Action::Wait(patience, Box::new(lmove(rest)?)))
+    let (rest, timeout) = split_last_timeout(args)?;
+    Ok(Action::Wait(timeout, Box::new(lmove(rest)?)))
 }
 
 /// `BRPOPLPUSH source destination timeout`.
 pub(crate) fn brpoplpush(args: &[Bytes]) -> Result<Action, Reply> {
-    let (rest, patience) = last_is_timeout(args)?;
-    Ok(Action::Wait(patience, Box::new(rpoplpush(rest)?)))
+    let (rest, timeout) = split_last_timeout(args)?;
+    Ok(Action::Wait(timeout, Box::new(rpoplpush(rest)?)))
 }
 
-/// `BZPOPMIN` and `BZPOPMAX key [key...] timeout`: answers the key, the member and its score.
+/// `BZPOPMIN` and `BZPOPMAX key [key...] timeout`: returns the key, the member and its score.
 pub(crate) fn bzpopmin(args: &[Bytes]) -> Result<Action, Reply> {
     first_member(args, false)
 }
@@ -60,7 +59,7 @@ pub(crate) fn bzpopmax(args: &[Bytes]) -> Result<Action, Reply> {
 }
 
 fn first_member(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
-    let (keys, patience) = last_is_timeout(args)?;
+    let (keys, timeout) = split_last_timeout(args)?;
     let keys = keys[1..].to_vec();
     let pop = change(move |draft| {
         for (at, key) in keys.iter().enumerate() {
@@ -71,28 +70,28 @@ fn first_member(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
         }
         Ok(Reply::NoArray)
     });
-    Ok(Action::Wait(patience, Box::new(pop)))
+    Ok(Action::Wait(timeout, Box::new(pop)))
 }
 
 /// `BZMPOP timeout numkeys key [key...] MIN|MAX [COUNT count]`.
 pub(crate) fn bzmpop(args: &[Bytes]) -> Result<Action, Reply> {
-    let (rest, patience) = first_is_timeout(args)?;
-    Ok(Action::Wait(patience, Box::new(zmpop(&rest)?)))
+    let (rest, timeout) = split_first_timeout(args)?;
+    Ok(Action::Wait(timeout, Box::new(zmpop(&rest)?)))
 }
 
-type Patience = Option<Duration>;
+type Timeout = Option<Duration>;
 
-fn last_is_timeout(args: &[Bytes]) -> Result<(&[Bytes], Patience), Reply> {
+fn split_last_timeout(args: &[Bytes]) -> Result<(&[Bytes], Timeout), Reply> {
     let (timeout, rest) = args.split_last().ok_or_else(|| Reply::err("syntax error"))?;
-    Ok((rest, patience(timeout)?))
+    Ok((rest, parse_timeout(timeout)?))
 }
 
-fn first_is_timeout(args: &[Bytes]) -> Result<(Vec<Bytes>, Patience), Reply> {
-    Ok(([&args[..1], &args[2..]].concat(), patience(&args[1])?))
+fn split_first_timeout(args: &[Bytes]) -> Result<(Vec<Bytes>, Timeout), Reply> {
+    Ok(([&args[..1], &args[2..]].concat(), parse_timeout(&args[1])?))
 }
 
-/// Reads a time in seconds. 0 is for ever.
-fn patience(text: &[u8]) -> Result<Patience, Reply> {
+/// Parses a timeout in seconds. 0 means forever.
+fn parse_timeout(text: &[u8]) -> Result<Timeout, Reply> {
     let number = |text: &str| match text.strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16).ok().map(|seconds| seconds as f64),
         None => text.parse::<f64>().ok(),
@@ -109,5 +108,5 @@ fn patience(text: &[u8]) -> Result<Patience, Reply> {
     Ok(Some(Duration::from_secs_f64(seconds).max(Duration::from_millis(1))).filter(|_| seconds > 0.0))
 }
 
-/// Redis refuses a timeout whose end, in milliseconds since 1970, does not fit into 63 bits.
+/// Redis refuses a timeout whose end, in Unix milliseconds, does not fit into 63 bits.
 const TIMEOUT_SECONDS_MAX: f64 = 9.223_37e15;

@@ -7,52 +7,52 @@ use crate::Access;
 use crate::action::{Action, WRONG_TYPE};
 use crate::numbers::integer;
 use crate::word;
-use crate::{Draft, Looks, ReliesOn};
+use crate::{Draft, ReadMode, ReadSet};
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Elements, Kind, To, Unchanged};
+use gramme_core::collection::{Edit, EditError, EditOp, Elements, Kind};
 use gramme_core::limits::VISIT_BYTES;
 use gramme_wire::resp::Reply;
 pub(crate) use scan::scan;
 use std::collections::BTreeSet;
 
 /// Creates the action of a command that only reads collections.
-pub(crate) fn look(run: impl Fn(&Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
-    Action::look(move |draft| run(draft).unwrap_or_else(|refusal| refusal))
+pub(crate) fn read_only(run: impl Fn(&Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
+    Action::read_only(move |draft| run(draft).unwrap_or_else(|refusal| refusal))
 }
 
 /// Creates the action of a command that changes collections.
 pub(crate) fn change(run: impl Fn(&mut Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
     let run = move |draft: &mut Draft<'_>| run(draft).unwrap_or_else(|refusal| refusal);
-    Action::Run { looks: Looks::Values, access: Access::Write, run: Box::new(run) }
+    Action::Run { read_mode: ReadMode::Values, access: Access::Write, run: Box::new(run) }
 }
 
 /// Returns the error reply for a collection that a command cannot change.
-pub(crate) fn unchanged(why: Unchanged) -> Reply {
-    match why {
-        Unchanged::WrongKind => Reply::Error(WRONG_TYPE.into()),
-        Unchanged::NoSum(no_sum) => Reply::err(no_sum),
+pub(crate) fn error_reply(reason: EditError) -> Reply {
+    match reason {
+        EditError::WrongKind => Reply::Error(WRONG_TYPE.into()),
+        EditError::NoSum(no_sum) => Reply::err(no_sum),
     }
 }
 
 /// Removes elements, and returns how many existed.
 pub(crate) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Result<Reply, Reply> {
-    let before = draft.members(0, kind).map_err(unchanged)?;
-    let there = names.iter().filter(|name| before.contains(name));
-    let list: Vec<Edit> = there.map(|name| Edit { name: name.clone(), to: To::Gone }).collect();
+    let before = draft.members(0, kind).map_err(error_reply)?;
+    let existing = names.iter().filter(|name| before.contains(name));
+    let list: Vec<Edit> = existing.map(|name| Edit { name: name.clone(), to: EditOp::Remove }).collect();
     if list.is_empty() {
         return Ok(Reply::Integer(0));
     }
-    draft.edit_members(0, kind, list, ReliesOn::Nothing).map_err(unchanged)?;
-    let left = draft.members(0, kind).map_err(unchanged)?;
+    draft.edit_members(0, kind, list, ReadSet::Nothing).map_err(error_reply)?;
+    let left = draft.members(0, kind).map_err(error_reply)?;
     Ok(Reply::Integer((before.len() - left.len()) as i64))
 }
 
 /// Parses `key [count [option]]`, the arguments of a command that chooses random elements.
-pub(crate) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool), Reply> {
+pub(crate) fn parse_random_args(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool), Reply> {
     let count = args.get(2).map(|count| integer(count)).transpose()?;
     if count == Some(i64::MIN) {
-        let most = i64::MAX;
-        return Err(Reply::err(format_args!("value is out of range, value must between -{most} and {most}")));
+        let max = i64::MAX;
+        return Err(Reply::err(format_args!("value is out of range, value must between -{max} and {max}")));
     }
     match args.get(3..).unwrap_or_default() {
         [] => Ok((count, false)),
@@ -67,7 +67,7 @@ pub(crate) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool)
 }
 
 /// Returns the names of `count` random elements. A negative count allows duplicates.
-pub(crate) fn some_of(draft: &Draft<'_>, members: &Elements, count: i64) -> Result<Vec<Bytes>, Reply> {
+pub(crate) fn sample(draft: &Draft<'_>, members: &Elements, count: i64) -> Result<Vec<Bytes>, Reply> {
     let (all, budget) = (members.len(), &draft.budget);
     let below = |end: usize| (draft.random() % end as u64) as usize;
     let name = |place| members.at(place).map(|(name, _)| name);
@@ -95,38 +95,38 @@ pub(crate) fn some_of(draft: &Draft<'_>, members: &Elements, count: i64) -> Resu
 }
 
 /// Parses `[LIMIT limit]`, at which a command stops counting. 0 means no limit.
-pub(crate) fn most(options: &[Bytes]) -> Result<usize, Reply> {
-    let mut most = 0;
+pub(crate) fn parse_limit(options: &[Bytes]) -> Result<usize, Reply> {
+    let mut max = 0;
     for option in options.chunks(2) {
         let [name, limit] = option else { return Err(Reply::err("syntax error")) };
         if word(name) != "limit" {
             return Err(Reply::err("syntax error"));
         }
         let limit = integer(limit).ok().and_then(|limit| usize::try_from(limit).ok());
-        most = limit.ok_or_else(|| Reply::err("LIMIT can't be negative"))?;
+        max = limit.ok_or_else(|| Reply::err("LIMIT can't be negative"))?;
     }
-    Ok(if most == 0 { usize::MAX } else { most })
+    Ok(if max == 0 { usize::MAX } else { max })
 }
 
 /// Parses an integer that is at least `min`. Anything else gets the reply `error`.
-pub(crate) fn count_of(text: &[u8], min: usize, error: &str) -> Result<usize, Reply> {
+pub(crate) fn parse_count(text: &[u8], min: usize, error: &str) -> Result<usize, Reply> {
     let count = integer(text).ok().and_then(|count| usize::try_from(count).ok());
     count.filter(|&count| count >= min).ok_or_else(|| Reply::err(error))
 }
 
 /// Parses `numkeys key [key...] end [COUNT count]`, with `parse_end` for the end.
-pub(crate) fn of_several<E>(
+pub(crate) fn parse_mpop_args<E>(
     args: &[Bytes],
-    read: impl Fn(&Bytes) -> Result<E, Reply>,
+    parse_end: impl Fn(&Bytes) -> Result<E, Reply>,
 ) -> Result<(Vec<Bytes>, E, usize), Reply> {
     let syntax = || Reply::err("syntax error");
-    let keys = count_of(&args[0], 1, "numkeys should be greater than 0")?;
+    let keys = parse_count(&args[0], 1, "numkeys should be greater than 0")?;
     let (keys, rest) = args[1..].split_at_checked(keys).ok_or_else(syntax)?;
     let (end, options) = rest.split_first().ok_or_else(syntax)?;
-    let end = read(end)?;
+    let end = parse_end(end)?;
     let (count, rest) = match options {
         [name, count, rest @ ..] if word(name) == "count" => {
-            (count_of(count, 1, "count should be greater than 0")?, rest)
+            (parse_count(count, 1, "count should be greater than 0")?, rest)
         }
         rest => (1, rest),
     };

@@ -2,10 +2,10 @@
 
 use crate::Access;
 use crate::action::Action;
-use crate::errors::{unknown_subcommand, wrong_number};
+use crate::errors::{unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
 use crate::word;
-use crate::{Draft, Looks};
+use crate::{Draft, ReadMode};
 use bytes::Bytes;
 use gramme_core::collection::Kind;
 use gramme_core::record::Content;
@@ -13,23 +13,22 @@ use gramme_wire::resp::Reply;
 
 /// `EXISTS key [key...]`. A key that is named twice counts twice, as in Redis.
 pub(crate) fn exists(_: &[Bytes]) -> Result<Action, Reply> {
-    let run = |draft: &mut Draft<'_>| {
-        Reply::Integer((0..draft.len()).map(|at| i64::from(draft.is_there(at))).sum())
-    };
-    Ok(Action::Run { looks: Looks::Presence, access: Access::Read, run: Box::new(run) })
+    let run =
+        |draft: &mut Draft<'_>| Reply::Integer((0..draft.len()).map(|at| i64::from(draft.exists(at))).sum());
+    Ok(Action::Run { read_mode: ReadMode::Presence, access: Access::Read, run: Box::new(run) })
 }
 
 /// `DEL key [key...]`: returns how many existed.
 pub(crate) fn del(_: &[Bytes]) -> Result<Action, Reply> {
     let run =
         |draft: &mut Draft<'_>| Reply::Integer((0..draft.len()).map(|at| i64::from(draft.delete(at))).sum());
-    Ok(Action::Run { looks: Looks::Presence, access: Access::Delete, run: Box::new(run) })
+    Ok(Action::Run { read_mode: ReadMode::Presence, access: Access::Delete, run: Box::new(run) })
 }
 
 /// `TYPE key`.
 pub(crate) fn kind(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(Action::look(|draft| {
-        Reply::Simple(if draft.is_there(0) { type_name(draft.current(0).kind()) } else { "none" })
+    Ok(Action::read_only(|draft| {
+        Reply::Simple(if draft.exists(0) { type_name(draft.current(0).kind()) } else { "none" })
     }))
 }
 
@@ -41,16 +40,16 @@ pub fn type_name(kind: Option<Kind>) -> &'static str {
 /// `OBJECT ENCODING key`: returns the encoding that Redis would choose.
 pub(crate) fn object(args: &[Bytes]) -> Result<Action, Reply> {
     match (&*word(&args[1]), args.len()) {
-        ("encoding", 3) => Ok(Action::look(|draft| match draft.current(0).value() {
+        ("encoding", 3) => Ok(Action::read_only(|draft| match draft.current(0).value() {
             None if draft.current(0).kind() == Some(Kind::Set) => Reply::Text("hashtable".into()),
             None if draft.current(0).kind() == Some(Kind::Stream) => Reply::Text("stream".into()),
-            None if draft.is_there(0) => Reply::Text("listpack".into()),
+            None if draft.exists(0) => Reply::Text("listpack".into()),
             None => Reply::Null,
             Some(value) if integer(value).is_ok() => Reply::Text("int".into()),
             Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::Text("embstr".into()),
             Some(_) => Reply::Text("raw".into()),
         })),
-        ("encoding", _) => Err(wrong_number("object|encoding")),
+        ("encoding", _) => Err(wrong_arity("object|encoding")),
         _ => Err(unknown_subcommand("OBJECT", &args[1])),
     }
 }
@@ -61,21 +60,21 @@ pub(crate) fn memory(args: &[Bytes]) -> Result<Action, Reply> {
     match (&*word(&args[1]), option.as_deref(), args.len()) {
         ("usage", None, 3) => {}
         ("usage", Some("samples"), 5) => _ = integer(&args[4])?,
-        ("usage", _, 2) => return Err(wrong_number("memory|usage")),
+        ("usage", _, 2) => return Err(wrong_arity("memory|usage")),
         ("usage", ..) => return Err(Reply::err("syntax error")),
         _ => return Err(unknown_subcommand("MEMORY", &args[1])),
     }
     let key = args[2].len();
-    Ok(Action::look(move |draft| match draft.current(0).sibling() {
+    Ok(Action::read_only(move |draft| match draft.current(0).sibling() {
         None => Reply::Null,
-        Some(held) => {
-            let meta: usize = held.meta.iter().map(|(name, text)| name.len() + text.len()).sum();
-            let value = match &held.content {
+        Some(sibling) => {
+            let meta: usize = sibling.meta.iter().map(|(name, text)| name.len() + text.len()).sum();
+            let value = match &sibling.content {
                 Content::Value(value) => value.len(),
                 Content::Elements(elements) => elements.bytes() as usize,
                 Content::Tombstone => 0,
             };
-            Reply::Integer((key + value + held.content_type.len() + meta + RECORD_BYTES) as i64)
+            Reply::Integer((key + value + sibling.content_type.len() + meta + RECORD_BYTES) as i64)
         }
     }))
 }
@@ -83,7 +82,7 @@ pub(crate) fn memory(args: &[Bytes]) -> Result<Action, Reply> {
 /// `RENAME key newkey`.
 pub(crate) fn rename(_: &[Bytes]) -> Result<Action, Reply> {
     Ok(Action::change(|draft| {
-        if !draft.is_there(0) {
+        if !draft.exists(0) {
             return Reply::err("no such key");
         }
         rename_in(draft);
@@ -94,10 +93,10 @@ pub(crate) fn rename(_: &[Bytes]) -> Result<Action, Reply> {
 /// `RENAMENX key newkey`.
 pub(crate) fn renamenx(_: &[Bytes]) -> Result<Action, Reply> {
     Ok(Action::change(|draft| {
-        if !draft.is_there(0) {
+        if !draft.exists(0) {
             return Reply::err("no such key");
         }
-        let is_free = !draft.is_there(1);
+        let is_free = !draft.exists(1);
         if is_free {
             rename_in(draft);
         }
@@ -130,7 +129,7 @@ pub(crate) fn copy(args: &[Bytes]) -> Result<Action, Reply> {
         return Err(Reply::err("source and destination objects are the same"));
     }
     Ok(Action::change(move |draft| {
-        let copies = draft.is_there(0) && (replace || !draft.is_there(1));
+        let copies = draft.exists(0) && (replace || !draft.exists(1));
         if copies {
             draft.copy(0, 1);
         }

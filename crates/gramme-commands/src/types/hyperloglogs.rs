@@ -20,7 +20,7 @@ pub(crate) fn pfadd(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `PFCOUNT key [key...]`. Unlike Redis it does not store the count in the value, so that it is only a read.
 pub(crate) fn pfcount(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(Action::look(|draft| count(draft).map_or_else(|error| error, Reply::Integer)))
+    Ok(Action::read_only(|draft| count(draft).map_or_else(|error| error, Reply::Integer)))
 }
 
 /// `PFMERGE destination [source...]`.

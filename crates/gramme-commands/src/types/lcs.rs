@@ -10,7 +10,7 @@ use gramme_wire::resp::Reply;
 pub(crate) fn lcs(args: &[Bytes]) -> Result<Action, Reply> {
     // As in Redis, a key of the wrong type is reported before an invalid option.
     let options = Options::read(&args[3..]);
-    Ok(Action::look(move |draft| run(draft, &options).unwrap_or_else(|error| error)))
+    Ok(Action::read_only(move |draft| run(draft, &options).unwrap_or_else(|error| error)))
 }
 
 fn run(draft: &Draft<'_>, options: &Result<Options, Reply>) -> Result<Reply, Reply> {

@@ -2,13 +2,13 @@
 
 mod pop;
 
-use super::collections::{self, change, count_of, unchanged};
+use super::collections::{self, change, error_reply, parse_count};
 use crate::action::Action;
 use crate::numbers::integer;
 use crate::word;
-use crate::{Draft, ReliesOn};
+use crate::{Draft, ReadSet};
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Elements, Kind, To, items};
+use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use gramme_wire::resp::Reply;
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) enum End {
 }
 
 impl End {
-    pub(crate) fn read(text: &Bytes) -> Result<End, Reply> {
+    pub(crate) fn parse(text: &Bytes) -> Result<End, Reply> {
         match &*word(text) {
             "left" => Ok(End::Left),
             "right" => Ok(End::Right),
@@ -32,29 +32,31 @@ impl End {
     }
 
     /// Returns the read set of a command that pops from this end.
-    fn relied_on(self) -> ReliesOn {
-        ReliesOn::Index(if self == End::Left { 0 } else { -1 })
+    fn read_set(self) -> ReadSet {
+        ReadSet::Index(if self == End::Left { 0 } else { -1 })
     }
 }
 
-fn look(run: impl Fn(&Elements) -> Result<Reply, Reply> + 'static) -> Action {
-    Action::look(move |draft| list(draft, 0).and_then(|list| run(&list)).unwrap_or_else(|refusal| refusal))
+fn read_list(run: impl Fn(&Elements) -> Result<Reply, Reply> + 'static) -> Action {
+    Action::read_only(move |draft| {
+        list(draft, 0).and_then(|list| run(&list)).unwrap_or_else(|refusal| refusal)
+    })
 }
 
 fn list(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
-    draft.members(at, Kind::List).map_err(unchanged)
+    draft.members(at, Kind::List).map_err(error_reply)
 }
 
-fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, relies: ReliesOn) -> Result<(), Reply> {
+fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, read_set: ReadSet) -> Result<(), Reply> {
     if edits.is_empty() {
         Ok(())
     } else {
-        draft.edit_members(at, Kind::List, edits, relies).map_err(unchanged)
+        draft.edit_members(at, Kind::List, edits, read_set).map_err(error_reply)
     }
 }
 
-fn gone(name: Bytes) -> Edit {
-    Edit { name, to: To::Gone }
+fn removal(name: Bytes) -> Edit {
+    Edit { name, to: EditOp::Remove }
 }
 
 /// `LPUSH` and `RPUSH key element [element...]`: returns the list's new length.
@@ -82,78 +84,78 @@ fn push(args: &[Bytes], end: End, needs_list: bool) -> Action {
         if needs_list && before.is_empty() {
             return Ok(Reply::Integer(0));
         }
-        let relies = if needs_list { ReliesOn::All } else { ReliesOn::Nothing };
-        edit(draft, 0, added(&before, end, &values, draft.random()), relies)?;
+        let read_set = if needs_list { ReadSet::All } else { ReadSet::Nothing };
+        edit(draft, 0, push_edits(&before, end, &values, draft.random()), read_set)?;
         Ok(Reply::Integer((before.len() + values.len()) as i64))
     })
 }
 
 /// Returns the edits that push values at an end, one after another. `random` must stay the same if the command reruns. All names share the
 /// first one's position, so the items stay together even if other clients push concurrently.
-pub(crate) fn added(list: &Elements, end: End, values: &[Bytes], drawn: u64) -> Vec<Edit> {
+pub(crate) fn push_edits(list: &Elements, end: End, values: &[Bytes], random: u64) -> Vec<Edit> {
     let edge = match end {
         End::Left => list.at(0),
         End::Right => list.len().checked_sub(1).and_then(|last| list.at(last)),
     };
     let edge = edge.as_ref().map(|(name, _)| &name[..]);
     let name = |step: u64| match end {
-        End::Left => items::before(edge, (drawn | 1 << 63) - step),
-        End::Right => items::after(edge, (drawn >> 1) + step),
+        End::Left => items::before(edge, (random | 1 << 63) - step),
+        End::Right => items::after(edge, (random >> 1) + step),
     };
     // Names differ in the bits above the lowest one.
     let edit =
-        |(at, value): (usize, &Bytes)| Edit { name: name(2 * at as u64), to: To::Value(value.clone()) };
+        |(at, value): (usize, &Bytes)| Edit { name: name(2 * at as u64), to: EditOp::Value(value.clone()) };
     values.iter().enumerate().map(edit).collect()
 }
 
 /// Iterates over a list from one end, yielding each item's position, name and value.
-fn from(list: &Elements, end: End) -> Box<dyn Iterator<Item = (usize, Bytes, Bytes)> + '_> {
+fn iter_from_end(list: &Elements, end: End) -> Box<dyn Iterator<Item = (usize, Bytes, Bytes)> + '_> {
     let part =
         |from: usize| (from..).zip(list.iter_from(from)).map(|(at, (name, item))| (at, name.clone(), item));
     match end {
         End::Left => Box::new(part(0)),
-        End::Right => Box::new((0..list.len()).step_by(AT_ONCE).rev().flat_map(move |from| {
-            let mut some: Vec<_> = part(from).take(AT_ONCE).collect();
-            some.reverse();
-            some
+        End::Right => Box::new((0..list.len()).step_by(CHUNK_ITEMS).rev().flat_map(move |from| {
+            let mut chunk: Vec<_> = part(from).take(CHUNK_ITEMS).collect();
+            chunk.reverse();
+            chunk
         })),
     }
 }
 
 /// `LLEN key`.
 pub(crate) fn llen(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|list| Ok(Reply::Integer(list.len() as i64))))
+    Ok(read_list(|list| Ok(Reply::Integer(list.len() as i64))))
 }
 
 /// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`: finds matching items. A negative rank counts from the right.
 pub(crate) fn lpos(args: &[Bytes]) -> Result<Action, Reply> {
-    let (value, mut rank, mut count, mut looks_at) = (args[2].clone(), 1, None, usize::MAX);
+    let (value, mut rank, mut count, mut scan_max) = (args[2].clone(), 1, None, usize::MAX);
     let mut options = args[3..].iter();
     while let Some(option) = options.next() {
         let text = options.next().ok_or_else(|| Reply::err("syntax error"))?;
         match &*word(option) {
-            "rank" => rank = rank_of(text)?,
-            "count" => count = Some(all_if_0(count_of(text, 0, "COUNT can't be negative")?)),
-            "maxlen" => looks_at = all_if_0(count_of(text, 0, "MAXLEN can't be negative")?),
+            "rank" => rank = parse_rank(text)?,
+            "count" => count = Some(all_if_0(parse_count(text, 0, "COUNT can't be negative")?)),
+            "maxlen" => scan_max = all_if_0(parse_count(text, 0, "MAXLEN can't be negative")?),
             _ => return Err(Reply::err("syntax error")),
         }
     }
     let (end, before) = (if rank < 0 { End::Right } else { End::Left }, rank.unsigned_abs() as usize - 1);
-    Ok(collections::look(move |draft| {
+    Ok(collections::read_only(move |draft| {
         let list = list(draft, 0)?;
-        let equal = from(&list, end).take(looks_at).filter(|(_, _, item)| *item == value);
-        let mut places = equal.map(|(at, ..)| Reply::Integer(at as i64)).skip(before);
+        let equal = iter_from_end(&list, end).take(scan_max).filter(|(_, _, item)| *item == value);
+        let mut positions = equal.map(|(at, ..)| Reply::Integer(at as i64)).skip(before);
         Ok(match count {
             Some(count) => {
                 let visited = |place| draft.budget.visit(1).map(|()| place);
-                Reply::Array(places.take(count).map(visited).collect::<Result<_, _>>()?)
+                Reply::Array(positions.take(count).map(visited).collect::<Result<_, _>>()?)
             }
-            None => places.next().unwrap_or(Reply::Null),
+            None => positions.next().unwrap_or(Reply::Null),
         })
     }))
 }
 
-fn rank_of(text: &[u8]) -> Result<i64, Reply> {
+fn parse_rank(text: &[u8]) -> Result<i64, Reply> {
     match integer(text)? {
         0 => Err(Reply::err(
             "RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
@@ -172,7 +174,7 @@ fn all_if_0(count: usize) -> usize {
 /// `LRANGE key start stop`.
 pub(crate) fn lrange(args: &[Bytes]) -> Result<Action, Reply> {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
-    Ok(collections::look(move |draft| {
+    Ok(collections::read_only(move |draft| {
         let list = list(draft, 0)?;
         let range = within(list.len(), start, stop);
         draft.budget.visit(range.len())?;
@@ -192,17 +194,17 @@ fn within(len: usize, start: i64, stop: i64) -> Range<usize> {
 /// `LINDEX key index`.
 pub(crate) fn lindex(args: &[Bytes]) -> Result<Action, Reply> {
     let index = integer(&args[2]);
-    Ok(look(move |list| {
+    Ok(read_list(move |list| {
         if list.is_empty() {
             return Ok(Reply::Null);
         }
-        let found = place(list, index.clone()?).and_then(|at| list.at(at));
+        let found = resolve_index(list, index.clone()?).and_then(|at| list.at(at));
         Ok(found.map_or(Reply::Null, |(_, item)| Reply::Value(item)))
     }))
 }
 
 /// Converts an index, which may be negative, to a position; `None` if it is out of range.
-fn place(list: &Elements, index: i64) -> Option<usize> {
+fn resolve_index(list: &Elements, index: i64) -> Option<usize> {
     let at = if index < 0 { index + list.len() as i64 } else { index };
     usize::try_from(at).ok().filter(|&at| at < list.len())
 }
@@ -216,16 +218,16 @@ pub(crate) fn lset(args: &[Bytes]) -> Result<Action, Reply> {
             return Err(Reply::err("no such key"));
         }
         let index = index.clone()?;
-        let found = place(&list, index).and_then(|at| list.at(at));
+        let found = resolve_index(&list, index).and_then(|at| list.at(at));
         let (name, _) = found.ok_or_else(|| Reply::err("index out of range"))?;
-        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], ReliesOn::Index(index))?;
+        edit(draft, 0, vec![Edit { name, to: EditOp::Value(value.clone()) }], ReadSet::Index(index))?;
         Ok(Reply::Ok)
     }))
 }
 
 /// `LINSERT key BEFORE|AFTER pivot element`: returns the list's new length, or -1 if the pivot is not found.
 pub(crate) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
-    let behind = match &*word(&args[2]) {
+    let offset = match &*word(&args[2]) {
         "before" => 0,
         "after" => 1,
         _ => return Err(Reply::err("syntax error")),
@@ -236,16 +238,16 @@ pub(crate) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
         if list.is_empty() {
             return Ok(Reply::Integer(0));
         }
-        let Some((at, ..)) = from(&list, End::Left).find(|(_, _, item)| *item == pivot) else {
+        let Some((at, ..)) = iter_from_end(&list, End::Left).find(|(_, _, item)| *item == pivot) else {
             return Ok(Reply::Integer(-1));
         };
-        let at = at + behind;
+        let at = at + offset;
         let name = match (at.checked_sub(1).and_then(|at| list.at(at)), list.at(at)) {
             (Some((low, _)), Some((high, _))) => items::between(&low, &high, draft.random()),
             (Some((last, _)), None) => items::after(Some(&last), draft.random()),
             (None, first) => items::before(first.as_ref().map(|(name, _)| &name[..]), draft.random()),
         };
-        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], ReliesOn::All)?;
+        edit(draft, 0, vec![Edit { name, to: EditOp::Value(value.clone()) }], ReadSet::All)?;
         Ok(Reply::Integer(list.len() as i64 + 1))
     }))
 }
@@ -257,11 +259,11 @@ pub(crate) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
     let count = all_if_0(count.unsigned_abs() as usize);
     Ok(change(move |draft| {
         let list = list(draft, 0)?;
-        let equal = from(&list, end).filter(|(_, _, item)| *item == value).take(count);
-        let visited = |(_, name, _)| draft.budget.visit(1).map(|()| gone(name));
+        let equal = iter_from_end(&list, end).filter(|(_, _, item)| *item == value).take(count);
+        let visited = |(_, name, _)| draft.budget.visit(1).map(|()| removal(name));
         let edits: Vec<Edit> = equal.map(visited).collect::<Result<_, _>>()?;
         let removed = edits.len();
-        edit(draft, 0, edits, ReliesOn::Named.if_found(removed, count))?;
+        edit(draft, 0, edits, ReadSet::Named.if_found(removed, count))?;
         Ok(Reply::Integer(removed as i64))
     }))
 }
@@ -273,13 +275,14 @@ pub(crate) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
         let list = list(draft, 0)?;
         let stays = within(list.len(), start, stop);
         draft.budget.visit(list.len() - stays.len())?;
-        let names =
-            |from: usize, count: usize| list.iter_from(from).take(count).map(|(name, _)| gone(name.clone()));
+        let names = |from: usize, count: usize| {
+            list.iter_from(from).take(count).map(|(name, _)| removal(name.clone()))
+        };
         let edits = names(0, stays.start).chain(names(stays.end, list.len() - stays.end)).collect();
-        edit(draft, 0, edits, ReliesOn::All)?;
+        edit(draft, 0, edits, ReadSet::All)?;
         Ok(Reply::Ok)
     }))
 }
 
 /// How many items are read at a time when iterating from the right end.
-const AT_ONCE: usize = 256;
+const CHUNK_ITEMS: usize = 256;

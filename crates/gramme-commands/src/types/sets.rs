@@ -1,17 +1,19 @@
 //! Set commands. Sets are add-wins: a member stays unless it is removed by a client that has seen its addition.
 
 use super::collections::joins::{Names, count_common, difference, intersection, union};
-use super::collections::{change, look, most, random, remove, scan, some_of, unchanged};
+use super::collections::{
+    change, error_reply, parse_limit, parse_random_args, read_only, remove, sample, scan,
+};
 use crate::action::Action;
 use crate::numbers::integer;
-use crate::{Budget, Draft, ReliesOn};
+use crate::{Budget, Draft, ReadSet};
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_wire::resp::Reply;
 use std::sync::Arc;
 
 fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
-    draft.members(at, Kind::Set).map_err(unchanged)
+    draft.members(at, Kind::Set).map_err(error_reply)
 }
 
 /// RESP3 has a type for sets.
@@ -20,7 +22,7 @@ fn set_reply(members: impl IntoIterator<Item = Bytes>) -> Reply {
 }
 
 fn added(names: impl Iterator<Item = Bytes>) -> Vec<Edit> {
-    names.map(|name| Edit { name, to: To::Value(Bytes::new()) }).collect()
+    names.map(|name| Edit { name, to: EditOp::Value(Bytes::new()) }).collect()
 }
 
 /// `SADD key member [member...]`: returns how many are new.
@@ -30,8 +32,8 @@ pub(crate) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
         let before = members(draft, 0)?.len();
         // An existing member is added again, so that it survives a concurrent removal.
         draft
-            .edit_members(0, Kind::Set, added(names.iter().cloned()), ReliesOn::Nothing)
-            .map_err(unchanged)?;
+            .edit_members(0, Kind::Set, added(names.iter().cloned()), ReadSet::Nothing)
+            .map_err(error_reply)?;
         Ok(Reply::Integer((members(draft, 0)?.len() - before) as i64))
     }))
 }
@@ -44,7 +46,7 @@ pub(crate) fn srem(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `SMEMBERS key`.
 pub(crate) fn smembers(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| {
+    Ok(read_only(|draft| {
         let members = members(draft, 0)?;
         draft.budget.visit(members.len())?;
         Ok(set_reply(members.names().cloned()))
@@ -53,19 +55,19 @@ pub(crate) fn smembers(_: &[Bytes]) -> Result<Action, Reply> {
 
 /// `SCARD key`.
 pub(crate) fn scard(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::Integer(members(draft, 0)?.len() as i64))))
+    Ok(read_only(|draft| Ok(Reply::Integer(members(draft, 0)?.len() as i64))))
 }
 
 /// `SISMEMBER key member`.
 pub(crate) fn sismember(args: &[Bytes]) -> Result<Action, Reply> {
     let name = args[2].clone();
-    Ok(look(move |draft| Ok(Reply::Integer(members(draft, 0)?.contains(&name).into()))))
+    Ok(read_only(move |draft| Ok(Reply::Integer(members(draft, 0)?.contains(&name).into()))))
 }
 
 /// `SMISMEMBER key member [member...]`.
 pub(crate) fn smismember(args: &[Bytes]) -> Result<Action, Reply> {
     let names = args[2..].to_vec();
-    Ok(look(move |draft| {
+    Ok(read_only(move |draft| {
         let members = members(draft, 0)?;
         Ok(Reply::Array(names.iter().map(|name| Reply::Integer(members.contains(name).into())).collect()))
     }))
@@ -87,11 +89,12 @@ pub(crate) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
     }
     let count = count.flatten();
     Ok(change(move |draft| {
-        let taken = some_of(draft, &*members(draft, 0)?, count.unwrap_or(1))?;
-        let list = taken.iter().map(|name| Edit { name: name.clone(), to: To::Gone }).collect::<Vec<_>>();
+        let taken = sample(draft, &*members(draft, 0)?, count.unwrap_or(1))?;
+        let list =
+            taken.iter().map(|name| Edit { name: name.clone(), to: EditOp::Remove }).collect::<Vec<_>>();
         if !list.is_empty() {
-            let relies = ReliesOn::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
-            draft.edit_members(0, Kind::Set, list, relies).map_err(unchanged)?;
+            let read_set = ReadSet::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
+            draft.edit_members(0, Kind::Set, list, read_set).map_err(error_reply)?;
         }
         Ok(if count.is_some() { set_reply(taken) } else { one_or_all(taken, false) })
     }))
@@ -102,9 +105,9 @@ pub(crate) fn srandmember(args: &[Bytes]) -> Result<Action, Reply> {
     if args.len() > 3 {
         return Err(Reply::err("syntax error"));
     }
-    let (count, _) = random(args, "")?;
-    Ok(look(move |draft| {
-        Ok(one_or_all(some_of(draft, &*members(draft, 0)?, count.unwrap_or(1))?, count.is_some()))
+    let (count, _) = parse_random_args(args, "")?;
+    Ok(read_only(move |draft| {
+        Ok(one_or_all(sample(draft, &*members(draft, 0)?, count.unwrap_or(1))?, count.is_some()))
     }))
 }
 
@@ -133,8 +136,9 @@ pub(crate) fn sintercard(args: &[Bytes]) -> Result<Action, Reply> {
     let counted = integer(&args[1]).ok().filter(|&count| count > 0);
     let count = counted.ok_or_else(|| Reply::err("numkeys should be greater than 0"))?;
     let rest = usize::try_from(count).ok().and_then(|count| args.get(2 + count..));
-    let most = most(rest.ok_or_else(|| Reply::err("Number of keys can't be greater than number of args"))?)?;
-    Ok(look(move |draft| count_common(&draft.budget, &sets(draft, 0)?, most)))
+    let limit =
+        parse_limit(rest.ok_or_else(|| Reply::err("Number of keys can't be greater than number of args"))?)?;
+    Ok(read_only(move |draft| count_common(&draft.budget, &sets(draft, 0)?, limit)))
 }
 
 /// `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE destination key [key...]`.
@@ -156,7 +160,7 @@ fn store(join: Join) -> Action {
         let count = result.len() as i64;
         draft.delete(0);
         if count > 0 {
-            draft.edit_members(0, Kind::Set, added(result.into_iter()), ReliesOn::All).map_err(unchanged)?;
+            draft.edit_members(0, Kind::Set, added(result.into_iter()), ReadSet::All).map_err(error_reply)?;
         }
         Ok(Reply::Integer(count))
     })
@@ -170,25 +174,25 @@ fn sets(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
 }
 
 fn joined(join: Join) -> Action {
-    look(move |draft| Ok(set_reply(join(&draft.budget, &sets(draft, 0)?)?)))
+    read_only(move |draft| Ok(set_reply(join(&draft.budget, &sets(draft, 0)?)?)))
 }
 
 /// `SMOVE source destination member`.
 pub(crate) fn smove(args: &[Bytes]) -> Result<Action, Reply> {
     let name = args[3].clone();
     Ok(change(move |draft| {
-        if !draft.is_there(0) {
+        if !draft.exists(0) {
             return Ok(Reply::Integer(0));
         }
-        let is_there = members(draft, 0)?.contains(&name);
+        let exists = members(draft, 0)?.contains(&name);
         members(draft, 1)?;
-        if is_there && !draft.is_same(0, 1) {
+        if exists && !draft.is_same(0, 1) {
             draft
-                .edit_members(1, Kind::Set, added([name.clone()].into_iter()), ReliesOn::Nothing)
-                .map_err(unchanged)?;
-            let gone = vec![Edit { name: name.clone(), to: To::Gone }];
-            draft.edit_members(0, Kind::Set, gone, ReliesOn::Named).map_err(unchanged)?;
+                .edit_members(1, Kind::Set, added([name.clone()].into_iter()), ReadSet::Nothing)
+                .map_err(error_reply)?;
+            let gone = vec![Edit { name: name.clone(), to: EditOp::Remove }];
+            draft.edit_members(0, Kind::Set, gone, ReadSet::Named).map_err(error_reply)?;
         }
-        Ok(Reply::Integer(is_there.into()))
+        Ok(Reply::Integer(exists.into()))
     }))
 }

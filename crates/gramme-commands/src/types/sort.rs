@@ -1,13 +1,13 @@
 //! SORT and SORT_RO, for lists, sets and sorted sets. The sort weights (BY) and the returned values (GET) may come from other keys, whose
 //! names are built from the elements.
 
-use super::collections::unchanged;
-use super::lists::{End, added};
+use super::collections::error_reply;
+use super::lists::{End, push_edits};
 use crate::Access;
 use crate::action::{Action, WRONG_TYPE};
 use crate::numbers::{double, integer};
 use crate::word;
-use crate::{Draft, Looks, ReliesOn};
+use crate::{Draft, ReadMode, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind, elements_of};
 use gramme_core::limits::VISIT_BYTES;
@@ -17,11 +17,11 @@ use std::ops::Range;
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern...] [ASC | DESC] [ALPHA] [STORE destination]`.
 pub(crate) fn sort(args: &[Bytes]) -> Result<Action, Reply> {
-    let sorting = Sorting::read(args)?;
+    let sorting = Sorting::parse(args)?;
     if !sorting.stores {
-        return Ok(look(sorting));
+        return Ok(sort_without_store(sorting));
     }
-    let looks = sorting.looks();
+    let read_mode = sorting.read_mode();
     let run = move |draft: &mut Draft<'_>| {
         let found = sorting.run(draft)?;
         // Redis stores an empty string for a missing value.
@@ -29,43 +29,44 @@ pub(crate) fn sort(args: &[Bytes]) -> Result<Action, Reply> {
         let count = items.len() as i64;
         draft.delete(1);
         if count > 0 {
-            let edits = added(&Elements::new(Kind::List), End::Right, &items, draft.random());
-            draft.edit_members(1, Kind::List, edits, ReliesOn::All).map_err(unchanged)?;
+            let edits = push_edits(&Elements::new(Kind::List), End::Right, &items, draft.random());
+            draft.edit_members(1, Kind::List, edits, ReadSet::All).map_err(error_reply)?;
         }
         Ok(Reply::Integer(count))
     };
     let run = move |draft: &mut Draft<'_>| run(draft).unwrap_or_else(|refusal| refusal);
-    Ok(Action::Run { looks, access: Access::Write, run: Box::new(run) })
+    Ok(Action::Run { read_mode, access: Access::Write, run: Box::new(run) })
 }
 
 /// `SORT_RO`: SORT without STORE.
 pub(crate) fn sort_ro(args: &[Bytes]) -> Result<Action, Reply> {
-    let sorting = Sorting::read(args)?;
-    if sorting.stores { Err(Reply::err("syntax error")) } else { Ok(look(sorting)) }
+    let sorting = Sorting::parse(args)?;
+    if sorting.stores { Err(Reply::err("syntax error")) } else { Ok(sort_without_store(sorting)) }
 }
 
-fn look(sorting: Sorting) -> Action {
-    let looks = sorting.looks();
+fn sort_without_store(sorting: Sorting) -> Action {
+    let read_mode = sorting.read_mode();
     let run = move |draft: &mut Draft<'_>| match sorting.run(draft) {
         Ok(found) => {
             Reply::Array(found.into_iter().map(|value| value.map_or(Reply::Null, Reply::Value)).collect())
         }
         Err(refusal) => refusal,
     };
-    Action::Run { looks, access: Access::Read, run: Box::new(run) }
+    Action::Run { read_mode, access: Access::Read, run: Box::new(run) }
 }
 
 /// Returns the prefixes of the undeclared keys that a SORT command reads.
 pub fn prefixes(args: &[Bytes]) -> Vec<Bytes> {
-    let Ok(Sorting { by, gets, .. }) = Sorting::read(args) else { return Vec::new() };
-    let prefix = |place| if let Place::Key { before, .. } = place { Some(before) } else { None };
+    let Ok(Sorting { by, gets, .. }) = Sorting::parse(args) else { return Vec::new() };
+    let prefix =
+        |lookup| if let Lookup::Key { prefix: key_prefix, .. } = lookup { Some(key_prefix) } else { None };
     by.into_iter().chain(gets).filter_map(prefix).collect()
 }
 
 struct Sorting {
     /// Where to find the sort weights; `None` to sort by the elements themselves.
-    by: Option<Place>,
-    gets: Vec<Place>,
+    by: Option<Lookup>,
+    gets: Vec<Lookup>,
     offset: i64,
     /// Negative for all.
     count: i64,
@@ -75,33 +76,33 @@ struct Sorting {
 }
 
 /// A BY or GET pattern: where to find the value for an element.
-enum Place {
+enum Lookup {
     /// The element itself: `#`.
-    Here,
+    Element,
     /// At the key that results from replacing `*` with the element; in a hash field if the pattern ends with `->field`.
-    Key { before: Bytes, behind: Bytes, field: Option<Bytes> },
+    Key { prefix: Bytes, suffix: Bytes, field: Option<Bytes> },
     /// A pattern without `*` matches nothing.
     Nowhere,
 }
 
-impl Place {
-    fn read(pattern: &Bytes) -> Place {
+impl Lookup {
+    fn parse(pattern: &Bytes) -> Lookup {
         if &pattern[..] == b"#" {
-            return Place::Here;
+            return Lookup::Element;
         }
-        let Some(star) = pattern.iter().position(|&byte| byte == b'*') else { return Place::Nowhere };
-        let (before, rest) = (pattern.slice(..star), pattern.slice(star + 1..));
+        let Some(star) = pattern.iter().position(|&byte| byte == b'*') else { return Lookup::Nowhere };
+        let (prefix, rest) = (pattern.slice(..star), pattern.slice(star + 1..));
         let arrow = rest.windows(2).position(|two| two == b"->").filter(|at| at + 2 < rest.len());
-        let behind = rest.slice(..arrow.unwrap_or(rest.len()));
-        Place::Key { before, behind, field: arrow.map(|at| rest.slice(at + 2..)) }
+        let suffix = rest.slice(..arrow.unwrap_or(rest.len()));
+        Lookup::Key { prefix, suffix, field: arrow.map(|at| rest.slice(at + 2..)) }
     }
 
     /// Returns the value for an element, and charges for finding and comparing it.
     fn value(&self, draft: &mut Draft<'_>, element: &Bytes) -> Result<Option<Bytes>, Reply> {
-        if let Place::Key { before, behind, field } = self {
+        if let Lookup::Key { prefix, suffix, field } = self {
             // The node keeps the name of each key that it must read.
             let name_bytes =
-                before.len() + element.len() + behind.len() + field.as_ref().map_or(0, Bytes::len);
+                prefix.len() + element.len() + suffix.len() + field.as_ref().map_or(0, Bytes::len);
             draft.budget.visit(KEY_VISITS + name_bytes / KEY_VISIT_BYTES)?;
         }
         let value = self.find(draft, element);
@@ -111,14 +112,15 @@ impl Place {
 
     fn find(&self, draft: &mut Draft<'_>, element: &Bytes) -> Option<Bytes> {
         match self {
-            Place::Here => Some(element.clone()),
-            Place::Nowhere => None,
-            Place::Key { before, behind, field } => {
-                let held = draft.other(&[before, &element[..], behind].concat());
+            Lookup::Element => Some(element.clone()),
+            Lookup::Nowhere => None,
+            Lookup::Key { prefix, suffix, field } => {
+                let current = draft.other(&[prefix, &element[..], suffix].concat());
                 match field {
-                    None => held.value().cloned(),
+                    None => current.value().cloned(),
                     Some(field) => {
-                        let fields = elements_of(held.sibling()?).filter(|it| it.kind() == Kind::Hash)?;
+                        let fields = elements_of(current.sibling()?)
+                            .filter(|elements| elements.kind() == Kind::Hash)?;
                         fields.get(field)
                     }
                 }
@@ -128,7 +130,7 @@ impl Place {
 }
 
 impl Sorting {
-    fn read(args: &[Bytes]) -> Result<Sorting, Reply> {
+    fn parse(args: &[Bytes]) -> Result<Sorting, Reply> {
         let mut sorting = Sorting {
             by: None,
             gets: Vec::new(),
@@ -158,11 +160,11 @@ impl Sorting {
                     rest
                 }
                 ("by", [pattern, rest @ ..]) => {
-                    sorting.by = Some(Place::read(pattern));
+                    sorting.by = Some(Lookup::parse(pattern));
                     rest
                 }
                 ("get", [pattern, rest @ ..]) => {
-                    sorting.gets.push(Place::read(pattern));
+                    sorting.gets.push(Lookup::parse(pattern));
                     rest
                 }
                 ("store", [_, rest @ ..]) => {
@@ -175,31 +177,34 @@ impl Sorting {
         Ok(sorting)
     }
 
-    fn looks(&self) -> Looks {
-        let is_elsewhere = |place: &Place| matches!(place, Place::Key { .. });
-        match self.by.iter().chain(&self.gets).any(is_elsewhere) {
-            true => Looks::Anything,
-            false => Looks::Values,
+    fn read_mode(&self) -> ReadMode {
+        let is_other_key = |lookup: &Lookup| matches!(lookup, Lookup::Key { .. });
+        match self.by.iter().chain(&self.gets).any(is_other_key) {
+            true => ReadMode::Anything,
+            false => ReadMode::Values,
         }
     }
 
     fn run(&self, draft: &mut Draft<'_>) -> Result<Vec<Option<Bytes>>, Reply> {
-        let held = draft.current(0);
-        let Some(sibling) = held.sibling() else { return Ok(Vec::new()) };
+        let current = draft.current(0);
+        let Some(sibling) = current.sibling() else { return Ok(Vec::new()) };
         let elements = elements_of(sibling).cloned();
-        let is_sorted = |it: &_| matches!(Elements::kind(it), Kind::List | Kind::Set | Kind::Sorted);
-        let elements = elements.filter(|it| is_sorted(it)).ok_or_else(|| Reply::Error(WRONG_TYPE.into()))?;
+        let is_sortable =
+            |collection: &_| matches!(Elements::kind(collection), Kind::List | Kind::Set | Kind::Sorted);
+        let elements = elements
+            .filter(|collection| is_sortable(collection))
+            .ok_or_else(|| Reply::Error(WRONG_TYPE.into()))?;
         let part = self.part(elements.len());
         let results = part.len() * self.gets.len().max(1);
         draft.budget.check_result(results)?;
         draft.budget.visit(results)?;
         let found = match &self.by {
             // A BY pattern without `*` skips sorting.
-            Some(Place::Nowhere) => self.as_they_are(&elements, part),
+            Some(Lookup::Nowhere) => self.unsorted(&elements, part),
             by => {
                 draft.budget.visit(elements.len())?;
                 let all = (0..elements.len()).map(|at| element(&elements, at)).collect();
-                self.sorted(draft, all, by.as_ref().unwrap_or(&Place::Here))?.drain(part).collect()
+                self.sorted(draft, all, by.as_ref().unwrap_or(&Lookup::Element))?.drain(part).collect()
             }
         };
         if self.gets.is_empty() {
@@ -207,8 +212,8 @@ impl Sorting {
         }
         let mut values = Vec::with_capacity(found.len() * self.gets.len());
         for element in &found {
-            for place in &self.gets {
-                values.push(place.value(draft, element)?);
+            for lookup in &self.gets {
+                values.push(lookup.value(draft, element)?);
             }
         }
         Ok(values)
@@ -221,23 +226,23 @@ impl Sorting {
         start..start.saturating_add(count).min(len)
     }
 
-    fn as_they_are(&self, elements: &Elements, part: Range<usize>) -> Vec<Bytes> {
+    fn unsorted(&self, elements: &Elements, part: Range<usize>) -> Vec<Bytes> {
         let place = |at: usize| if self.descends { elements.len() - 1 - at } else { at };
         part.map(|at| element(elements, place(at))).collect()
     }
 
-    fn sorted(&self, draft: &mut Draft<'_>, all: Vec<Bytes>, by: &Place) -> Result<Vec<Bytes>, Reply> {
+    fn sorted(&self, draft: &mut Draft<'_>, all: Vec<Bytes>, by: &Lookup) -> Result<Vec<Bytes>, Reply> {
         let weighted = |element| Ok((by.value(draft, &element)?, element));
         let mut all =
             all.into_iter().map(weighted).collect::<Result<Vec<(Option<Bytes>, Bytes)>, Reply>>()?;
-        let turned = |order: Ordering| if self.descends { order.reverse() } else { order };
+        let directed = |order: Ordering| if self.descends { order.reverse() } else { order };
         if self.as_text {
-            all.sort_by(|(one, _), (other, _)| turned(one.cmp(other)));
+            all.sort_by(|(one, _), (other, _)| directed(one.cmp(other)));
             return Ok(all.into_iter().map(|(_, element)| element).collect());
         }
         let scored = |(value, element): (Option<Bytes>, Bytes)| Ok((score(value.as_deref())?, element));
         let mut all = all.into_iter().map(scored).collect::<Result<Vec<(f64, Bytes)>, Reply>>()?;
-        all.sort_by(|(one, a), (other, b)| turned(one.total_cmp(other).then_with(|| a.cmp(b))));
+        all.sort_by(|(one, a), (other, b)| directed(one.total_cmp(other).then_with(|| a.cmp(b))));
         Ok(all.into_iter().map(|(_, element)| element).collect())
     }
 }

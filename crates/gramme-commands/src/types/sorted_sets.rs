@@ -3,14 +3,16 @@
 pub(crate) mod ranges;
 pub(crate) mod unions;
 
-use super::collections::{change, count_of, look, of_several, random, remove, scan, some_of, unchanged};
+use super::collections::{
+    change, error_reply, parse_count, parse_mpop_args, parse_random_args, read_only, remove, sample, scan,
+};
 use crate::action::Action;
-use crate::errors::wrong_number;
+use crate::errors::wrong_arity;
 use crate::numbers::double;
 use crate::word;
-use crate::{Draft, ReliesOn};
+use crate::{Draft, ReadSet};
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 use std::collections::BTreeMap;
@@ -20,11 +22,11 @@ use std::sync::Arc;
 type Member = (Bytes, f64);
 
 fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
-    draft.members(at, Kind::Sorted).map_err(unchanged)
+    draft.members(at, Kind::Sorted).map_err(error_reply)
 }
 
 /// Builds the reply for a list of members.
-fn told(found: Vec<Member>, with_scores: bool) -> Reply {
+fn members_reply(found: Vec<Member>, with_scores: bool) -> Reply {
     if with_scores {
         let pair = |(name, score)| (Reply::Value(name), Reply::Double(score));
         return Reply::Pairs(found.into_iter().map(pair).collect());
@@ -33,78 +35,78 @@ fn told(found: Vec<Member>, with_scores: bool) -> Reply {
 }
 
 fn set_to((name, score): Member) -> Edit {
-    Edit { name, to: To::Value(gramme_wire::resp::double_text(score).into()) }
+    Edit { name, to: EditOp::Value(gramme_wire::resp::double_text(score).into()) }
 }
 
 /// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member...]`: returns how many members are new.
 pub(crate) fn zadd(args: &[Bytes]) -> Result<Action, Reply> {
-    let adding = Adding::read(args, false)?;
-    Ok(change(move |draft| adding.run(draft)))
+    let zadd_args = ZaddArgs::parse(args, false)?;
+    Ok(change(move |draft| zadd_args.run(draft)))
 }
 
 /// `ZINCRBY key increment member`: returns the new score.
 pub(crate) fn zincrby(args: &[Bytes]) -> Result<Action, Reply> {
-    let adding = Adding::read(args, true)?;
-    Ok(change(move |draft| adding.run(draft)))
+    let zadd_args = ZaddArgs::parse(args, true)?;
+    Ok(change(move |draft| zadd_args.run(draft)))
 }
 
 #[derive(Default)]
-struct Adding {
+struct ZaddArgs {
     list: Vec<Member>,
     /// Whether it increments the score, and returns the result.
-    sums: bool,
+    increments: bool,
     only_new: bool,
-    only_known: bool,
+    only_existing: bool,
     only_higher: bool,
     only_lower: bool,
     counts_changed: bool,
 }
 
-impl Adding {
-    fn read(args: &[Bytes], sums: bool) -> Result<Adding, Reply> {
-        let mut adding = Adding { sums, ..Adding::default() };
+impl ZaddArgs {
+    fn parse(args: &[Bytes], increments: bool) -> Result<ZaddArgs, Reply> {
+        let mut parsed = ZaddArgs { increments, ..ZaddArgs::default() };
         let mut rest = &args[2..];
         while let [option, others @ ..] = rest {
             match &*word(option) {
-                "nx" => adding.only_new = true,
-                "xx" => adding.only_known = true,
-                "gt" => adding.only_higher = true,
-                "lt" => adding.only_lower = true,
-                "ch" => adding.counts_changed = true,
-                "incr" => adding.sums = true,
+                "nx" => parsed.only_new = true,
+                "xx" => parsed.only_existing = true,
+                "gt" => parsed.only_higher = true,
+                "lt" => parsed.only_lower = true,
+                "ch" => parsed.counts_changed = true,
+                "incr" => parsed.increments = true,
                 _ => break,
             }
             rest = others;
         }
-        let Adding { only_new, only_known, only_higher, only_lower, .. } = adding;
+        let ZaddArgs { only_new, only_existing, only_higher, only_lower, .. } = parsed;
         if rest.is_empty() || !rest.len().is_multiple_of(2) {
             return Err(Reply::err("syntax error"));
         }
-        if only_new && only_known {
+        if only_new && only_existing {
             return Err(Reply::err("XX and NX options at the same time are not compatible"));
         }
         if only_higher && only_lower || only_new && (only_higher || only_lower) {
             return Err(Reply::err("GT, LT, and/or NX options at the same time are not compatible"));
         }
-        if adding.sums && rest.len() > 2 {
+        if parsed.increments && rest.len() > 2 {
             return Err(Reply::err("INCR option supports a single increment-element pair"));
         }
         let pair = |pair: &[Bytes]| Ok::<_, Reply>((pair[1].clone(), double(&pair[0])?));
-        adding.list = rest.chunks(2).map(pair).collect::<Result<_, _>>()?;
-        Ok(adding)
+        parsed.list = rest.chunks(2).map(pair).collect::<Result<_, _>>()?;
+        Ok(parsed)
     }
 
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Reply> {
-        let held = members(draft, 0)?;
+        let current = members(draft, 0)?;
         // A member may be named twice.
         let mut changed: BTreeMap<&Bytes, f64> = BTreeMap::new();
         let (mut edits, mut new, mut others, mut last) = (Vec::new(), 0, 0, None);
         for (name, number) in &self.list {
-            let before = changed.get(name).copied().or_else(|| held.score(name));
-            if before.map_or(self.only_known, |_| self.only_new) {
+            let before = changed.get(name).copied().or_else(|| current.score(name));
+            if before.map_or(self.only_existing, |_| self.only_new) {
                 continue;
             }
-            let score = before.filter(|_| self.sums).unwrap_or(0.0) + number;
+            let score = before.filter(|_| self.increments).unwrap_or(0.0) + number;
             if score.is_nan() {
                 return Err(Reply::err("resulting score is not a number (NaN)"));
             }
@@ -113,10 +115,11 @@ impl Adding {
             }) {
                 continue;
             }
-            let are_whole = whole(before.unwrap_or(0.0)).is_some() && whole(score).is_some();
-            edits.push(match whole(*number).filter(|_| self.sums && are_whole) {
+            let are_integers =
+                exact_integer(before.unwrap_or(0.0)).is_some() && exact_integer(score).is_some();
+            edits.push(match exact_integer(*number).filter(|_| self.increments && are_integers) {
                 // Stored as an addition, so that concurrent increments count too.
-                Some(by) => Edit { name: name.clone(), to: To::Sum(by) },
+                Some(by) => Edit { name: name.clone(), to: EditOp::Sum(by) },
                 None => set_to((name.clone(), score)),
             });
             match before {
@@ -126,18 +129,22 @@ impl Adding {
             changed.insert(name, score);
             last = Some(score);
         }
-        let relies =
-            match self.sums || self.only_new || self.only_known || self.only_higher || self.only_lower {
-                true => ReliesOn::Named.if_found(edits.len(), self.list.len()),
-                false => ReliesOn::Nothing,
-            };
+        let read_set = match self.increments
+            || self.only_new
+            || self.only_existing
+            || self.only_higher
+            || self.only_lower
+        {
+            true => ReadSet::Named.if_found(edits.len(), self.list.len()),
+            false => ReadSet::Nothing,
+        };
         if !edits.is_empty() {
-            draft.edit_members(0, Kind::Sorted, edits, relies).map_err(unchanged)?;
+            draft.edit_members(0, Kind::Sorted, edits, read_set).map_err(error_reply)?;
         }
         if new + others > 0 {
-            draft.raise(0, if self.sums { Event::Zincr } else { Event::Zadd });
+            draft.raise(0, if self.increments { Event::Zincr } else { Event::Zadd });
         }
-        Ok(match self.sums {
+        Ok(match self.increments {
             true => last.map_or(Reply::Null, Reply::Double),
             false => Reply::Integer(if self.counts_changed { new + others } else { new }),
         })
@@ -145,7 +152,7 @@ impl Adding {
 }
 
 /// Returns a score as an integer, if it is one that a double represents exactly.
-fn whole(score: f64) -> Option<i64> {
+fn exact_integer(score: f64) -> Option<i64> {
     (score.fract() == 0.0 && score.abs() <= EXACT_MAX).then_some(score as i64)
 }
 
@@ -157,19 +164,19 @@ pub(crate) fn zrem(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `ZCARD key`.
 pub(crate) fn zcard(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::Integer(members(draft, 0)?.len() as i64))))
+    Ok(read_only(|draft| Ok(Reply::Integer(members(draft, 0)?.len() as i64))))
 }
 
 /// `ZSCORE key member`.
 pub(crate) fn zscore(args: &[Bytes]) -> Result<Action, Reply> {
     let name = args[2].clone();
-    Ok(look(move |draft| Ok(members(draft, 0)?.score(&name).map_or(Reply::Null, Reply::Double))))
+    Ok(read_only(move |draft| Ok(members(draft, 0)?.score(&name).map_or(Reply::Null, Reply::Double))))
 }
 
 /// `ZMSCORE key member [member...]`.
 pub(crate) fn zmscore(args: &[Bytes]) -> Result<Action, Reply> {
     let names = args[2..].to_vec();
-    Ok(look(move |draft| {
+    Ok(read_only(move |draft| {
         let members = members(draft, 0)?;
         let score = |name: &Bytes| members.score(name).map_or(Reply::Null, Reply::Double);
         Ok(Reply::Array(names.iter().map(score).collect()))
@@ -192,9 +199,9 @@ fn rank(args: &[Bytes], command: &'static str) -> Result<Action, Reply> {
         [] => false,
         [option] if word(option) == "withscore" => true,
         [_] => return Err(Reply::err("syntax error")),
-        _ => return Err(wrong_number(command)),
+        _ => return Err(wrong_arity(command)),
     };
-    Ok(look(move |draft| {
+    Ok(read_only(move |draft| {
         let members = members(draft, 0)?;
         let found = members.rank(&name).zip(members.score(&name));
         Ok(match found {
@@ -216,15 +223,15 @@ pub(crate) fn zscan(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`. A negative count allows duplicates.
 pub(crate) fn zrandmember(args: &[Bytes]) -> Result<Action, Reply> {
-    let (count, with_scores) = random(args, "withscores")?;
-    Ok(look(move |draft| {
+    let (count, with_scores) = parse_random_args(args, "withscores")?;
+    Ok(read_only(move |draft| {
         let members = members(draft, 0)?;
-        let mut taken = some_of(draft, &members, count.unwrap_or(1))?;
+        let mut taken = sample(draft, &members, count.unwrap_or(1))?;
         if count.is_none() {
             return Ok(taken.pop().map_or(Reply::Null, Reply::Value));
         }
         let score = |name: Bytes| members.score(&name).map(|score| (name, score));
-        Ok(told(taken.into_iter().filter_map(score).collect(), with_scores))
+        Ok(members_reply(taken.into_iter().filter_map(score).collect(), with_scores))
     }))
 }
 
@@ -241,7 +248,7 @@ pub(crate) fn zpopmax(args: &[Bytes]) -> Result<Action, Reply> {
 fn zpop(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
     let count = match &args[2..] {
         [] => None,
-        [count] => Some(count_of(count, 0, "value is out of range, must be positive")?),
+        [count] => Some(parse_count(count, 0, "value is out of range, must be positive")?),
         _ => return Err(Reply::err("syntax error")),
     };
     Ok(change(move |draft| {
@@ -250,7 +257,7 @@ fn zpop(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
             (None, Some((name, score))) => Reply::Array(vec![Reply::Value(name), Reply::Double(score)]),
             (_, last) => {
                 taken.extend(last);
-                told(taken, true)
+                members_reply(taken, true)
             }
         })
     }))
@@ -258,7 +265,7 @@ fn zpop(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
 
 /// `ZMPOP numkeys key [key...] MIN | MAX [COUNT count]`: pops members from the first non-empty sorted set.
 pub(crate) fn zmpop(args: &[Bytes]) -> Result<Action, Reply> {
-    let (keys, highest, count) = of_several(&args[1..], |end| match &*word(end) {
+    let (keys, highest, count) = parse_mpop_args(&args[1..], |end| match &*word(end) {
         "min" => Ok(false),
         "max" => Ok(true),
         _ => Err(Reply::err("syntax error")),
@@ -288,17 +295,17 @@ pub(crate) fn pop(
     let place = |taken| if highest { members.len() - 1 - taken } else { taken };
     let ranked = |taken| members.ranked(place(taken)).map(|(score, name)| (name.clone(), score));
     let taken: Vec<Member> = (0..count.min(members.len())).filter_map(ranked).collect();
-    take(draft, at, &taken, ReliesOn::Index(if highest { -1 } else { 0 }).if_found(taken.len(), count))?;
+    take(draft, at, &taken, ReadSet::Index(if highest { -1 } else { 0 }).if_found(taken.len(), count))?;
     Ok(taken)
 }
 
 /// Removes members that the command has found.
-fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], relies: ReliesOn) -> Result<(), Reply> {
+fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], read_set: ReadSet) -> Result<(), Reply> {
     if found.is_empty() {
         return Ok(());
     }
-    let gone = found.iter().map(|(name, _)| Edit { name: name.clone(), to: To::Gone }).collect();
-    draft.edit_members(at, Kind::Sorted, gone, relies).map_err(unchanged)
+    let gone = found.iter().map(|(name, _)| Edit { name: name.clone(), to: EditOp::Remove }).collect();
+    draft.edit_members(at, Kind::Sorted, gone, read_set).map_err(error_reply)
 }
 
 /// A double represents every integer up to this exactly.

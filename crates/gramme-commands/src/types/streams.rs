@@ -14,33 +14,33 @@ pub(crate) use pending::{xack, xpending};
 pub use read_group::group_among;
 pub(crate) use read_group::xreadgroup;
 
-use super::collections::{change, look, unchanged};
+use super::collections::{change, error_reply, read_only};
 use crate::action::Action;
-use crate::errors::wrong_number;
+use crate::errors::wrong_arity;
 use crate::numbers::integer;
 use crate::word;
-use crate::{Budget, Draft, ReliesOn};
+use crate::{Budget, Draft, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::entries::{self, Header, Id};
 use gramme_core::collection::groups::exist_in;
-use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::limits::{GROUPED_STREAM_BYTES_MAX, GROUPED_STREAM_ELEMENTS_MAX};
 use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
-use options::{Asked, Keep, Options, Trim, id};
+use options::{Keep, Options, ReadArgs, Trim, id};
 use std::sync::Arc;
 use std::time::Duration;
 
 fn stream(draft: &Draft<'_>, at: usize) -> Result<Stream, Reply> {
-    draft.members(at, Kind::Stream).map(Stream).map_err(unchanged)
+    draft.members(at, Kind::Stream).map(Stream).map_err(error_reply)
 }
 
 fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>) -> Result<(), Reply> {
     if edits.is_empty() {
         return Ok(());
     }
-    draft.edit_members(at, Kind::Stream, edits, ReliesOn::All).map_err(unchanged)
+    draft.edit_members(at, Kind::Stream, edits, ReadSet::All).map_err(error_reply)
 }
 
 fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
@@ -72,7 +72,7 @@ struct Stream(Arc<Elements>);
 impl Stream {
     /// Returns the position of the first entry among the elements.
     fn start(&self) -> usize {
-        self.from(Some(Id::ZERO))
+        self.position(Some(Id::ZERO))
     }
 
     fn len(&self) -> usize {
@@ -80,13 +80,13 @@ impl Stream {
     }
 
     /// Returns the position of the first entry that has this id or a higher one.
-    fn from(&self, id: Option<Id>) -> usize {
+    fn position(&self, id: Option<Id>) -> usize {
         entries::position(&self.0, id)
     }
 
     fn entry(&self, at: usize) -> Option<Reply> {
         let (name, value) = self.0.at(at)?;
-        Some(entry_reply(Id::of(&name)?, &value))
+        Some(entry_reply(Id::from_name(&name)?, &value))
     }
 
     /// Returns the entry with this id. Charges for it, and for the `bytes` that the command is going to write about it.
@@ -105,7 +105,7 @@ impl Stream {
         count: usize,
         is_reversed: bool,
     ) -> Result<Vec<Reply>, Reply> {
-        let (low, high) = (self.from(Some(first)), self.from(last.next()));
+        let (low, high) = (self.position(Some(first)), self.position(last.next()));
         let count = high.saturating_sub(low).min(count);
         let place = |at| if is_reversed { high - 1 - at } else { low + at };
         budget.visit(count)?;
@@ -114,12 +114,12 @@ impl Stream {
     }
 
     /// Returns the names of the entries that a trim removes.
-    fn beyond(&self, budget: &Budget, trim: &Trim) -> Result<Vec<Bytes>, Reply> {
+    fn trimmed(&self, budget: &Budget, trim: &Trim) -> Result<Vec<Bytes>, Reply> {
         let end = match trim.keep {
             Keep::Last(count) => self.0.len() - count.min(self.len()),
-            Keep::From(id) => self.from(Some(id)),
+            Keep::From(id) => self.position(Some(id)),
         };
-        let positions = (self.start()..end).take(trim.most);
+        let positions = (self.start()..end).take(trim.count_max);
         budget.visit(positions.len())?;
         Ok(positions.filter_map(|at| self.0.at(at)).map(|(name, _)| name).collect())
     }
@@ -132,18 +132,22 @@ impl Stream {
             header.max_deleted = header.max_deleted.max(max_deleted);
         }
         let header = (header != before || names.last() == Some(&header.last_id.name())).then(|| header.put());
-        edit(draft, 0, names.into_iter().map(|name| Edit { name, to: To::Gone }).chain(header).collect())
+        edit(
+            draft,
+            0,
+            names.into_iter().map(|name| Edit { name, to: EditOp::Remove }).chain(header).collect(),
+        )
     }
 
     /// Refuses an entry that would use the capacity that groups need for pending entries. Without it they could not drain the stream.
-    fn check_room(&self, trim: Option<&Trim>) -> Result<(), Reply> {
+    fn check_capacity(&self, trim: Option<&Trim>) -> Result<(), Reply> {
         let is_full =
             self.0.len() >= GROUPED_STREAM_ELEMENTS_MAX || self.0.bytes() >= GROUPED_STREAM_BYTES_MAX;
-        let makes_room = |trim: &Trim| match trim.keep {
+        let frees_space = |trim: &Trim| match trim.keep {
             Keep::Last(count) => self.len() >= count,
-            Keep::From(id) => self.from(Some(id)) > self.start(),
+            Keep::From(id) => self.position(Some(id)) > self.start(),
         };
-        if is_full && exist_in(&self.0) && !trim.is_some_and(makes_room) {
+        if is_full && exist_in(&self.0) && !trim.is_some_and(frees_space) {
             return Err(Reply::Unsupported(format!(
                 "a stream with consumer groups takes entries up to {} MiB or {GROUPED_STREAM_ELEMENTS_MAX} elements: acknowledge and trim some",
                 GROUPED_STREAM_BYTES_MAX >> 20
@@ -159,56 +163,56 @@ fn entry_reply(id: Id, value: &Bytes) -> Reply {
 
 /// The id argument of XADD.
 #[derive(Clone, Copy)]
-enum Wanted {
-    Now,
+enum IdSpec {
+    Auto,
     /// The next id within this millisecond.
-    In(u64),
+    AutoSequence(u64),
     Exactly(Id),
 }
 
-impl Wanted {
-    fn read(text: &Bytes) -> Result<Wanted, Reply> {
+impl IdSpec {
+    fn parse(text: &Bytes) -> Result<IdSpec, Reply> {
         if &text[..] == b"*" {
-            return Ok(Wanted::Now);
+            return Ok(IdSpec::Auto);
         }
         if let Some(ms) = text.strip_suffix(b"-*") {
-            return Ok(Wanted::In(id(ms, 0)?.ms));
+            return Ok(IdSpec::AutoSequence(id(ms, 0)?.ms));
         }
-        id(text, 0).map(Wanted::Exactly)
+        id(text, 0).map(IdSpec::Exactly)
     }
 
     /// Returns the id of the next entry, which must be higher than the last one.
-    fn after(self, last: Id, now_ms: u64, random: u64) -> Option<Id> {
+    fn next_after(self, last: Id, now_ms: u64, random: u64) -> Option<Id> {
         match self {
             // The two sides of a network partition start with different sequence numbers, so that both entries survive.
-            Wanted::Now if now_ms > last.ms => Some(Id { ms: now_ms, number: (random as u32).into() }),
+            IdSpec::Auto if now_ms > last.ms => Some(Id { ms: now_ms, number: (random as u32).into() }),
             // They also advance in different steps, since the last id may be ahead of both their clocks.
-            Wanted::Now => match last.number.checked_add(1 + random % RANDOM_STEP_MAX) {
+            IdSpec::Auto => match last.number.checked_add(1 + random % RANDOM_STEP_MAX) {
                 Some(number) => Some(Id { number, ..last }),
                 None => last.next(),
             },
-            Wanted::In(ms) if ms == last.ms => last.next().filter(|id| id.ms == ms),
-            Wanted::In(ms) => Some(Id { ms, number: 0 }).filter(|&id| id > last),
-            Wanted::Exactly(id) => Some(id).filter(|&id| id > last),
+            IdSpec::AutoSequence(ms) if ms == last.ms => last.next().filter(|id| id.ms == ms),
+            IdSpec::AutoSequence(ms) => Some(Id { ms, number: 0 }).filter(|&id| id > last),
+            IdSpec::Exactly(id) => Some(id).filter(|&id| id > last),
         }
     }
 }
 
 /// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value...]`: returns the id.
 pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
-    let (Options { only_known, trim }, rest) = Options::read(&args[2..], true)?;
-    let [wanted, fields @ ..] = rest else { return Err(wrong_number("xadd")) };
-    let wanted = Wanted::read(wanted)?;
+    let (Options { only_existing, trim }, rest) = Options::parse_leading(&args[2..], true)?;
+    let [id_spec, fields @ ..] = rest else { return Err(wrong_arity("xadd")) };
+    let id_spec = IdSpec::parse(id_spec)?;
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
-        return Err(wrong_number("xadd"));
+        return Err(wrong_arity("xadd"));
     }
-    if matches!(wanted, Wanted::Exactly(id) if id == Id::default()) {
+    if matches!(id_spec, IdSpec::Exactly(id) if id == Id::default()) {
         return Err(Reply::err("The ID specified in XADD must be greater than 0-0"));
     }
     let value = entries::value_of(fields);
     Ok(change(move |draft| {
         let before = stream(draft, 0)?;
-        if only_known && !draft.is_there(0) {
+        if only_existing && !draft.exists(0) {
             return Ok(Reply::Null);
         }
         let last = entries::last_id(&before.0);
@@ -217,14 +221,14 @@ pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
                 "The stream has exhausted the last possible ID, unable to add more items",
             ));
         }
-        let id = wanted.after(last, draft.now_ms(), draft.random()).ok_or_else(|| {
+        let id = id_spec.next_after(last, draft.now_ms(), draft.random()).ok_or_else(|| {
             Reply::err("The ID specified in XADD is equal or smaller than the target stream top item")
         })?;
-        before.check_room(trim.as_ref())?;
-        edit(draft, 0, vec![Edit { name: id.name(), to: To::Value(value.clone()) }])?;
+        before.check_capacity(trim.as_ref())?;
+        edit(draft, 0, vec![Edit { name: id.name(), to: EditOp::Value(value.clone()) }])?;
         if let Some(trim) = &trim {
             let stream = stream(draft, 0)?;
-            let gone = stream.beyond(&draft.budget, trim)?;
+            let gone = stream.trimmed(&draft.budget, trim)?;
             if !gone.is_empty() {
                 draft.raise(0, Event::Xtrim);
             }
@@ -236,12 +240,12 @@ pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: returns how many entries it removed.
 pub(crate) fn xtrim(args: &[Bytes]) -> Result<Action, Reply> {
-    let (Options { trim, .. }, _) = Options::read(&args[2..], false)?;
+    let (Options { trim, .. }, _) = Options::parse_leading(&args[2..], false)?;
     let trim =
         trim.ok_or_else(|| Reply::err("syntax error, XTRIM must be called with a trimming strategy"))?;
     Ok(change(move |draft| {
         let stream = stream(draft, 0)?;
-        let gone = stream.beyond(&draft.budget, &trim)?;
+        let gone = stream.trimmed(&draft.budget, &trim)?;
         let count = gone.len() as i64;
         stream.remove(draft, gone, Id::ZERO)?;
         Ok(Reply::Integer(count))
@@ -253,7 +257,7 @@ pub(crate) fn xdel(args: &[Bytes]) -> Result<Action, Reply> {
     let ids = args[2..].iter().map(|text| id(text, 0)).collect::<Result<Vec<_>, _>>();
     Ok(change(move |draft| {
         let stream = stream(draft, 0)?;
-        if !draft.is_there(0) {
+        if !draft.exists(0) {
             return Ok(Reply::Integer(0));
         }
         let mut names: Vec<Bytes> = ids.clone()?.into_iter().map(Id::name).collect();
@@ -261,7 +265,7 @@ pub(crate) fn xdel(args: &[Bytes]) -> Result<Action, Reply> {
         names.dedup();
         names.retain(|name| stream.0.contains(name));
         let count = names.len() as i64;
-        let max_deleted = names.last().and_then(|name| Id::of(name)).unwrap_or_default();
+        let max_deleted = names.last().and_then(|name| Id::from_name(name)).unwrap_or_default();
         stream.remove(draft, names, max_deleted)?;
         Ok(Reply::Integer(count))
     }))
@@ -269,7 +273,7 @@ pub(crate) fn xdel(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `XLEN key`.
 pub(crate) fn xlen(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::Integer(stream(draft, 0)?.len() as i64))))
+    Ok(read_only(|draft| Ok(Reply::Integer(stream(draft, 0)?.len() as i64))))
 }
 
 /// `XRANGE key start end [COUNT count]`.
@@ -284,22 +288,22 @@ pub(crate) fn xrevrange(args: &[Bytes]) -> Result<Action, Reply> {
 
 fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Result<Action, Reply> {
     let (first, last) = (options::first(first)?, options::last(last)?);
-    let mut most = None;
+    let mut count_max = None;
     for option in args[4..].chunks(2) {
         let [name, count] = option else { return Err(Reply::err("syntax error")) };
         if word(name) != "count" {
             return Err(Reply::err("syntax error"));
         }
-        most = Some(integer(count)?.max(0) as usize);
+        count_max = Some(integer(count)?.max(0) as usize);
     }
-    Ok(look(move |draft| {
+    Ok(read_only(move |draft| {
         let stream = stream(draft, 0)?;
-        Ok(match most {
-            Some(0) if draft.is_there(0) => Reply::NoArray,
+        Ok(match count_max {
+            Some(0) if draft.exists(0) => Reply::NoArray,
             _ => Reply::Array(stream.between(
                 &draft.budget,
                 [first, last],
-                most.unwrap_or(usize::MAX),
+                count_max.unwrap_or(usize::MAX),
                 is_reversed,
             )?),
         })
@@ -309,7 +313,7 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
 /// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: returns the entries after these ids. `$` means the last id; the door replaces it
 /// before a client blocks.
 pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
-    let Asked { keys, ids, most, timeout, .. } = options::streams(&args[1..], false)?;
+    let ReadArgs { keys, ids, count_max, timeout, .. } = options::streams(&args[1..], false)?;
     let after = |text: &Bytes| match &text[..] {
         b"$" => Ok(None),
         b">" => Err(Reply::err(
@@ -318,14 +322,14 @@ pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
         _ => id(text, 0).map(Some),
     };
     let (keys, ids) = (keys.to_vec(), ids.iter().map(after).collect::<Vec<_>>());
-    let read = look(move |draft| {
+    let read = read_only(move |draft| {
         let mut found = Vec::new();
         for (at, (key, after)) in keys.iter().zip(&ids).enumerate() {
             let stream = stream(draft, at)?;
             let from = after.clone()?.unwrap_or_else(|| entries::last_id(&stream.0));
             let list = from
                 .next()
-                .map(|first| stream.between(&draft.budget, [first, Id::MAX], most, false))
+                .map(|first| stream.between(&draft.budget, [first, Id::MAX], count_max, false))
                 .transpose()?;
             if let Some(list) = list.filter(|list| !list.is_empty()) {
                 found.push((Reply::Value(key.clone()), Reply::Array(list)));

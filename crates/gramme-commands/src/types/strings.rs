@@ -1,11 +1,11 @@
 //! String commands. Each parses its arguments, and returns the action on its keys.
 
 use crate::Access;
-use crate::action::{Action, WRONG_TYPE, value_of};
+use crate::action::{Action, WRONG_TYPE, value_reply};
 use crate::decimal::{Decimal, INFINITE};
-use crate::numbers::{Clock, integer};
+use crate::numbers::{ExpiryOption, integer};
 use crate::word;
-use crate::{Draft, Expiry, Looks};
+use crate::{Draft, Expiry, ReadMode};
 use bytes::{Bytes, BytesMut};
 use gramme_core::limits::VALUE_BYTES_MAX;
 use gramme_wire::Expect;
@@ -18,18 +18,20 @@ pub(crate) fn get(_: &[Bytes]) -> Result<Action, Reply> {
 
 /// `MGET key [key...]`.
 pub(crate) fn mget(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(Action::look(|draft| Reply::Array((0..draft.len()).map(|at| value_of(draft.current(at))).collect())))
+    Ok(Action::read_only(|draft| {
+        Reply::Array((0..draft.len()).map(|at| value_reply(draft.current(at))).collect())
+    }))
 }
 
 /// `STRLEN key`.
 pub(crate) fn strlen(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(Action::look(|draft| Reply::Integer(draft.current(0).bytes().len() as i64)))
+    Ok(Action::read_only(|draft| Reply::Integer(draft.current(0).bytes().len() as i64)))
 }
 
 /// `GETRANGE key start end`. A negative position counts from the end.
 pub(crate) fn getrange(args: &[Bytes]) -> Result<Action, Reply> {
     let (start, end) = (integer(&args[2])?, integer(&args[3])?);
-    Ok(Action::look(move |draft| {
+    Ok(Action::read_only(move |draft| {
         let value = draft.current(0).value().cloned().unwrap_or_default();
         let len = value.len() as i64;
         let place = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
@@ -42,12 +44,12 @@ pub(crate) fn getrange(args: &[Bytes]) -> Result<Action, Reply> {
 /// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
     let value = args[2].clone();
-    let Options { expect, get, keep, persists, time } = Options::read(&args[3..])?;
+    let Options { expect, get, keep, persists, time } = Options::parse(&args[3..])?;
     if persists {
         return Err(Reply::err("syntax error"));
     }
     let expiry = match time {
-        Some((clock, time)) => clock.expiry("set", time)?,
+        Some((option, time)) => option.expiry("set", time)?,
         None => Expiry::ByBucket,
     };
     if !get && !keep {
@@ -58,34 +60,35 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
         }
     }
     Ok(Action::change(move |draft| {
-        let held = draft.current(0);
-        if get && held.kind().is_some() {
+        let current = draft.current(0);
+        if get && current.kind().is_some() {
             return Reply::Error(WRONG_TYPE.into());
         }
-        let holds = expect.is_none_or(|expect| held.sibling().is_some() == (expect == Expect::Present));
-        let answer = match (get, holds) {
-            (true, _) => value_of(held),
+        let is_allowed =
+            expect.is_none_or(|expect| current.sibling().is_some() == (expect == Expect::Present));
+        let reply = match (get, is_allowed) {
+            (true, _) => value_reply(current),
             (false, true) => Reply::Ok,
             (false, false) => Reply::Null,
         };
-        let expiry = if keep { held.expiry() } else { expiry };
-        if holds {
+        let expiry = if keep { current.expiry() } else { expiry };
+        if is_allowed {
             draft.set(0, value.clone(), expiry);
         }
-        answer
+        reply
     }))
 }
 
 /// Sets a key if it is missing. The two replies are for a key that was set, and for one that was not.
 fn set_new(value: Bytes, expiry: Expiry, (done, refused): (Reply, Reply)) -> Action {
     let run = move |draft: &mut Draft<'_>| {
-        if draft.is_there(0) {
+        if draft.exists(0) {
             return refused.clone();
         }
         draft.set(0, value.clone(), expiry);
         done.clone()
     };
-    Action::Run { looks: Looks::Hopes, access: Access::Write, run: Box::new(run) }
+    Action::Run { read_mode: ReadMode::AssumeAbsent, access: Access::Write, run: Box::new(run) }
 }
 
 /// `SETNX key value`.
@@ -95,12 +98,12 @@ pub(crate) fn setnx(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `SETEX key seconds value`.
 pub(crate) fn setex(args: &[Bytes]) -> Result<Action, Reply> {
-    Ok(Action::Set(args[3].clone(), Clock::Ex.expiry("setex", &args[2])?))
+    Ok(Action::Set(args[3].clone(), ExpiryOption::Ex.expiry("setex", &args[2])?))
 }
 
 /// `PSETEX key milliseconds value`.
 pub(crate) fn psetex(args: &[Bytes]) -> Result<Action, Reply> {
-    Ok(Action::Set(args[3].clone(), Clock::Px.expiry("psetex", &args[2])?))
+    Ok(Action::Set(args[3].clone(), ExpiryOption::Px.expiry("psetex", &args[2])?))
 }
 
 /// `MSET key value [key value...]`.
@@ -110,20 +113,20 @@ pub(crate) fn mset(args: &[Bytes]) -> Result<Action, Reply> {
         set_all(draft, &values);
         Reply::Ok
     };
-    Ok(Action::Run { looks: Looks::Nothing, access: Access::Write, run: Box::new(run) })
+    Ok(Action::Run { read_mode: ReadMode::Nothing, access: Access::Write, run: Box::new(run) })
 }
 
 /// `MSETNX key value [key value...]`.
 pub(crate) fn msetnx(args: &[Bytes]) -> Result<Action, Reply> {
     let values = values("msetnx", args)?;
     let run = move |draft: &mut Draft<'_>| {
-        let is_free = !(0..draft.len()).any(|at| draft.is_there(at));
+        let is_free = !(0..draft.len()).any(|at| draft.exists(at));
         if is_free {
             set_all(draft, &values);
         }
         Reply::Integer(is_free.into())
     };
-    Ok(Action::Run { looks: Looks::Presence, access: Access::Write, run: Box::new(run) })
+    Ok(Action::Run { read_mode: ReadMode::Presence, access: Access::Write, run: Box::new(run) })
 }
 
 fn values(command: &str, args: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
@@ -144,29 +147,29 @@ fn set_all(draft: &mut Draft<'_>, values: &[Bytes]) {
 pub(crate) fn getset(args: &[Bytes]) -> Result<Action, Reply> {
     let value = args[2].clone();
     Ok(Action::change(move |draft| {
-        let answer = value_of(draft.current(0));
+        let reply = value_reply(draft.current(0));
         draft.set(0, value.clone(), Expiry::ByBucket);
-        answer
+        reply
     }))
 }
 
 /// `GETDEL key`.
 pub(crate) fn getdel(_: &[Bytes]) -> Result<Action, Reply> {
     let run = |draft: &mut Draft<'_>| {
-        let answer = value_of(draft.current(0));
+        let reply = value_reply(draft.current(0));
         draft.take(0);
-        answer
+        reply
     };
-    Ok(Action::Run { looks: Looks::Values, access: Access::Delete, run: Box::new(run) })
+    Ok(Action::Run { read_mode: ReadMode::Values, access: Access::Delete, run: Box::new(run) })
 }
 
 /// `APPEND key value`.
 pub(crate) fn append(args: &[Bytes]) -> Result<Action, Reply> {
     let more = args[2].clone();
     Ok(Action::change(move |draft| {
-        let whole = Bytes::from([draft.current(0).bytes(), &more].concat());
-        let len = Reply::Integer(whole.len() as i64);
-        draft.edit(0, whole);
+        let value = Bytes::from([draft.current(0).bytes(), &more].concat());
+        let len = Reply::Integer(value.len() as i64);
+        draft.edit(0, value);
         len
     }))
 }
@@ -194,11 +197,14 @@ pub(crate) fn decrby(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `INCRBYFLOAT key increment`.
 pub(crate) fn incrbyfloat(args: &[Bytes]) -> Result<Action, Reply> {
-    let by = Decimal::read(&args[2]);
+    let by = Decimal::parse(&args[2]);
     Ok(Action::change(move |draft| {
-        let held = draft.current(0).value().map_or(Some(Decimal::default()), |value| Decimal::read(value));
-        let Some((held, by)) = held.zip(by.clone()) else { return Reply::err("value is not a valid float") };
-        let Some(sum) = held.plus(by) else { return Reply::err(INFINITE) };
+        let current =
+            draft.current(0).value().map_or(Some(Decimal::default()), |value| Decimal::parse(value));
+        let Some((current, by)) = current.zip(by.clone()) else {
+            return Reply::err("value is not a valid float");
+        };
+        let Some(sum) = current.plus(by) else { return Reply::err(INFINITE) };
         let text = Bytes::from(sum.to_string());
         draft.edit(0, text.clone());
         Reply::Value(text)
@@ -213,48 +219,48 @@ pub(crate) fn setrange(args: &[Bytes]) -> Result<Action, Reply> {
     };
     let end = offset.saturating_add(part.len());
     Ok(Action::change(move |draft| {
-        let held = draft.current(0).bytes();
+        let current = draft.current(0).bytes();
         if part.is_empty() {
-            return Reply::Integer(held.len() as i64);
+            return Reply::Integer(current.len() as i64);
         }
         if end > VALUE_BYTES_MAX {
-            let why = "string exceeds maximum allowed size (proto-max-bulk-len)";
+            let message = "string exceeds maximum allowed size (proto-max-bulk-len)";
             return if end > REDIS_STRING_BYTES_MAX {
-                Reply::err(why)
+                Reply::err(message)
             } else {
-                Reply::Unsupported(why.into())
+                Reply::Unsupported(message.into())
             };
         }
-        let mut whole = BytesMut::from(held);
-        whole.resize(whole.len().max(end), 0);
-        whole[offset..end].copy_from_slice(&part);
-        let len = Reply::Integer(whole.len() as i64);
-        draft.edit(0, whole.freeze());
+        let mut value = BytesMut::from(current);
+        value.resize(value.len().max(end), 0);
+        value[offset..end].copy_from_slice(&part);
+        let len = Reply::Integer(value.len() as i64);
+        draft.edit(0, value.freeze());
         len
     }))
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`.
 pub(crate) fn getex(args: &[Bytes]) -> Result<Action, Reply> {
-    let expiry = match Options::read(&args[2..])? {
+    let expiry = match Options::parse(&args[2..])? {
         Options { expect: None, get: false, keep: false, persists, time } => match time {
             // As in Redis, an invalid time is an error only if the key exists.
-            Some((clock, time)) => clock.expiry("getex", time),
+            Some((option, time)) => option.expiry("getex", time),
             None if persists => Ok(Expiry::Never),
             None => return Ok(Action::Get),
         },
         _ => return Err(Reply::err("syntax error")),
     };
     Ok(Action::change(move |draft| {
-        let held = draft.current(0);
-        let (answer, is_lasting) = (value_of(held), held.expiry() == Expiry::Never);
+        let current = draft.current(0);
+        let (reply, is_persistent) = (value_reply(current), current.expiry() == Expiry::Never);
         match &expiry {
-            _ if answer == Reply::Null => {}
+            _ if reply == Reply::Null => {}
             Err(refusal) => return refusal.clone(),
-            Ok(Expiry::Never) if is_lasting => {}
+            Ok(Expiry::Never) if is_persistent => {}
             Ok(expiry) => draft.expire(0, *expiry),
         }
-        answer
+        reply
     }))
 }
 
@@ -265,17 +271,21 @@ struct Options<'a> {
     get: bool,
     keep: bool,
     persists: bool,
-    time: Option<(Clock, &'a Bytes)>,
+    time: Option<(ExpiryOption, &'a Bytes)>,
 }
 
 impl<'a> Options<'a> {
-    fn read(args: &'a [Bytes]) -> Result<Options<'a>, Reply> {
+    fn parse(args: &'a [Bytes]) -> Result<Options<'a>, Reply> {
         let mut options = Options::default();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let fits = match &*word(arg) {
-                "nx" => options.expect.replace(Expect::Absent).is_none_or(|it| it == Expect::Absent),
-                "xx" => options.expect.replace(Expect::Present).is_none_or(|it| it == Expect::Present),
+                "nx" => {
+                    options.expect.replace(Expect::Absent).is_none_or(|earlier| earlier == Expect::Absent)
+                }
+                "xx" => {
+                    options.expect.replace(Expect::Present).is_none_or(|earlier| earlier == Expect::Present)
+                }
                 "get" => {
                     options.get = true;
                     true
@@ -288,10 +298,12 @@ impl<'a> Options<'a> {
                     options.persists = true;
                     options.time.is_none()
                 }
-                other => match (Clock::named(other), args.next()) {
-                    (Some(clock), Some(time)) => {
-                        let before = options.time.replace((clock, time));
-                        !options.keep && !options.persists && before.is_none_or(|(before, _)| before == clock)
+                other => match (ExpiryOption::from_name(other), args.next()) {
+                    (Some(option), Some(time)) => {
+                        let before = options.time.replace((option, time));
+                        !options.keep
+                            && !options.persists
+                            && before.is_none_or(|(before, _)| before == option)
                     }
                     _ => false,
                 },

@@ -1,13 +1,13 @@
 //! Runs commands on an empty draft, for the tests of data types.
 
-use crate::draft::tests::{Found, draft};
+use crate::draft::tests::{TestSource, draft};
 use crate::{Draft, KeyCommand, table};
 use bytes::Bytes;
 use gramme_wire::resp::Reply;
 
 pub(super) fn with_draft<T>(test: impl FnOnce(&mut Draft<'_>) -> T) -> T {
-    let mut found = Found::new();
-    let mut draft = draft(&mut found, 1000);
+    let mut source = TestSource::new();
+    let mut draft = draft(&mut source, 1000);
     draft.level = gramme_core::gossip::level::LEVEL;
     test(&mut draft)
 }

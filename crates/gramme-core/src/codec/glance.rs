@@ -26,7 +26,7 @@ pub struct Mark {
 
 /// A partly decoded view of a record with one sibling.
 #[derive(Clone, Copy, Debug)]
-pub struct Glance<'a> {
+pub struct RecordPeek<'a> {
     /// The intervals of the clock, encoded.
     clock: &'a [u8],
     pub dot: Dot,
@@ -43,9 +43,9 @@ pub struct Glance<'a> {
     sum: u32,
 }
 
-impl<'a> Glance<'a> {
+impl<'a> RecordPeek<'a> {
     /// Returns `None` if the bytes are not a record in this release's format, or if it does not have exactly one sibling.
-    pub fn of(encoded: &'a [u8]) -> Option<Glance<'a>> {
+    pub fn parse(encoded: &'a [u8]) -> Option<RecordPeek<'a>> {
         let (body, sum) = encoded.split_last_chunk::<CHECKSUM_BYTES>()?;
         let mut r = Reader::new(body);
         if r.u8().ok()? != RECORD_VERSION {
@@ -76,7 +76,7 @@ impl<'a> Glance<'a> {
         };
         let spent = &body[r.position()..];
         let sum = u32::from_le_bytes(*sum);
-        Some(Glance { clock, dot, stamp, checksum, ttl_ms, value, kind, spent, sum })
+        Some(RecordPeek { clock, dot, stamp, checksum, ttl_ms, value, kind, spent, sum })
     }
 
     /// Returns an approximate upper bound on the size of the decoded clock.
@@ -110,7 +110,7 @@ impl<'a> Glance<'a> {
 
     /// Whether this record has seen everything that `before` has, and its sibling is a later write. Then a join of both
     /// would leave this record.
-    pub fn replaces(&self, before: &Glance<'_>) -> bool {
+    pub fn replaces(&self, before: &RecordPeek<'_>) -> bool {
         let mut own = intervals(self.clock).peekable();
         let contains = intervals(before.clock).all(|(incarnation, lo, hi)| {
             while own.next_if(|next| next.0 < incarnation || (next.0 == incarnation && next.2 < hi)).is_some()
@@ -124,27 +124,27 @@ impl<'a> Glance<'a> {
 
 /// Returns the mark of an encoded record, or `None` if it has no sibling or several.
 pub fn mark_of(encoded: &[u8]) -> Option<Mark> {
-    Glance::of(encoded).map(|glance| glance.mark())
+    RecordPeek::parse(encoded).map(|peek| peek.mark())
 }
 
 /// Peeks at a record from a peer, and verifies it. Returns `None` if it cannot be decoded, if its value fails the checksum, if it does not
 /// have exactly one sibling, or if it is a large collection.
-pub fn glance_at_whole(encoded: &Bytes) -> Option<Glance<'_>> {
+pub fn peek_verified(encoded: &Bytes) -> Option<RecordPeek<'_>> {
     check_record(encoded).ok()?;
-    let glance = Glance::of(encoded)?;
-    let checksum = match glance.value {
-        Some(_) if glance.is_summary() => return None,
-        Some(elements) if glance.kind == KIND_ELEMENTS => {
+    let peek = RecordPeek::parse(encoded)?;
+    let checksum = match peek.value {
+        Some(_) if peek.is_summary() => return None,
+        Some(elements) if peek.kind == KIND_ELEMENTS => {
             let elements = Elements::read(&encoded.slice_ref(elements)).ok()?;
             Some(elements.checksum()).filter(|_| !elements.is_large())?
         }
         value => value.map_or(0, xxh3_64),
     };
-    let is_sound = glance.dot.n > 0
-        && covers(glance.clock, glance.dot)
-        && checksum == glance.checksum
-        && SpentList::is_sound(glance.spent);
-    is_sound.then_some(glance)
+    let is_valid = peek.dot.n > 0
+        && covers(peek.clock, peek.dot)
+        && checksum == peek.checksum
+        && SpentList::is_valid(peek.spent);
+    is_valid.then_some(peek)
 }
 
 fn covers(clock: &[u8], dot: Dot) -> bool {

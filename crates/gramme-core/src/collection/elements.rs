@@ -8,8 +8,8 @@ pub use codec::{read_versions, write_versions};
 
 use super::groups::{self, Assignment};
 use super::sorted::{Sorted, Summed};
-use super::{Edit, Kind, To};
-use crate::counter::NoSum;
+use super::{Edit, EditOp, Kind};
+use crate::counter::IncrementError;
 use crate::hlc::Stamp;
 use crate::id::Dot;
 use crate::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX, COLLECTION_ROW_BYTES_MAX};
@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 use scan::HashIndex;
-use sums::{added, shown};
+use sums::{increment, visible_value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// One write's version of an element.
@@ -55,14 +55,14 @@ impl Element {
         self.versions.iter().map(|version| (name.len() + version.value.len()) as u64 + VERSION_BYTES).sum()
     }
 
-    fn shown(&self) -> Bytes {
-        shown(&self.versions)
+    fn value(&self) -> Bytes {
+        visible_value(&self.versions)
     }
 
     /// Like [`Element::value`], but applies the rules of streams for concurrent writes.
-    fn shown_in(&self, kind: Kind, name: &[u8]) -> Bytes {
+    fn value_in(&self, kind: Kind, name: &[u8]) -> Bytes {
         let resolved = if kind == Kind::Stream { groups::resolve(name, &self.versions) } else { None };
-        resolved.unwrap_or_else(|| self.shown())
+        resolved.unwrap_or_else(|| self.value())
     }
 }
 
@@ -92,7 +92,7 @@ pub struct Elements {
     bytes: u64,
     checksum: u64,
     /// The number of elements, if this is only a summary.
-    elsewhere: Option<usize>,
+    summary_len: Option<usize>,
 }
 
 impl PartialEq for Elements {
@@ -107,18 +107,27 @@ impl Elements {
     pub fn new(kind: Kind) -> Elements {
         let (by_name, by_score, by_consumer) = Default::default();
         let checksum = kind.letter().into();
-        Elements { kind, by_name, by_score, by_consumer, by_hash: None, bytes: 0, checksum, elsewhere: None }
+        Elements {
+            kind,
+            by_name,
+            by_score,
+            by_consumer,
+            by_hash: None,
+            bytes: 0,
+            checksum,
+            summary_len: None,
+        }
     }
 
     /// Returns the collection's summary: its kind, size and checksum. A summary's elements cannot be read or changed.
     pub fn summary(&self) -> Elements {
-        let elsewhere = Some(self.len());
-        Elements { bytes: self.bytes, checksum: self.checksum, elsewhere, ..Elements::new(self.kind) }
+        let summary_len = Some(self.len());
+        Elements { bytes: self.bytes, checksum: self.checksum, summary_len, ..Elements::new(self.kind) }
     }
 
     /// Whether this is only a summary, without the elements.
     pub fn is_summary(&self) -> bool {
-        self.elsewhere.is_some()
+        self.summary_len.is_some()
     }
 
     /// Whether homes store each element in its own row, and send each other only the summary.
@@ -140,7 +149,7 @@ impl Elements {
     }
 
     /// Returns a collection with one unnamed element, for readers that only check for existence.
-    pub(crate) fn nameless(kind: Kind) -> Elements {
+    pub(crate) fn placeholder(kind: Kind) -> Elements {
         let version =
             Version { dot: Dot::default(), stamp: Stamp::default(), adds: false, value: Bytes::new() };
         let mut elements = Elements::new(kind);
@@ -153,7 +162,7 @@ impl Elements {
     }
 
     pub fn len(&self) -> usize {
-        self.elsewhere.unwrap_or(self.by_name.len())
+        self.summary_len.unwrap_or(self.by_name.len())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -186,12 +195,12 @@ impl Elements {
 
     /// Returns the value that readers see.
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        self.by_name.get(name).map(|element| element.shown_in(self.kind, name))
+        self.by_name.get(name).map(|element| element.value_in(self.kind, name))
     }
 
     /// Returns the element at a position in the order of names.
     pub fn at(&self, position: usize) -> Option<(Bytes, Bytes)> {
-        self.by_name.at(position).map(|(name, element)| (name.clone(), element.shown_in(self.kind, name)))
+        self.by_name.at(position).map(|(name, element)| (name.clone(), element.value_in(self.kind, name)))
     }
 
     /// Returns how many elements have lower names.
@@ -206,7 +215,7 @@ impl Elements {
 
     /// Returns the elements from a position on, in the order of names.
     pub fn iter_from(&self, position: usize) -> impl Iterator<Item = (&Bytes, Bytes)> {
-        self.by_name.iter_from(position).map(|(name, element)| (name, element.shown_in(self.kind, name)))
+        self.by_name.iter_from(position).map(|(name, element)| (name, element.value_in(self.kind, name)))
     }
 
     pub fn names(&self) -> impl Iterator<Item = &Bytes> {
@@ -231,7 +240,7 @@ impl Elements {
 
     /// Returns how many members of a sorted set have lower scores, and, if `or_equal`, also those with this score.
     pub fn below(&self, score: f64, or_equal: bool) -> usize {
-        let Score(bits) = Score::of(score);
+        let Score(bits) = Score::new(score);
         self.by_score.position(&(Score(bits + i64::from(or_equal)), Bytes::new()))
     }
 
@@ -261,35 +270,43 @@ impl Elements {
             Some(new) => self.by_name.insert(name.clone(), new),
             None => self.by_name.remove(name),
         };
-        let weigh = |it: &Option<Element>| it.as_ref().map_or((0, 0), |it| (it.checksum, it.bytes(name)));
-        let (comes, goes) = (weigh(&new), weigh(&old));
-        self.checksum = self.checksum.wrapping_add(comes.0).wrapping_sub(goes.0);
-        self.bytes = self.bytes + comes.1 - goes.1;
+        let measure = |element: &Option<Element>| {
+            element.as_ref().map_or((0, 0), |element| (element.checksum, element.bytes(name)))
+        };
+        let (added, removed) = (measure(&new), measure(&old));
+        self.checksum = self.checksum.wrapping_add(added.0).wrapping_sub(removed.0);
+        self.bytes = self.bytes + added.1 - removed.1;
         match (&mut self.by_hash, &old, &new) {
             (Some(index), None, Some(_)) => index.insert(name),
             (Some(index), Some(_), None) => index.remove(name),
             _ => self.index_if_large(),
         }
         if self.kind == Kind::Sorted {
-            let [new, old] = [new, old].map(|it| it.map(|it| Score::read(&it.shown())));
+            let [new, old] = [new, old].map(|element| element.map(|element| Score::read(&element.value())));
             if new != old {
                 old.map(|old| self.by_score.remove(&(old, name.clone())));
                 new.map(|new| self.by_score.insert((new, name.clone()), ()));
             }
         } else if self.kind == Kind::Stream {
             let [new, old] =
-                [new, old].map(|element| groups::assignment(name, || element.as_ref().map(Element::shown)));
+                [new, old].map(|element| groups::assignment(name, || element.as_ref().map(Element::value)));
             old.map(|old| self.by_consumer.remove(&old));
             new.map(|new| self.by_consumer.insert(new, ()));
         }
     }
 
     /// Applies an edit as the write with this dot.
-    pub fn edit(&mut self, edit: &Edit, dot: Dot, stamp: Stamp, kept: Option<usize>) -> Result<(), NoSum> {
+    pub fn edit(
+        &mut self,
+        edit: &Edit,
+        dot: Dot,
+        stamp: Stamp,
+        kept: Option<usize>,
+    ) -> Result<(), IncrementError> {
         let versions = match &edit.to {
-            To::Gone => Vec::new(),
-            To::Value(value) => Vec::from([Version { dot, stamp, adds: false, value: value.clone() }]),
-            To::Sum(by) => added(self.versions_of(&edit.name), *by, dot, kept)?,
+            EditOp::Remove => Vec::new(),
+            EditOp::Value(value) => Vec::from([Version { dot, stamp, adds: false, value: value.clone() }]),
+            EditOp::Sum(by) => increment(self.versions_of(&edit.name), *by, dot, kept)?,
         };
         self.put(&edit.name, versions);
         Ok(())
@@ -302,13 +319,13 @@ impl Elements {
         other: &'e Elements,
     ) -> impl Iterator<Item = (&'e Bytes, &'e [Version], &'e [Version])> {
         assert!(!self.is_summary() && !other.is_summary(), "the elements of a summary are elsewhere");
-        let versions = |element: Option<&'e Element>| element.map_or(&[][..], |it| &it.versions);
+        let versions = |element: Option<&'e Element>| element.map_or(&[][..], |element| &element.versions);
         let all = self.by_name.differences(&other.by_name);
         all.map(move |(name, here, there)| (name, versions(here), versions(there)))
     }
 
     /// Builds a collection from elements sorted by name.
-    pub(super) fn of(kind: Kind, all: Vec<(Bytes, Versions)>) -> Elements {
+    pub(super) fn from_sorted(kind: Kind, all: Vec<(Bytes, Versions)>) -> Elements {
         let mut elements = Elements::new(kind);
         let counted = |(name, versions): (Bytes, Versions)| {
             let element = Element::new(&name, versions);
@@ -318,23 +335,25 @@ impl Elements {
         };
         let all: Vec<(Bytes, Element)> = all.into_iter().map(counted).collect();
         if kind == Kind::Sorted {
-            let place = |(name, it): &(Bytes, Element)| ((Score::read(&it.shown()), name.clone()), ());
-            let mut places: Vec<_> = all.iter().map(place).collect();
-            places.sort_unstable();
-            elements.by_score = Sorted::of(places);
+            let score_entry =
+                |(name, element): &(Bytes, Element)| ((Score::read(&element.value()), name.clone()), ());
+            let mut by_score: Vec<_> = all.iter().map(score_entry).collect();
+            by_score.sort_unstable();
+            elements.by_score = Sorted::from_sorted(by_score);
         } else if kind == Kind::Stream {
-            let assigned = all.iter().filter_map(|(name, it)| groups::assignment(name, || Some(it.shown())));
+            let assigned =
+                all.iter().filter_map(|(name, element)| groups::assignment(name, || Some(element.value())));
             let mut assignments: Vec<_> = assigned.map(|assignment| (assignment, ())).collect();
             assignments.sort_unstable();
-            elements.by_consumer = Sorted::of(assignments);
+            elements.by_consumer = Sorted::from_sorted(assignments);
         }
-        elements.by_name = Sorted::of(all);
+        elements.by_name = Sorted::from_sorted(all);
         elements.index_if_large();
         elements
     }
 
     /// Returns a clone if the collection is of this kind, and otherwise an empty one that is.
-    pub(super) fn or_none(&self, kind: Kind) -> Elements {
+    pub(super) fn or_empty(&self, kind: Kind) -> Elements {
         if self.kind == kind { self.clone() } else { Elements::new(kind) }
     }
 }
@@ -353,7 +372,7 @@ fn checksum_of(name: &[u8], version: &Version) -> u64 {
 struct Score(i64);
 
 impl Score {
-    fn of(number: f64) -> Score {
+    fn new(number: f64) -> Score {
         // 0 and -0 are the same score.
         let bits = (number + 0.0).to_bits() as i64;
         Score(if bits < 0 { !bits ^ i64::MIN } else { bits })
@@ -366,7 +385,7 @@ impl Score {
     /// Parses a member's value. Only another program can have written one that is not a number.
     fn read(text: &[u8]) -> Score {
         let number = core::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-        Score::of(number.filter(|number| !number.is_nan()).unwrap_or_default())
+        Score::new(number.filter(|number| !number.is_nan()).unwrap_or_default())
     }
 }
 
@@ -381,8 +400,8 @@ mod tests {
     fn scores_are_in_the_order_of_numbers() {
         let numbers =
             [f64::NEG_INFINITY, -1e300, -2.5, -1.0, -1e-300, 0.0, 1e-300, 1.0, 2.5, 1e300, f64::INFINITY];
-        assert!(numbers.windows(2).all(|pair| Score::of(pair[0]) < Score::of(pair[1])));
-        assert!(numbers.iter().all(|&number| Score::of(number).number() == number));
-        assert_eq!(Score::of(-0.0), Score::of(0.0));
+        assert!(numbers.windows(2).all(|pair| Score::new(pair[0]) < Score::new(pair[1])));
+        assert!(numbers.iter().all(|&number| Score::new(number).number() == number));
+        assert_eq!(Score::new(-0.0), Score::new(0.0));
     }
 }

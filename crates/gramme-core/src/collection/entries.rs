@@ -1,7 +1,7 @@
 //! The entries of a stream. An entry is an element whose name is its id, so both sort alike, and whose value holds its fields and values.
 //! The element with the empty name is the stream's [`Header`], and those of [`super::groups`] sort between it and the first entry.
 
-use super::{Edit, Elements, Kind, To, groups};
+use super::{Edit, EditOp, Elements, Kind, groups};
 use crate::codec::{BadBytes, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -38,9 +38,9 @@ impl Id {
     }
 
     /// Returns the id of the entry with this name, or `None` if the element is not an entry.
-    pub fn of(name: &[u8]) -> Option<Id> {
-        let whole = u128::from_be_bytes(name.try_into().ok()?);
-        Some(Id { ms: (whole >> 64) as u64, number: whole as u64 })
+    pub fn from_name(name: &[u8]) -> Option<Id> {
+        let bits = u128::from_be_bytes(name.try_into().ok()?);
+        Some(Id { ms: (bits >> 64) as u64, number: bits as u64 })
     }
 
     pub(super) fn write(self, w: &mut Writer) {
@@ -60,7 +60,7 @@ impl fmt::Display for Id {
 }
 
 /// The name of the header.
-pub const LAST: Bytes = Bytes::new();
+pub const HEADER_NAME: Bytes = Bytes::new();
 
 /// What a stream remembers about removed entries. Adding an entry does not change the stored header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,19 +75,19 @@ pub struct Header {
 
 impl Header {
     pub fn read(stream: &Elements) -> Header {
-        let stored = stream.get(&LAST).map_or_else(Header::default, |value| Header::decode(&value));
-        let newest = stream.len().checked_sub(1).and_then(|last| Id::of(&stream.at(last)?.0));
+        let stored = stream.get(&HEADER_NAME).map_or_else(Header::default, |value| Header::decode(&value));
+        let newest = stream.len().checked_sub(1).and_then(|last| Id::from_name(&stream.at(last)?.0));
         Header { last_id: stored.last_id.max(newest.unwrap_or_default()), ..stored }
     }
 
     /// Returns the edit that stores the header. It never lowers a field.
     pub fn put(&self) -> Edit {
-        Edit { name: LAST, to: To::Value(self.encode()) }
+        Edit { name: HEADER_NAME, to: EditOp::Value(self.encode()) }
     }
 
     /// Returns the edits that store a header which a client has chosen.
     pub fn reset(&self) -> [Edit; 2] {
-        [Edit { name: LAST, to: To::Gone }, self.put()]
+        [Edit { name: HEADER_NAME, to: EditOp::Remove }, self.put()]
     }
 
     pub fn has_counters(&self) -> bool {
@@ -114,7 +114,7 @@ impl Header {
 
     pub(super) fn decode(value: &[u8]) -> Header {
         let mut r = Reader::new(value);
-        let last_id = r.raw(size_of::<u128>()).ok().and_then(Id::of).unwrap_or_default();
+        let last_id = r.raw(size_of::<u128>()).ok().and_then(Id::from_name).unwrap_or_default();
         let max_deleted = Id::read(&mut r).unwrap_or_default();
         Header { last_id, max_deleted, removed: r.varint().unwrap_or_default() }
     }
@@ -142,7 +142,7 @@ pub fn added(stream: &Elements) -> u64 {
 
 /// Returns the ids of the entries after an id.
 pub fn ids_after(stream: &Elements, id: Id) -> impl Iterator<Item = Id> {
-    stream.versions_from(position(stream, id.next())).filter_map(|(name, _)| Id::of(name))
+    stream.versions_from(position(stream, id.next())).filter_map(|(name, _)| Id::from_name(name))
 }
 
 /// Whether a collection is a stream that only a cluster of level 3 may store.
@@ -178,9 +178,9 @@ mod tests {
         {
             assert_eq!((one.next(), next.previous()), (Some(next), Some(one)));
             assert!(one.name() < next.name());
-            assert_eq!(Id::of(&next.name()), Some(next));
+            assert_eq!(Id::from_name(&next.name()), Some(next));
         }
-        assert_eq!((Id::MAX.next(), id(0, 0).previous(), Id::of(b"")), (None, None, None));
+        assert_eq!((Id::MAX.next(), id(0, 0).previous(), Id::from_name(b"")), (None, None, None));
     }
 
     #[test]

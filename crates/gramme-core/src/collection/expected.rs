@@ -14,27 +14,27 @@ pub struct Expected {
 
 impl Expected {
     /// Returns the precondition that the edited elements are still as they are in `current`.
-    pub fn of(held: Option<&Elements>, edits: &Edits, index: Option<i64>) -> Expected {
-        let of = |held: &Elements| {
-            edits.list.iter().map(|edit| held.checksum_of(&edit.name)).fold(0, u64::wrapping_add)
+    pub fn new(current: Option<&Elements>, edits: &Edits, index: Option<i64>) -> Expected {
+        let sum_checksums = |current: &Elements| {
+            edits.list.iter().map(|edit| current.checksum_of(&edit.name)).fold(0, u64::wrapping_add)
         };
-        Expected { checksum: held.map_or(0, of), index }
+        Expected { checksum: current.map_or(0, sum_checksums), index }
     }
 
     /// Whether the edited elements are in the expected state.
-    pub fn holds(&self, held: Option<&Elements>, edits: &Edits) -> bool {
+    pub fn holds(&self, current: Option<&Elements>, edits: &Edits) -> bool {
         let are_in_place = |index: i64| {
-            let Some(held) = held else { return false };
-            let (first, step) = if index < 0 { (index + held.len() as i64, -1) } else { (index, 1) };
+            let Some(current) = current else { return false };
+            let (first, step) = if index < 0 { (index + current.len() as i64, -1) } else { (index, 1) };
             edits.list.iter().zip(0..).all(|(edit, nth)| {
-                let rank = if held.kind() == Kind::Sorted {
-                    held.rank(&edit.name)
+                let rank = if current.kind() == Kind::Sorted {
+                    current.rank(&edit.name)
                 } else {
-                    Some(held.position(&edit.name))
+                    Some(current.position(&edit.name))
                 };
                 rank.map(|rank| rank as i64) == first.checked_add(step * nth)
             })
         };
-        *self == Expected::of(held, edits, self.index) && self.index.is_none_or(are_in_place)
+        *self == Expected::new(current, edits, self.index) && self.index.is_none_or(are_in_place)
     }
 }

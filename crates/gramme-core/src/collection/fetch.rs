@@ -29,12 +29,12 @@ pub struct Fetch {
     /// The requester's initial state, updated with everything received so far.
     elements: Elements,
     /// The ranges that still differ. The last ones are asked for first, so that this list stays short.
-    open: Vec<Open>,
+    pending: Vec<PendingRange>,
 }
 
 /// A range that differs: all names from `low` (inclusive) to `high` (exclusive).
 #[derive(Debug)]
-struct Open {
+struct PendingRange {
     wanted: Wanted,
     low: Bytes,
     high: Option<Bytes>,
@@ -49,26 +49,27 @@ enum Part {
 impl Fetch {
     /// Starts a fetch from the elements that the requester already has.
     pub fn begin(summary: &Elements, known: Option<&Elements>) -> Fetch {
-        let elements = known.map_or_else(|| Elements::new(summary.kind()), |it| it.or_none(summary.kind()));
+        let elements =
+            known.map_or_else(|| Elements::new(summary.kind()), |known| known.or_empty(summary.kind()));
         let count = u32::try_from(summary.len()).unwrap_or(u32::MAX);
         let wanted = Wanted { first: 0, count, is_missing: is_missing(elements.len(), count) };
-        let open = Vec::from([Open { wanted, low: Bytes::new(), high: None }]);
-        Fetch { summary: summary.clone(), elements, open }
+        let pending = Vec::from([PendingRange { wanted, low: Bytes::new(), high: None }]);
+        Fetch { summary: summary.clone(), elements, pending }
     }
 
     /// Returns the ranges for the next request; none if nothing differs any more.
     pub fn wanted(&self) -> Vec<Wanted> {
-        self.open.iter().rev().take(FETCH_RANGES_MAX).map(|open| open.wanted).collect()
+        self.pending.iter().rev().take(FETCH_RANGES_MAX).map(|range| range.wanted).collect()
     }
 
     /// Applies the reply to the last request.
-    pub fn take(&mut self, answer: &[u8]) -> Result<(), BadBytes> {
-        let (mut r, mut differing) = (Reader::new(answer), Vec::new());
+    pub fn apply_reply(&mut self, reply: &[u8]) -> Result<(), BadBytes> {
+        let (mut r, mut differing) = (Reader::new(reply), Vec::new());
         loop {
-            let open = self.open.pop().ok_or(BadBytes::Malformed)?;
-            self.take_range(open, &mut r, &mut differing)?;
+            let range = self.pending.pop().ok_or(BadBytes::Malformed)?;
+            self.apply_range(range, &mut r, &mut differing)?;
             if r.remaining() == 0 {
-                self.open.extend(differing.into_iter().rev());
+                self.pending.extend(differing.into_iter().rev());
                 return Ok(());
             }
         }
@@ -79,13 +80,13 @@ impl Fetch {
         if self.elements == self.summary { Ok(self.elements) } else { Err(BadBytes::Checksum) }
     }
 
-    fn take_range(
+    fn apply_range(
         &mut self,
-        open: Open,
+        range: PendingRange,
         r: &mut Reader<'_>,
-        differing: &mut Vec<Open>,
+        differing: &mut Vec<PendingRange>,
     ) -> Result<(), BadBytes> {
-        let Open { wanted: Wanted { mut first, count: all, .. }, mut low, high: last } = open;
+        let PendingRange { wanted: Wanted { mut first, count: all, .. }, mut low, high: last } = range;
         let (end, mut next) = (first + all, Some(read_part(r)?));
         let has_none = self.between(&low, last.as_ref()).is_empty();
         while let Some((name, part)) = next {
@@ -103,7 +104,7 @@ impl Fetch {
                 Part::Range { checksum, .. } if checksum == self.elements.checksum_at(&own) => {}
                 Part::Range { .. } => {
                     let wanted = Wanted { first, count, is_missing: is_missing(own.len(), count) };
-                    differing.push(Open { wanted, low, high: high.clone() });
+                    differing.push(PendingRange { wanted, low, high: high.clone() });
                 }
             }
             (first, low) = (first + count, high.unwrap_or_default());
@@ -119,15 +120,15 @@ impl Fetch {
 
     /// Replaces the requester's elements at these positions with a single element.
     fn leave_only(&mut self, positions: Range<usize>, name: &Bytes, versions: Vec<Version>) {
-        let (mut gone, mut is_there) = (Vec::new(), false);
+        let (mut gone, mut is_current) = (Vec::new(), false);
         if !positions.is_empty() {
-            for (own, held) in self.elements.versions_from(positions.start).take(positions.len()) {
-                is_there |= own == name && **held == *versions;
+            for (own, current) in self.elements.versions_from(positions.start).take(positions.len()) {
+                is_current |= own == name && **current == *versions;
                 gone.extend((own != name).then(|| own.clone()));
             }
         }
         gone.iter().for_each(|name| self.elements.put(name, Vec::new()));
-        if !is_there {
+        if !is_current {
             self.elements.put(name, versions);
         }
     }
@@ -138,7 +139,7 @@ fn is_missing(own: usize, count: u32) -> bool {
 }
 
 /// Builds the reply to a request. It covers as many of the first ranges as fit in a page, and at least one.
-pub fn answer(elements: &Elements, wanted: &[Wanted]) -> Result<Bytes, BadBytes> {
+pub fn reply(elements: &Elements, wanted: &[Wanted]) -> Result<Bytes, BadBytes> {
     let mut page = Page { w: Writer::new(), parts: 0 };
     for &Wanted { first, count, is_missing } in wanted {
         let (mut at, end) = (first as usize, (first as usize).saturating_add(count as usize));

@@ -13,7 +13,7 @@ pub use names::exist_in;
 pub(super) use race::RaceGuard;
 
 use super::entries::{self, Id};
-use super::{Edit, Elements, To};
+use super::{Edit, EditOp, Elements};
 use crate::codec::{BadBytes, Reader, Writer};
 use bytes::Bytes;
 use names::Section;
@@ -50,7 +50,7 @@ pub(super) type Assignment = (Bytes, Bytes, Id);
 /// Returns the key in that index if the element is a pending entry.
 pub(super) fn assignment(name: &Bytes, value: impl FnOnce() -> Option<Bytes>) -> Option<Assignment> {
     let (Section::Pending, group, id) = names::parse(name)? else { return None };
-    Some((name.slice_ref(group), Pending::decode(&value()?).consumer, Id::of(id)?))
+    Some((name.slice_ref(group), Pending::decode(&value()?).consumer, Id::from_name(id)?))
 }
 
 impl Group {
@@ -98,7 +98,7 @@ impl Group {
         first: Id,
     ) -> impl Iterator<Item = (Id, Pending)> + use<'s> {
         let all = names::scan(stream, self.element(Section::Pending, b""), &first.name());
-        all.filter_map(|(id, value)| Some((Id::of(&id)?, Pending::decode(&value))))
+        all.filter_map(|(id, value)| Some((Id::from_name(&id)?, Pending::decode(&value))))
     }
 
     pub fn count_pending(&self, stream: &Elements) -> usize {
@@ -107,7 +107,7 @@ impl Group {
 
     pub fn last_pending(&self, stream: &Elements) -> Option<Id> {
         let last = names::positions(stream, &self.element(Section::Pending, b"")).next_back()?;
-        Id::of(names::parse(&stream.at(last)?.0)?.2)
+        Id::from_name(names::parse(&stream.at(last)?.0)?.2)
     }
 
     /// Returns the pending entries of one consumer from an id on.
@@ -144,13 +144,13 @@ impl Group {
     /// Returns the ids that are marked as late. Their entries may have been deleted since.
     pub fn late<'s>(&self, stream: &'s Elements) -> impl Iterator<Item = Id> + use<'s> {
         let (marks, position) = (names::scan(stream, self.element(Section::Late, b""), b""), self.position);
-        marks.filter_map(|(id, _)| Id::of(&id)).take_while(move |id| *id <= position)
+        marks.filter_map(|(id, _)| Id::from_name(&id)).take_while(move |id| *id <= position)
     }
 
     /// Returns the edit that stores the group. Unless the group is new to a write that clears the stream, use [`Group::reset`] or
     /// [`Group::deliver`].
     pub fn put(&self) -> Edit {
-        Edit { name: names::group(&self.name), to: To::Value(self.encode()) }
+        Edit { name: names::group(&self.name), to: EditOp::Value(self.encode()) }
     }
 
     /// Returns the edits that store a position which a client has chosen. Entries before it are skipped.
@@ -159,7 +159,7 @@ impl Group {
     }
 
     pub fn remove(&self) -> Edit {
-        Edit { name: names::group(&self.name), to: To::Gone }
+        Edit { name: names::group(&self.name), to: EditOp::Remove }
     }
 
     /// Returns the edits that remove the consumers, the pending entries and the marks of the group.
@@ -167,21 +167,26 @@ impl Group {
         let prefixes =
             [Section::Consumer, Section::Late, Section::Pending].map(|part| self.element(part, b""));
         let positions = prefixes.into_iter().flat_map(|prefix| names::positions(stream, &prefix));
-        positions.filter_map(|position| stream.at(position)).map(|(name, _)| Edit { name, to: To::Gone })
+        positions
+            .filter_map(|position| stream.at(position))
+            .map(|(name, _)| Edit { name, to: EditOp::Remove })
     }
 
     pub fn set_consumer(&self, name: &[u8], consumer: Option<Consumer>) -> Edit {
-        let to = consumer.map_or(To::Gone, |consumer| To::Value(consumer.encode()));
+        let to = consumer.map_or(EditOp::Remove, |consumer| EditOp::Value(consumer.encode()));
         Edit { name: self.element(Section::Consumer, name), to }
     }
 
     pub fn set_pending(&self, id: Id, pending: Option<&Pending>) -> Edit {
-        let to = pending.map_or(To::Gone, |pending| To::Value(pending.encode()));
+        let to = pending.map_or(EditOp::Remove, |pending| EditOp::Value(pending.encode()));
         Edit { name: self.element(Section::Pending, &id.name()), to }
     }
 
     pub fn set_late(&self, id: Id, is_late: bool) -> Edit {
-        Edit { name: self.late_mark(id), to: if is_late { To::Value(Bytes::new()) } else { To::Gone } }
+        Edit {
+            name: self.late_mark(id),
+            to: if is_late { EditOp::Value(Bytes::new()) } else { EditOp::Remove },
+        }
     }
 
     fn late_mark(&self, id: Id) -> Bytes {

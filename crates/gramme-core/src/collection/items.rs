@@ -5,17 +5,17 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Returns a name that sorts after the last item.
-pub fn after(last: Option<&[u8]>, drawn: u64) -> Bytes {
-    name(last.map_or(MIDDLE, |last| place_of(last).saturating_add(1)), drawn)
+pub fn after(last: Option<&[u8]>, random: u64) -> Bytes {
+    name(last.map_or(MIDDLE, |last| place_of(last).saturating_add(1)), random)
 }
 
 /// Returns the name of an item before the first one.
-pub fn before(first: Option<&[u8]>, drawn: u64) -> Bytes {
-    name(first.map_or(MIDDLE, |first| place_of(first).saturating_sub(1)), drawn)
+pub fn before(first: Option<&[u8]>, random: u64) -> Bytes {
+    name(first.map_or(MIDDLE, |first| place_of(first).saturating_sub(1)), random)
 }
 
 /// Returns a name between two neighbours.
-pub fn between(low: &[u8], high: &[u8], drawn: u64) -> Bytes {
+pub fn between(low: &[u8], high: &[u8], random: u64) -> Bytes {
     let same = low.iter().zip(high).take_while(|(a, b)| a == b).count();
     let mut name = low[..same].to_vec();
     match (low.get(same), high.get(same)) {
@@ -37,15 +37,15 @@ pub fn between(low: &[u8], high: &[u8], drawn: u64) -> Bytes {
             }
         }
     }
-    finish(name, drawn)
+    finish(name, random)
 }
 
-fn name(place: u64, drawn: u64) -> Bytes {
-    finish(place.to_be_bytes().to_vec(), drawn)
+fn name(place: u64, random: u64) -> Bytes {
+    finish(place.to_be_bytes().to_vec(), random)
 }
 
-fn finish(mut name: Vec<u8>, drawn: u64) -> Bytes {
-    name.extend((drawn | 1).to_be_bytes());
+fn finish(mut name: Vec<u8>, random: u64) -> Bytes {
+    name.extend((random | 1).to_be_bytes());
     name.into()
 }
 
@@ -69,12 +69,12 @@ mod tests {
         #[test]
         fn there_is_always_a_name_between_two(steps in proptest::collection::vec((any::<u16>(), any::<u64>()), 1..200)) {
             let mut names: Vec<Bytes> = Vec::new();
-            for (at, drawn) in steps {
+            for (at, random) in steps {
                 let at = at as usize % (names.len() + 1);
                 let new = match (at.checked_sub(1).map(|at| &names[at]), names.get(at)) {
-                    (Some(low), Some(high)) => between(low, high, drawn),
-                    (last, None) => after(last.map(|it| &it[..]), drawn),
-                    (None, first) => before(first.map(|it| &it[..]), drawn),
+                    (Some(low), Some(high)) => between(low, high, random),
+                    (last, None) => after(last.map(|name| &name[..]), random),
+                    (None, first) => before(first.map(|name| &name[..]), random),
                 };
                 names.insert(at, new);
             }
@@ -86,8 +86,8 @@ mod tests {
     fn names_stay_short_wherever_items_are_inserted() {
         for is_low in [true, false] {
             let (mut low, mut high) = (after(None, 7), after(Some(&after(None, 7)), 7));
-            for drawn in 0..1000 {
-                let new = between(&low, &high, u64::wrapping_mul(drawn, 0x9e37_79b9_7f4a_7c15));
+            for random in 0..1000 {
+                let new = between(&low, &high, u64::wrapping_mul(random, 0x9e37_79b9_7f4a_7c15));
                 *(if is_low { &mut low } else { &mut high }) = new;
             }
             assert!(low.len().max(high.len()) < 200, "{} and {} bytes", low.len(), high.len());

@@ -25,11 +25,12 @@ pub fn shortened(name: &[u8]) -> Option<Vec<u8>> {
 
 /// Calls `on_row` with the name and new entries of each row that may change when a record's collections go from `before` to `after`. A row
 /// without entries is to be deleted.
-pub fn changed(before: &[&Elements], after: &[&Elements], mut tell: impl FnMut(&Bytes, &[&[Version]])) {
+pub fn changed(before: &[&Elements], after: &[&Elements], mut on_row: impl FnMut(&Bytes, &[&[Version]])) {
     let none = Elements::new(Kind::Set);
     let mut names: Vec<&Bytes> = Vec::new();
     for at in 0..before.len().max(after.len()) {
-        let [old, new] = [before, after].map(|all| all.get(at).or(all.last()).map_or(&none, |it| it));
+        let [old, new] =
+            [before, after].map(|all| all.get(at).or(all.last()).map_or(&none, |elements| elements));
         names.extend(new.differences(old).map(|(name, ..)| name));
     }
     names.sort();
@@ -41,7 +42,7 @@ pub fn changed(before: &[&Elements], after: &[&Elements], mut tell: impl FnMut(&
         while matches!(entries[..], [.., one, other] if one == other) || matches!(entries[..], [[]]) {
             entries.pop();
         }
-        tell(name, &entries);
+        on_row(name, &entries);
     }
 }
 
@@ -61,9 +62,12 @@ pub fn filled(record: &Record, mut rows: Vec<(Bytes, Row)>) -> Result<Record, Ba
                 elements
             }
             None => {
-                let held = rows.iter().map(|(name, row)| (name.clone(), entry(row, at)));
-                let held = held.filter(|(_, versions)| !versions.is_empty());
-                Elements::of(summary.kind(), held.map(|(name, versions)| (name, versions.into())).collect())
+                let entries = rows.iter().map(|(name, row)| (name.clone(), entry(row, at)));
+                let entries = entries.filter(|(_, versions)| !versions.is_empty());
+                Elements::from_sorted(
+                    summary.kind(),
+                    entries.map(|(name, versions)| (name, versions.into())).collect(),
+                )
             }
         };
         all.push(Arc::new(elements));

@@ -8,49 +8,49 @@ use crate::record::Sibling;
 use bytes::Bytes;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct History {
     /// `None` if the sibling is not a collection, but overwrote one.
     pub(super) kind: Option<Kind>,
     /// How often the TTL was changed. Between two siblings, the higher version decides the TTL.
-    pub(super) turn: u64,
+    pub(super) ttl_version: u64,
     pub(super) writes: Clock,
 }
 
-impl Seen {
-    pub(super) fn of(sibling: &Sibling) -> Seen {
-        let mut seen = sibling.meta(NAME).and_then(|bytes| Seen::read(bytes).ok()).unwrap_or_default();
-        seen.writes.add_dot(sibling.dot);
-        seen
+impl History {
+    pub(super) fn from_sibling(sibling: &Sibling) -> History {
+        let mut history = sibling.meta(NAME).and_then(|bytes| History::read(bytes).ok()).unwrap_or_default();
+        history.writes.add_dot(sibling.dot);
+        history
     }
 
-    fn read(bytes: &[u8]) -> Result<Seen, BadBytes> {
+    fn read(bytes: &[u8]) -> Result<History, BadBytes> {
         let mut r = unseal(bytes, VERSION)?;
         let kind = match r.u8()? {
             0 => None,
-            letter => Some(Kind::of_letter(letter)?),
+            letter => Some(Kind::from_letter(letter)?),
         };
-        let (turn, writes) = (r.varint()?, read_clock(&mut r)?);
+        let (ttl_version, writes) = (r.varint()?, read_clock(&mut r)?);
         r.end()?;
-        Ok(Seen { kind, turn, writes })
+        Ok(History { kind, ttl_version, writes })
     }
 
     fn write(&self) -> Bytes {
         let mut w = Writer::new();
         w.u8(VERSION);
         w.u8(self.kind.map_or(0, Kind::letter));
-        w.varint(self.turn);
+        w.varint(self.ttl_version);
         write_clock(&mut w, &self.writes);
         seal(&mut w, 0);
         w.into_bytes()
     }
 
-    pub(super) fn keep_in(&self, sibling: &mut Sibling) {
+    pub(super) fn store_in(&self, sibling: &mut Sibling) {
         sibling.set_meta(NAME, Some(self.write()));
     }
 
     /// Adds a write to the history that its coordinator found. If that history has any of the coordinator's earlier writes, it has all of
     /// them. A fallback that has handed off its hint finds none, and has then seen only the new write.
-    pub(super) fn write_after(&mut self, dot: Dot) {
+    pub(super) fn add_write(&mut self, dot: Dot) {
         let own = self.writes.last_of(dot.incarnation).map(|own| own.hi);
         self.writes.add(dot.incarnation, own.unwrap_or(dot.n.saturating_sub(1)), dot.n);
     }

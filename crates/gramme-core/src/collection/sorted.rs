@@ -113,7 +113,7 @@ impl<K, V> Sorted<K, V> {
             loop {
                 match parts.0.pop()? {
                     Part::Entry(node) => return Some((&node.key, &node.value)),
-                    Part::Tree(node) => parts.open(node),
+                    Part::Tree(node) => parts.expand(node),
                 }
             }
         })
@@ -122,21 +122,21 @@ impl<K, V> Sorted<K, V> {
 
 impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
     /// Builds a map from entries sorted by key.
-    pub(super) fn of(entries: Vec<(K, V)>) -> Self {
+    pub(super) fn from_sorted(entries: Vec<(K, V)>) -> Self {
         debug_assert!(entries.windows(2).all(|pair| pair[0].0 < pair[1].0), "the entries must ascend");
         let count = entries.len();
-        Sorted::next_of(&mut entries.into_iter(), count)
+        Sorted::build(&mut entries.into_iter(), count)
     }
 
-    fn next_of(entries: &mut impl Iterator<Item = (K, V)>, count: usize) -> Self {
+    fn build(entries: &mut impl Iterator<Item = (K, V)>, count: usize) -> Self {
         if count == 0 {
             return Sorted(None);
         }
-        let left = Sorted::next_of(entries, count / 2);
+        let left = Sorted::build(entries, count / 2);
         let Some((key, value)) = entries.next() else { return left };
-        let right = Sorted::next_of(entries, count - 1 - count / 2);
+        let right = Sorted::build(entries, count - 1 - count / 2);
         let mut node = Node { left, right, len: 0, sum: 0, key, value };
-        node.count();
+        node.recount();
         Sorted(Some(Arc::new(node)))
     }
 
@@ -175,7 +175,7 @@ impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
     /// Inserts an entry, and returns the previous value.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(node) = &mut self.0 else {
-            *self = Sorted::next_of(&mut core::iter::once((key, value)), 1);
+            *self = Sorted::build(&mut core::iter::once((key, value)), 1);
             return None;
         };
         let node = Arc::make_mut(node);
@@ -195,17 +195,17 @@ impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
     {
         // Check first, so that a missing key does not copy the path for nothing.
         self.get(key)?;
-        self.remove_held(key)
+        self.remove_existing(key)
     }
 
-    fn remove_held<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    fn remove_existing<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
         let node = Arc::make_mut(self.0.as_mut()?);
         let removed = match key.cmp(node.key.borrow()) {
-            Ordering::Less => node.left.remove_held(key),
-            Ordering::Greater => node.right.remove_held(key),
+            Ordering::Less => node.left.remove_existing(key),
+            Ordering::Greater => node.right.remove_existing(key),
             Ordering::Equal => {
                 let (mut left, mut right) = (take(&mut node.left), take(&mut node.right));
                 let next = if left.len() > right.len() { left.pop(true) } else { right.pop(false) };
@@ -240,7 +240,7 @@ impl<K: Ord + Clone, V: Clone + PartialEq> Sorted<K, V> {
         &'t self,
         other: &'t Self,
     ) -> impl Iterator<Item = (&'t K, Option<&'t V>, Option<&'t V>)> {
-        let (mut here, mut there) = (Parts::of(self), Parts::of(other));
+        let (mut here, mut there) = (Parts::new(self), Parts::new(other));
         core::iter::from_fn(move || {
             loop {
                 let (mine, theirs) = match (here.0.last(), there.0.last()) {
@@ -249,12 +249,12 @@ impl<K: Ord + Clone, V: Clone + PartialEq> Sorted<K, V> {
                         _ = (here.0.pop(), there.0.pop());
                         continue;
                     }
-                    (Some(Part::Tree(mine)), theirs) if theirs.is_none_or(|it| it.len() <= mine.len) => {
-                        here.open_last();
+                    (Some(Part::Tree(mine)), theirs) if theirs.is_none_or(|part| part.len() <= mine.len) => {
+                        here.expand_last();
                         continue;
                     }
                     (_, Some(Part::Tree(_))) => {
-                        there.open_last();
+                        there.expand_last();
                         continue;
                     }
                     (mine, theirs) => (mine.map(Part::node), theirs.map(Part::node)),
@@ -292,11 +292,11 @@ impl<'t, K, V> Part<'t, K, V> {
 }
 
 impl<'t, K, V> Parts<'t, K, V> {
-    fn of(tree: &'t Sorted<K, V>) -> Self {
+    fn new(tree: &'t Sorted<K, V>) -> Self {
         Parts(tree.0.as_deref().map(Part::Tree).into_iter().collect())
     }
 
-    fn open(&mut self, node: &'t Node<K, V>) {
+    fn expand(&mut self, node: &'t Node<K, V>) {
         #[cfg(test)]
         steps::count();
         self.0.extend(node.right.0.as_deref().map(Part::Tree));
@@ -304,15 +304,15 @@ impl<'t, K, V> Parts<'t, K, V> {
         self.0.extend(node.left.0.as_deref().map(Part::Tree));
     }
 
-    fn open_last(&mut self) {
+    fn expand_last(&mut self) {
         if let Some(Part::Tree(node)) = self.0.pop() {
-            self.open(node);
+            self.expand(node);
         }
     }
 }
 
 impl<K: Ord + Clone, V: Summed> Node<K, V> {
-    fn count(&mut self) {
+    fn recount(&mut self) {
         self.len = self.left.len() + self.right.len() + 1;
         self.sum = self.left.sum().wrapping_add(self.right.sum()).wrapping_add(self.value.checksum());
     }
@@ -320,28 +320,28 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
     /// Recounts after one side has changed by one entry, and rotates the tree if it has become unbalanced.
     fn balance(&mut self) {
         let (left, right) = (self.left.len() + 1, self.right.len() + 1);
-        self.count();
+        self.recount();
         if right > RATIO * left {
-            self.turn(false);
+            self.rotate(false);
         } else if left > RATIO * right {
-            self.turn(true);
+            self.rotate(true);
         }
     }
 
     /// Rebalances with a single or double rotation.
-    fn turn(&mut self, from_left: bool) {
+    fn rotate(&mut self, from_left: bool) {
         let larger = if from_left { &mut self.left } else { &mut self.right };
         if let Some(next) = larger.0.as_mut().map(Arc::make_mut) {
             let (inner, outer) =
                 if from_left { (&next.right, &next.left) } else { (&next.left, &next.right) };
-            if inner.len() + 1 >= TURN_TWICE * (outer.len() + 1) {
-                next.turn_once(!from_left);
+            if inner.len() + 1 >= DOUBLE_ROTATION_RATIO * (outer.len() + 1) {
+                next.rotate_once(!from_left);
             }
         }
-        self.turn_once(from_left);
+        self.rotate_once(from_left);
     }
 
-    fn turn_once(&mut self, from_left: bool) {
+    fn rotate_once(&mut self, from_left: bool) {
         let larger = if from_left { &mut self.left } else { &mut self.right };
         let Some(mut taken) = larger.0.take() else { return };
         let next = Arc::make_mut(&mut taken);
@@ -359,15 +359,15 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
             next.left = take(&mut self.left);
             self.right = outer;
         }
-        next.count();
+        next.recount();
         *(if from_left { &mut self.right } else { &mut self.left }) = Sorted(Some(taken));
-        self.count();
+        self.recount();
     }
 }
 
 /// The maximum ratio between the weights of a node's two sides.
 const RATIO: usize = 3;
-const TURN_TWICE: usize = 2;
+const DOUBLE_ROTATION_RATIO: usize = 2;
 
 /// Counts the nodes that a test's thread passes while it finds a position, changes a tree, or iterates.
 #[cfg(test)]

@@ -14,10 +14,10 @@ pub const USERS_FROM: u32 = 1;
 pub const USERS: u64 = 1 << 1;
 
 /// The level from which clients can increment counters.
-pub const NUMBERS_FROM: u32 = 2;
+pub const COUNTERS_FROM: u32 = 2;
 
 /// The feature of level 2: counters that merge ([`crate::counter`]).
-pub const NUMBERS: u64 = 1 << 4;
+pub const COUNTERS: u64 = 1 << 4;
 
 /// The level from which streams can have consumer groups.
 pub const GROUPS_FROM: u32 = 3;
@@ -50,6 +50,6 @@ pub fn made_with(level: u32) -> u64 {
 }
 
 /// The feature that each level adds, from level 1.
-const FEATURES_OF_LEVELS: [u64; 3] = [USERS, NUMBERS, GROUPS];
+const FEATURES_OF_LEVELS: [u64; 3] = [USERS, COUNTERS, GROUPS];
 /// A feature that no node has.
 const UNKNOWN: u64 = 1 << 63;

@@ -55,7 +55,7 @@ impl Scope {
         match self {
             Scope::Everything => true,
             Scope::Bucket(mine) => mine == bucket,
-            Scope::Keys(mine, beginning) => mine == bucket && prefix.starts_with(beginning),
+            Scope::Keys(mine, own_prefix) => mine == bucket && prefix.starts_with(own_prefix),
         }
     }
 }
@@ -96,10 +96,10 @@ impl User {
         self.has(right, |scope| scope.has(bucket, prefix))
     }
 
-    fn has(&self, right: Right, is_wide: impl Fn(&Scope) -> bool) -> bool {
-        let gives =
-            |grant: &Grant| grant.right == Right::Admin || grant.right == right && is_wide(&grant.scope);
-        !self.is_off && self.grants.iter().any(gives)
+    fn has(&self, right: Right, covers: impl Fn(&Scope) -> bool) -> bool {
+        let allows =
+            |grant: &Grant| grant.right == Right::Admin || grant.right == right && covers(&grant.scope);
+        !self.is_off && self.grants.iter().any(allows)
     }
 
     /// Returns a user's gossip entry. `None` marks the user as removed: the entry stays, so that a node that was offline does not bring the
@@ -141,8 +141,8 @@ impl User {
 /// Whether this is a valid user name. Names appear in tokens, logs and Redis ACL rules, so they must not contain spaces or anything special
 /// to a terminal or shell.
 pub fn is_user_name(name: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
-    (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain)
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 fn write_grant(w: &mut Writer, grant: &Grant) {

@@ -93,8 +93,8 @@ impl<'r> Merged<'r> {
     fn value(&self) -> Option<Bytes> {
         let mut union = Union::default();
         let parts = self.parts.iter().filter_map(|part| HyperLogLog::parse(part.live_value(0)?));
-        let mut sound: Vec<HyperLogLog> = parts.filter(|part| union.add(part).is_ok()).collect();
-        let mut result = sound.pop()?;
+        let mut valid: Vec<HyperLogLog> = parts.filter(|part| union.add(part).is_ok()).collect();
+        let mut result = valid.pop()?;
         result.include(&union).ok()?;
         Some(result.into_bytes())
     }
@@ -146,7 +146,7 @@ pub(crate) fn expires_ms(record: &Record) -> Option<Expiry> {
 
 /// Prepares a record for clients: its latest sibling gets the union, and all histories are removed. The dots are unchanged, and so are the
 /// record's tag and context. The result must not be stored.
-pub(crate) fn show(record: &mut Record) {
+pub(crate) fn resolve(record: &mut Record) {
     if !has_additions(record) {
         return;
     }
@@ -160,7 +160,7 @@ pub(crate) fn show(record: &mut Record) {
         // After concurrent EXPIREs several siblings have the latest stamp, and any of them may win.
         if let Some((value, expiry)) = merged.as_ref().filter(|_| Some(sibling.stamp) == last) {
             sibling.set_content(Content::Value(value.clone()));
-            sibling.live_until(*expiry);
+            sibling.set_expiry(*expiry);
         }
     });
 }

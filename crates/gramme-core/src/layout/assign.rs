@@ -10,51 +10,58 @@
 //! share, rounded down or up. A unit that stays on an existing replica costs nothing.
 
 use super::flow::Network;
-use super::placement::{fair_shares, members_by_zone, whole_bounds, zone_numbers};
+use super::placement::{fair_shares, integer_bounds, members_by_zone, zone_numbers};
 use super::{Member, rendezvous};
 use crate::limits::{N_MAX, PARTITIONS_MAX};
 use alloc::vec::Vec;
 
 /// The present homes of one partition, as indices into the future members.
 #[derive(Clone, Default)]
-pub(super) struct Before {
+pub(super) struct CurrentHomes {
     /// The homes that remain members.
     pub(super) stay: Vec<u16>,
     /// The new members that an administrator has named as replacements of leaving homes.
-    pub(super) heirs: Vec<u16>,
+    pub(super) replacements: Vec<u16>,
 }
 
 /// Returns the `n` future homes of each partition, not yet in order of slots.
-pub(super) fn assign(members: &[Member], n: usize, before: &[Before]) -> Vec<Vec<u16>> {
-    let q = before.len();
+pub(super) fn assign(members: &[Member], n: usize, current: &[CurrentHomes]) -> Vec<Vec<u16>> {
+    let q = current.len();
     let zone_of = zone_numbers(members);
     let fair = fair_shares(members, &zone_of, n, q);
     let mut net = Network::new(SINK + 1);
     let member_nodes: Vec<usize> = members.iter().map(|_| net.node()).collect();
-    let shape = Shape { members, n, zones: members_by_zone(&zone_of), zone_of, member_nodes };
-    let choices: Vec<Vec<Choice>> = before
+    let topology = Topology { members, n, zones: members_by_zone(&zone_of), zone_of, member_nodes };
+    let choices: Vec<Vec<Choice>> = current
         .iter()
         .enumerate()
-        .map(|(partition, before)| shape.partition(&mut net, partition, before))
+        .map(|(partition, current)| topology.partition(&mut net, partition, current))
         .collect();
-    let mut owed = Vec::with_capacity(members.len());
-    for (&node, &fair) in shape.member_nodes.iter().zip(&fair) {
-        let (least, most) = whole_bounds(fair);
-        owed.push((net.edge(node, SINK, least, FREE), least));
+    let mut minimums = Vec::with_capacity(members.len());
+    for (&node, &fair) in topology.member_nodes.iter().zip(&fair) {
+        let (least, most) = integer_bounds(fair);
+        minimums.push((net.edge(node, SINK, least, FREE), least));
         net.edge(node, SINK, most - least, UNFAIR);
     }
     assert_eq!(net.send(SOURCE, SINK), n * q, "fair shares always split into partitions");
-    assert!(owed.into_iter().all(|(edge, least)| net.on(edge) == least), "everybody gets its fair share");
-    let taken = |choices: Vec<Choice>| {
-        choices.into_iter().filter(|choice| net.on(choice.edge) > 0).map(|choice| choice.member).collect()
+    assert!(
+        minimums.into_iter().all(|(edge, least)| net.flow_on(edge) == least),
+        "everybody gets its fair share"
+    );
+    let chosen = |choices: Vec<Choice>| {
+        choices
+            .into_iter()
+            .filter(|choice| net.flow_on(choice.edge) > 0)
+            .map(|choice| choice.member)
+            .collect()
     };
-    choices.into_iter().map(taken).collect()
+    choices.into_iter().map(chosen).collect()
 }
 
 /// Spreads the moves evenly over the partitions, without adding any. If a partition would change more homes than the
 /// average, it keeps one of them instead of a new member. Another partition, which would have kept that home, gets the
 /// new member.
-pub(super) fn level(members: &[Member], n: usize, before: &[Before], wanted: &mut [Vec<u16>]) {
+pub(super) fn spread_moves(members: &[Member], n: usize, current: &[CurrentHomes], wanted: &mut [Vec<u16>]) {
     let zone_of = zone_numbers(members);
     let every_zone = zone_of.iter().max().map_or(0, |most| most + 1) < n;
     let fits = |homes: &[u16], out: u16, new: u16| {
@@ -63,41 +70,47 @@ pub(super) fn level(members: &[Member], n: usize, before: &[Before], wanted: &mu
         !homes.contains(&new) && (from == to || others_in(if every_zone { from } else { to }) == every_zone)
     };
     let q = wanted.len();
-    let mut changes: Vec<usize> = (0..q).map(|p| changed(&before[p], &wanted[p])).collect();
+    let mut changes: Vec<usize> = (0..q).map(|p| changed(&current[p], &wanted[p])).collect();
     let fewest = changes.iter().sum::<usize>().div_ceil(q);
-    for many in 0..q {
-        while changes[many] > fewest {
-            let returns = || before[many].stay.iter().copied().filter(|home| !wanted[many].contains(home));
+    for busy in 0..q {
+        while changes[busy] > fewest {
+            let returns = || current[busy].stay.iter().copied().filter(|home| !wanted[busy].contains(home));
             let leaves = || {
-                let new =
-                    |home: &u16| !before[many].stay.contains(home) && !before[many].heirs.contains(home);
-                wanted[many].iter().copied().filter(new)
+                let new = |home: &u16| {
+                    !current[busy].stay.contains(home) && !current[busy].replacements.contains(home)
+                };
+                wanted[busy].iter().copied().filter(new)
             };
-            let exchange =
-                (1..q).map(|step| (many + step) % q).filter(|&few| changes[few] < fewest).find_map(|few| {
-                    let stays = |home: &u16| before[few].stay.contains(home) && wanted[few].contains(home);
-                    let known = |new: &u16| before[few].stay.contains(new) || before[few].heirs.contains(new);
+            let exchange = (1..q)
+                .map(|step| (busy + step) % q)
+                .filter(|&light| changes[light] < fewest)
+                .find_map(|light| {
+                    let stays =
+                        |home: &u16| current[light].stay.contains(home) && wanted[light].contains(home);
+                    let known = |new: &u16| {
+                        current[light].stay.contains(new) || current[light].replacements.contains(new)
+                    };
                     returns().filter(stays).find_map(|home| {
                         let new = leaves()
                             .filter(|new| !known(new))
-                            .find(|&new| fits(&wanted[many], new, home) && fits(&wanted[few], home, new))?;
-                        Some((few, home, new))
+                            .find(|&new| fits(&wanted[busy], new, home) && fits(&wanted[light], home, new))?;
+                        Some((light, home, new))
                     })
                 });
-            let Some((few, home, new)) = exchange else { break };
-            for (partition, out, into) in [(many, new, home), (few, home, new)] {
+            let Some((light, home, new)) = exchange else { break };
+            for (partition, out, into) in [(busy, new, home), (light, home, new)] {
                 let place = wanted[partition].iter().position(|&at| at == out);
                 wanted[partition][place.expect("it was found there")] = into;
             }
-            changes[many] -= 1;
-            changes[few] += 1;
+            changes[busy] -= 1;
+            changes[light] += 1;
         }
     }
 }
 
 /// Returns how many of a partition's future homes do not hold it yet.
-fn changed(before: &Before, wanted: &[u16]) -> usize {
-    wanted.iter().filter(|home| !before.stay.contains(home)).count()
+fn changed(current: &CurrentHomes, wanted: &[u16]) -> usize {
+    wanted.iter().filter(|home| !current.stay.contains(home)).count()
 }
 
 /// A member that may become a home of a partition. It becomes one if the flow sends a unit over this edge.
@@ -106,7 +119,7 @@ struct Choice {
     edge: usize,
 }
 
-struct Shape<'a> {
+struct Topology<'a> {
     members: &'a [Member],
     n: usize,
     zone_of: Vec<usize>,
@@ -114,16 +127,16 @@ struct Shape<'a> {
     member_nodes: Vec<usize>,
 }
 
-impl Shape<'_> {
+impl Topology<'_> {
     /// Adds a partition to the network. The edges to its present homes come first, and edges of equal cost are in
     /// rendezvous order. So a joining member takes slots from all others evenly, and a leaving one gives them to all
     /// others evenly (the paper, 4.2).
-    fn partition(&self, net: &mut Network, partition: usize, before: &Before) -> Vec<Choice> {
+    fn partition(&self, net: &mut Network, partition: usize, current: &CurrentHomes) -> Vec<Choice> {
         let at = net.node();
         net.edge(SOURCE, at, self.n, FREE);
         let cost = |member: u16| match () {
-            () if before.stay.contains(&member) => FREE,
-            () if before.heirs.contains(&member) => MOVE,
+            () if current.stay.contains(&member) => FREE,
+            () if current.replacements.contains(&member) => MOVE,
             () => MOVE + ELSEWHERE,
         };
         let mut order: Vec<(i64, u64, u16)> = (0..self.members.len() as u16)

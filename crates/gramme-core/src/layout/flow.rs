@@ -19,7 +19,7 @@ pub(super) struct Network {
 
 struct Edge {
     to: u32,
-    room: u32,
+    capacity: u32,
     cost: i64,
 }
 
@@ -35,25 +35,25 @@ impl Network {
     }
 
     /// Adds an edge and returns its number. Each unit on it costs `cost`, 0 or more.
-    pub(super) fn edge(&mut self, from: usize, to: usize, room: usize, cost: i64) -> usize {
+    pub(super) fn edge(&mut self, from: usize, to: usize, capacity: usize, cost: i64) -> usize {
         assert!(cost >= 0, "costs are not negative");
-        self.edges.push(Edge { to: to as u32, room: room as u32, cost });
-        self.edges.push(Edge { to: from as u32, room: 0, cost: -cost });
+        self.edges.push(Edge { to: to as u32, capacity: capacity as u32, cost });
+        self.edges.push(Edge { to: from as u32, capacity: 0, cost: -cost });
         self.edges.len() - 2
     }
 
-    pub(super) fn on(&self, edge: usize) -> usize {
-        self.edges[edge ^ 1].room as usize
+    pub(super) fn flow_on(&self, edge: usize) -> usize {
+        self.edges[edge ^ 1].capacity as usize
     }
 
     /// Sends the maximum flow at the least cost, and returns its size.
     pub(super) fn send(&mut self, source: usize, sink: usize) -> usize {
-        let ways = Ways::of(self);
-        let mut height = alloc::vec![0i64; self.nodes];
+        let adjacency = Adjacency::new(self);
+        let mut potential = alloc::vec![0i64; self.nodes];
         let mut sent = 0;
-        while self.raise(&ways, &mut height, source, sink) {
-            while let Some(levels) = self.levels(&ways, &height, source, sink) {
-                sent += self.fill(&ways, &height, levels, source, sink);
+        while self.update_potentials(&adjacency, &mut potential, source, sink) {
+            while let Some(levels) = self.levels(&adjacency, &potential, source, sink) {
+                sent += self.blocking_flow(&adjacency, &potential, levels, source, sink);
             }
         }
         sent
@@ -61,48 +61,60 @@ impl Network {
 
     /// Adds each node's distance from the source to its potential. Afterwards the potential rises along every unsaturated edge by at most
     /// the edge's cost, and along shortest paths by exactly that cost. Returns `false` if no path leads to the sink.
-    fn raise(&self, ways: &Ways, height: &mut [i64], source: usize, sink: usize) -> bool {
+    fn update_potentials(
+        &self,
+        adjacency: &Adjacency,
+        potential: &mut [i64],
+        source: usize,
+        sink: usize,
+    ) -> bool {
         let mut distance = alloc::vec![i64::MAX; self.nodes];
         let mut heap = BinaryHeap::new();
         distance[source] = 0;
         heap.push(Reverse((0i64, source)));
-        while let Some(Reverse((far, at))) = heap.pop() {
-            if far > distance[at] {
+        while let Some(Reverse((dist, at))) = heap.pop() {
+            if dist > distance[at] {
                 continue;
             }
             if at == sink {
                 break;
             }
-            for &way in ways.from(at) {
-                let edge = &self.edges[way as usize];
+            for &edge_id in adjacency.from(at) {
+                let edge = &self.edges[edge_id as usize];
                 let to = edge.to as usize;
-                if edge.room == 0 {
+                if edge.capacity == 0 {
                     continue;
                 }
-                let reached = far + edge.cost + height[at] - height[to];
+                let reached = dist + edge.cost + potential[at] - potential[to];
                 if reached < distance[to] {
                     distance[to] = reached;
                     heap.push(Reverse((reached, to)));
                 }
             }
         }
-        let most = distance[sink];
-        if most == i64::MAX {
+        let to_sink = distance[sink];
+        if to_sink == i64::MAX {
             return false;
         }
-        for (height, distance) in height.iter_mut().zip(distance) {
-            *height += distance.min(most);
+        for (potential, distance) in potential.iter_mut().zip(distance) {
+            *potential += distance.min(to_sink);
         }
         true
     }
 
-    fn is_shortest(&self, height: &[i64], from: usize, edge: &Edge) -> bool {
-        edge.room > 0 && edge.cost + height[from] == height[edge.to as usize]
+    fn is_shortest(&self, potential: &[i64], from: usize, edge: &Edge) -> bool {
+        edge.capacity > 0 && edge.cost + potential[from] == potential[edge.to as usize]
     }
 
     /// Returns the number of edges from the source to each node, over edges of shortest paths alone, or `None` if these
     /// do not reach the sink.
-    fn levels(&self, ways: &Ways, height: &[i64], source: usize, sink: usize) -> Option<Vec<u32>> {
+    fn levels(
+        &self,
+        adjacency: &Adjacency,
+        potential: &[i64],
+        source: usize,
+        sink: usize,
+    ) -> Option<Vec<u32>> {
         let mut levels = alloc::vec![UNREACHED; self.nodes];
         let mut next = VecDeque::from([source]);
         levels[source] = 0;
@@ -110,9 +122,9 @@ impl Network {
             if levels[at] >= levels[sink] {
                 break;
             }
-            for &way in ways.from(at) {
-                let edge = &self.edges[way as usize];
-                if self.is_shortest(height, at, edge) && levels[edge.to as usize] == UNREACHED {
+            for &edge_id in adjacency.from(at) {
+                let edge = &self.edges[edge_id as usize];
+                if self.is_shortest(potential, at, edge) && levels[edge.to as usize] == UNREACHED {
                     levels[edge.to as usize] = levels[at] + 1;
                     next.push_back(edge.to as usize);
                 }
@@ -122,10 +134,10 @@ impl Network {
     }
 
     /// Sends a blocking flow: augments along paths of the level graph until each has a saturated edge. Returns how much it sent.
-    fn fill(
+    fn blocking_flow(
         &mut self,
-        ways: &Ways,
-        height: &[i64],
+        adjacency: &Adjacency,
+        potential: &[i64],
         mut levels: Vec<u32>,
         source: usize,
         sink: usize,
@@ -134,60 +146,60 @@ impl Network {
         let (mut path, mut at, mut sent): (Vec<usize>, usize, usize) = (Vec::new(), source, 0);
         loop {
             if at == sink {
-                let room = path.iter().map(|&way| self.edges[way].room).min().unwrap_or(0);
-                for &way in &path {
-                    self.edges[way].room -= room;
-                    self.edges[way ^ 1].room += room;
+                let bottleneck = path.iter().map(|&edge_id| self.edges[edge_id].capacity).min().unwrap_or(0);
+                for &edge_id in &path {
+                    self.edges[edge_id].capacity -= bottleneck;
+                    self.edges[edge_id ^ 1].capacity += bottleneck;
                 }
-                sent += room as usize;
-                let full = path.iter().position(|&way| self.edges[way].room == 0).unwrap_or(0);
+                sent += bottleneck as usize;
+                let full = path.iter().position(|&edge_id| self.edges[edge_id].capacity == 0).unwrap_or(0);
                 at = self.edges[path[full] ^ 1].to as usize;
                 path.truncate(full);
             }
-            let onward = ways.from(at)[tried[at]..].iter().position(|&way| {
-                let edge = &self.edges[way as usize];
-                self.is_shortest(height, at, edge) && levels[edge.to as usize] == levels[at] + 1
+            let onward = adjacency.from(at)[tried[at]..].iter().position(|&edge_id| {
+                let edge = &self.edges[edge_id as usize];
+                self.is_shortest(potential, at, edge) && levels[edge.to as usize] == levels[at] + 1
             });
             if let Some(skipped) = onward {
                 tried[at] += skipped;
-                let way = ways.from(at)[tried[at]] as usize;
-                path.push(way);
-                at = self.edges[way].to as usize;
+                let edge_id = adjacency.from(at)[tried[at]] as usize;
+                path.push(edge_id);
+                at = self.edges[edge_id].to as usize;
                 continue;
             }
             levels[at] = UNREACHED;
-            let Some(way) = path.pop() else { return sent };
-            at = self.edges[way ^ 1].to as usize;
+            let Some(edge_id) = path.pop() else { return sent };
+            at = self.edges[edge_id ^ 1].to as usize;
         }
     }
 }
 
 /// For each node, its outgoing edges (including reverse edges) in the order in which they were added.
-struct Ways {
+struct Adjacency {
     starts: Vec<usize>,
-    ways: Vec<u32>,
+    edge_ids: Vec<u32>,
 }
 
-impl Ways {
-    fn of(network: &Network) -> Ways {
-        let from = |way: usize| network.edges[way ^ 1].to as usize;
+impl Adjacency {
+    fn new(network: &Network) -> Adjacency {
+        let from = |edge_id: usize| network.edges[edge_id ^ 1].to as usize;
         let mut starts = alloc::vec![0usize; network.nodes + 1];
-        for way in 0..network.edges.len() {
-            starts[from(way) + 1] += 1;
+        for edge_id in 0..network.edges.len() {
+            starts[from(edge_id) + 1] += 1;
         }
         for node in 0..network.nodes {
             starts[node + 1] += starts[node];
         }
-        let (mut next, mut ways) = (starts.clone(), alloc::vec![0u32; network.edges.len()]);
-        for way in 0..network.edges.len() {
-            ways[next[from(way)]] = way as u32;
-            next[from(way)] += 1;
+        let (mut next, mut edge_ids) = (starts.clone(), alloc::vec![0u32; network.edges.len()]);
+        for edge_id in 0..network.edges.len() {
+            edge_ids[next[from(edge_id)]] = edge_id as u32;
+            next[from(edge_id)] += 1;
         }
-        Ways { starts, ways }
+        Adjacency { starts, edge_ids }
     }
 
     fn from(&self, node: usize) -> &[u32] {
-        &self.ways[self.starts[node]..self.starts[node + 1]]
+        &self.edge_ids[self.starts[node]..self.starts[node + 1]]
     }
 }
 
@@ -211,10 +223,10 @@ mod tests {
             net.edge(b, sink, 2, 1),
         ];
         assert_eq!(net.send(source, sink), 3);
-        assert_eq!(edges.map(|edge| net.on(edge)), [2, 1, 1, 1, 2]);
+        assert_eq!(edges.map(|edge| net.flow_on(edge)), [2, 1, 1, 1, 2]);
         let mut narrow = Network::new(3);
         narrow.edge(0, 1, 5, 0);
         let out = narrow.edge(1, 2, 2, 9);
-        assert_eq!((narrow.send(0, 2), narrow.on(out)), (2, 2));
+        assert_eq!((narrow.send(0, 2), narrow.flow_on(out)), (2, 2));
     }
 }

@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 /// or more, in order of id; `n` and `partitions` are at least 1.
 pub(super) fn place(members: &[Member], n: usize, partitions: usize) -> Vec<u16> {
     let zone_of = zone_numbers(members);
-    let first = weighted_round(members, partitions);
+    let first = weighted_round_robin(members, partitions);
     let mut left = shares(members, &zone_of, n, partitions);
     let mut slots = Vec::with_capacity(n * partitions);
     for partition in 0..partitions {
@@ -56,7 +56,8 @@ fn choose(
         let (zone, before) = (zone_of[member], zones[zone_of[member]]);
         zones[zone].taken += 1;
         zones[zone].urgent -= usize::from(left[member] == rest);
-        if zones[zone].owed() <= zones[zone].most && zones.iter().map(Zone::owed).sum::<usize>() <= n {
+        if zones[zone].required() <= zones[zone].most && zones.iter().map(Zone::required).sum::<usize>() <= n
+        {
             homes.push(member);
         } else {
             zones[zone] = before;
@@ -81,17 +82,17 @@ impl Zone {
     fn all(zone_of: &[usize], left: &[usize], rest: usize, n: usize) -> Vec<Zone> {
         let zones = members_by_zone(zone_of);
         let in_every_zone = zones.len() < n;
-        let of = |zone: &Vec<usize>| {
+        let bounds = |zone: &Vec<usize>| {
             let total: usize = zone.iter().map(|&m| left[m]).sum();
             let urgent = zone.iter().filter(|&&m| left[m] == rest).count();
             let least = usize::from(in_every_zone || total == rest);
             let most = if in_every_zone { total + 1 - rest } else { 1 };
             Zone { taken: 0, urgent, least, most }
         };
-        zones.iter().map(of).collect()
+        zones.iter().map(bounds).collect()
     }
 
-    fn owed(&self) -> usize {
+    fn required(&self) -> usize {
         (self.taken + self.urgent).max(self.least)
     }
 }
@@ -107,10 +108,10 @@ pub(super) fn zone_numbers(members: &[Member]) -> Vec<usize> {
 
 /// Returns the member with which the walk of each partition begins. Each member occurs in proportion to its weight,
 /// spread over the ring as evenly as possible, beginning in order of id.
-fn weighted_round(members: &[Member], turns: usize) -> Vec<usize> {
+fn weighted_round_robin(members: &[Member], count: usize) -> Vec<usize> {
     let total: i64 = members.iter().map(|m| i64::from(m.weight)).sum();
     let mut credit: Vec<i64> = alloc::vec![0; members.len()];
-    (0..turns)
+    (0..count)
         .map(|_| {
             for (c, m) in credit.iter_mut().zip(members) {
                 *c += i64::from(m.weight);
@@ -150,7 +151,7 @@ pub(super) fn fair_shares(members: &[Member], zone_of: &[usize], n: usize, parti
 }
 
 /// Returns a share's floor and ceiling. They are equal if the share is an integer, apart from rounding errors.
-pub(super) fn whole_bounds(share: Fixed) -> (usize, usize) {
+pub(super) fn integer_bounds(share: Fixed) -> (usize, usize) {
     (
         ((share + ROUNDING) >> FRACTION_BITS) as usize,
         ((share + fixed(1) - 1 - ROUNDING) >> FRACTION_BITS) as usize,
@@ -168,9 +169,9 @@ pub(super) fn members_by_zone(zone_of: &[usize]) -> Vec<Vec<usize>> {
 /// Returns the fair shares if there are enough zones: each takes at most one copy of a partition, and divides its
 /// copies among its members by weight.
 fn fair_in_distinct_zones(weights: &[u64], zones: &[Vec<usize>], n: usize, q: usize) -> Vec<Fixed> {
-    let of_zone: Vec<u64> = zones.iter().map(|ms| ms.iter().map(|&m| weights[m]).sum()).collect();
+    let zone_weights: Vec<u64> = zones.iter().map(|ms| ms.iter().map(|&m| weights[m]).sum()).collect();
     let mut fair = alloc::vec![0; weights.len()];
-    for ((ms, zone_fair), of_zone) in zones.iter().zip(fill(&of_zone, q, n * q)).zip(of_zone) {
+    for ((ms, zone_fair), of_zone) in zones.iter().zip(fill(&zone_weights, q, n * q)).zip(zone_weights) {
         for &m in ms {
             fair[m] = portion(zone_fair, weights[m], of_zone);
         }
@@ -186,17 +187,17 @@ fn fair_in_every_zone(weights: &[u64], zones: &[Vec<usize>], n: usize, q: usize)
     let mut rest: Vec<&Vec<usize>> = zones.iter().collect();
     loop {
         let members: Vec<usize> = rest.iter().copied().flatten().copied().collect();
-        let of_members: Vec<u64> = members.iter().map(|&m| weights[m]).collect();
+        let member_weights: Vec<u64> = members.iter().map(|&m| weights[m]).collect();
         let copies = n - (zones.len() - rest.len());
-        for (&m, share) in members.iter().zip(fill(&of_members, q, copies * q)) {
+        for (&m, share) in members.iter().zip(fill(&member_weights, q, copies * q)) {
             fair[m] = share;
         }
-        let poor = rest.iter().position(|ms| ms.iter().map(|&m| fair[m]).sum::<Fixed>() < fixed(q));
-        let Some(poor) = poor else { return fair };
-        let zone = rest.remove(poor);
-        let of_zone = zone.iter().map(|&m| weights[m]).sum();
+        let underfilled = rest.iter().position(|ms| ms.iter().map(|&m| fair[m]).sum::<Fixed>() < fixed(q));
+        let Some(underfilled) = underfilled else { return fair };
+        let zone = rest.remove(underfilled);
+        let zone_weight = zone.iter().map(|&m| weights[m]).sum();
         for &m in zone {
-            fair[m] = portion(fixed(q), weights[m], of_zone);
+            fair[m] = portion(fixed(q), weights[m], zone_weight);
         }
     }
 }
@@ -223,14 +224,14 @@ fn fill(weights: &[u64], cap: usize, total: usize) -> Vec<Fixed> {
 
 /// Returns integers that sum to `total`: each share rounded down, or up where the fraction is greatest.
 fn round(fair: &[Fixed], total: usize) -> Vec<usize> {
-    let mut whole: Vec<usize> = fair.iter().map(|share| (share >> FRACTION_BITS) as usize).collect();
+    let mut rounded: Vec<usize> = fair.iter().map(|share| (share >> FRACTION_BITS) as usize).collect();
     let mut by_fraction: Vec<usize> = (0..fair.len()).collect();
     by_fraction.sort_by_key(|&at| (core::cmp::Reverse(fair[at] & (fixed(1) - 1)), at));
-    let missing = total.saturating_sub(whole.iter().sum());
+    let missing = total.saturating_sub(rounded.iter().sum());
     for &at in by_fraction.iter().take(missing) {
-        whole[at] += 1;
+        rounded[at] += 1;
     }
-    whole
+    rounded
 }
 
 /// A fixed-point number of slots, in units of 2^-32: precise to far less than one slot, and the same on every machine.
@@ -244,6 +245,6 @@ pub(super) fn fixed(slots: usize) -> Fixed {
     (slots as u64) << FRACTION_BITS
 }
 
-pub(super) fn portion(of: Fixed, weight: u64, total: u64) -> Fixed {
-    (u128::from(of) * u128::from(weight) / u128::from(total.max(1))) as u64
+pub(super) fn portion(amount: Fixed, weight: u64, total: u64) -> Fixed {
+    (u128::from(amount) * u128::from(weight) / u128::from(total.max(1))) as u64
 }

@@ -7,7 +7,7 @@
 //!
 //! This module does not know which nodes are up or how large a partition is: it only counts replicas.
 
-use super::assign::{Before, assign, level};
+use super::assign::{CurrentHomes, assign, spread_moves};
 use super::placement::{fair_shares, fixed, portion, zone_numbers};
 use super::staged::{BadChange, Next, Staged};
 use super::steps::steps;
@@ -114,7 +114,7 @@ pub enum BadPlan {
     Change(BadChange),
     /// An intermediate layout breaks a limit. Intermediate layouts can have more members than the first and the last,
     /// since they have both the leaving and the new members.
-    OnTheWay(BadLayout),
+    Intermediate(BadLayout),
 }
 
 impl fmt::Display for BadPlan {
@@ -122,8 +122,11 @@ impl fmt::Display for BadPlan {
         match self {
             BadPlan::Nothing => write!(f, "nothing is staged, and every share is as it should be"),
             BadPlan::Change(bad) => write!(f, "{bad}"),
-            BadPlan::OnTheWay(bad) => {
-                write!(f, "an intermediate layout of the plan is invalid: {bad}; try staging fewer changes at once")
+            BadPlan::Intermediate(bad) => {
+                write!(
+                    f,
+                    "an intermediate layout of the plan is invalid: {bad}; try staging fewer changes at once"
+                )
             }
         }
     }
@@ -133,9 +136,9 @@ impl core::error::Error for BadPlan {}
 
 /// Returns the layouts to commit, one after the other, to carry out the staged changes.
 pub fn plan(parent: &Layout, staged: &Staged) -> Result<Plan, BadPlan> {
-    let Next { members, heirs, lost } = staged.next(parent).map_err(BadPlan::Change)?;
-    let wanted = wanted(parent, &members, &heirs);
-    let versions = steps(parent, &members, &heirs, &wanted);
+    let Next { members, replacements, lost } = staged.next(parent).map_err(BadPlan::Change)?;
+    let wanted = wanted(parent, &members, &replacements);
+    let versions = steps(parent, &members, &replacements, &wanted);
     if versions.is_empty() && members == parent.members() {
         return Err(BadPlan::Nothing);
     }
@@ -157,10 +160,10 @@ pub fn plan(parent: &Layout, staged: &Staged) -> Result<Plan, BadPlan> {
                 to: step.to,
             });
         }
-        let those = members_of(last, &members, &homes);
-        let is_about = |node: &&NodeId| last.member(**node).is_some();
-        let lost = lost.iter().filter(is_about).copied().collect();
-        let next = last.next(those, &homes, lost).map_err(BadPlan::OnTheWay)?;
+        let step_members = members_of(last, &members, &homes);
+        let is_member = |node: &&NodeId| last.member(**node).is_some();
+        let lost = lost.iter().filter(is_member).copied().collect();
+        let next = last.next(step_members, &homes, lost).map_err(BadPlan::Intermediate)?;
         homes_kept.push(kept.into_iter().collect());
         chain.push(next);
     }
@@ -198,8 +201,8 @@ impl Plan {
     /// Returns how many replicas move from which member to which.
     pub fn moved(&self) -> BTreeMap<(NodeId, NodeId), usize> {
         let mut moved = BTreeMap::new();
-        for one in &self.moves {
-            *moved.entry((one.from, one.to)).or_default() += 1;
+        for step in &self.moves {
+            *moved.entry((step.from, step.to)).or_default() += 1;
         }
         moved
     }
@@ -218,7 +221,7 @@ impl Plan {
 }
 
 /// Returns the smallest number of zones that the homes of any partition are in.
-pub fn zones_at_least(layout: &Layout) -> usize {
+pub fn min_zones(layout: &Layout) -> usize {
     let zones = |p: usize| {
         let zone = |&home| layout.member(home).map(|member| member.zone.as_str());
         layout.homes(PartitionId(p as u16)).iter().map(zone).collect::<BTreeSet<_>>().len()
@@ -227,20 +230,20 @@ pub fn zones_at_least(layout: &Layout) -> usize {
 }
 
 /// Returns the homes of each partition after the plan.
-fn wanted(parent: &Layout, members: &[Member], heirs: &BTreeMap<NodeId, NodeId>) -> Vec<Vec<NodeId>> {
+fn wanted(parent: &Layout, members: &[Member], replacements: &BTreeMap<NodeId, NodeId>) -> Vec<Vec<NodeId>> {
     let index =
         |node: NodeId| members.binary_search_by_key(&node, |member| member.id).ok().map(|at| at as u16);
-    let before: Vec<Before> = (0..parent.partitions())
+    let before: Vec<CurrentHomes> = (0..parent.partitions())
         .map(|p| {
             let homes = parent.homes(PartitionId(p as u16));
-            Before {
+            CurrentHomes {
                 stay: homes.iter().filter_map(|&home| index(home)).collect(),
-                heirs: homes.iter().filter_map(|home| index(*heirs.get(home)?)).collect(),
+                replacements: homes.iter().filter_map(|home| index(*replacements.get(home)?)).collect(),
             }
         })
         .collect();
     let mut wanted = assign(members, parent.n(), &before);
-    level(members, parent.n(), &before, &mut wanted);
+    spread_moves(members, parent.n(), &before, &mut wanted);
     let id = |at: &u16| members[*at as usize].id;
     wanted.iter().map(|homes| homes.iter().map(id).collect()).collect()
 }
@@ -248,9 +251,9 @@ fn wanted(parent: &Layout, members: &[Member], heirs: &BTreeMap<NodeId, NodeId>)
 /// Returns the members of one version: those after the plan, and the leaving members that are still homes.
 fn members_of(last: &Layout, members: &[Member], homes: &[Vec<NodeId>]) -> Vec<Member> {
     let used: BTreeSet<NodeId> = homes.iter().flatten().copied().collect();
-    let goes = |member: &&Member| members.binary_search_by_key(&member.id, |m| m.id).is_err();
-    let go = last.members().iter().filter(goes).filter(|member| used.contains(&member.id));
-    members.iter().chain(go).cloned().collect()
+    let is_leaving = |member: &&Member| members.binary_search_by_key(&member.id, |m| m.id).is_err();
+    let leaving = last.members().iter().filter(is_leaving).filter(|member| used.contains(&member.id));
+    members.iter().chain(leaving).cloned().collect()
 }
 
 fn shares(parent: &Layout, last: &Layout) -> Vec<Share> {
@@ -276,11 +279,11 @@ fn warnings(layout: &Layout) -> Vec<Warning> {
         warnings.push(Warning::FewZones { zones: zones.len(), n });
     }
     for &zone in zones.iter().filter(|_| n > 1 && zones.len() > 1) {
-        let held = |p: &usize| {
+        let replicas_in_zone = |p: &usize| {
             let homes = layout.homes(PartitionId(*p as u16)).iter();
             homes.filter(|&&home| layout.member(home).is_some_and(|member| member.zone == zone)).count()
         };
-        let partitions = (0..q).filter(|p| held(p) * 2 > n).count();
+        let partitions = (0..q).filter(|p| replicas_in_zone(p) * 2 > n).count();
         if partitions > 0 {
             warnings.push(Warning::ZoneMajority { zone: zone.into(), partitions });
         }

@@ -39,7 +39,7 @@ pub enum Change {
 /// The property of a node that a change affects. For each aspect only the latest change counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Aspect {
-    Standing,
+    Membership,
     Weight,
     Zone,
 }
@@ -48,7 +48,7 @@ impl Change {
     fn aspect(&self) -> Aspect {
         match self {
             Change::Join(_) | Change::Leave | Change::Lost | Change::Replace(_) | Change::ReplaceLost(_) => {
-                Aspect::Standing
+                Aspect::Membership
             }
             Change::Weight(_) => Aspect::Weight,
             Change::Zone(_) => Aspect::Zone,
@@ -58,7 +58,7 @@ impl Change {
 
 /// A staged change, or the withdrawal of one, with when and where it was staged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct StagedChange {
     /// The change; `None` if an earlier one was withdrawn.
     pub change: Option<Change>,
     /// The hybrid time at which it was staged.
@@ -69,7 +69,7 @@ pub struct Wish {
 /// All staged changes that a node knows of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Staged {
-    wishes: BTreeMap<(NodeId, Aspect), Wish>,
+    entries: BTreeMap<(NodeId, Aspect), StagedChange>,
 }
 
 /// Why a change cannot be staged, or why staged changes cannot be planned.
@@ -80,9 +80,9 @@ pub enum BadChange {
     /// The node was removed, and a removed node never comes back.
     Removed(NodeId),
     /// The node is a member already.
-    AlreadyIn { node: NodeId, name: String },
+    AlreadyMember { node: NodeId, name: String },
     /// The node would replace itself.
-    Itself(NodeId),
+    ReplacesItself(NodeId),
     /// Fewer than N members would be left.
     TooFew {
         /// How many would be left.
@@ -91,7 +91,7 @@ pub enum BadChange {
         n: usize,
     },
     /// Two staged changes bring in the same new member: a join and a replacement, or two replacements.
-    ComesTwice { name: String },
+    JoinsTwice { name: String },
     /// The weight is 0.
     NoWeight(NodeId),
     /// A name or an address is empty, or a text is longer than [`MEMBER_TEXT_BYTES_MAX`].
@@ -116,25 +116,28 @@ impl fmt::Display for BadChange {
                 f,
                 "node {node} was removed from this cluster and cannot come back: give it an empty data directory and a new node.id, and start it with --join again"
             ),
-            BadChange::AlreadyIn { node, name } => {
+            BadChange::AlreadyMember { node, name } => {
                 write!(f, "node {node} is a member of this cluster already, as {name}")
             }
-            BadChange::Itself(node) => {
+            BadChange::ReplacesItself(node) => {
                 write!(f, "node {node} cannot replace itself: name the new node by its own id")
             }
             BadChange::TooFew { members, n } => write!(
                 f,
                 "this would leave {members} members, and each partition has {n} copies on distinct ones: stage a join first, or replace the node"
             ),
-            BadChange::ComesTwice { name } => write!(
+            BadChange::JoinsTwice { name } => write!(
                 f,
                 "{name} is already staged to join, or to replace another node: clear the staged changes, and stage it again"
             ),
             BadChange::NoWeight(node) => {
                 write!(f, "the weight of node {node} cannot be 0: use 1 or more, or stage its leave")
             }
-            BadChange::Text(what) => {
-                write!(f, "the {what} of the new member is not valid: use 1 to {MEMBER_TEXT_BYTES_MAX} bytes")
+            BadChange::Text(field) => {
+                write!(
+                    f,
+                    "the {field} of the new member is not valid: use 1 to {MEMBER_TEXT_BYTES_MAX} bytes"
+                )
             }
             BadChange::OtherId(node) => write!(f, "a join of node {node} must name that node's own id"),
             BadChange::Late(node) => write!(
@@ -156,7 +159,7 @@ impl core::error::Error for BadChange {}
 pub(super) struct Next {
     /// The members in order of id.
     pub(super) members: Vec<Member>,
-    pub(super) heirs: BTreeMap<NodeId, NodeId>,
+    pub(super) replacements: BTreeMap<NodeId, NodeId>,
     /// The leaving members that are lost for good. No other node waits for them.
     pub(super) lost: BTreeSet<NodeId>,
 }
@@ -178,29 +181,31 @@ impl Staged {
         author: NodeId,
     ) -> Result<(), BadChange> {
         check_alone(layout, node, &change)?;
-        let mut with = self.clone();
+        let mut updated = self.clone();
         if let Change::Replace(new) | Change::ReplaceLost(new) = &change
-            && self.open(layout).any(|(node, open, _)| node == new.id && matches!(open, Change::Join(_)))
+            && self
+                .pending(layout)
+                .any(|(node, pending, _)| node == new.id && matches!(pending, Change::Join(_)))
         {
-            with.put(new.id, Aspect::Standing, Wish { change: None, stamp, author })?;
+            updated.put(new.id, Aspect::Membership, StagedChange { change: None, stamp, author })?;
         }
-        with.put(node, change.aspect(), Wish { change: Some(change), stamp, author })?;
-        if let (Err(refused), Ok(_)) = (with.next(layout), self.next(layout)) {
+        updated.put(node, change.aspect(), StagedChange { change: Some(change), stamp, author })?;
+        if let (Err(refused), Ok(_)) = (updated.next(layout), self.next(layout)) {
             return Err(refused);
         }
-        *self = with;
+        *self = updated;
         Ok(())
     }
 
     /// Withdraws all pending changes, or nothing if some of them are later than `stamp`.
     pub fn clear(&mut self, layout: &Layout, stamp: Stamp, author: NodeId) -> Result<(), BadChange> {
-        let late = self.open(layout).find(|(_, _, wish)| (wish.stamp, wish.author) >= (stamp, author));
+        let late = self.pending(layout).find(|(_, _, entry)| (entry.stamp, entry.author) >= (stamp, author));
         if let Some((node, ..)) = late {
             return Err(BadChange::Late(node));
         }
-        for ((node, _), wish) in &mut self.wishes {
-            if wish.change.as_ref().is_some_and(|change| !is_done(layout, *node, change)) {
-                *wish = Wish { change: None, stamp, author };
+        for ((node, _), entry) in &mut self.entries {
+            if entry.change.as_ref().is_some_and(|change| !is_done(layout, *node, change)) {
+                *entry = StagedChange { change: None, stamp, author };
             }
         }
         Ok(())
@@ -209,66 +214,69 @@ impl Staged {
     /// Merges another node's staged changes, and returns whether any was new. A set of [`STAGED_MAX`] changes accepts no more;
     /// [`Staged::forget`] keeps the set smaller than that.
     pub fn merge(&mut self, other: &Staged) -> bool {
-        let mut news = false;
-        for (&(node, aspect), wish) in &other.wishes {
-            news |= self.put(node, aspect, wish.clone()).is_ok();
+        let mut changed = false;
+        for (&(node, aspect), entry) in &other.entries {
+            changed |= self.put(node, aspect, entry.clone()).is_ok();
         }
-        news
+        changed
     }
 
     /// Splits the set into gossip entries: one single-change set each, under a key made of its node and aspect.
     pub fn singles(&self) -> impl Iterator<Item = (Vec<u8>, Staged)> {
-        self.wishes.iter().map(|(&(node, aspect), wish)| {
+        self.entries.iter().map(|(&(node, aspect), entry)| {
             let mut w = Writer::new();
             w.u64(node.0);
             w.u8(aspect as u8);
-            (w.into_vec(), Staged { wishes: BTreeMap::from([((node, aspect), wish.clone())]) })
+            (w.into_vec(), Staged { entries: BTreeMap::from([((node, aspect), entry.clone())]) })
         })
     }
 
     /// Returns the stamp and author of the set's change, if it has exactly one.
     pub fn single(&self) -> Option<(Stamp, NodeId)> {
-        match self.wishes.len() {
-            1 => self.wishes.values().next().map(|wish| (wish.stamp, wish.author)),
+        match self.entries.len() {
+            1 => self.entries.values().next().map(|entry| (entry.stamp, entry.author)),
             _ => None,
         }
     }
 
     /// Drops the changes to removed nodes, which no layout can carry out any more.
     pub fn forget(&mut self, layout: &Layout) {
-        self.wishes.retain(|(node, _), _| !layout.removed().contains(node));
+        self.entries.retain(|(node, _), _| !layout.removed().contains(node));
     }
 
     /// Returns the staged changes that the layout has not yet carried out, in order of node.
-    pub fn open<'a>(&'a self, layout: &'a Layout) -> impl Iterator<Item = (NodeId, &'a Change, &'a Wish)> {
-        self.wishes.iter().filter_map(|((node, _), wish)| {
-            let change = wish.change.as_ref()?;
-            (!is_done(layout, *node, change)).then_some((*node, change, wish))
+    pub fn pending<'a>(
+        &'a self,
+        layout: &'a Layout,
+    ) -> impl Iterator<Item = (NodeId, &'a Change, &'a StagedChange)> {
+        self.entries.iter().filter_map(|((node, _), entry)| {
+            let change = entry.change.as_ref()?;
+            (!is_done(layout, *node, change)).then_some((*node, change, entry))
         })
     }
 
     /// Returns the greatest stamp in the set. The next change must be staged with a later one.
     pub fn latest(&self) -> Stamp {
-        self.wishes.values().map(|wish| wish.stamp).max().unwrap_or_default()
+        self.entries.values().map(|entry| entry.stamp).max().unwrap_or_default()
     }
 
     /// Returns the members of the next layout after all staged changes.
     pub(super) fn next(&self, layout: &Layout) -> Result<Next, BadChange> {
         let mut members: BTreeMap<NodeId, Member> =
             layout.members().iter().map(|member| (member.id, member.clone())).collect();
-        let (mut heirs, mut lost) = (BTreeMap::new(), BTreeSet::new());
-        let mut twice = None;
-        for (node, change, _) in self.open(layout) {
+        let (mut replacements, mut lost) = (BTreeMap::new(), BTreeSet::new());
+        let mut duplicate = None;
+        for (node, change, _) in self.pending(layout) {
             match change {
                 Change::Join(new) => {
-                    may_join(layout, new)?;
-                    twice = twice.or(members.insert(node, new.clone()));
+                    check_join(layout, new)?;
+                    duplicate = duplicate.or(members.insert(node, new.clone()));
                 }
                 Change::Replace(new) | Change::ReplaceLost(new) => {
-                    may_join(layout, new)?;
+                    check_join(layout, new)?;
                     members.remove(&node).ok_or(BadChange::Unknown(node))?;
-                    twice = twice.or(members.insert(new.id, new.clone()));
-                    heirs.insert(node, new.id);
+                    duplicate = duplicate.or(members.insert(new.id, new.clone()));
+                    replacements.insert(node, new.id);
                 }
                 Change::Leave | Change::Lost => {
                     members.remove(&node).ok_or(BadChange::Unknown(node))?;
@@ -279,31 +287,33 @@ impl Staged {
                 lost.insert(node);
             }
         }
-        if let Some(member) = twice {
-            return Err(BadChange::ComesTwice { name: member.name });
+        if let Some(member) = duplicate {
+            return Err(BadChange::JoinsTwice { name: member.name });
         }
-        for (node, change, _) in self.open(layout) {
-            let goes = layout.member(node).is_some();
+        for (node, change, _) in self.pending(layout) {
+            let is_leaving = layout.member(node).is_some();
             match (change, members.get_mut(&node)) {
                 (Change::Weight(weight), Some(member)) => member.weight = *weight,
                 (Change::Zone(zone), Some(member)) => member.zone = zone.clone(),
-                (Change::Weight(_) | Change::Zone(_), None) if !goes => return Err(BadChange::Unknown(node)),
+                (Change::Weight(_) | Change::Zone(_), None) if !is_leaving => {
+                    return Err(BadChange::Unknown(node));
+                }
                 _ => {}
             }
         }
         let members: Vec<Member> = members.into_values().collect();
         check_together(layout, &members)?;
-        Ok(Next { members, heirs, lost })
+        Ok(Next { members, replacements, lost })
     }
 
     /// Adds a change if it is later than the known one for the same node and aspect.
-    fn put(&mut self, node: NodeId, aspect: Aspect, wish: Wish) -> Result<(), BadChange> {
-        match self.wishes.get(&(node, aspect)) {
-            Some(stands) if rank(stands) >= rank(&wish) => return Err(BadChange::Late(node)),
-            None if self.wishes.len() >= STAGED_MAX => return Err(BadChange::Full),
+    fn put(&mut self, node: NodeId, aspect: Aspect, entry: StagedChange) -> Result<(), BadChange> {
+        match self.entries.get(&(node, aspect)) {
+            Some(current) if rank(current) >= rank(&entry) => return Err(BadChange::Late(node)),
+            None if self.entries.len() >= STAGED_MAX => return Err(BadChange::Full),
             _ => {}
         }
-        self.wishes.insert((node, aspect), wish);
+        self.entries.insert((node, aspect), entry);
         Ok(())
     }
 
@@ -311,15 +321,15 @@ impl Staged {
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
         w.u8(STAGED_FORMAT);
-        w.varint(self.wishes.len() as u64);
-        for ((node, aspect), wish) in &self.wishes {
+        w.varint(self.entries.len() as u64);
+        for ((node, aspect), entry) in &self.entries {
             w.u64(node.0);
-            w.u64(wish.stamp.0);
-            w.u64(wish.author.0);
-            match &wish.change {
+            w.u64(entry.stamp.0);
+            w.u64(entry.author.0);
+            match &entry.change {
                 Some(change) => write_change(&mut w, change),
                 None => w.u8(match aspect {
-                    Aspect::Standing => NO_STANDING,
+                    Aspect::Membership => NO_MEMBERSHIP,
                     Aspect::Weight => NO_WEIGHT,
                     Aspect::Zone => NO_ZONE,
                 }),
@@ -338,17 +348,17 @@ impl Staged {
             let node = NodeId(r.u64()?);
             let (stamp, author) = (Stamp(r.u64()?), NodeId(r.u64()?));
             let (aspect, change) = read_change(&mut r)?;
-            let is_about_another = match &change {
+            let has_wrong_id = match &change {
                 Some(Change::Join(new)) => new.id != node,
                 Some(Change::Replace(new) | Change::ReplaceLost(new)) => new.id == node,
                 _ => false,
             };
-            if is_about_another
-                || staged.wishes.last_key_value().is_some_and(|(last, _)| *last >= (node, aspect))
+            if has_wrong_id
+                || staged.entries.last_key_value().is_some_and(|(last, _)| *last >= (node, aspect))
             {
                 return Err(BadBytes::Malformed);
             }
-            staged.wishes.insert((node, aspect), Wish { change, stamp, author });
+            staged.entries.insert((node, aspect), StagedChange { change, stamp, author });
         }
         r.end()?;
         Ok(staged)
@@ -371,32 +381,34 @@ fn is_done(layout: &Layout, node: NodeId, change: &Change) -> bool {
 fn check_alone(layout: &Layout, node: NodeId, change: &Change) -> Result<(), BadChange> {
     match change {
         Change::Join(new) if new.id != node => Err(BadChange::OtherId(node)),
-        Change::Replace(new) | Change::ReplaceLost(new) if new.id == node => Err(BadChange::Itself(node)),
-        Change::Join(new) => may_join(layout, new),
+        Change::Replace(new) | Change::ReplaceLost(new) if new.id == node => {
+            Err(BadChange::ReplacesItself(node))
+        }
+        Change::Join(new) => check_join(layout, new),
         _ if layout.removed().contains(&node) => Err(BadChange::Removed(node)),
-        Change::Replace(new) | Change::ReplaceLost(new) => may_join(layout, new),
+        Change::Replace(new) | Change::ReplaceLost(new) => check_join(layout, new),
         Change::Weight(0) => Err(BadChange::NoWeight(node)),
         Change::Zone(zone) if zone.len() > MEMBER_TEXT_BYTES_MAX => Err(BadChange::Text("zone")),
         Change::Leave | Change::Lost | Change::Weight(_) | Change::Zone(_) => Ok(()),
     }
 }
 
-fn may_join(layout: &Layout, new: &Member) -> Result<(), BadChange> {
+fn check_join(layout: &Layout, new: &Member) -> Result<(), BadChange> {
     if layout.removed().contains(&new.id) {
         return Err(BadChange::Removed(new.id));
     }
     if let Some(member) = layout.member(new.id) {
-        return Err(BadChange::AlreadyIn { node: member.id, name: member.name.clone() });
+        return Err(BadChange::AlreadyMember { node: member.id, name: member.name.clone() });
     }
     let fits = |text: &str, least| (least..=MEMBER_TEXT_BYTES_MAX).contains(&text.len());
-    for (what, good) in [
+    for (field, is_valid) in [
         ("name", fits(&new.name, 1)),
         ("address", fits(&new.address, 1)),
         ("HTTP address", fits(&new.http, 0)),
         ("zone", fits(&new.zone, 0)),
     ] {
-        if !good {
-            return Err(BadChange::Text(what));
+        if !is_valid {
+            return Err(BadChange::Text(field));
         }
     }
     if new.weight == 0 { Err(BadChange::NoWeight(new.id)) } else { Ok(()) }
@@ -413,12 +425,12 @@ fn check_together(layout: &Layout, members: &[Member]) -> Result<(), BadChange> 
 
 /// Returns the sort key for two changes to the same node and aspect: the greater wins. It includes the change itself, so that all nodes
 /// choose the same one even if the stamps and authors are equal.
-fn rank(wish: &Wish) -> (Stamp, NodeId, Vec<u8>) {
+fn rank(entry: &StagedChange) -> (Stamp, NodeId, Vec<u8>) {
     let mut w = Writer::new();
-    if let Some(change) = &wish.change {
+    if let Some(change) = &entry.change {
         write_change(&mut w, change);
     }
-    (wish.stamp, wish.author, w.into_vec())
+    (entry.stamp, entry.author, w.into_vec())
 }
 
 fn write_change(w: &mut Writer, change: &Change) {
@@ -452,7 +464,7 @@ fn read_change(r: &mut Reader<'_>) -> Result<(Aspect, Option<Change>), BadBytes>
         REPLACE_LOST => Change::ReplaceLost(read_member(r)?),
         WEIGHT => Change::Weight(r.count(u32::MAX as usize)? as u32),
         ZONE => Change::Zone(r.text()?.to_string()),
-        NO_STANDING => return Ok((Aspect::Standing, None)),
+        NO_MEMBERSHIP => return Ok((Aspect::Membership, None)),
         NO_WEIGHT => return Ok((Aspect::Weight, None)),
         NO_ZONE => return Ok((Aspect::Zone, None)),
         _ => return Err(BadBytes::Malformed),
@@ -468,6 +480,6 @@ const WEIGHT: u8 = 4;
 const ZONE: u8 = 5;
 const LOST: u8 = 6;
 const REPLACE_LOST: u8 = 7;
-const NO_STANDING: u8 = 0x11;
+const NO_MEMBERSHIP: u8 = 0x11;
 const NO_WEIGHT: u8 = 0x14;
 const NO_ZONE: u8 = 0x15;

@@ -26,7 +26,7 @@ pub(super) struct Step {
 pub(super) fn steps(
     parent: &Layout,
     members: &[Member],
-    heirs: &BTreeMap<NodeId, NodeId>,
+    replacements: &BTreeMap<NodeId, NodeId>,
     wanted: &[Vec<NodeId>],
 ) -> Vec<Vec<Step>> {
     let zone = |node: NodeId| {
@@ -35,27 +35,29 @@ pub(super) fn steps(
     };
     let mut homes: Vec<Vec<NodeId>> =
         (0..wanted.len()).map(|p| parent.homes(PartitionId(p as u16)).to_vec()).collect();
-    let mut left: Vec<Vec<Step>> = wanted
+    let mut remaining: Vec<Vec<Step>> = wanted
         .iter()
         .enumerate()
-        .map(|(p, wanted)| pair(parent, PartitionId(p as u16), wanted, heirs, &zone))
+        .map(|(p, wanted)| assign_slots(parent, PartitionId(p as u16), wanted, replacements, &zone))
         .collect();
     let mut owed: BTreeMap<NodeId, i64> = BTreeMap::new();
-    for step in left.iter().flatten() {
+    for step in remaining.iter().flatten() {
         *owed.entry(step.from).or_default() -= 1;
         *owed.entry(step.to).or_default() += 1;
     }
-    let goes = |node: NodeId| members.binary_search_by_key(&node, |member| member.id).is_err();
+    let is_leaving = |node: NodeId| members.binary_search_by_key(&node, |member| member.id).is_err();
     let mut versions = Vec::new();
-    while left.iter().any(|steps| !steps.is_empty()) {
+    while remaining.iter().any(|steps| !steps.is_empty()) {
         let mut version = Vec::new();
-        for (homes, steps) in homes.iter_mut().zip(&mut left).filter(|(_, steps)| !steps.is_empty()) {
-            let is_in = |zone_of: NodeId, but: NodeId| {
-                homes.iter().any(|&home| home != but && zone(home) == zone(zone_of))
+        for (homes, steps) in homes.iter_mut().zip(&mut remaining).filter(|(_, steps)| !steps.is_empty()) {
+            let has_home_in_zone = |zone_of: NodeId, except: NodeId| {
+                homes.iter().any(|&home| home != except && zone(home) == zone(zone_of))
             };
-            let spreads_worse = |step: &Step| !is_in(step.from, step.from) && is_in(step.to, step.from);
-            let urgency =
-                |step: &Step| (!spreads_worse(step), goes(step.from), owed[&step.to] - owed[&step.from]);
+            let spreads_worse =
+                |step: &Step| !has_home_in_zone(step.from, step.from) && has_home_in_zone(step.to, step.from);
+            let urgency = |step: &Step| {
+                (!spreads_worse(step), is_leaving(step.from), owed[&step.to] - owed[&step.from])
+            };
             let most = steps.iter().map(urgency).max();
             let next = steps.iter().position(|step| Some(urgency(step)) == most).unwrap_or(0);
             let step = steps.remove(next);
@@ -72,11 +74,11 @@ pub(super) fn steps(
 /// Chooses the slot that each new home takes. If possible it is the slot of an old home in the same zone, so that the
 /// homes of intermediate versions are in no fewer zones. Among these slots it prefers that of the home which the new
 /// member was named to replace.
-fn pair<'a>(
+fn assign_slots<'a>(
     parent: &Layout,
     partition: PartitionId,
     wanted: &[NodeId],
-    heirs: &BTreeMap<NodeId, NodeId>,
+    replacements: &BTreeMap<NodeId, NodeId>,
     zone: &impl Fn(NodeId) -> Option<&'a str>,
 ) -> Vec<Step> {
     let homes = parent.homes(partition);
@@ -84,13 +86,13 @@ fn pair<'a>(
     let mut free: Vec<(usize, NodeId)> =
         homes.iter().copied().enumerate().filter(|(_, home)| !wanted.contains(home)).collect();
     let mut steps = Vec::new();
-    let rounds: [&dyn Fn(NodeId, NodeId) -> bool; 4] = [
-        &|from, to| zone(from) == zone(to) && heirs.get(&from) == Some(&to),
+    let preferences: [&dyn Fn(NodeId, NodeId) -> bool; 4] = [
+        &|from, to| zone(from) == zone(to) && replacements.get(&from) == Some(&to),
         &|from, to| zone(from) == zone(to),
-        &|from, to| heirs.get(&from) == Some(&to),
+        &|from, to| replacements.get(&from) == Some(&to),
         &|_, _| true,
     ];
-    for suits in rounds {
+    for suits in preferences {
         free.retain(|&(slot, from)| {
             let Some(at) = new.iter().position(|&to| suits(from, to)) else { return true };
             steps.push(Step { partition, slot, from, to: new.remove(at) });

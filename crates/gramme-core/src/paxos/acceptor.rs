@@ -3,7 +3,7 @@
 //! It takes part only in the decree after the last one that it knows to be settled.
 
 use super::{
-    Accepted, Ballot, Decree, Reply, Request, Says, Settled, read_ballot, read_proposal, read_settled,
+    Accepted, Ballot, Decree, Reply, Request, Settled, Vote, read_ballot, read_proposal, read_settled,
     write_ballot, write_proposal, write_settled,
 };
 use crate::codec::{BadBytes, Writer, seal, unseal};
@@ -21,7 +21,7 @@ pub struct Acceptor {
 /// A reply, and whether the acceptor's state changed with it. Even if it did not, the caller may send the reply only
 /// once the acceptor's present state is durable: an earlier change may not be on the disk yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Decision {
     pub reply: Reply,
     /// Whether the acceptor changed and must be stored again.
     pub changed: bool,
@@ -48,47 +48,47 @@ impl Acceptor {
         if settled.decree == self.settled.decree && settled.hash != self.settled.hash {
             return Err(self.settled);
         }
-        let is_news = settled.decree > self.settled.decree;
-        if is_news {
+        let is_new = settled.decree > self.settled.decree;
+        if is_new {
             *self = Acceptor::new(settled);
         }
-        Ok(is_news)
+        Ok(is_new)
     }
 
     /// Handles a proposer's request. A repeated request gets the same reply.
-    pub fn hear(&mut self, request: &Request) -> Answer {
+    pub fn handle(&mut self, request: &Request) -> Decision {
         let (decree, parent, ballot) = request.head();
         let before = (self.promised, self.accepted.as_ref().map(|accepted| accepted.ballot));
-        let says = match self.objection(decree, parent, ballot) {
+        let vote = match self.objection(decree, parent, ballot) {
             Some(objection) => objection,
             None => self.agree(request),
         };
         let after = (self.promised, self.accepted.as_ref().map(|accepted| accepted.ballot));
-        Answer { reply: Reply { decree, ballot, says }, changed: before != after }
+        Decision { reply: Reply { decree, ballot, vote }, changed: before != after }
     }
 
-    fn objection(&self, decree: Decree, parent: LayoutHash, ballot: Ballot) -> Option<Says> {
+    fn objection(&self, decree: Decree, parent: LayoutHash, ballot: Ballot) -> Option<Vote> {
         let open = self.settled.decree.next();
         if open != Some(decree) {
             let is_past = decree <= self.settled.decree;
-            return Some(if is_past { Says::Settled(self.settled) } else { Says::Behind(self.settled) });
+            return Some(if is_past { Vote::Settled(self.settled) } else { Vote::Behind(self.settled) });
         }
         if parent != self.settled.hash {
-            return Some(Says::OtherParent(self.settled));
+            return Some(Vote::OtherParent(self.settled));
         }
-        (ballot < self.promised).then_some(Says::Outbid(self.promised))
+        (ballot < self.promised).then_some(Vote::Outbid(self.promised))
     }
 
-    fn agree(&mut self, request: &Request) -> Says {
+    fn agree(&mut self, request: &Request) -> Vote {
         match request {
             Request::Prepare { ballot, .. } => {
                 self.promised = self.promised.max(*ballot);
-                Says::Promise(self.accepted.clone())
+                Vote::Promise(self.accepted.clone())
             }
             Request::Accept { ballot, proposal, .. } => {
                 self.promised = self.promised.max(*ballot);
                 self.accepted = Some(Accepted { ballot: *ballot, proposal: proposal.clone() });
-                Says::Accepted
+                Vote::Accepted
             }
         }
     }

@@ -28,7 +28,7 @@ pub enum BadCertificate {
     /// The certificate does not follow this layout.
     NotAfter(Settled),
     /// The certificate lists a node that is not a member.
-    Stranger(NodeId),
+    NotAMember(NodeId),
     /// The certificate names a member twice, or members out of order.
     NotAscending,
     /// The certificate names fewer members than a majority.
@@ -46,7 +46,7 @@ impl fmt::Display for BadCertificate {
             BadCertificate::NotAfter(parent) => {
                 write!(f, "the certificate does not follow {}, layout {}", parent.decree, parent.hash)
             }
-            BadCertificate::Stranger(node) => {
+            BadCertificate::NotAMember(node) => {
                 write!(f, "the certificate names node {node}, which is no member")
             }
             BadCertificate::NotAscending => {
@@ -79,8 +79,8 @@ impl Certificate {
         if !self.accepted_by.windows(2).all(|pair| pair[0] < pair[1]) {
             return Err(BadCertificate::NotAscending);
         }
-        if let Some(&stranger) = self.accepted_by.iter().find(|node| !members.contains(node)) {
-            return Err(BadCertificate::Stranger(stranger));
+        if let Some(&non_member) = self.accepted_by.iter().find(|node| !members.contains(node)) {
+            return Err(BadCertificate::NotAMember(non_member));
         }
         let (accepted, needed) = (self.accepted_by.len(), majority(members.len()));
         if accepted < needed {

@@ -4,7 +4,7 @@
 //! A proposer has no clock. Its caller decides when to resend, how long to back off when another proposer is ahead, and when to give up.
 //! Two proposers can outbid each other indefinitely; long, random backoffs end that soonest.
 
-use super::{Accepted, Ballot, Certificate, Decree, Proposal, ROUND_MAX, Reply, Request, Says, Settled};
+use super::{Accepted, Ballot, Certificate, Decree, Proposal, ROUND_MAX, Reply, Request, Settled, Vote};
 use crate::id::NodeId;
 use crate::layout::LayoutHash;
 use alloc::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub struct Proposer {
     ballot: Ballot,
     phase: Phase,
     /// The members that have replied in any round.
-    heard: BTreeSet<NodeId>,
+    replied: BTreeSet<NodeId>,
     /// The members that have refused this round because they had promised a higher ballot.
     outbid_by: BTreeSet<NodeId>,
     /// The highest round that any member has named.
@@ -46,11 +46,11 @@ pub enum Step {
     /// Wait for further replies.
     Wait,
     /// Send the requests that [`Proposer::requests`] returns.
-    Ask,
+    Send,
     /// Wait for a random time, then call [`Proposer::retry`]: another proposer has a higher ballot than this round.
-    StandBack,
+    BackOff,
     /// This member has not learned the parent. Send it the layouts that follow the given one, then resend the request.
-    Teach(NodeId, Settled),
+    SendLayouts(NodeId, Settled),
     /// Stop: the attempt has ended.
     End(Outcome),
 }
@@ -100,7 +100,7 @@ impl Proposer {
             own,
             ballot: Ballot { round: 1, node, attempt },
             phase: Phase::Preparing { promised: BTreeSet::new(), best: None },
-            heard: BTreeSet::new(),
+            replied: BTreeSet::new(),
             outbid_by: BTreeSet::new(),
             highest: 1,
             asked_for_own: false,
@@ -124,35 +124,35 @@ impl Proposer {
     /// Returns the current request, and the members that have not replied to it.
     pub fn requests(&self) -> (Vec<NodeId>, Request) {
         let (decree, parent, ballot) = (self.decree, self.parent.hash, self.ballot);
-        let (answered, request) = match &self.phase {
+        let (replied, request) = match &self.phase {
             Phase::Preparing { promised, .. } => (promised, Request::Prepare { decree, parent, ballot }),
             Phase::Accepting { accepted, proposal } => {
                 (accepted, Request::Accept { decree, parent, ballot, proposal: proposal.clone() })
             }
         };
-        let silent = |node: &&NodeId| !answered.contains(node) && !self.outbid_by.contains(node);
+        let silent = |node: &&NodeId| !replied.contains(node) && !self.outbid_by.contains(node);
         (self.members.iter().filter(silent).copied().collect(), request)
     }
 
     /// Handles a member's reply, and returns what to do next. Late or duplicate replies, and those from non-members, change nothing.
-    pub fn hear(&mut self, from: NodeId, reply: Reply) -> Step {
+    pub fn handle_reply(&mut self, from: NodeId, reply: Reply) -> Step {
         if reply.decree != self.decree || self.members.binary_search(&from).is_err() {
             return Step::Wait;
         }
-        self.heard.insert(from);
-        match reply.says {
-            Says::Settled(settled) => Step::End(Outcome::Settled(settled)),
-            Says::OtherParent(settled) => Step::End(Outcome::OtherParent(from, settled)),
+        self.replied.insert(from);
+        match reply.vote {
+            Vote::Settled(settled) => Step::End(Outcome::Settled(settled)),
+            Vote::OtherParent(settled) => Step::End(Outcome::OtherParent(from, settled)),
             _ if reply.ballot != self.ballot => Step::Wait,
-            Says::Behind(settled) => Step::Teach(from, settled),
-            Says::Outbid(higher) => self.outbid(from, higher),
-            Says::Promise(accepted) => self.promised(from, accepted),
-            Says::Accepted => self.accepted(from),
+            Vote::Behind(settled) => Step::SendLayouts(from, settled),
+            Vote::Outbid(higher) => self.outbid(from, higher),
+            Vote::Promise(accepted) => self.promised(from, accepted),
+            Vote::Accepted => self.accepted(from),
         }
     }
 
     fn promised(&mut self, from: NodeId, accepted: Option<Accepted>) -> Step {
-        let enough = self.enough();
+        let quorum = self.quorum();
         let Phase::Preparing { promised, best } = &mut self.phase else { return Step::Wait };
         promised.insert(from);
         if let Some(one) = accepted
@@ -160,21 +160,21 @@ impl Proposer {
         {
             *best = Some(one);
         }
-        if promised.len() < enough {
+        if promised.len() < quorum {
             return Step::Wait;
         }
         let proposal = best.take().map_or_else(|| self.own.clone(), |accepted| accepted.proposal);
         self.asked_for_own |= proposal.hash == self.own.hash;
         self.outbid_by.clear();
         self.phase = Phase::Accepting { proposal, accepted: BTreeSet::new() };
-        Step::Ask
+        Step::Send
     }
 
     fn accepted(&mut self, from: NodeId) -> Step {
-        let enough = self.enough();
+        let quorum = self.quorum();
         let Phase::Accepting { proposal, accepted } = &mut self.phase else { return Step::Wait };
         accepted.insert(from);
-        if accepted.len() < enough {
+        if accepted.len() < quorum {
             return Step::Wait;
         }
         let certificate = Certificate {
@@ -193,12 +193,12 @@ impl Proposer {
     fn outbid(&mut self, from: NodeId, higher: Ballot) -> Step {
         self.highest = self.highest.max(higher.round);
         self.outbid_by.insert(from);
-        let answered = match &self.phase {
+        let replied = match &self.phase {
             Phase::Preparing { promised, .. } => promised,
             Phase::Accepting { accepted, .. } => accepted,
         };
-        let lost = self.outbid_by.difference(answered).count();
-        if self.members.len() - lost < self.enough() { Step::StandBack } else { Step::Wait }
+        let lost = self.outbid_by.difference(replied).count();
+        if self.members.len() - lost < self.quorum() { Step::BackOff } else { Step::Wait }
     }
 
     /// Begins a new round, above every ballot that it has heard of. The caller then sends what [`Proposer::requests`]
@@ -217,13 +217,13 @@ impl Proposer {
     /// Returns the outcome of an attempt that the caller abandons.
     pub fn give_up(&self) -> Outcome {
         Outcome::NoQuorum {
-            answered: self.heard.len(),
+            answered: self.replied.len(),
             needed: majority(self.members.len()),
             may_come: self.asked_for_own,
         }
     }
 
-    fn enough(&self) -> usize {
+    fn quorum(&self) -> usize {
         majority(self.members.len())
     }
 }

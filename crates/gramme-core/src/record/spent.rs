@@ -18,19 +18,19 @@ use core::cmp::{Ordering, Reverse};
 pub(super) fn bound_spent(spent: &mut Vec<Spent>) {
     // Every request passes through here several times, usually with a sorted list.
     if spent.len() > IN_ORDER_MAX || !is_in_order(spent) {
-        *spent = last_by_stamp_and_by_turn(spent);
+        *spent = latest_by_stamp_and_sequence(spent);
     } else if spent.len() > SPENT_MAX {
-        let mut is_by_turn = vec![true; spent.len()];
+        let mut kept_by_sequence = vec![true; spent.len()];
         for _ in SPENT_MAX..spent.len() {
             // Among equal sequence numbers, the last entry is dropped first.
-            let left = (0..spent.len()).rev().filter(|&at| is_by_turn[at]);
-            let least = left.min_by_key(|&at| spent[at].turn).expect("some entries always remain");
-            is_by_turn[least] = false;
+            let left = (0..spent.len()).rev().filter(|&at| kept_by_sequence[at]);
+            let least = left.min_by_key(|&at| spent[at].sequence).expect("some entries always remain");
+            kept_by_sequence[least] = false;
         }
         let mut at = 0;
         spent.retain(|_| {
             at += 1;
-            at <= SPENT_MAX || is_by_turn[at - 1]
+            at <= SPENT_MAX || kept_by_sequence[at - 1]
         });
     }
 }
@@ -38,10 +38,9 @@ pub(super) fn bound_spent(spent: &mut Vec<Spent>) {
 /// The shortcut for sorted lists is quadratic in the entries that it drops, so it is limited to the lists of two records.
 const IN_ORDER_MAX: usize = 2 * SPENT_KEPT_MAX;
 
-fn last_by_stamp_and_by_turn(spent: &[Spent]) -> Vec<Spent> {
-    let mut kept =
-        [last_of_each_write(spent, place_and_turn), last_of_each_write(spent, turn_and_place)].concat();
-    kept.sort_unstable_by_key(place_of);
+fn latest_by_stamp_and_sequence(spent: &[Spent]) -> Vec<Spent> {
+    let mut kept = [last_of_each_write(spent, by_stamp), last_of_each_write(spent, by_sequence)].concat();
+    kept.sort_unstable_by_key(sort_key);
     kept.dedup();
     kept
 }
@@ -60,22 +59,22 @@ fn last_of_each_write<K: Ord>(spent: &[Spent], order: impl Fn(&Spent) -> K) -> V
 }
 
 fn write_of(s: &Spent) -> (RequestId, u64, bool) {
-    (s.request, s.checksum, s.shown)
+    (s.request, s.checksum, s.was_read)
 }
 
-type Place = (Reverse<Stamp>, Reverse<RequestId>, u64, Reverse<bool>);
+type SortKey = (Reverse<Stamp>, Reverse<RequestId>, u64, Reverse<bool>);
 
 /// The order of the entries in a record.
-pub(super) fn place_of(s: &Spent) -> Place {
-    (Reverse(s.stamp), Reverse(s.request), s.checksum, Reverse(s.shown))
+pub(super) fn sort_key(s: &Spent) -> SortKey {
+    (Reverse(s.stamp), Reverse(s.request), s.checksum, Reverse(s.was_read))
 }
 
-fn place_and_turn(s: &Spent) -> (Place, Reverse<u64>) {
-    (place_of(s), Reverse(s.turn))
+fn by_stamp(s: &Spent) -> (SortKey, Reverse<u64>) {
+    (sort_key(s), Reverse(s.sequence))
 }
 
-fn turn_and_place(s: &Spent) -> (Reverse<u64>, Place) {
-    (Reverse(s.turn), place_of(s))
+fn by_sequence(s: &Spent) -> (Reverse<u64>, SortKey) {
+    (Reverse(s.sequence), sort_key(s))
 }
 
 /// Whether the entries are sorted and belong to distinct writes. False negatives are possible.
@@ -89,7 +88,7 @@ fn is_in_order(spent: &[Spent]) -> bool {
         *word |= bit;
         is_new
     };
-    spent.windows(2).all(|pair| place_of(&pair[0]) < place_of(&pair[1])) && spent.iter().all(is_new)
+    spent.windows(2).all(|pair| sort_key(&pair[0]) < sort_key(&pair[1])) && spent.iter().all(is_new)
 }
 
 /// Joins two lists whose entries are in order. [`bound_spent`] does the rest.
@@ -100,11 +99,11 @@ pub(super) fn merged(ours: &[Spent], theirs: &[Spent]) -> Vec<Spent> {
     let mut all = Vec::with_capacity(ours.len() + theirs.len());
     let (mut ours, mut theirs) = (ours.iter().copied().peekable(), theirs.iter().copied().peekable());
     while let (Some(our), Some(their)) = (ours.peek(), theirs.peek()) {
-        match place_of(our).cmp(&place_of(their)) {
+        match sort_key(our).cmp(&sort_key(their)) {
             Ordering::Less => all.extend(ours.next()),
             Ordering::Greater => all.extend(theirs.next()),
             Ordering::Equal => {
-                all.push(Spent { turn: our.turn.max(their.turn), ..*our });
+                all.push(Spent { sequence: our.sequence.max(their.sequence), ..*our });
                 ours.next();
                 theirs.next();
             }
@@ -131,8 +130,8 @@ mod tests {
                 request: RequestId(u128::from(below(writes)) << (64 * below(2))),
                 checksum: below(2),
                 stamp: Stamp(below(stamps)),
-                turn: below(30),
-                shown: below(3) > 0,
+                sequence: below(30),
+                was_read: below(3) > 0,
             };
             (0..length).map(|_| spent()).collect()
         })
@@ -144,11 +143,11 @@ mod tests {
         for list in lists() {
             let mut bounded = list.clone();
             bound_spent(&mut bounded);
-            assert_eq!(bounded, last_by_stamp_and_by_turn(&list));
+            assert_eq!(bounded, latest_by_stamp_and_sequence(&list));
             let mut both = merged(&before, &bounded);
             in_order += usize::from(is_in_order(&both));
             bound_spent(&mut both);
-            assert_eq!(both, last_by_stamp_and_by_turn(&[before, bounded.clone()].concat()));
+            assert_eq!(both, latest_by_stamp_and_sequence(&[before, bounded.clone()].concat()));
             before = bounded;
         }
         assert!(in_order > 1_000, "the shortcut was taken {in_order} times");
@@ -161,7 +160,8 @@ mod tests {
             bound_spent(&mut both);
             both
         };
-        let all: Vec<Vec<Spent>> = lists().map(|list| join(&[], &last_by_stamp_and_by_turn(&list))).collect();
+        let all: Vec<Vec<Spent>> =
+            lists().map(|list| join(&[], &latest_by_stamp_and_sequence(&list))).collect();
         for three in all.windows(3) {
             let [a, b, c] = three else { unreachable!("windows of three") };
             assert_eq!(join(&join(a, b), c), join(a, &join(b, c)));

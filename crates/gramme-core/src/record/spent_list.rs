@@ -1,7 +1,7 @@
 //! The list of overwritten writes that a record remembers.
 
 use super::Spent;
-use super::spent::{bound_spent, merged, place_of};
+use super::spent::{bound_spent, merged, sort_key};
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::hlc::Stamp;
 use crate::id::RequestId;
@@ -27,7 +27,7 @@ impl SpentList {
     }
 
     /// Returns a list with as many of these entries as a record may remember.
-    pub(super) fn of(mut spent: Vec<Spent>) -> SpentList {
+    pub(super) fn from_entries(mut spent: Vec<Spent>) -> SpentList {
         bound_spent(&mut spent);
         let mut w = Writer::with_capacity(ENTRY_BYTES_MAX * spent.len());
         spent.iter().for_each(|s| write_spent(&mut w, s));
@@ -45,7 +45,7 @@ impl SpentList {
 
     /// Returns the entries, the newest first.
     pub fn iter(&self) -> impl Iterator<Item = Spent> {
-        Entries { left: &self.encoded }
+        Entries { unread: &self.encoded }
     }
 
     /// Returns how many bytes [`SpentList::write`] appends at most.
@@ -60,13 +60,13 @@ impl SpentList {
     }
 
     /// Reads what [`SpentList::write`] wrote. The list is a slice of `buffer`; see [`Reader::bytes_of`].
-    pub(crate) fn read(r: &mut Reader<'_>, whole: &Bytes) -> Result<SpentList, BadBytes> {
+    pub(crate) fn read(r: &mut Reader<'_>, buffer: &Bytes) -> Result<SpentList, BadBytes> {
         let (count, start) = skip(r)?;
-        Ok(SpentList { count, encoded: whole.slice(start..r.position()) })
+        Ok(SpentList { count, encoded: buffer.slice(start..r.position()) })
     }
 
     /// Whether these bytes are what [`SpentList::write`] wrote, and no more.
-    pub(crate) fn is_sound(encoded: &[u8]) -> bool {
+    pub(crate) fn is_valid(encoded: &[u8]) -> bool {
         let mut r = Reader::new(encoded);
         let read = skip(&mut r).and_then(|_| r.end());
         read.is_ok()
@@ -84,15 +84,15 @@ impl SpentList {
         }
         let mut all = merged(new, &self.iter().collect::<Vec<_>>());
         all.retain(is_recent);
-        SpentList::of(all)
+        SpentList::from_entries(all)
     }
 
     /// Prepends an entry, dropping the last one of a full list. Returns `None` if more than that would have to change. The entry must be
     /// for a write that is not in the list.
     fn with_first(&self, first: &Spent) -> Option<SpentList> {
-        let (mut entries, mut before, mut last) = (Entries { left: &self.encoded }, *first, 0);
-        while !entries.left.is_empty() {
-            last = self.encoded.len() - entries.left.len();
+        let (mut entries, mut before, mut last) = (Entries { unread: &self.encoded }, *first, 0);
+        while !entries.unread.is_empty() {
+            last = self.encoded.len() - entries.unread.len();
             let s = entries.next()?;
             if !descends(&before, &s) {
                 return None;
@@ -116,15 +116,15 @@ impl SpentList {
         if newer.continues(older) {
             return newer.clone();
         }
-        SpentList::of(merged(&self.iter().collect::<Vec<_>>(), &other.iter().collect::<Vec<_>>()))
+        SpentList::from_entries(merged(&self.iter().collect::<Vec<_>>(), &other.iter().collect::<Vec<_>>()))
     }
 
     /// Whether this list has everything that would remain of `older`. That is typical when a home receives a write: the coordinator had the
     /// same list, added an entry or two at the front, and may have dropped others at the end. False negatives are possible.
     fn continues(&self, older: &SpentList) -> bool {
-        let mut entries = Entries { left: &self.encoded };
+        let mut entries = Entries { unread: &self.encoded };
         let mut shared = self.count;
-        while !older.encoded.starts_with(entries.left) {
+        while !older.encoded.starts_with(entries.unread) {
             if self.count - shared == ADDED_MAX {
                 return false;
             }
@@ -137,7 +137,7 @@ impl SpentList {
         let dropped = older.iter().skip(shared);
         shared > 0
             && self.count == SPENT_MAX
-            && self.iter().chain(dropped).is_sorted_by(|one, next| one.turn >= next.turn)
+            && self.iter().chain(dropped).is_sorted_by(|one, next| one.sequence >= next.sequence)
     }
 }
 
@@ -155,20 +155,20 @@ fn skip(r: &mut Reader<'_>) -> Result<(usize, usize), BadBytes> {
 
 /// Whether `next` comes after `one` in a list, both by stamp and by sequence number.
 fn descends(one: &Spent, next: &Spent) -> bool {
-    one.turn >= next.turn && place_of(one) < place_of(next)
+    one.sequence >= next.sequence && sort_key(one) < sort_key(next)
 }
 
 fn write_spent(w: &mut Writer, s: &Spent) {
     w.u128(s.request.0);
     w.u64(s.checksum);
     w.u64(s.stamp.0);
-    w.varint(s.turn);
-    w.u8(s.shown.into());
+    w.varint(s.sequence);
+    w.u8(s.was_read.into());
 }
 
 /// The entries of a list that was checked when it was read.
 struct Entries<'a> {
-    left: &'a [u8],
+    unread: &'a [u8],
 }
 
 impl Iterator for Entries<'_> {
@@ -177,24 +177,24 @@ impl Iterator for Entries<'_> {
     // Each request iterates over some of the lists several times, mostly for a single field of each entry.
     #[inline(always)]
     fn next(&mut self) -> Option<Spent> {
-        let (fixed, rest) = self.left.split_first_chunk::<FIXED_BYTES>()?;
+        let (fixed, rest) = self.unread.split_first_chunk::<FIXED_BYTES>()?;
         let number = |at: usize| u64::from_le_bytes(fixed[at..at + 8].try_into().expect("eight bytes"));
-        let (mut turn, mut bytes) = (0, 0);
+        let (mut sequence, mut bytes) = (0, 0);
         while let Some(&byte) = rest.get(bytes) {
-            turn |= u64::from(byte & 0x7f) << (7 * bytes);
+            sequence |= u64::from(byte & 0x7f) << (7 * bytes);
             bytes += 1;
             if byte < 0x80 {
                 break;
             }
         }
-        let (&shown, left) = rest.get(bytes..)?.split_first()?;
-        self.left = left;
+        let (&was_read, unread) = rest.get(bytes..)?.split_first()?;
+        self.unread = unread;
         Some(Spent {
             request: RequestId(u128::from(number(0)) | u128::from(number(8)) << 64),
             checksum: number(16),
             stamp: Stamp(number(24)),
-            turn,
-            shown: shown != 0,
+            sequence,
+            was_read: was_read != 0,
         })
     }
 }
@@ -219,8 +219,9 @@ mod tests {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (seed >> 33) % max
         };
-        let long =
-            |one: &[Spent], other: &SpentList| SpentList::of(merged(one, &other.iter().collect::<Vec<_>>()));
+        let long = |one: &[Spent], other: &SpentList| {
+            SpentList::from_entries(merged(one, &other.iter().collect::<Vec<_>>()))
+        };
         let (mut lists, mut full, mut quick_writes, mut quick_joins) = (vec![SpentList::new(); 3], 0, 0, 0);
         for time in 0..12_000u64 {
             if time % 200 == 0 {
@@ -229,8 +230,8 @@ mod tests {
             let at = below(3) as usize;
             let request = RequestId(u128::from(time - if below(9) == 0 { below(20).min(time) } else { 0 }));
             let stamp = Stamp(time + if time % 4000 < 2000 { 0 } else { [0, 30, 90][at] });
-            let turn = 1 + lists[at].iter().map(|s| s.turn).max().unwrap_or(0);
-            let new = Spent { request, checksum: 7, stamp, turn, shown: below(9) > 0 };
+            let sequence = 1 + lists[at].iter().map(|s| s.sequence).max().unwrap_or(0);
+            let new = Spent { request, checksum: 7, stamp, sequence, was_read: below(9) > 0 };
             let written = lists[at].with(&[new], stamp);
             assert_eq!(
                 written,

@@ -93,20 +93,20 @@ fn fact(settings: BucketSettings, ms: u64, author: u64) -> BucketFact {
 
 #[test]
 fn the_later_fact_wins_and_of_two_at_once_the_greater_author() {
-    let plain = BucketSettings::default_of("b");
-    let strict = BucketSettings { require_context: true, ..plain.clone() };
+    let lenient = BucketSettings::default_for("b");
+    let strict = BucketSettings { require_context: true, ..lenient.clone() };
     let mut buckets = Buckets::new();
-    assert!(buckets.merge_one("b", fact(plain.clone(), 5, 1)));
+    assert!(buckets.merge_one("b", fact(lenient.clone(), 5, 1)));
     assert!(!buckets.merge_one("b", fact(strict.clone(), 4, 9)), "earlier");
     assert!(buckets.merge_one("b", fact(strict.clone(), 5, 2)));
-    assert!(!buckets.merge_one("b", fact(plain, 5, 1)));
+    assert!(!buckets.merge_one("b", fact(lenient, 5, 1)));
     assert_eq!(buckets.settings("b"), strict);
     assert_eq!(buckets.facts().count(), 1);
 }
 
 #[test]
 fn one_author_that_repeats_a_stamp_does_not_split_the_cluster() {
-    let one = fact(BucketSettings::default_of("b"), 5, 1);
+    let one = fact(BucketSettings::default_for("b"), 5, 1);
     let other = fact(BucketSettings { require_context: true, ..one.settings.clone() }, 5, 1);
     let (mut forth, mut back) = (Buckets::new(), Buckets::new());
     forth.merge_one("b", one.clone());
@@ -129,10 +129,10 @@ fn an_unknown_bucket_keeps_siblings_and_the_one_called_default_shows_the_last_wr
 
 #[test]
 fn settings_outside_their_limits_are_refused_by_name() {
-    let good = BucketSettings::default_of("b");
+    let good = BucketSettings::default_for("b");
     let refused = |settings: BucketSettings, word: &str| {
-        let why = settings.check(3).expect_err("must be refused");
-        assert!(why.starts_with(word), "{why}");
+        let error = settings.check(3).expect_err("must be refused");
+        assert!(error.starts_with(word), "{error}");
     };
     refused(BucketSettings { r: Level::Count(4), ..good.clone() }, "r:");
     refused(BucketSettings { w: Level::Count(253), ..good.clone() }, "w:");
@@ -149,7 +149,7 @@ fn a_count_too_large_for_its_byte_stays_too_large() {
     // 253 to 255 encode one, quorum and all: a count must not turn into one of them when it is encoded.
     for count in 253..=255 {
         let mut w = Writer::new();
-        let settings = BucketSettings { r: Level::Count(count), ..BucketSettings::default_of("b") };
+        let settings = BucketSettings { r: Level::Count(count), ..BucketSettings::default_for("b") };
         write_bucket_fact(&mut w, "b", &fact(settings, 1, 1));
         let (_, back) = read_bucket_fact(&mut Reader::new(w.as_slice())).expect("readable");
         assert_eq!(back.settings.r, Level::Count(252));
@@ -160,13 +160,14 @@ fn a_count_too_large_for_its_byte_stays_too_large() {
 #[test]
 fn bytes_that_mean_no_setting_are_refused() {
     let mut w = Writer::new();
-    write_bucket_fact(&mut w, "b", &fact(BucketSettings::default_of("b"), 1, 1));
-    let sound = w.into_vec();
+    write_bucket_fact(&mut w, "b", &fact(BucketSettings::default_for("b"), 1, 1));
+    let valid = w.into_vec();
     // Name (2), stamp (8), author (8), then r, w, mode, ttl, flags.
-    for (at, byte, what) in [(18, 0, "r"), (19, 0, "w"), (20, 2, "mode"), (22, 4, "flags"), (1, b'/', "name")]
+    for (at, byte, field) in
+        [(18, 0, "r"), (19, 0, "w"), (20, 2, "mode"), (22, 4, "flags"), (1, b'/', "name")]
     {
-        let mut bytes = sound.clone();
+        let mut bytes = valid.clone();
         bytes[at] = byte;
-        assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Err(BadBytes::Malformed), "{what}");
+        assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Err(BadBytes::Malformed), "{field}");
     }
 }

@@ -2,7 +2,7 @@
 //! layout.
 
 use crate::rings::member;
-use gramme_core::change::{BadLink, Cause, Chain, Link, Progress, Stand, Step, catch_up, stand};
+use gramme_core::change::{BadLink, Cause, Chain, ChangeState, Link, Progress, Step, catch_up, change_state};
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{Change, Staged};
 use gramme_core::paxos::{Ballot, Certificate, Decree};
@@ -52,85 +52,85 @@ fn links(parent: &Layout, after: Decree, changes: &[(u64, Change)]) -> Vec<Link>
 }
 
 /// A model of nodes that know each other's progress only through gossip.
-struct Crowd {
-    nodes: BTreeMap<NodeId, One>,
-    dice: u64,
+struct Cluster {
+    nodes: BTreeMap<NodeId, Node>,
+    rng: u64,
 }
 
-struct One {
+struct Node {
     chain: Chain,
     mine: Progress,
-    said: BTreeMap<NodeId, Progress>,
+    reports: BTreeMap<NodeId, Progress>,
     /// The layouts that the node currently writes to.
     live: BTreeSet<Decree>,
     up: bool,
 }
 
-impl Crowd {
-    fn new(first: &Layout, others: &[u64]) -> Crowd {
+impl Cluster {
+    fn new(first: &Layout, others: &[u64]) -> Cluster {
         let start = Progress::at(decree(0, 1));
         let ids = first.members().iter().map(|member| member.id).chain(others.iter().map(|&id| NodeId(id)));
-        let one = |id: NodeId| {
+        let new_node = |id: NodeId| {
             let chain = Chain::new(Arc::new(first.clone()));
             let live = BTreeSet::from([decree(0, 1)]);
-            (id, One { chain, mine: start, said: BTreeMap::new(), live, up: true })
+            (id, Node { chain, mine: start, reports: BTreeMap::new(), live, up: true })
         };
-        Crowd { nodes: ids.map(one).collect(), dice: 7 }
+        Cluster { nodes: ids.map(new_node).collect(), rng: 7 }
     }
 
     fn draw(&mut self, below: usize) -> usize {
-        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.dice >> 33) as usize % below
+        self.rng = self.rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.rng >> 33) as usize % below
     }
 
     fn learn(&mut self, at: u64, links: &[Link]) {
-        let one = self.nodes.get_mut(&NodeId(at)).expect("a node");
-        links.iter().for_each(|link| _ = one.chain.add(link).expect("a sound link"));
+        let node = self.nodes.get_mut(&NodeId(at)).expect("a node");
+        links.iter().for_each(|link| _ = node.chain.add(link).expect("a sound link"));
     }
 
     /// A random node takes its next step, or gossips with another.
     fn step(&mut self, links: &[Link]) {
-        let ids: Vec<NodeId> = self.nodes.iter().filter(|(_, one)| one.up).map(|(id, _)| *id).collect();
+        let ids: Vec<NodeId> = self.nodes.iter().filter(|(_, node)| node.up).map(|(id, _)| *id).collect();
         let (me, other) = (ids[self.draw(ids.len())], ids[self.draw(ids.len())]);
         if self.draw(3) == 0 {
             return self.advance(me);
         }
         let theirs = &self.nodes[&other];
         let knows = theirs.chain.head().0;
-        let mut heard = theirs.said.clone();
+        let mut heard = theirs.reports.clone();
         heard.insert(other, theirs.mine);
-        let one = self.nodes.get_mut(&me).expect("a node");
+        let local = self.nodes.get_mut(&me).expect("a node");
         for link in links.iter().filter(|link| link.decree <= knows) {
-            match one.chain.add(link) {
+            match local.chain.add(link) {
                 Ok(_) | Err(BadLink::NoParent) => {}
                 Err(bad) => panic!("{bad}"),
             }
         }
         for (node, progress) in heard.into_iter().filter(|(node, _)| *node != me) {
-            let before = one.said.entry(node).or_default();
+            let before = local.reports.entry(node).or_default();
             *before = before.join(progress);
         }
     }
 
-    fn stand(&self, me: NodeId) -> Stand {
-        let one = &self.nodes[&me];
-        stand(&one.chain, me, one.mine, &one.said)
+    fn state(&self, me: NodeId) -> ChangeState {
+        let node = &self.nodes[&me];
+        change_state(&node.chain, me, node.mine, &node.reports)
     }
 
     fn advance(&mut self, me: NodeId) {
         {
-            let one = self.nodes.get_mut(&me).expect("a node");
-            if let Some(there) = catch_up(&one.chain, one.mine, &one.said) {
-                one.mine = there;
+            let node = self.nodes.get_mut(&me).expect("a node");
+            if let Some(progress) = catch_up(&node.chain, node.mine, &node.reports) {
+                node.mine = progress;
             }
         }
-        let stand = self.stand(me);
-        let one = self.nodes.get_mut(&me).expect("a node");
-        one.live = stand.live;
-        match stand.step {
-            Step::Adopt => one.mine.adopted = stand.target,
-            Step::Fill if stand.awaited.is_empty() => one.mine.filled = stand.target,
-            Step::Read if stand.awaited.is_empty() => one.mine.reads = stand.target,
+        let state = self.state(me);
+        let node = self.nodes.get_mut(&me).expect("a node");
+        node.live = state.live;
+        match state.step {
+            Step::Adopt => node.mine.adopted = state.target,
+            Step::Fill if state.awaited.is_empty() => node.mine.filled = state.target,
+            Step::Read if state.awaited.is_empty() => node.mine.reads = state.target,
             _ => {}
         }
         self.check();
@@ -138,12 +138,12 @@ impl Crowd {
 
     /// Checks that every running member writes to each layout that a running member reads from.
     fn check(&self) {
-        let members = |one: &One, id: NodeId| {
-            let layout = one.chain.layout(one.mine.reads).expect("known");
-            layout.member(id).is_some() && one.up
+        let is_active = |node: &Node, id: NodeId| {
+            let layout = node.chain.layout(node.mine.reads).expect("known");
+            layout.member(id).is_some() && node.up
         };
-        for (reader, r) in self.nodes.iter().filter(|(id, one)| members(one, **id)) {
-            for (writer, w) in self.nodes.iter().filter(|(id, one)| members(one, **id)) {
+        for (reader, r) in self.nodes.iter().filter(|(id, node)| is_active(node, **id)) {
+            for (writer, w) in self.nodes.iter().filter(|(id, node)| is_active(node, **id)) {
                 assert!(
                     w.live.contains(&r.mine.reads),
                     "node {reader} reads by {}, and node {writer} writes by {:?} alone",
@@ -159,9 +159,9 @@ impl Crowd {
     }
 
     fn assert_all_at(&self, last: Decree) {
-        for (id, one) in self.nodes.iter().filter(|(_, one)| one.up) {
-            assert_eq!(one.mine.reads, last, "node {id}: {:?}, {:?}", one.mine, self.stand(*id));
-            assert_eq!(one.live, BTreeSet::from([last]), "node {id}");
+        for (id, node) in self.nodes.iter().filter(|(_, node)| node.up) {
+            assert_eq!(node.mine.reads, last, "node {id}: {:?}, {:?}", node.mine, self.state(*id));
+            assert_eq!(node.live, BTreeSet::from([last]), "node {id}");
         }
     }
 }
@@ -170,29 +170,29 @@ impl Crowd {
 fn everyone_comes_through_joins_leaves_and_weights_in_any_order_of_news() {
     for seed in 0..40 {
         let layout = first(4);
-        let mut crowd = Crowd::new(&layout, &[5, 6]);
-        crowd.dice = seed;
+        let mut cluster = Cluster::new(&layout, &[5, 6]);
+        cluster.rng = seed;
         let mut all =
             links(&layout, decree(0, 1), &[(5, Change::Join(member(5, "z", 1))), (1, Change::Leave)]);
         let last = all.last().expect("a link");
         let more = links(&last.layout, last.decree, &[(6, Change::Join(member(6, "z", 2)))]);
         all.extend(more);
-        crowd.learn(2, &all);
-        crowd.run(&all, 4000);
-        crowd.assert_all_at(all.last().expect("a link").decree);
+        cluster.learn(2, &all);
+        cluster.run(&all, 4000);
+        cluster.assert_all_at(all.last().expect("a link").decree);
     }
 }
 
 #[test]
 fn a_node_that_is_away_is_waited_for_and_one_that_is_lost_is_not() {
     let layout = first(4);
-    let mut crowd = Crowd::new(&layout, &[5]);
+    let mut cluster = Cluster::new(&layout, &[5]);
     let all = links(&layout, decree(0, 1), &[(5, Change::Join(member(5, "z", 1)))]);
-    crowd.learn(2, &all);
-    crowd.nodes.get_mut(&NodeId(4)).expect("a node").up = false;
-    crowd.run(&all, 3000);
-    assert!(crowd.nodes.values().all(|one| one.mine.reads == decree(0, 1)), "one has said nothing");
-    assert_eq!(crowd.stand(NodeId(2)).awaited, BTreeSet::from([NodeId(4)]), "and it is named");
+    cluster.learn(2, &all);
+    cluster.nodes.get_mut(&NodeId(4)).expect("a node").up = false;
+    cluster.run(&all, 3000);
+    assert!(cluster.nodes.values().all(|node| node.mine.reads == decree(0, 1)), "one has said nothing");
+    assert_eq!(cluster.state(NodeId(2)).awaited, BTreeSet::from([NodeId(4)]), "and it is named");
     // The node is declared lost, so the pending change proceeds as soon as that is known.
     let last = all.last().expect("a link").clone();
     let lost = links(&last.layout, last.decree, &[(4, Change::Lost)]);
@@ -205,79 +205,79 @@ fn a_node_that_is_away_is_waited_for_and_one_that_is_lost_is_not() {
         })
         .collect();
     let all: Vec<Link> = all.into_iter().chain(forced).collect();
-    crowd.learn(2, &all);
-    crowd.run(&all, 4000);
-    crowd.assert_all_at(all.last().expect("a link").decree);
+    cluster.learn(2, &all);
+    cluster.run(&all, 4000);
+    cluster.assert_all_at(all.last().expect("a link").decree);
 }
 
 /// A machine may fail permanently after it was removed, and before it has taken part in the change that removes it.
 #[test]
 fn a_removed_node_that_never_comes_back_is_waited_for_until_it_is_given_up() {
     let layout = first(4);
-    let mut crowd = Crowd::new(&layout, &[]);
+    let mut cluster = Cluster::new(&layout, &[]);
     let mut all = links(&layout, decree(0, 1), &[(4, Change::Leave)]);
-    crowd.learn(2, &all);
-    crowd.nodes.get_mut(&NodeId(4)).expect("a node").up = false;
-    crowd.run(&all, 3000);
-    assert_eq!(crowd.stand(NodeId(2)).awaited, BTreeSet::from([NodeId(4)]));
+    cluster.learn(2, &all);
+    cluster.nodes.get_mut(&NodeId(4)).expect("a node").up = false;
+    cluster.run(&all, 3000);
+    assert_eq!(cluster.state(NodeId(2)).awaited, BTreeSet::from([NodeId(4)]));
     let last = all.last().expect("a link").clone();
-    let given_up = last.layout.giving_up(BTreeSet::from([NodeId(4)])).expect("a layout");
+    let given_up = last.layout.with_lost(BTreeSet::from([NodeId(4)])).expect("a layout");
     assert_eq!(given_up.members(), last.layout.members());
     let at = last.decree.next().expect("a number");
     all.push(chosen(&last.layout, at, given_up));
-    crowd.learn(2, &all);
-    crowd.run(&all, 4000);
-    crowd.assert_all_at(at);
+    cluster.learn(2, &all);
+    cluster.run(&all, 4000);
+    cluster.assert_all_at(at);
 }
 
 /// Otherwise a leaving node would still be a home in that layout, have nothing to hand over, and report that it is done.
 #[test]
 fn nobody_writes_by_the_layout_that_a_lost_node_last_read_by() {
     let layout = first(4);
-    let mut crowd = Crowd::new(&layout, &[5, 6]);
-    crowd.run(&[], 500);
-    crowd.nodes.get_mut(&NodeId(4)).expect("a node").up = false;
+    let mut cluster = Cluster::new(&layout, &[5, 6]);
+    cluster.run(&[], 500);
+    cluster.nodes.get_mut(&NodeId(4)).expect("a node").up = false;
     let join = |id| (id, Change::Join(member(id, "z", 1)));
     // Partitions that lose two homes change twice.
     let all = links(&layout, decree(0, 1), &[(4, Change::Lost), (1, Change::Leave), join(5), join(6)]);
     let begun = &all[..1];
     assert!(begun[0].layout.member(NodeId(4)).is_some() && begun[0].layout.lost().contains(&NodeId(4)));
-    crowd.learn(2, begun);
-    crowd.run(begun, 2000);
-    crowd.assert_all_at(begun[0].decree);
+    cluster.learn(2, begun);
+    cluster.run(begun, 2000);
+    cluster.assert_all_at(begun[0].decree);
 }
 
 #[test]
 fn a_change_is_called_off_at_any_moment() {
     for seed in 0..60 {
         let layout = first(4);
-        let mut crowd = Crowd::new(&layout, &[5]);
-        crowd.dice = seed;
+        let mut cluster = Cluster::new(&layout, &[5]);
+        cluster.rng = seed;
         let mut all = links(&layout, decree(0, 1), &[(5, Change::Join(member(5, "z", 1)))]);
-        crowd.learn(2, &all);
-        crowd.run(&all, 20 * seed as usize);
-        let reads = crowd.nodes[&NodeId(2)].mine.reads;
-        let back_to = crowd.nodes[&NodeId(2)].chain.layout(reads).expect("known").clone();
+        cluster.learn(2, &all);
+        cluster.run(&all, 20 * seed as usize);
+        let reads = cluster.nodes[&NodeId(2)].mine.reads;
+        let back_to = cluster.nodes[&NodeId(2)].chain.layout(reads).expect("known").clone();
         let last = all.last().expect("a link").clone();
         let at = last.decree.next().expect("a number");
-        all.push(chosen(&last.layout, at, last.layout.back_to_that_of(&back_to)));
-        crowd.learn(3, &all);
-        crowd.run(&all, 4000);
-        crowd.assert_all_at(at);
+        all.push(chosen(&last.layout, at, last.layout.revert_to(&back_to)));
+        cluster.learn(3, &all);
+        cluster.run(&all, 4000);
+        cluster.assert_all_at(at);
     }
 }
 
 #[test]
 fn a_stranger_follows_and_a_returned_node_takes_up_where_the_others_are() {
     let layout = first(4);
-    let mut crowd = Crowd::new(&layout, &[9]);
-    crowd.nodes.get_mut(&NodeId(9)).expect("a node").up = false;
+    let mut cluster = Cluster::new(&layout, &[9]);
+    cluster.nodes.get_mut(&NodeId(9)).expect("a node").up = false;
     let all = links(&layout, decree(0, 1), &[(1, Change::Weight(3))]);
-    crowd.learn(2, &all);
-    crowd.run(&all, 3000);
-    crowd.nodes.get_mut(&NodeId(9)).expect("a node").up = true;
-    crowd.run(&all, 3000);
-    crowd.assert_all_at(all.last().expect("a link").decree);
+    cluster.learn(2, &all);
+    cluster.run(&all, 3000);
+    cluster.nodes.get_mut(&NodeId(9)).expect("a node").up = true;
+    cluster.run(&all, 3000);
+    cluster.assert_all_at(all.last().expect("a link").decree);
 }
 
 #[test]
@@ -323,8 +323,8 @@ fn where_nobody_has_said_anything_yet_the_first_change_begins() {
     for link in links(&one, decree(0, 1), &[(4, Change::Join(member(4, "z", 1)))]) {
         chain.add(&link).expect("a sound link");
     }
-    let stand = stand(&chain, NodeId(1), Progress::at(decree(0, 1)), &BTreeMap::new());
-    assert_eq!((stand.target, stand.step), (decree(0, 2), Step::Adopt));
+    let state = change_state(&chain, NodeId(1), Progress::at(decree(0, 1)), &BTreeMap::new());
+    assert_eq!((state.target, state.step), (decree(0, 2), Step::Adopt));
 }
 
 #[test]
@@ -336,11 +336,11 @@ fn a_stranger_that_has_begun_a_change_is_not_left_behind_in_it() {
     }
     // It adopted the new layout in time, but no node waited for it.
     let mine = Progress { adopted: decree(0, 2), ..Progress::at(decree(0, 1)) };
-    let said = (1..=4).map(|id| (NodeId(id), Progress::at(decree(0, 2)))).collect();
-    assert_eq!(catch_up(&chain, mine, &said), Some(Progress::at(decree(0, 2))));
+    let reports = (1..=4).map(|id| (NodeId(id), Progress::at(decree(0, 2)))).collect();
+    assert_eq!(catch_up(&chain, mine, &reports), Some(Progress::at(decree(0, 2))));
     // A node that the others waited for takes the last step by itself.
     let mine = Progress { filled: decree(0, 2), ..mine };
-    assert_eq!(catch_up(&chain, mine, &said), None);
+    assert_eq!(catch_up(&chain, mine, &reports), None);
 }
 
 /// Seed 3231892738: the others had moved to the next layout, and no node took another step.
@@ -354,9 +354,9 @@ fn a_stranger_that_has_filled_a_layout_reads_by_it_though_the_others_fill_the_ne
     }
     let mine = Progress { reads: decree(0, 1), ..Progress::at(decree(0, 2)) };
     let theirs = Progress { reads: decree(0, 2), ..Progress::at(decree(0, 3)) };
-    let said = (1..=4).map(|id| (NodeId(id), theirs)).collect();
-    let stand = stand(&chain, NodeId(5), mine, &said);
-    assert_eq!((stand.target, stand.step, stand.awaited), (decree(0, 2), Step::Read, BTreeSet::new()));
+    let reports = (1..=4).map(|id| (NodeId(id), theirs)).collect();
+    let state = change_state(&chain, NodeId(5), mine, &reports);
+    assert_eq!((state.target, state.step, state.awaited), (decree(0, 2), Step::Read, BTreeSet::new()));
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn who_was_to_go_stayed_and_goes_after_all_is_removed_from_the_last_time_on() {
         last = link.layout;
     }
     assert!(chain.removed_at(NodeId(4)).is_some());
-    let back = last.back_to_that_of(&one);
+    let back = last.revert_to(&one);
     let undone = chain.head().0.next().expect("a number");
     chain.add(&chosen(&last, undone, back.clone())).expect("a sound link");
     assert_eq!(chain.removed_at(NodeId(4)), None);
@@ -392,6 +392,6 @@ fn a_node_that_hears_of_a_whole_forced_chain_at_once_takes_it_from_its_beginning
         chain.add(&link).expect("a sound link");
         parent = layout;
     }
-    let stand = stand(&chain, NodeId(2), Progress::at(decree(0, 1)), &BTreeMap::new());
-    assert_eq!(stand.target, forced[0]);
+    let state = change_state(&chain, NodeId(2), Progress::at(decree(0, 1)), &BTreeMap::new());
+    assert_eq!(state.target, forced[0]);
 }

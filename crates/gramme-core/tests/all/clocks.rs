@@ -6,35 +6,35 @@ use gramme_core::{Clock, Dot, Incarnation, Interval, Seen};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-const LIVES: u64 = 3;
+const INCARNATIONS: u64 = 3;
 const EVENTS: u64 = 24;
 
-fn runs() -> impl Strategy<Value = Vec<(u64, u64, u64)>> {
+fn ranges() -> impl Strategy<Value = Vec<(u64, u64, u64)>> {
     proptest::collection::vec(
-        (1..=LIVES, 0..EVENTS, 0..6u64).prop_map(|(i, lo, len)| (i, lo, lo + len)),
+        (1..=INCARNATIONS, 0..EVENTS, 0..6u64).prop_map(|(i, lo, len)| (i, lo, lo + len)),
         0..12,
     )
 }
 
-fn oracle(runs: &[(u64, u64, u64)]) -> BTreeSet<Dot> {
-    runs.iter().flat_map(|&(i, lo, hi)| (lo + 1..=hi).map(move |n| dot(i, n))).collect()
+fn oracle(ranges: &[(u64, u64, u64)]) -> BTreeSet<Dot> {
+    ranges.iter().flat_map(|&(i, lo, hi)| (lo + 1..=hi).map(move |n| dot(i, n))).collect()
 }
 
 fn all_dots() -> impl Iterator<Item = Dot> {
-    (0..=LIVES + 1).flat_map(|i| (0..EVENTS + 8).map(move |n| dot(i, n)))
+    (0..=INCARNATIONS + 1).flat_map(|i| (0..EVENTS + 8).map(move |n| dot(i, n)))
 }
 
-fn clock(runs: &[(u64, u64, u64)]) -> Clock {
+fn clock(ranges: &[(u64, u64, u64)]) -> Clock {
     let mut clock = Clock::new();
-    for &(i, lo, hi) in runs {
+    for &(i, lo, hi) in ranges {
         clock.add(Incarnation(i), lo, hi);
     }
     clock
 }
 
-fn seen(runs: &[(u64, u64, u64)]) -> Seen {
+fn seen(ranges: &[(u64, u64, u64)]) -> Seen {
     let mut seen = Seen::new();
-    for dot in oracle(runs) {
+    for dot in oracle(ranges) {
         seen.add(dot);
     }
     seen
@@ -52,7 +52,7 @@ proptest! {
     #![proptest_config(cases(2000))]
 
     #[test]
-    fn a_clock_is_a_set_of_events(mine in runs(), theirs in runs()) {
+    fn a_clock_is_a_set_of_events(mine in ranges(), theirs in ranges()) {
         let (mut a, b) = (clock(&mine), clock(&theirs));
         let (mut set, other) = (oracle(&mine), oracle(&theirs));
         assert_normal(&a);
@@ -61,20 +61,20 @@ proptest! {
         }
         prop_assert_eq!(a.contains(&b), other.is_subset(&set));
         prop_assert_eq!(a.is_empty(), set.is_empty());
-        for i in 0..=LIVES + 1 {
+        for i in 0..=INCARNATIONS + 1 {
             let last = set.iter().filter(|d| d.incarnation.0 == i).map(|d| d.n).max();
-            prop_assert_eq!(a.last_of(Incarnation(i)).map(|run| run.hi), last);
+            prop_assert_eq!(a.last_of(Incarnation(i)).map(|interval| interval.hi), last);
             let theirs = other.iter().filter(|d| d.incarnation.0 == i).map(|d| d.n).max();
-            prop_assert_eq!(a.shows_less_of(Incarnation(i), &b), theirs > last);
+            prop_assert_eq!(a.is_behind_on(Incarnation(i), &b), theirs > last);
         }
         let intervals = mine.iter().map(|&(i, lo, hi)| Interval { incarnation: Incarnation(i), lo, hi });
         prop_assert_eq!(&Clock::from_intervals(intervals), &a, "however it was built");
         let dots: Vec<Dot> = other.iter().copied().collect();
-        let mut less = a.clone();
-        less.subtract(&dots);
-        assert_normal(&less);
+        let mut difference = a.clone();
+        difference.subtract(&dots);
+        assert_normal(&difference);
         for d in all_dots() {
-            prop_assert_eq!(less.covers(d), set.contains(&d) && !other.contains(&d), "{:?} in {:?}", d, less);
+            prop_assert_eq!(difference.covers(d), set.contains(&d) && !other.contains(&d), "{:?} in {:?}", d, difference);
         }
         let mut ba = b.clone();
         ba.join(&a);
@@ -89,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn a_seen_clock_is_a_set_of_events(mine in runs(), theirs in runs()) {
+    fn a_seen_clock_is_a_set_of_events(mine in ranges(), theirs in ranges()) {
         let (mut a, b) = (seen(&mine), seen(&theirs));
         let (mut set, other) = (oracle(&mine), oracle(&theirs));
         let mut ba = b.clone();
@@ -101,16 +101,16 @@ proptest! {
             prop_assert_eq!(a.has(d), set.contains(&d));
             prop_assert_eq!(a.clone().add(d), d.n > 0 && !set.contains(&d), "says whether it was new");
         }
-        for i in 1..=LIVES {
+        for i in 1..=INCARNATIONS {
             let base = (1..).take_while(|&n| set.contains(&dot(i, n))).last().unwrap_or(0);
             let top = set.iter().filter(|d| d.incarnation.0 == i).map(|d| d.n).max().unwrap_or(0);
             let row = a.row(Incarnation(i)).cloned().unwrap_or_default();
             prop_assert_eq!((row.base(), row.top()), (base, top));
-            prop_assert!(row.runs().windows(2).all(|w| w[0].1 < w[1].0), "runs do not touch: {:?}", row);
+            prop_assert!(row.ranges().windows(2).all(|w| w[0].1 < w[1].0), "runs do not touch: {:?}", row);
             prop_assert_eq!(a.bases().base(Incarnation(i)), base);
-            let mut backwards = row.runs().to_vec();
+            let mut backwards = row.ranges().to_vec();
             backwards.reverse();
-            prop_assert_eq!(SeenRow::from_runs(backwards), row);
+            prop_assert_eq!(SeenRow::from_ranges(backwards), row);
         }
     }
 }
@@ -120,7 +120,7 @@ fn a_seen_row_put_back_from_the_store_is_the_row_that_it_was() {
     let seen = seen(&[(1, 0, 5), (1, 8, 9), (2, 3, 4)]);
     let mut back = Seen::new();
     for (incarnation, row) in seen.rows() {
-        back.set_row(incarnation, SeenRow::from_runs(row.runs().iter().copied()));
+        back.set_row(incarnation, SeenRow::from_ranges(row.ranges().iter().copied()));
     }
     assert_eq!(back, seen);
 }
@@ -149,18 +149,19 @@ fn long_clocks_join_to_what_their_runs_add_up_to() {
 #[test]
 fn a_peer_with_very_many_holes_costs_no_more_than_reading_its_clock() {
     const HOLES: u64 = 1 << 17;
-    let row = |first: u64| SeenRow::from_runs((0..HOLES).rev().map(|n| (first + 2 * n, first + 2 * n + 1)));
+    let row = |first: u64| SeenRow::from_ranges((0..HOLES).rev().map(|n| (first + 2 * n, first + 2 * n + 1)));
     let (mut mine, theirs) = (row(0), row(1));
     mine.join(&theirs);
-    assert_eq!(mine.runs(), [(0, 2 * HOLES)]);
+    assert_eq!(mine.ranges(), [(0, 2 * HOLES)]);
     let clock = |first: u64| {
-        let run = |n| Interval { incarnation: Incarnation(1), lo: first + 4 * n, hi: first + 4 * n + 1 };
-        Clock::from_intervals((0..HOLES / 4).map(run))
+        let interval = |n| Interval { incarnation: Incarnation(1), lo: first + 4 * n, hi: first + 4 * n + 1 };
+        Clock::from_intervals((0..HOLES / 4).map(interval))
     };
     let (mut mine, theirs) = (clock(0), clock(2));
     mine.join(&theirs);
     assert_eq!((mine.intervals().len() as u64, mine.span()), (HOLES / 2, HOLES / 2));
-    let dots: Vec<Dot> = theirs.intervals().iter().map(|run| Dot::new(run.incarnation, run.hi)).collect();
+    let dots: Vec<Dot> =
+        theirs.intervals().iter().map(|interval| Dot::new(interval.incarnation, interval.hi)).collect();
     mine.subtract(&dots);
     assert_eq!(mine, clock(0));
 }
@@ -183,7 +184,7 @@ fn the_greatest_numbers_overflow_nothing() {
     let mut seen = Seen::new();
     assert!(seen.add(last) && seen.has(last));
     for incarnation in 1..=2 {
-        seen.set_row(Incarnation(incarnation), SeenRow::from_runs([(0, u64::MAX)]));
+        seen.set_row(Incarnation(incarnation), SeenRow::from_ranges([(0, u64::MAX)]));
     }
     assert_eq!(Seen::new().count_lacking(&seen), u64::MAX, "more than can be counted");
 }

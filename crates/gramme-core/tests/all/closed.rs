@@ -7,10 +7,10 @@ use gramme_core::codec::{Reader, Writer};
 use gramme_core::seen::SeenRow;
 use gramme_core::{Context, Frontier, Incarnation, Record, Seen};
 
-const LIFE: Incarnation = Incarnation(7);
+const INCARNATION: Incarnation = Incarnation(7);
 
 fn row(numbers: &[u64]) -> SeenRow {
-    SeenRow::from_runs(numbers.iter().map(|&n| (n - 1, n)))
+    SeenRow::from_ranges(numbers.iter().map(|&n| (n - 1, n)))
 }
 
 fn value(incarnation: u64, n: u64) -> Record {
@@ -36,7 +36,7 @@ fn a_set_is_agreed_once_all_homes_have_it_and_nobody_has_more() {
 #[test]
 fn a_state_with_a_void_dot_is_refused_whole() {
     let mut closed = Closed::new();
-    assert!(closed.freeze(LIFE, &row(&[1, 3]), &row(&[1])));
+    assert!(closed.freeze(INCARNATION, &row(&[1, 3]), &row(&[1])));
     assert!(closed.admit(&value(7, 3)).is_some(), "unseen, but in the set");
     assert!(closed.admit(&value(8, 2)).is_some(), "of another life");
     let both = value(7, 2).join(&value(8, 2));
@@ -46,16 +46,16 @@ fn a_state_with_a_void_dot_is_refused_whole() {
 #[test]
 fn a_frozen_set_grows_and_a_closed_one_does_not_change() {
     let mut closed = Closed::new();
-    assert!(!closed.freeze(LIFE, &row(&[1]), &row(&[1, 3])), "it lacks what was seen");
-    assert!(closed.freeze(LIFE, &row(&[1, 3]), &row(&[1])));
-    assert!(!closed.freeze(LIFE, &row(&[1]), &row(&[1])), "it lacks what is frozen");
-    assert!(closed.freeze(LIFE, &row(&[1, 3, 5]), &row(&[1, 3])));
-    assert!(!closed.close(LIFE, &row(&[1, 3])), "another set is frozen");
-    assert!(closed.close(LIFE, &row(&[1, 3, 5])));
-    assert!(closed.close(LIFE, &row(&[1, 3, 5])), "a crash repeats it");
-    assert!(closed.freeze(LIFE, &row(&[1, 3, 5]), &row(&[1, 3, 5])), "a late freeze of the same set");
-    assert!(!closed.freeze(LIFE, &row(&[1, 2, 3, 5]), &row(&[1])));
-    assert!(closed.is_closed(LIFE));
+    assert!(!closed.freeze(INCARNATION, &row(&[1]), &row(&[1, 3])), "it lacks what was seen");
+    assert!(closed.freeze(INCARNATION, &row(&[1, 3]), &row(&[1])));
+    assert!(!closed.freeze(INCARNATION, &row(&[1]), &row(&[1])), "it lacks what is frozen");
+    assert!(closed.freeze(INCARNATION, &row(&[1, 3, 5]), &row(&[1, 3])));
+    assert!(!closed.close(INCARNATION, &row(&[1, 3])), "another set is frozen");
+    assert!(closed.close(INCARNATION, &row(&[1, 3, 5])));
+    assert!(closed.close(INCARNATION, &row(&[1, 3, 5])), "a crash repeats it");
+    assert!(closed.freeze(INCARNATION, &row(&[1, 3, 5]), &row(&[1, 3, 5])), "a late freeze of the same set");
+    assert!(!closed.freeze(INCARNATION, &row(&[1, 2, 3, 5]), &row(&[1])));
+    assert!(closed.is_closed(INCARNATION));
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn no_two_sets_are_accepted_by_all() {
                 1 => {
                     let (at, n) = (below(4) as usize, 1 + below(6));
                     let (closed, seen) = &mut nodes[at];
-                    if seen.has(n) || !closed.is_void(dot(LIFE.0, n)) {
+                    if seen.has(n) || !closed.is_void(dot(INCARNATION.0, n)) {
                         seen.add(n - 1, n);
                     }
                 }
@@ -87,7 +87,7 @@ fn no_two_sets_are_accepted_by_all() {
                     let at = below(4) as usize;
                     let (set, accepted) = &mut proposals[which];
                     let (closed, seen) = &mut nodes[at];
-                    accepted[at] |= closed.freeze(LIFE, set, seen);
+                    accepted[at] |= closed.freeze(INCARNATION, set, seen);
                 }
             }
         }
@@ -102,16 +102,16 @@ fn no_two_sets_are_accepted_by_all() {
 fn the_holes_of_a_closed_life_count_as_seen_once_its_set_is_here() {
     let mut closed = Closed::new();
     let mut seen = Seen::new();
-    seen.set_row(LIFE, row(&[1, 3]));
-    assert_eq!(bases(&seen, &closed), Frontier::from_bases([(LIFE, 1)]));
-    assert!(closed.freeze(LIFE, &row(&[1, 3, 5]), &row(&[1, 3])));
-    assert_eq!(bases(&seen, &closed), Frontier::from_bases([(LIFE, 1)]), "frozen is not closed");
-    assert!(closed.close(LIFE, &row(&[1, 3, 5])));
-    assert_eq!(bases(&seen, &closed), Frontier::from_bases([(LIFE, 1)]), "a refilled home lacks one");
-    seen.add(dot(LIFE.0, 5));
+    seen.set_row(INCARNATION, row(&[1, 3]));
+    assert_eq!(bases(&seen, &closed), Frontier::from_bases([(INCARNATION, 1)]));
+    assert!(closed.freeze(INCARNATION, &row(&[1, 3, 5]), &row(&[1, 3])));
+    assert_eq!(bases(&seen, &closed), Frontier::from_bases([(INCARNATION, 1)]), "frozen is not closed");
+    assert!(closed.close(INCARNATION, &row(&[1, 3, 5])));
+    assert_eq!(bases(&seen, &closed), Frontier::from_bases([(INCARNATION, 1)]), "a refilled home lacks one");
+    seen.add(dot(INCARNATION.0, 5));
     assert_eq!(
         bases(&seen, &closed),
-        Frontier::from_bases([(LIFE, u64::MAX)]),
+        Frontier::from_bases([(INCARNATION, u64::MAX)]),
         "nothing of it is left to see"
     );
 }
@@ -122,21 +122,21 @@ fn what_nobody_has_seen_and_a_clock_names_can_be_closed_too() {
     assert_eq!(agreed([&nothing, &nothing], [&nothing]), Some(nothing.clone()));
     assert_eq!(agreed([&nothing, &nothing], [&row(&[1])]), None, "a hint store has it");
     let mut closed = Closed::new();
-    assert!(closed.freeze(LIFE, &nothing, &nothing));
+    assert!(closed.freeze(INCARNATION, &nothing, &nothing));
     assert!(bases(&Seen::new(), &closed).is_none());
-    assert!(closed.close(LIFE, &nothing));
-    assert_eq!(bases(&Seen::new(), &closed), Frontier::from_bases([(LIFE, u64::MAX)]));
+    assert!(closed.close(INCARNATION, &nothing));
+    assert_eq!(bases(&Seen::new(), &closed), Frontier::from_bases([(INCARNATION, u64::MAX)]));
 }
 
 #[test]
 fn it_reads_as_it_was_written_and_its_digest_is_of_what_is_final() {
     let mut closed = Closed::new();
-    assert!(closed.freeze(LIFE, &row(&[1, 3]), &row(&[1])));
+    assert!(closed.freeze(INCARNATION, &row(&[1, 3]), &row(&[1])));
     assert_eq!((closed.digest(), closed.finals().is_empty()), (0, true), "frozen is not final");
-    assert!(closed.close(LIFE, &row(&[1, 3])));
+    assert!(closed.close(INCARNATION, &row(&[1, 3])));
     let alone = closed.digest();
     assert_ne!(alone, 0);
-    assert!(closed.freeze(Incarnation(LIFE.0 + 1), &row(&[2]), &row(&[])));
+    assert!(closed.freeze(Incarnation(INCARNATION.0 + 1), &row(&[2]), &row(&[])));
     assert_eq!(closed.digest(), alone);
     assert_eq!(closed.finals().ends().count(), 1);
     let mut w = Writer::new();

@@ -45,21 +45,25 @@ fn siblings() -> impl Strategy<Value = Vec<Sibling>> {
 }
 
 fn intervals() -> impl Strategy<Value = Vec<Interval>> {
-    let run = (any::<u64>(), any::<u64>(), 1..1000u64);
+    let interval = (any::<u64>(), any::<u64>(), 1..1000u64);
     vec(
-        run.prop_map(|(i, lo, len)| Interval { incarnation: Incarnation(i), lo, hi: lo.saturating_add(len) }),
+        interval.prop_map(|(i, lo, len)| Interval {
+            incarnation: Incarnation(i),
+            lo,
+            hi: lo.saturating_add(len),
+        }),
         0..5,
     )
 }
 
 fn records() -> impl Strategy<Value = Record> {
     let spent = (any::<u128>(), any::<u64>(), any::<u64>(), any::<u64>(), any::<bool>());
-    let spent = spent.prop_map(|(request, checksum, stamp, turn, shown)| Spent {
+    let spent = spent.prop_map(|(request, checksum, stamp, sequence, was_read)| Spent {
         request: RequestId(request),
         checksum,
         stamp: Stamp(stamp),
-        turn,
-        shown,
+        sequence,
+        was_read,
     });
     (siblings(), intervals(), vec(spent, 0..2 * SPENT_MAX + 2)).prop_map(|(siblings, intervals, spent)| {
         let mut clock = Clock::from_intervals(intervals);
@@ -110,8 +114,8 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(body in vec(any::<u8>(), 0..200)) {
         let _ = decode_record(&Bytes::from(body.clone()));
-        let sound = [vec![1], body].concat();
-        if let Ok(record) = decode_record(&sealed(sound)) {
+        let versioned = [vec![1], body].concat();
+        if let Ok(record) = decode_record(&sealed(versioned)) {
             prop_assert!(record.siblings().iter().all(|s| record.clock.covers(s.dot)));
         }
     }
@@ -210,28 +214,28 @@ fn a_clock_with_an_empty_run_is_refused() {
 
 #[test]
 fn what_cannot_be_a_record_is_refused_though_its_checksum_is_right() {
-    let sound = |sibling: Sibling| Record::new().put(&Context::blind(), sibling);
+    let record_with = |sibling: Sibling| Record::new().put(&Context::blind(), sibling);
     let body = |record: &Record| {
         let mut body = encode_record(record).to_vec();
         body.truncate(body.len() - 4);
         body
     };
-    let refused = |body: Vec<u8>, why: &str| assert!(decode_record(&sealed(body)).is_err(), "{why}");
-    let plain = sound(sibling(dot(1, 1), 1, "v"));
-    refused([body(&plain), vec![0]].concat(), "bytes after the end");
-    let mut newer = body(&plain);
+    let refused = |body: Vec<u8>, case: &str| assert!(decode_record(&sealed(body)).is_err(), "{case}");
+    let simple = record_with(sibling(dot(1, 1), 1, "v"));
+    refused([body(&simple), vec![0]].concat(), "bytes after the end");
+    let mut newer = body(&simple);
     newer[0] = 4;
     assert_eq!(decode_record(&sealed(newer)), Err(BadBytes::Version(4)));
 
     let many =
         |n: usize| Sibling { meta: vec![(Bytes::new(), Bytes::new()); n], ..sibling(dot(1, 1), 1, "v") };
     // Counters, collections and HyperLogLogs each add an entry to the client's metadata.
-    assert!(decode_record(&encode_record(&sound(many(META_ENTRIES_MAX + 3)))).is_ok());
-    refused(body(&sound(many(META_ENTRIES_MAX + 4))), "more metadata than allowed");
+    assert!(decode_record(&encode_record(&record_with(many(META_ENTRIES_MAX + 3)))).is_ok());
+    refused(body(&record_with(many(META_ENTRIES_MAX + 4))), "more metadata than allowed");
 
     // One sibling, with dot (1, 1), and a clock that does not cover it, has an empty interval, or overflows.
-    let one_sibling = body(&plain)[11..].to_vec();
-    for (lo, len, why) in [
+    let one_sibling = body(&simple)[11..].to_vec();
+    for (lo, len, case) in [
         (7, 1, "a sibling outside its clock"),
         (1, 0, "an empty run"),
         (u64::MAX, 1, "a run past the last number"),
@@ -243,7 +247,7 @@ fn what_cannot_be_a_record_is_refused_though_its_checksum_is_right() {
         w.varint(lo);
         w.varint(len);
         let body = [w.into_vec(), one_sibling[..].to_vec()].concat();
-        refused(body, why);
+        refused(body, case);
     }
 }
 
@@ -264,7 +268,7 @@ fn siblings_out_of_order_or_twice_are_refused() {
         alone[13..alone.len() - 5].to_vec()
     };
     let (first, second) = (bytes_of(&sibling(dot(1, 1), 1, "v")), bytes_of(&sibling(dot(1, 2), 2, "w")));
-    let of = |siblings: [&[u8]; 2]| {
+    let decode_with = |siblings: [&[u8]; 2]| {
         let mut w = Writer::new();
         w.u8(3);
         write_clock(&mut w, &Clock::from_intervals([Interval { incarnation: Incarnation(1), lo: 0, hi: 2 }]));
@@ -273,9 +277,9 @@ fn siblings_out_of_order_or_twice_are_refused() {
         w.varint(0);
         decode_record(&sealed(w.into_vec()))
     };
-    assert_eq!(of([&first, &second]).map(|record| record.siblings().len()), Ok(2));
-    assert_eq!(of([&second, &first]), Err(BadBytes::Malformed));
-    assert_eq!(of([&first, &first]), Err(BadBytes::Malformed));
+    assert_eq!(decode_with([&first, &second]).map(|record| record.siblings().len()), Ok(2));
+    assert_eq!(decode_with([&second, &first]), Err(BadBytes::Malformed));
+    assert_eq!(decode_with([&first, &first]), Err(BadBytes::Malformed));
 }
 
 /// Another program may have written a longer list of overwritten writes than this one would.
@@ -297,6 +301,6 @@ fn a_record_that_remembers_too_much_is_shortened_when_it_is_read_and_can_be_over
     seal(&mut w, 0);
     let long = decode_record(&w.into_bytes()).expect("a sound record");
     assert_eq!(long.spent().len(), SPENT_MAX);
-    let over = long.put(&Context::of(&long, None), sibling(dot(7, 2), 1002, "second"));
-    assert_eq!(decode_record(&encode_record(&over)), Ok(over));
+    let overwritten = long.put(&Context::from_record(&long, None), sibling(dot(7, 2), 1002, "second"));
+    assert_eq!(decode_record(&encode_record(&overwritten)), Ok(overwritten));
 }

@@ -65,27 +65,27 @@ impl Replica {
     /// The same, with a request id chosen by the client.
     pub fn put_as(&mut self, context: &Context, request: u128, value: &str) -> Context {
         self.n += 1;
-        self.take(context, sibling(dot(self.incarnation, self.n), request, value))
+        self.coordinate(context, sibling(dot(self.incarnation, self.n), request, value))
     }
 
     /// Coordinates a put whose client has read nothing, and which overwrites the local record.
-    pub fn put_over_found(&mut self, request: u128, value: &str) {
+    pub fn put_without_read(&mut self, request: u128, value: &str) {
         self.n += 1;
         let sibling = sibling(dot(self.incarnation, self.n), request, value);
-        self.record = self.record.put_over_found(&self.read(), sibling);
+        self.record = self.record.put_without_read(&self.read(), sibling);
     }
 
     /// Coordinates a delete.
     pub fn delete(&mut self, context: &Context) -> Context {
         self.n += 1;
         let request = u128::from(self.incarnation) << 64 | u128::from(self.n);
-        self.take(context, tombstone(dot(self.incarnation, self.n), request))
+        self.coordinate(context, tombstone(dot(self.incarnation, self.n), request))
     }
 
-    fn take(&mut self, context: &Context, sibling: Sibling) -> Context {
-        let answer = context.after_put_of(&sibling, NodeId(self.incarnation));
+    fn coordinate(&mut self, context: &Context, sibling: Sibling) -> Context {
+        let next_context = context.after_put(&sibling, NodeId(self.incarnation));
         self.record = self.record.put(context, sibling);
-        answer
+        next_context
     }
 
     /// Merges an incoming record. Like a real replica it checks the tripwire, and starts a new incarnation if it has lost data.
@@ -108,7 +108,7 @@ impl Replica {
     }
 
     pub fn read(&self) -> Context {
-        Context::of(&self.record, None)
+        Context::from_record(&self.record, None)
     }
 
     pub fn values(&self) -> Vec<String> {
@@ -139,6 +139,6 @@ pub fn key(name: &str) -> Key {
 
 /// Runs `default` cases of a property, unless PROPTEST_CASES is set.
 pub fn cases(default: u32) -> proptest::test_runner::Config {
-    let asked = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok());
-    proptest::test_runner::Config::with_cases(asked.unwrap_or(default))
+    let from_env = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok());
+    proptest::test_runner::Config::with_cases(from_env.unwrap_or(default))
 }

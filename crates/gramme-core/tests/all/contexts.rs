@@ -16,7 +16,7 @@ fn context() -> Context {
     let record = Record::new()
         .put(&Context::blind(), sibling(dot(0xAB, 300), 1, "a"))
         .put(&Context::blind(), sibling(dot(0xCD, 2), 2, "b"));
-    Context::of(&record, Some(NodeId(9)))
+    Context::from_record(&record, Some(NodeId(9)))
 }
 
 fn read(token: &str) -> Result<Context, BadContext> {
@@ -104,10 +104,10 @@ fn a_clock_of_many_lives_still_gives_a_context_that_is_taken_back() {
     // that has read it.
     let mut home = Replica::new(1);
     home.put(&Context::blind(), "0");
-    for life in 0..400 {
+    for restart in 0..400 {
         home.restart();
         let seen = home.read();
-        home.put(&seen, &life.to_string());
+        home.put(&seen, &restart.to_string());
     }
     assert!(home.record.clock.intervals().len() > CONTEXT_INTERVALS_MAX, "the case is what it says");
     let token = home.read().to_token(&key("k"), &SECRET);
@@ -126,10 +126,10 @@ fn what_a_shortened_context_leaves_behind_joins_away() {
     let (mut home, mut lagging) = (Replica::new(1), Replica::new(500_000));
     home.put(&Context::blind(), "old");
     lagging.receive(&home.record);
-    for life in 0..400 {
+    for restart in 0..400 {
         home.restart();
         let seen = home.read();
-        home.put(&seen, &life.to_string());
+        home.put(&seen, &restart.to_string());
     }
     let seen = home.read();
     assert!(!seen.clock.covers(dot(1, 1)), "the context had to forget the first life");
@@ -158,7 +158,7 @@ fn a_context_never_covers_more_than_its_clock() {
         lo: 4,
         hi: 9,
     }));
-    let kept = clock.runs_holding([dot(7, 5), dot(9, 9), dot(9, 4), dot(301, 1)]);
+    let kept = clock.intervals_containing([dot(7, 5), dot(9, 9), dot(9, 4), dot(301, 1)]);
     assert_eq!(kept.intervals().len(), 2);
     assert!(clock.contains(&kept) && kept.covers(dot(7, 5)) && kept.covers(dot(9, 9)));
     assert_eq!(values(&Record::new()), [""; 0]);

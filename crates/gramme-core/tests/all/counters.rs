@@ -2,7 +2,7 @@
 
 use crate::common::{dot, with_content};
 use gramme_core::collection::{self, Edits, Kind};
-use gramme_core::counter::{self, Change, NoSum, RUNS_KEPT};
+use gramme_core::counter::{self, Change, IncrementError, RUNS_KEPT};
 use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp};
 
 /// A home that coordinates writes of one key.
@@ -18,7 +18,12 @@ impl Home {
         Home { incarnation, n: 0, record: Record::new(), now_ms: 1000 }
     }
 
-    fn write(&mut self, value: Option<&str>, change: Change, kept: Option<usize>) -> Result<(), NoSum> {
+    fn write(
+        &mut self,
+        value: Option<&str>,
+        change: Change,
+        kept: Option<usize>,
+    ) -> Result<(), IncrementError> {
         self.n += 1;
         self.now_ms += 1;
         let content = value.map_or(Content::Tombstone, |text| Content::Value(text.to_owned().into()));
@@ -27,7 +32,7 @@ impl Home {
         let written = with_content(dot, request, content);
         let mut sibling = Sibling { stamp: Stamp::from_ms(self.now_ms), ..written };
         assert!(counter::write(&self.record, &mut sibling, change, kept, self.now_ms)?);
-        self.record = self.record.put(&Context::of(&self.record, None), sibling);
+        self.record = self.record.put(&Context::from_record(&self.record, None), sibling);
         Ok(())
     }
 
@@ -51,19 +56,19 @@ impl Home {
 
     fn shown(&self) -> Option<Sibling> {
         let mut record = self.record.clone();
-        counter::show(&mut record, self.now_ms);
+        counter::resolve(&mut record, self.now_ms);
         record.last_written().filter(|last| last.live_value(self.now_ms).is_some()).cloned()
     }
 
     fn value(&self) -> Option<String> {
-        let shown = self.shown()?;
-        assert!(shown.verifies() && shown.meta.is_empty(), "{shown:?}");
-        shown.live_value(0).map(|text| String::from_utf8_lossy(text).into_owned())
+        let visible = self.shown()?;
+        assert!(visible.verifies() && visible.meta.is_empty(), "{visible:?}");
+        visible.live_value(0).map(|text| String::from_utf8_lossy(text).into_owned())
     }
 }
 
 /// Merges two homes' records, and returns what readers then see at both.
-fn meet(one: &mut Home, other: &mut Home) -> Option<String> {
+fn sync(one: &mut Home, other: &mut Home) -> Option<String> {
     one.record = one.record.join(&other.record);
     other.record = one.record.clone();
     assert_eq!(one.value(), other.value());
@@ -78,34 +83,34 @@ fn homes() -> (Home, Home) {
 fn what_both_sides_of_a_cut_add_counts_once() {
     let (mut one, mut other) = homes();
     one.add(5);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("5"));
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("5"));
     one.add(1);
     one.add(1);
     other.add(10);
     assert_eq!((one.value().as_deref(), other.value().as_deref()), (Some("7"), Some("15")));
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("17"));
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("17"));
     other.add(-7);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("10"), "and no second time");
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("10"), "and no second time");
 }
 
 #[test]
 fn a_set_or_del_replaces_what_it_has_seen() {
     let (mut one, mut other) = homes();
     one.add(100);
-    meet(&mut one, &mut other);
+    sync(&mut one, &mut other);
     one.delete();
     other.add(1);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("1"), "and not 101");
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("1"), "and not 101");
     one.set("40");
     other.add(2);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("42"));
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("42"));
     one.delete();
-    assert_eq!(meet(&mut one, &mut other), None);
+    assert_eq!(sync(&mut one, &mut other), None);
     one.set("text");
     other.add(3);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("text"));
-    let no = one.write(None, Change::Add { by: 1, first: 0, expiry: None, name: None }, None);
-    assert_eq!(no, Err(NoSum::NoInteger));
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("text"));
+    let refused = one.write(None, Change::Add { by: 1, first: 0, expiry: None, name: None }, None);
+    assert_eq!(refused, Err(IncrementError::NotAnInteger));
 }
 
 /// A rate limiter counts with INCR, and sets the TTL after the first increment. If a concurrent increment removed the TTL, the limiter
@@ -114,25 +119,25 @@ fn a_set_or_del_replaces_what_it_has_seen() {
 fn a_number_keeps_its_time_to_live_beside_an_addition() {
     let (mut one, mut other) = homes();
     one.add(1);
-    meet(&mut one, &mut other);
+    sync(&mut one, &mut other);
     one.expire(60_000);
     other.add(1);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("2"));
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("2"));
     assert_eq!(one.shown().and_then(|shown| shown.expires_ms()), Some(60_000));
     assert_eq!(one.record.expires_ms(), Some(60_000));
     assert!(one.record.expired(59_999).is_none());
     assert!(
-        one.record.expired(60_000).is_some_and(|(saw, _)| one
+        one.record.expired(60_000).is_some_and(|(context, _)| one
             .record
             .siblings()
             .iter()
-            .all(|s| saw.clock.covers(s.dot)))
+            .all(|s| context.clock.covers(s.dot)))
     );
     (one.now_ms, other.now_ms) = (60_000, 60_000);
     assert_eq!(one.value(), None);
     one.add(1);
     other.add(1);
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("2"), "both begin anew");
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("2"), "both begin anew");
     assert_eq!(one.shown().and_then(|shown| shown.expires_ms()), None);
 }
 
@@ -153,16 +158,16 @@ fn a_number_stays_small_however_many_nodes_have_added() {
 fn sums_end_where_64_bits_do() {
     let (mut one, mut other) = homes();
     one.set("9223372036854775806");
-    meet(&mut one, &mut other);
+    sync(&mut one, &mut other);
     one.add(1);
     other.add(1);
     assert_eq!(
-        meet(&mut one, &mut other).as_deref(),
+        sync(&mut one, &mut other).as_deref(),
         Some("9223372036854775807"),
         "as near as Redis can read"
     );
-    let no = one.write(None, Change::Add { by: 1, first: 0, expiry: None, name: None }, None);
-    assert_eq!(no, Err(NoSum::Overflow));
+    let refused = one.write(None, Change::Add { by: 1, first: 0, expiry: None, name: None }, None);
+    assert_eq!(refused, Err(IncrementError::Overflow));
     one.set("0");
     for by in [-7, 7, i64::MIN, i64::MAX, 1, i64::MIN] {
         one.add(by);
@@ -183,16 +188,16 @@ fn a_named_addition_counts_once_wherever_it_is_sent() {
     other.add(1);
     one.write(None, named(7), None).expect("a number");
     other.write(None, named(7), None).expect("it cannot know the first attempt");
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("7"));
-    let again = |home: &Home| counter::counted(&home.record, RequestId(7), home.now_ms);
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("7"));
+    let again = |home: &Home| counter::already_applied(&home.record, RequestId(7), home.now_ms);
     assert_eq!(again(&one), Some(7), "and from now on both know it");
     one.set("40");
-    assert_eq!(meet(&mut one, &mut other).as_deref(), Some("40"));
+    assert_eq!(sync(&mut one, &mut other).as_deref(), Some("40"));
     assert_eq!(again(&other), Some(40));
     for name in 101..300 {
         one.write(None, named(name), Some(RUNS_KEPT)).expect("there is room for two hundred names");
     }
-    assert_eq!(one.write(None, named(300), Some(RUNS_KEPT)), Err(NoSum::Names));
+    assert_eq!(one.write(None, named(300), Some(RUNS_KEPT)), Err(IncrementError::TooManyNames));
     one.write(None, Change::Add { by: 1, first: 0, expiry: None, name: None }, Some(RUNS_KEPT))
         .expect("room");
     one.now_ms += 31 * 60 * 1000;
@@ -213,7 +218,7 @@ fn a_number_that_is_set_again_and_again_stays_small() {
     }
     assert!(one.record.content_bytes() < 200, "{}", one.record.content_bytes());
     assert_eq!(
-        meet(&mut one, &mut other).as_deref(),
+        sync(&mut one, &mut other).as_deref(),
         Some("2004"),
         "5, 999, and what the other side has added"
     );
@@ -225,10 +230,10 @@ fn a_counter_expires_whichever_sibling_has_the_time_to_live() {
     for (expiring, adding) in [(1, 2), (2, 1)] {
         let (mut one, mut other) = (Home::new(expiring), Home::new(adding));
         one.add(1);
-        meet(&mut one, &mut other);
+        sync(&mut one, &mut other);
         one.expire(60_000);
         other.add(1);
-        assert_eq!(meet(&mut one, &mut other).as_deref(), Some("2"));
+        assert_eq!(sync(&mut one, &mut other).as_deref(), Some("2"));
         one.now_ms = 60_000;
         assert_eq!(one.value(), None);
         let edits = Edits { kind: Kind::Set, clears: false, list: Vec::new() };
@@ -244,7 +249,7 @@ fn a_counter_expires_whichever_sibling_has_the_time_to_live() {
 fn additions_that_a_set_replaced_stay_replaced_after_it_has_expired() {
     let (mut one, mut other) = homes();
     one.add(100);
-    meet(&mut one, &mut other);
+    sync(&mut one, &mut other);
     other.expire(0);
     one.set("5");
     one.add(1);
@@ -253,5 +258,5 @@ fn additions_that_a_set_replaced_stay_replaced_after_it_has_expired() {
     let mut tombstone = Sibling { stamp, ..with_content(dot(1, 9), 9, Content::Tombstone) };
     counter::bury(&one.record, &mut tombstone);
     one.record = one.record.put(&expired, tombstone);
-    assert_eq!(meet(&mut one, &mut other), None);
+    assert_eq!(sync(&mut one, &mut other), None);
 }

@@ -31,13 +31,13 @@ fn golden(name: &str) -> Vec<u8> {
 }
 
 /// Samples without a checksum.
-fn plain(valid: &[Vec<u8>]) -> Samples<'_> {
-    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::of(valid) }
+fn unsealed(valid: &[Vec<u8>]) -> Samples<'_> {
+    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::new(valid) }
 }
 
 /// Samples that end with the checksum of what is before it.
 fn sealed(valid: &[Vec<u8>]) -> Samples<'_> {
-    Samples { reseal, ..plain(valid) }
+    Samples { reseal, ..unsealed(valid) }
 }
 
 /// Recomputes the checksum at the end of the bytes.
@@ -59,12 +59,12 @@ fn damage<T: Debug + PartialEq>(
     samples: &Samples<'_>,
     read: impl Fn(&[u8]) -> Result<T, BadBytes>,
     write: impl Fn(&T) -> Vec<u8>,
-    mut used: impl FnMut(&T),
+    mut exercise: impl FnMut(&T),
 ) {
     samples.damage(|input| {
         let Ok(value) = read(input) else { return false };
         assert_eq!(read(&write(&value)).as_ref(), Ok(&value), "what was read and written reads again");
-        used(&value);
+        exercise(&value);
         true
     });
 }
@@ -103,7 +103,7 @@ fn damaged_records() {
             assert_eq!((&joined.clock, joined.tag()), (&back.clock, back.tag()), "joins commute");
             assert!(joined.clock.contains(&record.clock) && joined.clock.contains(&other.clock));
             joined.collapse_retries();
-            let context = Context::of(record, None);
+            let context = Context::from_record(record, None);
             let token = context.to_token(&key("k"), &SECRET);
             assert_eq!(Context::from_token(&token, &key("k"), &SECRET), Ok(context.clone()));
             record.put(&context, sibling(dot(0x7777, 5), 5, "new"));
@@ -113,9 +113,11 @@ fn damaged_records() {
 
 #[test]
 fn damaged_contexts() {
-    let tokens: Vec<Vec<u8>> =
-        records().iter().map(|r| Context::of(r, None).to_token(&key("k"), &SECRET).into_bytes()).collect();
-    plain(&tokens).damage(|input| {
+    let tokens: Vec<Vec<u8>> = records()
+        .iter()
+        .map(|r| Context::from_record(r, None).to_token(&key("k"), &SECRET).into_bytes())
+        .collect();
+    unsealed(&tokens).damage(|input| {
         std::str::from_utf8(input).is_ok_and(|token| Context::from_token(token, &key("k"), &SECRET).is_ok())
     });
     use base64::Engine;
@@ -130,7 +132,7 @@ fn damaged_contexts() {
         }
     };
     let record = records().swap_remove(3);
-    Samples { reseal, ..plain(&signed) }.damage(|input| {
+    Samples { reseal, ..unsealed(&signed) }.damage(|input| {
         let token = URL_SAFE_NO_PAD.encode(input);
         let Ok(context) = Context::from_token(&token, &key("k"), &SECRET) else { return false };
         assert_eq!(
@@ -157,7 +159,7 @@ fn damaged_layouts_and_changes_of_them() {
         assert_eq!(layout.homes(last).len() + layout.fallbacks(last).len(), layout.members().len());
     });
     // A plan may take more memory than its small input.
-    let unlimited = Samples { reseal: sealed(&staged).reseal, ..Samples::of(&staged) };
+    let unlimited = Samples { reseal: sealed(&staged).reseal, ..Samples::new(&staged) };
     damage(&unlimited, Staged::decode, Staged::encode, |staged| _ = plan(&first, staged));
     let unlimited = Samples { valid: &layouts, ..unlimited };
     unlimited.damage(|input| {
@@ -191,7 +193,7 @@ fn damaged_votes() {
     let valid = [written(|w| write_certificate(w, &certificate))];
     let read = |input: &[u8]| read_certificate(&mut Reader::new(input));
     damage(
-        &plain(&valid),
+        &unsealed(&valid),
         read,
         |c| written(|w| write_certificate(w, c)),
         |damaged| {
@@ -205,12 +207,12 @@ fn damaged_seen_clocks() {
     let mut seen = Seen::new();
     for incarnation in 1..6u64 {
         let runs = (0..incarnation).map(|n| (n * 9, n * 9 + 5));
-        seen.set_row(Incarnation(incarnation * 77), SeenRow::from_runs(runs));
+        seen.set_row(Incarnation(incarnation * 77), SeenRow::from_ranges(runs));
     }
     let valid = [written(|w| write_seen(w, &seen))];
     let read = |input: &[u8]| read_seen(&mut Reader::new(input));
     damage(
-        &plain(&valid),
+        &unsealed(&valid),
         read,
         |seen| written(|w| write_seen(w, seen)),
         |damaged| {
@@ -229,7 +231,7 @@ fn damaged_seen_clocks() {
     let valid = [written(|w| write_closed(w, &ended))];
     let read = |input: &[u8]| read_closed(&mut Reader::new(input));
     damage(
-        &plain(&valid),
+        &unsealed(&valid),
         read,
         |closed| written(|w| write_closed(w, closed)),
         |damaged| {
@@ -241,7 +243,7 @@ fn damaged_seen_clocks() {
     let valid = [written(|w| write_frontier(w, &bases))];
     let read = |input: &[u8]| read_frontier(&mut Reader::new(input));
     damage(
-        &plain(&valid),
+        &unsealed(&valid),
         read,
         |frontier| written(|w| write_frontier(w, frontier)),
         |damaged| {
@@ -287,18 +289,18 @@ fn damaged_gossip() {
             _ = known.digest();
         },
     );
-    let made_anew = known.entries().fold(Gossip::new(), |mut made, (name, entry)| {
-        made.merge_one(name, entry);
-        made
+    let rebuilt = known.entries().fold(Gossip::new(), |mut gossip, (name, entry)| {
+        gossip.merge_one(name, entry);
+        gossip
     });
-    assert_eq!(known.digest(), made_anew.digest(), "the sums are those of the entries");
+    assert_eq!(known.digest(), rebuilt.digest(), "the sums are those of the entries");
 }
 
 #[test]
 fn damaged_buckets_trees_and_backups() {
     let read = |input: &[u8]| read_bucket_fact(&mut Reader::new(input));
     let write = |(name, fact): &(String, _)| written(|w| write_bucket_fact(w, name, fact));
-    damage(&plain(&[golden("bucket_v1.bin")]), read, write, |(_, fact)| _ = fact.settings.check(3));
+    damage(&unsealed(&[golden("bucket_v1.bin")]), read, write, |(_, fact)| _ = fact.settings.check(3));
 
     let mut tree = Tree::new(2);
     let empty = written(|w| write_tree(w, &tree));
@@ -306,7 +308,7 @@ fn damaged_buckets_trees_and_backups() {
     let valid = [empty, written(|w| write_tree(w, &tree))];
     let read = |input: &[u8]| read_tree(&mut Reader::new(input));
     damage(
-        &plain(&valid),
+        &unsealed(&valid),
         read,
         |tree| written(|w| write_tree(w, tree)),
         |damaged| {

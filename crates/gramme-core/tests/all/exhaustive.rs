@@ -12,7 +12,7 @@
     reason = "the set of states already met is asked, never gone through: its order shows nowhere"
 )]
 
-use gramme_core::reclaim::{Arrival, Reply, admit, fill, lean, reclaimable, stable};
+use gramme_core::reclaim::{Admission, Reply, admit, fill, reclaimable, stable, strip_clock};
 use gramme_core::record::checksum;
 use gramme_core::{
     Content, Context, Dot, Frontier, Incarnation, NodeId, Record, RequestId, Seen, Sibling, Stamp,
@@ -33,8 +33,8 @@ struct Node {
     frontier: Frontier,
     /// What the other home last reported.
     reported: Option<Frontier>,
-    lives: u64,
-    minted: u64,
+    incarnations: u64,
+    last_dot: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -105,7 +105,7 @@ impl State {
             let none = Frontier::none();
             let frontier = if at == FALLBACK { &none } else { &self.nodes[at].frontier };
             let read = fill(&[Reply { record: &self.nodes[at].record, frontier }], 0).record;
-            context = Context::of(&read, None);
+            context = Context::from_record(&read, None);
             for sibling in read.siblings() {
                 let shown = sibling.request.0 as usize;
                 past.insert(shown);
@@ -114,9 +114,9 @@ impl State {
         }
         self.writes.push(Write { past, delete });
         let node = &mut self.nodes[at];
-        node.minted += 1;
+        node.last_dot += 1;
         let content = if delete { Content::Tombstone } else { Content::Value(Default::default()) };
-        let dot = Dot::new(Incarnation(10 * (at as u64 + 1) + node.lives), node.minted);
+        let dot = Dot::new(Incarnation(10 * (at as u64 + 1) + node.incarnations), node.last_dot);
         let sibling = Sibling {
             dot,
             checksum: checksum(&content),
@@ -129,7 +129,7 @@ impl State {
             meta: Vec::new(),
         };
         let after = node.record.put(&context, sibling);
-        node.record = lean(after, &node.record, &node.frontier, 0);
+        node.record = strip_clock(after, &node.record, &node.frontier, 0);
         node.seen.add(dot);
         let (record, stamp) = (node.record.clone(), node.frontier.clone());
         self.sent.extend((0..3).filter(|&to| to != at).map(|to| (to, record.clone(), stamp.clone())));
@@ -137,8 +137,8 @@ impl State {
 
     fn merge(&mut self, at: usize, record: &Record, stamp: &Frontier) {
         let node = &mut self.nodes[at];
-        if let Arrival::Join(admitted) = admit(&node.record, record, &node.frontier, stamp, 0) {
-            node.record = lean(node.record.join(&admitted), &node.record, &node.frontier, 0);
+        if let Admission::Join(admitted) = admit(&node.record, record, &node.frontier, stamp, 0) {
+            node.record = strip_clock(node.record.join(&admitted), &node.record, &node.frontier, 0);
             record.siblings().iter().for_each(|sibling| {
                 node.seen.add(sibling.dot);
             });
@@ -167,8 +167,8 @@ impl State {
         let hints = &self.nodes[FALLBACK];
         if HOMES.into_iter().all(|at| hints.record.siblings().iter().all(|s| self.nodes[at].seen.has(s.dot)))
         {
-            let lives = hints.lives + 1;
-            self.nodes[FALLBACK] = Node { lives, ..Node::default() };
+            let incarnations = hints.incarnations + 1;
+            self.nodes[FALLBACK] = Node { incarnations, ..Node::default() };
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tests that peeking at a record agrees with decoding it, and that a record that replaces another equals the join of both.
 
 use crate::common::{Replica, cases, dot};
-use gramme_core::codec::{Glance, decode_record, encode_record, glance_at_whole, mark_of};
+use gramme_core::codec::{RecordPeek, decode_record, encode_record, mark_of, peek_verified};
 use gramme_core::{Content, Context, Record};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 enum Step {
     /// A put at this home, and whether its client has read the key first.
     Put(usize, bool),
-    PutOverFound(usize),
+    PutWithoutRead(usize),
     Delete(usize),
     Merge(usize),
     Restart(usize),
@@ -22,7 +22,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let home = 0..2usize;
     let step = prop_oneof![
         4 => (home.clone(), any::<bool>()).prop_map(|(at, has_read)| Step::Put(at, has_read)),
-        4 => home.clone().prop_map(Step::PutOverFound),
+        4 => home.clone().prop_map(Step::PutWithoutRead),
         1 => home.clone().prop_map(Step::Delete),
         3 => home.clone().prop_map(Step::Merge),
         1 => home.clone().prop_map(Step::Restart),
@@ -32,7 +32,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// Returns all records that the two homes have had.
-fn lived(steps: &[Step]) -> Vec<Record> {
+fn all_records(steps: &[Step]) -> Vec<Record> {
     let mut homes = [Replica::new(1), Replica::new(2)];
     let mut all = vec![Record::new()];
     for (n, step) in steps.iter().enumerate() {
@@ -41,7 +41,7 @@ fn lived(steps: &[Step]) -> Vec<Record> {
                 let context = if has_read { homes[at].read() } else { Context::blind() };
                 homes[at].put(&context, "value");
             }
-            Step::PutOverFound(at) => homes[at].put_over_found(n as u128 + 1, "found"),
+            Step::PutWithoutRead(at) => homes[at].put_without_read(n as u128 + 1, "found"),
             Step::Delete(at) => _ = homes[at].delete(&homes[at].read()),
             Step::Merge(at) => {
                 let other = homes[1 - at].record.clone();
@@ -60,41 +60,41 @@ proptest! {
 
     #[test]
     fn a_glance_sees_what_a_decoder_sees(steps in steps()) {
-        for record in lived(&steps) {
+        for record in all_records(&steps) {
             let encoded = encode_record(&record);
-            let glance = glance_at_whole(&encoded);
+            let peek = peek_verified(&encoded);
             let [only] = record.siblings() else {
-                prop_assert!(glance.is_none());
+                prop_assert!(peek.is_none());
                 continue;
             };
-            let glance = glance.expect("a record with one sibling");
+            let peek = peek.expect("a record with one sibling");
             let value = if let Content::Value(value) = &only.content { Some(&value[..]) } else { None };
-            prop_assert_eq!((glance.dot, glance.stamp, glance.value), (only.dot, only.stamp, value));
-            prop_assert_eq!((glance.checksum, glance.expires_ms()), (only.checksum, only.expires_ms()));
-            prop_assert_eq!(glance.intervals(), record.clock.intervals().len());
-            for run in record.clock.intervals() {
-                let last = record.clock.last_of(run.incarnation).map_or(0, |last| last.hi);
-                prop_assert_eq!(glance.last_of(run.incarnation), last);
+            prop_assert_eq!((peek.dot, peek.stamp, peek.value), (only.dot, only.stamp, value));
+            prop_assert_eq!((peek.checksum, peek.expires_ms()), (only.checksum, only.expires_ms()));
+            prop_assert_eq!(peek.intervals(), record.clock.intervals().len());
+            for interval in record.clock.intervals() {
+                let last = record.clock.last_of(interval.incarnation).map_or(0, |last| last.hi);
+                prop_assert_eq!(peek.last_of(interval.incarnation), last);
             }
         }
     }
 
     #[test]
     fn a_record_that_replaces_another_is_what_their_join_would_leave(steps in steps()) {
-        let all: Vec<Record> = lived(&steps);
+        let all: Vec<Record> = all_records(&steps);
         for before in &all {
             // Overwrite this record under an incarnation that no other node uses.
             let mut home = Replica { record: before.clone(), incarnation: 77, n: 9 };
-            home.put_over_found(1 << 70, "next");
+            home.put_without_read(1 << 70, "next");
             let (old, new) = (encode_record(before), encode_record(&home.record));
-            if let (Some(old), Some(new)) = (Glance::of(&old), Glance::of(&new)) {
+            if let (Some(old), Some(new)) = (RecordPeek::parse(&old), RecordPeek::parse(&new)) {
                 prop_assert!(new.replaces(&old));
                 prop_assert!(!old.replaces(&new) && !new.replaces(&new));
                 prop_assert_eq!(&before.join(&home.record), &home.record);
             }
             for after in &all {
                 let (old, new) = (encode_record(before), encode_record(after));
-                let (Some(old), Some(new)) = (Glance::of(&old), Glance::of(&new)) else { continue };
+                let (Some(old), Some(new)) = (RecordPeek::parse(&old), RecordPeek::parse(&new)) else { continue };
                 if new.replaces(&old) {
                     let joined = before.join(after);
                     prop_assert_eq!((&joined.clock, joined.siblings()), (&after.clock, after.siblings()));
@@ -119,17 +119,17 @@ fn marks_tell_records_apart_that_show_the_same_write() {
 #[test]
 fn what_passes_a_glance_can_be_decoded() {
     let mut home = Replica::new(1);
-    (0..20).for_each(|n| home.put_over_found(n + 1, "value"));
-    let whole = encode_record(&home.record);
-    for at in 0..whole.len() {
+    (0..20).for_each(|n| home.put_without_read(n + 1, "value"));
+    let intact = encode_record(&home.record);
+    for at in 0..intact.len() {
         for to in [0, 1, 0x7f, 0x80, 0xff] {
-            let mut bytes = whole.to_vec();
+            let mut bytes = intact.to_vec();
             bytes[at] = to;
             let body = bytes.len() - 4;
             let sum = gramme_core::codec::checksum32(&bytes[..body]).to_le_bytes();
             bytes[body..].copy_from_slice(&sum);
             let bytes = bytes.into();
-            assert!(glance_at_whole(&bytes).is_none() || decode_record(&bytes).is_ok(), "byte {at} as {to}");
+            assert!(peek_verified(&bytes).is_none() || decode_record(&bytes).is_ok(), "byte {at} as {to}");
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::common::{dot, joined, key};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode, read_bucket_fact, write_bucket_fact};
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, encode_record};
-use gramme_core::collection::fetch::{Wanted, answer};
+use gramme_core::collection::fetch::{Wanted, reply};
 use gramme_core::collection::{Changes, Elements, Kind, Version};
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{Change, Staged};
@@ -48,15 +48,17 @@ fn record() -> Record {
         ..sibling(0xfeed_0000_0000_0001, 300, value("a value with every field"))
     };
     let first = Record::new().put(&Context::blind(), sibling(0xfeed_0000_0000_0001, 7, value("overwritten")));
-    let left = first.put(&Context::of(&first, None), full);
+    let left = first.put(&Context::from_record(&first, None), full);
     let right = Record::new().put(&Context::blind(), sibling(0x0bee_0000_0000_0002, 1, Content::Tombstone));
     let third = Record::new().put(&Context::blind(), sibling(0xfeed_0000_0000_0001, 1_000, value("")));
     let found = Record::new().put(&Context::blind(), sibling(0x0bee_0000_0000_0002, 2, value("found")));
-    let fourth =
-        found.put_over_found(&Context::of(&found, None), sibling(0x0bee_0000_0000_0002, 4, value("over it")));
+    let fourth = found.put_without_read(
+        &Context::from_record(&found, None),
+        sibling(0x0bee_0000_0000_0002, 4, value("over it")),
+    );
     let made = joined([&left, &right, &third, &fourth]);
-    let first_turns = made.spent().iter().map(|s| Spent { turn: 1, ..s }).collect();
-    Record::from_parts(made.clock.clone(), made.siblings().to_vec(), first_turns).expect("sound parts")
+    let spent = made.spent().iter().map(|s| Spent { sequence: 1, ..s }).collect();
+    Record::from_parts(made.clock.clone(), made.siblings().to_vec(), spent).expect("sound parts")
 }
 
 /// The record behind the golden context: the same, without one sibling.
@@ -71,8 +73,8 @@ fn record_of_context() -> Record {
         request: RequestId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f07),
         checksum: checksum(&Content::Value(Bytes::from_static(b"overwritten"))),
         stamp: Stamp(Stamp::from_ms(1_760_000_000_007).0 + 5),
-        turn: 0,
-        shown: true,
+        sequence: 0,
+        was_read: true,
     };
     Record::from_parts(clock, siblings, vec![spent]).expect("sound parts")
 }
@@ -106,9 +108,9 @@ fn acceptor() -> Acceptor {
     let proposal = Proposal { hash: LayoutHash(u128::MAX / 5), bytes: Bytes::from_static(b"a layout") };
     let mut acceptor = Acceptor::new(parent);
     let decree = Decree { lineage: 1, version: 301 };
-    acceptor.hear(&Request::Accept { decree, parent: parent.hash, ballot, proposal });
+    acceptor.handle(&Request::Accept { decree, parent: parent.hash, ballot, proposal });
     let higher = Ballot { round: 201, ..ballot };
-    acceptor.hear(&Request::Prepare { decree, parent: parent.hash, ballot: higher });
+    acceptor.handle(&Request::Prepare { decree, parent: parent.hash, ballot: higher });
     acceptor
 }
 
@@ -136,7 +138,7 @@ fn staged() -> Staged {
 }
 
 fn context() -> Context {
-    Context::of(&record_of_context(), Some(NodeId(0x1111_1111_1111_1111)))
+    Context::from_record(&record_of_context(), Some(NodeId(0x1111_1111_1111_1111)))
 }
 
 fn bucket_fact() -> (&'static str, BucketFact) {
@@ -219,8 +221,8 @@ fn the_collection_of_format_1_opens_and_is_written_alike() {
         assert_eq!((&opened, encode_record(&opened)), (&record, bytes));
         assert!(opened.siblings()[0].verifies());
     }
-    let shown = collection();
-    assert_eq!((shown.score(b"ann"), shown.get(b"bob")), (Some(1.5), Some(Bytes::from_static(b"42"))));
+    let elements = collection();
+    assert_eq!((elements.score(b"ann"), elements.get(b"bob")), (Some(1.5), Some(Bytes::from_static(b"42"))));
 }
 
 #[test]
@@ -234,7 +236,7 @@ fn changes_and_ranges_of_a_collection_open_and_are_written_alike() {
     assert_eq!((opened, w.as_slice()), (Some(Ok(collection())), &bytes[..]));
 
     let wanted = [(0, 10), (8, 2)].map(|(first, count)| Wanted { first, count, is_missing: false });
-    let page = answer(&before, &wanted).expect("it has ten members");
+    let page = reply(&before, &wanted).expect("it has ten members");
     assert_eq!(golden("collection_ranges_v1.bin", &page), page);
 }
 
@@ -298,14 +300,14 @@ fn the_layout_of_format_2_opens_and_is_planned_alike() {
 #[test]
 fn the_layout_of_format_3_opens_with_who_is_lost_and_what_it_returns_to() {
     let mut staged = Staged::new();
-    let going = layout().members()[0].id;
-    staged.stage(&layout(), going, Change::Lost, Stamp::from_ms(9), going).expect("staged");
+    let lost_node = layout().members()[0].id;
+    staged.stage(&layout(), lost_node, Change::Lost, Stamp::from_ms(9), lost_node).expect("staged");
     let lost = plan(&layout(), &staged).expect("a plan").chain()[0].clone();
-    let back = lost.back_to_that_of(&layout());
+    let back = lost.revert_to(&layout());
     let both = [lost.encode(), back.encode()].concat();
     let bytes = golden("layout_v3.bin", &both);
     let opened = Layout::decode(&bytes[..lost.encode().len()]).expect("a golden layout opens");
-    assert_eq!((&opened, opened.lost().contains(&going)), (&lost, true));
+    assert_eq!((&opened, opened.lost().contains(&lost_node)), (&lost, true));
     let opened = Layout::decode(&bytes[lost.encode().len()..]).expect("a golden layout opens");
     assert_eq!((&opened, opened.back_to()), (&back, 1));
     assert_eq!(opened.members(), layout().members(), "who was to go is a member again");

@@ -20,7 +20,7 @@ fn layout(version: u64, hash: u128) -> Name {
     Name::Layout(Decree { lineage: 0, version }, LayoutHash(hash))
 }
 
-fn of(entries: &[(Name, Entry)]) -> Gossip {
+fn gossip_of(entries: &[(Name, Entry)]) -> Gossip {
     let mut gossip = Gossip::new();
     entries.iter().for_each(|(name, entry)| _ = gossip.merge_one(name, entry));
     gossip
@@ -40,10 +40,10 @@ fn exchange(from: &mut Gossip, to: &mut Gossip) -> usize {
     let parts = from.differing(&to.sums());
     let listing: Vec<Line> = from.listing(parts);
     let difference = to.difference(parts, &listing);
-    let answer = from.wanted(&difference.want);
+    let requested = from.wanted(&difference.want);
     difference.send.iter().for_each(|(name, entry)| _ = from.merge_one(name, entry));
-    answer.iter().for_each(|(name, entry)| _ = to.merge_one(name, entry));
-    difference.send.len() + answer.len()
+    requested.iter().for_each(|(name, entry)| _ = to.merge_one(name, entry));
+    difference.send.len() + requested.len()
 }
 
 fn entries() -> impl Strategy<Value = Vec<(Name, Entry)>> {
@@ -61,7 +61,7 @@ fn entries() -> impl Strategy<Value = Vec<(Name, Entry)>> {
 proptest! {
     #[test]
     fn merging_is_commutative_associative_and_idempotent(a in entries(), b in entries(), c in entries()) {
-        let (a, b, c) = (of(&a), of(&b), of(&c));
+        let (a, b, c) = (gossip_of(&a), gossip_of(&b), gossip_of(&c));
         prop_assert_eq!(joined(&a, &b), joined(&b, &a));
         prop_assert_eq!(joined(&joined(&a, &b), &c), joined(&a, &joined(&b, &c)));
         prop_assert_eq!(joined(&a, &a), a.clone());
@@ -70,7 +70,7 @@ proptest! {
 
     #[test]
     fn an_exchange_leaves_both_with_all_of_both(a in entries(), b in entries()) {
-        let (mut a, mut b) = (of(&a), of(&b));
+        let (mut a, mut b) = (gossip_of(&a), gossip_of(&b));
         let all = joined(&a, &b);
         let differing = all.entries().filter(|(name, _)| a.get(name) != b.get(name)).count();
         let sent = exchange(&mut a, &mut b);
@@ -101,8 +101,8 @@ proptest! {
 
 #[test]
 fn two_layouts_of_one_number_both_stay() {
-    let mut here = of(&[(layout(1, 1), entry(0, 0, "first")), (layout(2, 7), entry(0, 0, "seven"))]);
-    let mut there = of(&[(layout(1, 1), entry(0, 0, "first")), (layout(2, 8), entry(0, 0, "eight"))]);
+    let mut here = gossip_of(&[(layout(1, 1), entry(0, 0, "first")), (layout(2, 7), entry(0, 0, "seven"))]);
+    let mut there = gossip_of(&[(layout(1, 1), entry(0, 0, "first")), (layout(2, 8), entry(0, 0, "eight"))]);
     exchange(&mut here, &mut there);
     for side in [&here, &there] {
         let names: Vec<&Name> = side.entries().map(|(name, _)| name).collect();
@@ -117,11 +117,11 @@ fn two_layouts_of_one_number_both_stay() {
 #[test]
 fn a_node_that_forgot_how_late_it_was_is_heard_all_the_same() {
     let name = Name::Node(NodeId(1));
-    let mut here = of(&[(name.clone(), entry(500, 1, "the old address"))]);
-    let stamp = here.stamp_over(&name, Stamp(20));
+    let mut here = gossip_of(&[(name.clone(), entry(500, 1, "the old address"))]);
+    let stamp = here.next_stamp(&name, Stamp(20));
     assert_eq!(stamp, Stamp(501));
     assert!(here.merge_one(&name, &entry(stamp.0, 2, "the new address")));
-    assert_eq!(here.stamp_over(&name, Stamp(9_000)), Stamp(9_000));
+    assert_eq!(here.next_stamp(&name, Stamp(9_000)), Stamp(9_000));
 }
 
 #[test]
@@ -132,7 +132,8 @@ fn nothing_grows_beyond_its_limit() {
         gossip.merge_one(&Name::Node(NodeId(number)), &entry(1, 1, "node"));
         gossip.merge_one(&layout(number + 1, 1), &entry(0, 0, "layout"));
     }
-    let count = |is_it: fn(&Name) -> bool| gossip.entries().filter(|(name, _)| is_it(name)).count();
+    let count =
+        |matches_kind: fn(&Name) -> bool| gossip.entries().filter(|(name, _)| matches_kind(name)).count();
     assert_eq!(count(|name| matches!(name, Name::Staged(_))), STAGED_MAX);
     assert_eq!(count(|name| matches!(name, Name::Node(_))), 2 * MEMBERS_MAX);
     assert_eq!(count(|name| matches!(name, Name::Layout(..))), CHAIN_MAX);
@@ -156,7 +157,7 @@ fn a_node_s_facts_are_read_back_and_later_ones_win() {
     assert_eq!(NodeFact::read(&first), Ok(fact.clone()));
     fact.address = "10.0.0.9:7402".into();
     let (_, second) = fact.entry(NodeId(7), Stamp(11), 1);
-    let gossip = of(&[(name.clone(), second.clone()), (name.clone(), first.clone())]);
+    let gossip = gossip_of(&[(name.clone(), second.clone()), (name.clone(), first.clone())]);
     assert_eq!(gossip.get(&name), Some(&second), "whichever came last");
     let cut = Entry { bytes: first.bytes.slice(..9), ..first };
     assert!(NodeFact::read(&cut).is_err());
@@ -169,8 +170,8 @@ fn a_node_s_facts_are_read_back_and_later_ones_win() {
 #[test]
 fn an_order_for_a_level_is_never_taken_back() {
     let entry = |stamp| Entry { stamp: Stamp(stamp), tie: 0, bytes: Bytes::new() };
-    let one = of(&[(Name::Level(2), entry(1))]);
-    let other = of(&[(Name::Level(1), entry(9))]);
+    let one = gossip_of(&[(Name::Level(2), entry(1))]);
+    let other = gossip_of(&[(Name::Level(1), entry(9))]);
     assert_eq!((Gossip::new().level(), one.level(), other.level()), (0, 2, 1));
     assert_eq!(joined(&other, &one).level(), 2, "whichever was given last");
 }
@@ -193,14 +194,14 @@ fn a_user_is_read_back_and_a_removed_one_stays_removed() {
         Grant { right: Right::Read, scope: Scope::Keys("carts".into(), Bytes::from_static(b"u\xff")) },
     ];
     let user = User { is_off: true, tokens: [[7; 32], [9; 32]].into(), grants: grants.into() };
-    let (name, there) = User::entry("ada", Some(&user), Stamp(5), NodeId(1));
-    assert_eq!(User::read(&there), Ok(Some(user)));
-    let (_, gone) = User::entry("ada", None, Stamp(6), NodeId(1));
-    assert_eq!(User::read(&gone), Ok(None));
-    let gossip = of(&[(name.clone(), gone.clone()), (name.clone(), there.clone())]);
-    assert_eq!(gossip.get(&name), Some(&gone), "a node that was away does not bring the user back");
-    for end in 1..there.bytes.len() {
-        let cut = Entry { bytes: there.bytes.slice(..end), ..there.clone() };
+    let (name, present) = User::entry("ada", Some(&user), Stamp(5), NodeId(1));
+    assert_eq!(User::read(&present), Ok(Some(user)));
+    let (_, removed) = User::entry("ada", None, Stamp(6), NodeId(1));
+    assert_eq!(User::read(&removed), Ok(None));
+    let gossip = gossip_of(&[(name.clone(), removed.clone()), (name.clone(), present.clone())]);
+    assert_eq!(gossip.get(&name), Some(&removed), "a node that was away does not bring the user back");
+    for end in 1..present.bytes.len() {
+        let cut = Entry { bytes: present.bytes.slice(..end), ..present.clone() };
         assert!(User::read(&cut).is_err(), "cut at {end}");
     }
 }
@@ -227,10 +228,10 @@ fn a_right_covers_the_keys_that_it_names_and_no_others() {
 
 #[test]
 fn names_of_users_are_plain() {
-    for (name, is_one) in
+    for (name, is_valid) in
         [("ada", true), ("shop.eu-1@x", true), ("", false), ("a b", false), ("a:b", false), ("ädä", false)]
     {
-        assert_eq!(is_user_name(name), is_one, "{name}");
+        assert_eq!(is_user_name(name), is_valid, "{name}");
     }
     assert!(!is_user_name(&"x".repeat(USER_NAME_BYTES_MAX + 1)));
 }

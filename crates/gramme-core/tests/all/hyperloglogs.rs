@@ -15,10 +15,10 @@ struct Home {
 }
 
 impl Home {
-    fn shown(&self, now_ms: u64) -> Option<Sibling> {
+    fn visible(&self, now_ms: u64) -> Option<Sibling> {
         let mut record = self.record.clone();
-        record.show(now_ms);
-        let listed = self.record.without_values().shows_a_value(Mode::Lww, now_ms);
+        record.resolve(now_ms);
+        let listed = self.record.without_values().has_visible_value(Mode::Lww, now_ms);
         let View::One(sibling) = record.view(Mode::Lww, now_ms) else {
             assert!(!listed);
             return None;
@@ -29,8 +29,8 @@ impl Home {
     }
 
     fn elements(&self, now_ms: u64) -> Vec<usize> {
-        let Some(shown) = self.shown(now_ms) else { return Vec::new() };
-        let union = Union::new(&parse(&shown)).expect("sound registers");
+        let Some(visible) = self.visible(now_ms) else { return Vec::new() };
+        let union = Union::new(&parse(&visible)).expect("sound registers");
         (0..REGISTERS).filter(|&index| union.ranks()[index] > 0).collect()
     }
 
@@ -42,14 +42,14 @@ impl Home {
     }
 
     fn store(&mut self, sibling: Sibling) {
-        self.record = self.record.put(&Context::of(&self.record, None), sibling);
+        self.record = self.record.put(&Context::from_record(&self.record, None), sibling);
     }
 
     fn add(&mut self, now_ms: u64, element: usize) {
-        let shown = self.shown(now_ms);
-        let mut value = shown.as_ref().map(parse).unwrap_or_default();
+        let visible = self.visible(now_ms);
+        let mut value = visible.as_ref().map(parse).unwrap_or_default();
         value.raise(element, 1).expect("sound registers");
-        let expires_ms = shown.and_then(|shown| shown.expires_ms());
+        let expires_ms = visible.and_then(|visible| visible.expires_ms());
         let mut sibling =
             self.sibling(Content::Value(value.into_bytes()), Stamp::from_ms(now_ms), expires_ms);
         siblings::write(&self.record, &self.record.clock, &mut sibling, false, now_ms);
@@ -57,8 +57,8 @@ impl Home {
     }
 
     fn expire(&mut self, now_ms: u64, at_ms: Option<u64>) {
-        let shown = self.shown(now_ms).expect("a value");
-        let mut sibling = self.sibling(shown.content, shown.stamp, at_ms);
+        let visible = self.visible(now_ms).expect("a value");
+        let mut sibling = self.sibling(visible.content, visible.stamp, at_ms);
         if siblings::has_additions(&self.record) {
             siblings::write(&self.record, &self.record.clock, &mut sibling, true, now_ms);
         }
@@ -225,7 +225,7 @@ proptest! {
             let now_ms = 100 * (home as u64 + 1) + element as u64;
             match action {
                 0..3 => homes[home] = homes[home].with(&homes[action]),
-                3 if homes[home].shown(now_ms).is_some() => homes[home].expire(now_ms, Some(9000)),
+                3 if homes[home].visible(now_ms).is_some() => homes[home].expire(now_ms, Some(9000)),
                 _ => {
                     homes[home].add(now_ms, element);
                     added.push(element);

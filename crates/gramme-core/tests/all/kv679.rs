@@ -104,7 +104,7 @@ proptest! {
 fn script() -> impl Strategy<Value = String> {
     let name = || prop_oneof![3 => Just("a"), 1 => Just("b"), 1 => Just("c"), 1 => Just("f")];
     let step = prop_oneof![
-        4 => (name(), prop_oneof![Just("+"), Just("~"), Just("-")]).prop_map(|(at, what)| format!("{at}{what}")),
+        4 => (name(), prop_oneof![Just("+"), Just("~"), Just("-")]).prop_map(|(at, op)| format!("{at}{op}")),
         5 => (name(), name()).prop_map(|(from, to)| format!("{from}>{to}")),
         1 => name().prop_map(|at| format!("{at}^")),
     ];
@@ -193,9 +193,9 @@ impl World {
 fn orders() -> impl Iterator<Item = Vec<(usize, usize)>> {
     let pairs: Vec<(usize, usize)> =
         (0..4).flat_map(|from| (0..4).map(move |to| (from, to))).filter(|(from, to)| from != to).collect();
-    (0..pairs.len()).flat_map(move |turn| {
+    (0..pairs.len()).flat_map(move |offset| {
         let mut forth = pairs.clone();
-        forth.rotate_left(turn);
+        forth.rotate_left(offset);
         let back: Vec<_> = forth.iter().rev().copied().collect();
         [forth, back]
     })

@@ -51,12 +51,12 @@ fn members_that_cannot_form_a_ring_are_refused_by_name() {
     );
     let mut same = five();
     same[4].address = same[0].address.clone();
-    assert!(matches!(refused(same, 3, 8), BadLayout::Twice { what: "address", .. }));
+    assert!(matches!(refused(same, 3, 8), BadLayout::Duplicate { field: "address", .. }));
     let mut weightless = five();
     weightless[2].weight = 0;
     assert_eq!(refused(weightless, 3, 8), BadLayout::NoWeight("node3".into()));
-    let crowd = (1..=MEMBERS_MAX as u64 + 1).map(|id| member(id, "z", 1)).collect();
-    assert_eq!(refused(crowd, 3, 8), BadLayout::TooManyMembers(MEMBERS_MAX + 1));
+    let too_many = (1..=MEMBERS_MAX as u64 + 1).map(|id| member(id, "z", 1)).collect();
+    assert_eq!(refused(too_many, 3, 8), BadLayout::TooManyMembers(MEMBERS_MAX + 1));
 }
 
 #[test]

@@ -26,8 +26,8 @@ fn an_id_is_its_hexadecimal_digits_and_nothing_else() {
     ] {
         assert!(text.parse::<NodeId>().is_err(), "{text:?}");
     }
-    let why = "ff".parse::<RequestId>().expect_err("too short").to_string();
-    assert_eq!(why, "a RequestId is written as 32 hexadecimal digits");
+    let error = "ff".parse::<RequestId>().expect_err("too short").to_string();
+    assert_eq!(error, "a RequestId is written as 32 hexadecimal digits");
 }
 
 #[test]
@@ -75,10 +75,10 @@ proptest! {
 
 #[test]
 fn a_million_lives_share_no_incarnation() {
-    let lives: BTreeSet<u64> = (0..1_000_000).map(draw).collect();
-    assert_eq!(lives.len(), 1_000_000);
+    let incarnations: BTreeSet<u64> = (0..1_000_000).map(random_incarnation).collect();
+    assert_eq!(incarnations.len(), 1_000_000);
     // The test would notice too few bits: with 22, incarnations collide within a few thousand.
-    let short: BTreeSet<u64> = (0..10_000).map(|life| draw(life) >> 42).collect();
+    let short: BTreeSet<u64> = (0..10_000).map(|n| random_incarnation(n) >> 42).collect();
     assert!(short.len() < 10_000);
 }
 
@@ -112,17 +112,17 @@ proptest! {
 
     #[test]
     fn no_dot_names_two_writes_whatever_happens_to_the_disk(events in events()) {
-        let mut lives = 0;
+        let mut starts = 0;
         let mut start = |record: Record| {
-            lives += 1;
-            Replica { record, incarnation: draw(lives), n: 0 }
+            starts += 1;
+            Replica { record, incarnation: random_incarnation(starts), n: 0 }
         };
         let mut replicas = vec![start(Record::new())];
         let mut synced = vec![Record::new()];
         let mut backup = Record::new();
         let mut dots = BTreeSet::new();
-        for (turn, event) in events.into_iter().enumerate() {
-            let at = turn % replicas.len();
+        for (step, event) in events.into_iter().enumerate() {
+            let at = step % replicas.len();
             match event {
                 Event::Puts(puts) => for _ in 0..puts {
                     replicas[at].put(&Context::blind(), "v");
@@ -161,18 +161,18 @@ fn a_partition_left_and_taken_back_within_one_process_life() {
     home.put(&Context::blind(), "before");
     other.receive(&home.record);
 
-    let mut same_life = Replica::new(1);
-    same_life.put(&Context::blind(), "after");
-    let confused = same_life.record.join(&other.record);
+    let mut same_incarnation = Replica::new(1);
+    same_incarnation.put(&Context::blind(), "after");
+    let confused = same_incarnation.record.join(&other.record);
     assert_eq!(values(&confused).len(), 1, "with the old incarnation one write is taken for the other");
 
-    let mut new_life = Replica::new(3);
-    new_life.put(&Context::blind(), "after");
-    new_life.receive(&other.record);
-    assert_eq!(new_life.values(), ["after", "before"]);
+    let mut new_incarnation = Replica::new(3);
+    new_incarnation.put(&Context::blind(), "after");
+    new_incarnation.receive(&other.record);
+    assert_eq!(new_incarnation.values(), ["after", "before"]);
 }
 
 /// Returns the `n`-th incarnation from a node's random source.
-fn draw(life: u64) -> u64 {
-    Incarnation(xxhash_rust::xxh3::xxh3_64(&life.to_le_bytes())).0
+fn random_incarnation(n: u64) -> u64 {
+    Incarnation(xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes())).0
 }

@@ -6,7 +6,7 @@ use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::limits::LAYOUT_BYTES_MAX;
 use gramme_core::paxos::{
     Accepted, Acceptor, BadCertificate, Ballot, Certificate, Decree, Outcome, Proposal, Proposer, Reply,
-    Request, Says, Settled, Step, majority, read_certificate, write_certificate,
+    Request, Settled, Step, Vote, majority, read_certificate, write_certificate,
 };
 use gramme_core::{LayoutHash, NodeId};
 use std::collections::BTreeSet;
@@ -44,13 +44,13 @@ fn acceptors(count: u64) -> Vec<(NodeId, Acceptor)> {
 
 /// Sends the proposer's requests to the acceptors that are `up`, in order, until it has nothing more to send.
 fn run(proposer: &mut Proposer, acceptors: &mut [(NodeId, Acceptor)], up: &[u64]) -> Step {
-    let mut last = Step::Ask;
-    while last == Step::Ask {
+    let mut last = Step::Send;
+    while last == Step::Send {
         last = Step::Wait;
         let (to, request) = proposer.requests();
         for (node, acceptor) in acceptors.iter_mut().filter(|(node, _)| to.contains(node)) {
             if up.contains(&node.0) && last == Step::Wait {
-                last = proposer.hear(*node, acceptor.hear(&request).reply);
+                last = proposer.handle_reply(*node, acceptor.handle(&request).reply);
             }
         }
     }
@@ -83,7 +83,7 @@ fn a_minority_chooses_nothing_and_says_what_may_still_come() {
     assert_eq!(lonely.give_up(), Outcome::NoQuorum { answered: 2, needed: 3, may_come: false });
     // Three promise, then only two are there to accept: the next proposer may find it.
     let (_, prepare) = lonely.requests();
-    assert_eq!(lonely.hear(NodeId(3), acceptors[2].1.hear(&prepare).reply), Step::Ask);
+    assert_eq!(lonely.handle_reply(NodeId(3), acceptors[2].1.handle(&prepare).reply), Step::Send);
     assert_eq!(run(&mut lonely, &mut acceptors, &[1, 2]), Step::Wait);
     assert_eq!(lonely.give_up(), Outcome::NoQuorum { answered: 3, needed: 3, may_come: true });
 }
@@ -93,11 +93,11 @@ fn who_comes_second_finishes_what_the_first_has_half_done() {
     let mut acceptors = acceptors(3);
     let mut first = proposer(7, 1, 3);
     let (_, prepare) = first.requests();
-    let promises: Vec<Reply> = acceptors.iter_mut().map(|(_, a)| a.hear(&prepare).reply).collect();
-    first.hear(NodeId(1), promises[0].clone());
-    assert_eq!(first.hear(NodeId(2), promises[1].clone()), Step::Ask);
+    let promises: Vec<Reply> = acceptors.iter_mut().map(|(_, a)| a.handle(&prepare).reply).collect();
+    first.handle_reply(NodeId(1), promises[0].clone());
+    assert_eq!(first.handle_reply(NodeId(2), promises[1].clone()), Step::Send);
     let (_, accept) = first.requests();
-    assert!(acceptors[0].1.hear(&accept).changed);
+    assert!(acceptors[0].1.handle(&accept).changed);
     // One acceptor has accepted 7, and the first proposer is gone. The second outbids it, and learns of that proposal.
     let mut second = proposer(8, 2, 3);
     let outcome = run(&mut second, &mut acceptors, &[1, 2, 3]);
@@ -119,13 +119,13 @@ fn an_acceptor_holds_to_what_it_promised() {
         ballot: ballot(round),
         proposal: proposal(hash),
     };
-    assert_eq!(acceptor.hear(&prepare(3)).reply.says, Says::Promise(None));
-    assert!(!acceptor.hear(&prepare(3)).changed, "repeated");
-    assert_eq!(acceptor.hear(&prepare(2)).reply.says, Says::Outbid(ballot(3)));
-    assert_eq!(acceptor.hear(&accept(2, 7)).reply.says, Says::Outbid(ballot(3)));
-    assert_eq!(acceptor.hear(&accept(3, 7)).reply.says, Says::Accepted);
+    assert_eq!(acceptor.handle(&prepare(3)).reply.vote, Vote::Promise(None));
+    assert!(!acceptor.handle(&prepare(3)).changed, "repeated");
+    assert_eq!(acceptor.handle(&prepare(2)).reply.vote, Vote::Outbid(ballot(3)));
+    assert_eq!(acceptor.handle(&accept(2, 7)).reply.vote, Vote::Outbid(ballot(3)));
+    assert_eq!(acceptor.handle(&accept(3, 7)).reply.vote, Vote::Accepted);
     let accepted = Accepted { ballot: ballot(3), proposal: proposal(7) };
-    assert_eq!(acceptor.hear(&prepare(4)).reply.says, Says::Promise(Some(accepted)));
+    assert_eq!(acceptor.handle(&prepare(4)).reply.vote, Vote::Promise(Some(accepted)));
 }
 
 #[test]
@@ -138,9 +138,9 @@ fn only_the_decree_after_the_last_settled_is_open() {
         ballot,
     };
     let two = Settled { decree: OPEN, hash: LayoutHash(7) };
-    assert_eq!(acceptor.hear(&ask(0, 3, 7)).reply.says, Says::Behind(PARENT));
-    assert_eq!(acceptor.hear(&ask(1, 2, 1)).reply.says, Says::Behind(PARENT), "of a lineage not heard of");
-    assert_eq!(acceptor.hear(&ask(0, 2, 9)).reply.says, Says::OtherParent(PARENT));
+    assert_eq!(acceptor.handle(&ask(0, 3, 7)).reply.vote, Vote::Behind(PARENT));
+    assert_eq!(acceptor.handle(&ask(1, 2, 1)).reply.vote, Vote::Behind(PARENT), "of a lineage not heard of");
+    assert_eq!(acceptor.handle(&ask(0, 2, 9)).reply.vote, Vote::OtherParent(PARENT));
     assert_eq!(acceptor.settle(two), Ok(true));
     assert_eq!(acceptor.settle(PARENT), Ok(false), "what is late is no news");
     assert_eq!(
@@ -148,13 +148,13 @@ fn only_the_decree_after_the_last_settled_is_open() {
         Err(two),
         "two layouts of one number"
     );
-    assert_eq!(acceptor.hear(&ask(0, 2, 1)).reply.says, Says::Settled(two));
-    assert_eq!(acceptor.hear(&ask(0, 3, 7)).reply.says, Says::Promise(None));
+    assert_eq!(acceptor.handle(&ask(0, 2, 1)).reply.vote, Vote::Settled(two));
+    assert_eq!(acceptor.handle(&ask(0, 3, 7)).reply.vote, Vote::Promise(None));
     // A forced layout opens a lineage and fences the one before.
     let forced = Settled { decree: Decree { lineage: 1, version: 2 }, hash: LayoutHash(9) };
     assert_eq!(acceptor.settle(forced), Ok(true));
-    assert_eq!(acceptor.hear(&ask(0, 4, 7)).reply.says, Says::Settled(forced));
-    assert_eq!(acceptor.hear(&ask(1, 3, 9)).reply.says, Says::Promise(None));
+    assert_eq!(acceptor.handle(&ask(0, 4, 7)).reply.vote, Vote::Settled(forced));
+    assert_eq!(acceptor.handle(&ask(1, 3, 9)).reply.vote, Vote::Promise(None));
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_member_that_lacks_the_parent_is_taught_and_then_votes() {
     let mut acceptors = acceptors(3);
     let two = Settled { decree: OPEN, hash: LayoutHash(7) };
     let mut next = Proposer::new(two, &members(3), proposal(8), NodeId(1), 1000).expect("version 3 exists");
-    assert_eq!(run(&mut next, &mut acceptors, &[1, 2, 3]), Step::Teach(NodeId(1), PARENT));
+    assert_eq!(run(&mut next, &mut acceptors, &[1, 2, 3]), Step::SendLayouts(NodeId(1), PARENT));
     assert!(acceptors.iter_mut().all(|(_, acceptor)| acceptor.settle(two) == Ok(true)));
     assert_eq!(certificate(run(&mut next, &mut acceptors, &[1, 2, 3])).hash, LayoutHash(8));
 }
@@ -173,16 +173,16 @@ fn answers_count_once_and_only_from_members_and_for_the_round() {
     let promise = |round| Reply {
         decree: OPEN,
         ballot: Ballot { round, node: NodeId(1), attempt: 1000 },
-        says: Says::Promise(None),
+        vote: Vote::Promise(None),
     };
-    assert_eq!(one.hear(NodeId(1), promise(1)), Step::Wait);
-    assert_eq!(one.hear(NodeId(1), promise(1)), Step::Wait, "doubled");
-    assert_eq!(one.hear(NodeId(6), promise(1)), Step::Wait, "no member");
-    assert_eq!(one.hear(NodeId(2), promise(9)), Step::Wait, "of another round");
-    assert_eq!(one.hear(NodeId(3), promise(1)), Step::Wait);
+    assert_eq!(one.handle_reply(NodeId(1), promise(1)), Step::Wait);
+    assert_eq!(one.handle_reply(NodeId(1), promise(1)), Step::Wait, "doubled");
+    assert_eq!(one.handle_reply(NodeId(6), promise(1)), Step::Wait, "no member");
+    assert_eq!(one.handle_reply(NodeId(2), promise(9)), Step::Wait, "of another round");
+    assert_eq!(one.handle_reply(NodeId(3), promise(1)), Step::Wait);
     let (to, _) = one.requests();
     assert_eq!(to, [NodeId(2), NodeId(4), NodeId(5)]);
-    assert_eq!(one.hear(NodeId(2), promise(1)), Step::Ask);
+    assert_eq!(one.handle_reply(NodeId(2), promise(1)), Step::Send);
 }
 
 #[test]
@@ -190,11 +190,11 @@ fn an_outbid_proposer_stands_back_and_then_bids_higher() {
     let mut acceptors = acceptors(3);
     let (mut low, mut high) = (proposer(7, 1, 3), proposer(8, 2, 3));
     let (_, ahead) = high.requests();
-    acceptors.iter_mut().for_each(|(_, acceptor)| _ = acceptor.hear(&ahead));
-    assert_eq!(run(&mut low, &mut acceptors, &[1, 2, 3]), Step::StandBack);
+    acceptors.iter_mut().for_each(|(_, acceptor)| _ = acceptor.handle(&ahead));
+    assert_eq!(run(&mut low, &mut acceptors, &[1, 2, 3]), Step::BackOff);
     assert!(low.retry());
     assert_eq!(certificate(run(&mut low, &mut acceptors, &[1, 2, 3])).hash, LayoutHash(7));
-    assert_eq!(run(&mut high, &mut acceptors, &[1, 2, 3]), Step::StandBack);
+    assert_eq!(run(&mut high, &mut acceptors, &[1, 2, 3]), Step::BackOff);
     assert!(high.retry());
     assert_eq!(
         certificate(run(&mut high, &mut acceptors, &[1, 2, 3])).hash,
@@ -219,7 +219,7 @@ fn a_certificate_proves_only_what_it_says() {
     let twice = Certificate { accepted_by: vec![NodeId(1), NodeId(1), NodeId(2)], ..good.clone() };
     assert_eq!(twice.verify(PARENT, &five), Err(BadCertificate::NotAscending));
     let strange = Certificate { accepted_by: vec![NodeId(1), NodeId(2), NodeId(9)], ..good.clone() };
-    assert_eq!(strange.verify(PARENT, &five), Err(BadCertificate::Stranger(NodeId(9))));
+    assert_eq!(strange.verify(PARENT, &five), Err(BadCertificate::NotAMember(NodeId(9))));
     let elsewhere = Settled { hash: LayoutHash(2), ..PARENT };
     assert_eq!(good.verify(elsewhere, &five), Err(BadCertificate::NotAfter(elsewhere)));
 
@@ -237,7 +237,7 @@ fn what_an_acceptor_wrote_opens_and_damage_is_noticed() {
     let ballot = Ballot { round: 2, node: NodeId(1), attempt: 5 };
     let accept =
         Request::Accept { decree: OPEN, parent: PARENT.hash, ballot, proposal: proposal(u128::MAX / 3) };
-    assert!(acceptor.hear(&accept).changed);
+    assert!(acceptor.handle(&accept).changed);
     let bytes = acceptor.encode();
     assert_eq!(Acceptor::decode(&bytes), Ok(acceptor));
     for at in 0..bytes.len() {
@@ -248,7 +248,7 @@ fn what_an_acceptor_wrote_opens_and_damage_is_noticed() {
     }
     let too_large = Proposal { hash: LayoutHash(1), bytes: vec![0; LAYOUT_BYTES_MAX + 1].into() };
     let mut large = Acceptor::new(PARENT);
-    large.hear(&Request::Accept { decree: OPEN, parent: PARENT.hash, ballot, proposal: too_large });
+    large.handle(&Request::Accept { decree: OPEN, parent: PARENT.hash, ballot, proposal: too_large });
     assert_eq!(Acceptor::decode(&large.encode()), Err(BadBytes::Malformed));
 }
 
@@ -260,18 +260,18 @@ struct World {
     acceptors: Vec<Acceptor>,
     proposers: Vec<Proposer>,
     /// How many retries each proposer has left.
-    left: Vec<u8>,
+    retries_left: Vec<u8>,
     requests: BTreeSet<Request>,
     /// Replies, and which acceptor gave them.
     replies: BTreeSet<(NodeId, Reply)>,
 }
 
 impl World {
-    fn new(proposers: &[Proposer], left: &[u8]) -> World {
+    fn new(proposers: &[Proposer], retries_left: &[u8]) -> World {
         World {
             acceptors: vec![acceptor(); 3],
             proposers: proposers.to_vec(),
-            left: left.to_vec(),
+            retries_left: retries_left.to_vec(),
             requests: proposers.iter().map(|one| one.requests().1).collect(),
             replies: BTreeSet::new(),
         }
@@ -283,9 +283,9 @@ impl World {
         for (at, acceptor) in self.acceptors.iter().enumerate() {
             for request in &self.requests {
                 let mut acceptor = acceptor.clone();
-                let reply = (NodeId(at as u64 + 1), acceptor.hear(request).reply);
+                let reply = (NodeId(at as u64 + 1), acceptor.handle(request).reply);
                 // An `Outbid` only gives its proposer a round to exceed, which retrying already covers.
-                if matches!(reply.1.says, Says::Outbid(_)) || self.replies.contains(&reply) {
+                if matches!(reply.1.vote, Vote::Outbid(_)) || self.replies.contains(&reply) {
                     continue;
                 }
                 let mut world = self.clone();
@@ -295,10 +295,10 @@ impl World {
             }
         }
         for at in 0..self.proposers.len() {
-            worlds.extend(self.heard(at));
-            if self.left[at] > 0 {
+            worlds.extend(self.after_promises(at));
+            if self.retries_left[at] > 0 {
                 let mut world = self.clone();
-                world.left[at] -= 1;
+                world.retries_left[at] -= 1;
                 assert!(world.proposers[at].retry());
                 world.requests.insert(world.proposers[at].requests().1);
                 worlds.push(world);
@@ -308,15 +308,15 @@ impl World {
     }
 
     /// The worlds in which a proposer has received two promises and sends its accept request.
-    fn heard(&self, at: usize) -> Vec<World> {
-        let is_promise = |reply: &&(NodeId, Reply)| matches!(reply.1.says, Says::Promise(_));
+    fn after_promises(&self, at: usize) -> Vec<World> {
+        let is_promise = |reply: &&(NodeId, Reply)| matches!(reply.1.vote, Vote::Promise(_));
         let promises: Vec<_> = self.replies.iter().filter(is_promise).collect();
         let mut worlds = Vec::new();
         for (i, one) in promises.iter().enumerate() {
             for other in &promises[i + 1..] {
                 let mut proposer = self.proposers[at].clone();
-                proposer.hear(one.0, one.1.clone());
-                if proposer.hear(other.0, other.1.clone()) == Step::Ask {
+                proposer.handle_reply(one.0, one.1.clone());
+                if proposer.handle_reply(other.0, other.1.clone()) == Step::Send {
                     let mut world = self.clone();
                     world.requests.insert(proposer.requests().1);
                     world.proposers[at] = proposer;
@@ -329,23 +329,24 @@ impl World {
 
     /// Drops what can no longer matter: prepares and promises of a ballot whose proposer has moved on. A late prepare could only make an
     /// acceptor refuse a later message, which is the same as losing that message.
-    fn without_the_past(mut self) -> World {
+    fn pruned(mut self) -> World {
         let preparing: Vec<Request> = self.proposers.iter().map(|one| one.requests().1).collect();
         self.requests.retain(|one| matches!(one, Request::Accept { .. }) || preparing.contains(one));
         let asked = |ballot: Ballot| {
-            let is_it = |one: &Request| matches!(one, Request::Prepare { ballot: b, .. } if *b == ballot);
-            preparing.iter().any(is_it)
+            let is_prepare =
+                |one: &Request| matches!(one, Request::Prepare { ballot: b, .. } if *b == ballot);
+            preparing.iter().any(is_prepare)
         };
-        self.replies.retain(|(_, reply)| reply.says == Says::Accepted || asked(reply.ballot));
+        self.replies.retain(|(_, reply)| reply.vote == Vote::Accepted || asked(reply.ballot));
         self
     }
 
     /// Every proposal that a majority has accepted under one ballot, whether or not any proposer knows it.
     fn chosen(&self) -> BTreeSet<LayoutHash> {
         let accepted = |wanted: Ballot| {
-            let is_it =
-                |(_, reply): &&(NodeId, Reply)| reply.ballot == wanted && reply.says == Says::Accepted;
-            self.replies.iter().filter(is_it).count()
+            let is_acceptance =
+                |(_, reply): &&(NodeId, Reply)| reply.ballot == wanted && reply.vote == Vote::Accepted;
+            self.replies.iter().filter(is_acceptance).count()
         };
         let chosen = |request: &Request| match request {
             Request::Accept { ballot, proposal, .. } if accepted(*ballot) >= majority(3) => {
@@ -377,7 +378,7 @@ fn explore(world: World) -> (usize, BTreeSet<LayoutHash>) {
         assert!(chosen.len() <= 1, "two layouts were chosen: {chosen:?}");
         ever.extend(chosen);
         assert!(world.proposers.iter().all(|proposer| is_truthful(&world, proposer)));
-        for world in world.next().into_iter().map(World::without_the_past) {
+        for world in world.next().into_iter().map(World::pruned) {
             if seen.insert(world.clone()) {
                 open.push(world);
             }

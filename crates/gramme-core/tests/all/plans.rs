@@ -2,7 +2,7 @@
 
 use crate::rings::{assert_laws, clusters, fair_shares, letters, member};
 use gramme_core::codec::BadBytes;
-use gramme_core::layout::plan::{BadPlan, Plan, Warning, plan, zones_at_least};
+use gramme_core::layout::plan::{BadPlan, Plan, Warning, min_zones, plan};
 use gramme_core::layout::staged::{BadChange, Change, Staged};
 use gramme_core::limits::{MEMBERS_MAX, STAGED_MAX};
 use gramme_core::{Layout, Member, NodeId, PartitionId, Stamp};
@@ -110,9 +110,9 @@ fn a_new_zone_gets_a_copy_of_every_partition() {
     let layout =
         Layout::first((1..=6).map(|id| member(id, ["a", "b"][id as usize % 2], 1)).collect(), 3, 128)
             .expect("a layout");
-    assert_eq!(zones_at_least(&layout), 2);
+    assert_eq!(min_zones(&layout), 2);
     let plan = planned(&layout, [(7, Change::Join(member(7, "c", 1))), (8, Change::Join(member(8, "c", 1)))]);
-    assert_eq!(zones_at_least(plan.last()), 3);
+    assert_eq!(min_zones(plan.last()), 3);
     assert_eq!(plan.moves().len(), 128, "one copy of each partition and no more");
     assert_eq!(plan.chain().len(), 1);
     let [Warning::Uneven { members: 8, slots: 64, earned: 48, .. }] = plan.warnings() else {
@@ -120,7 +120,7 @@ fn a_new_zone_gets_a_copy_of_every_partition() {
     };
     // The zone of a member is a staged change as well.
     let same = planned(&layout, [(1, Change::Zone("c".into()))]);
-    assert_eq!(zones_at_least(same.last()), 3);
+    assert_eq!(min_zones(same.last()), 3);
     let name = "node1".to_string();
     assert_eq!(same.warnings(), [Warning::Uneven { members: 4, name, slots: 128, earned: 64 }]);
 }
@@ -129,11 +129,11 @@ fn a_new_zone_gets_a_copy_of_every_partition() {
 fn what_cannot_be_had_is_said() {
     let layout = even(1..=4, 3, 64);
     let heavy = planned(&layout, [(1, Change::Weight(1000)), (2, Change::Zone("other".into()))]);
-    let said: Vec<String> = heavy.warnings().iter().map(ToString::to_string).collect();
-    assert_eq!(said[0], "the members are in 2 zones, so the 3 copies of a partition share some");
-    assert_eq!(said[1], "zone z holds most copies of 64 partitions: without it, these have no majority");
+    let messages: Vec<String> = heavy.warnings().iter().map(ToString::to_string).collect();
+    assert_eq!(messages[0], "the members are in 2 zones, so the 3 copies of a partition share some");
+    assert_eq!(messages[1], "zone z holds most copies of 64 partitions: without it, these have no majority");
     assert_eq!(
-        said[2],
+        messages[2],
         "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of 4 members that get more or less, node1 is furthest off, with 64 slots where its weight would earn it 191"
     );
 }
@@ -243,8 +243,8 @@ fn every_refusal_is_one_sentence_and_changes_nothing() {
         assert_eq!(staged, before);
     }
     assert_eq!(plan(&layout, &Staged::new()), Err(BadPlan::Nothing));
-    let crowd = even(1..=MEMBERS_MAX as u64, 3, 4);
-    let refused = staged(&crowd, [join(1000)]).expect_err("must be refused");
+    let full = even(1..=MEMBERS_MAX as u64, 3, 4);
+    let refused = staged(&full, [join(1000)]).expect_err("must be refused");
     assert_eq!(refused.to_string(), "257 members: at most 256 are allowed");
 }
 
@@ -259,9 +259,9 @@ fn wishes_that_are_sound_alone_and_not_together_are_refused_by_the_plan() {
     here.stage(&layout, NodeId(9), join(9).1, Stamp(5), NodeId(1)).expect("mends it");
     assert_eq!(plan(&layout, &here).expect("mended").last().members().len(), 3);
     here.clear(&layout, Stamp(6), NodeId(1)).expect("is later");
-    assert_eq!(here.open(&layout).count(), 0);
+    assert_eq!(here.pending(&layout).count(), 0);
     assert!(!here.merge(&there), "what was taken back does not come back");
-    assert_eq!(here.open(&layout).count(), 0);
+    assert_eq!(here.pending(&layout).count(), 0);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn a_node_that_was_to_join_may_take_anothers_place_instead_and_comes_once() {
         let refused = staged(&layout, [replace(2), again]).expect_err("must be refused");
         assert_eq!(
             refused.to_string(),
-            "node9 is staged to come already, by a join or in another's place, and comes once: clear what is staged, and stage it anew"
+            "node9 is already staged to join, or to replace another node: clear the staged changes, and stage it again"
         );
     }
 }
@@ -301,10 +301,10 @@ fn a_wish_that_is_fulfilled_asks_for_nothing_and_keeps_older_ones_away() {
 #[test]
 fn a_layout_that_could_not_be_committed_is_not_planned() {
     let long = |id| Member { zone: "z".repeat(5000), ..member(id, "", 1) };
-    let crowd = Layout::first((1..=60).map(long).collect(), 3, 4).expect("a layout");
-    let staged = staged(&crowd, [(1, Change::Weight(2))]).expect("sound");
-    let said = plan(&crowd, &staged).expect_err("must be refused").to_string();
-    assert!(said.contains("262144 are allowed: use shorter names, addresses and zones"), "{said}");
+    let layout = Layout::first((1..=60).map(long).collect(), 3, 4).expect("a layout");
+    let staged = staged(&layout, [(1, Change::Weight(2))]).expect("sound");
+    let error = plan(&layout, &staged).expect_err("must be refused").to_string();
+    assert!(error.contains("262144 are allowed: use shorter names, addresses and zones"), "{error}");
 }
 
 #[test]
@@ -312,8 +312,8 @@ fn staged_changes_have_a_limit() {
     let layout = even(1..=4, 3, 4);
     let mut full = Staged::new();
     for id in 0..STAGED_MAX as u64 {
-        let wish = (id + 100, Change::Join(member(id + 100, "z", 1)));
-        let one = staged(&layout, [wish]).expect("one join");
+        let change = (id + 100, Change::Join(member(id + 100, "z", 1)));
+        let one = staged(&layout, [change]).expect("one join");
         assert!(full.merge(&one));
     }
     assert!(!full.merge(&staged(&layout, [join(50)]).expect("one join")), "no room for another");
@@ -334,7 +334,7 @@ fn the_largest_clusters_change_with_the_least_moves() {
         planned(&layout, [(id(17), Change::Leave), (id(100), Change::Leave), (id(3), Change::Weight(5))]);
     for plan in [&few, &leave] {
         assert_chain(&layout, plan);
-        assert_least(&layout, plan.last());
+        assert_minimal(&layout, plan.last());
     }
 }
 
@@ -342,25 +342,25 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn laws_of_plans(cluster in clusters(), wishes in proptest::collection::vec(wish(), 1..6)) {
+    fn laws_of_plans(cluster in clusters(), changes in proptest::collection::vec(change_seed(), 1..6)) {
         let (members, n, q) = cluster;
         let layout = Layout::first(members, n, q).expect("a valid cluster");
-        let staged = sound(&layout, &wishes, 1000);
+        let staged = stage_valid(&layout, &changes, 1000);
         match plan(&layout, &staged) {
             Ok(plan) => {
                 assert_chain(&layout, &plan);
-                assert_least(&layout, plan.last());
+                assert_minimal(&layout, plan.last());
             }
             Err(refused) => prop_assert_eq!(refused, BadPlan::Nothing),
         }
     }
 
     #[test]
-    fn shares_stay_fair_through_many_changes(cluster in clusters(), rounds in proptest::collection::vec(proptest::collection::vec(wish(), 1..3), 1..12)) {
+    fn shares_stay_fair_through_many_changes(cluster in clusters(), rounds in proptest::collection::vec(proptest::collection::vec(change_seed(), 1..3), 1..12)) {
         let (members, n, q) = cluster;
         let mut layout = Layout::first(members, n, q.min(64)).expect("a valid cluster");
-        for (round, wishes) in rounds.iter().enumerate() {
-            let staged = sound(&layout, wishes, 1000 * (round as u64 + 1));
+        for (round, changes) in rounds.iter().enumerate() {
+            let staged = stage_valid(&layout, changes, 1000 * (round as u64 + 1));
             let Ok(plan) = plan(&layout, &staged) else { continue };
             assert_chain(&layout, &plan);
             layout = plan.last().clone();
@@ -368,20 +368,20 @@ proptest! {
     }
 
     #[test]
-    fn all_nodes_that_heard_the_same_wishes_plan_the_same(cluster in clusters(), wishes in proptest::collection::vec((wish(), 0..4u64, 0..3u64), 1..8)) {
+    fn all_nodes_that_heard_the_same_wishes_plan_the_same(cluster in clusters(), changes in proptest::collection::vec((change_seed(), 0..4u64, 0..3u64), 1..8)) {
         let (members, n, q) = cluster;
         let layout = Layout::first(members, n, q.min(32)).expect("a valid cluster");
         // Each change is staged separately, with any stamp and author; some stamps are equal.
-        let heard: Vec<Staged> = wishes.iter().filter_map(|((node, kind), stamp, author)| {
+        let received: Vec<Staged> = changes.iter().filter_map(|((node, kind), stamp, author)| {
             let mut staged = Staged::new();
-            let (node, change) = wanted(&layout, *node, *kind, 1000);
+            let (node, change) = change_from_seed(&layout, *node, *kind, 1000);
             staged.stage(&layout, node, change, Stamp(*stamp), NodeId(*author)).ok().map(|()| staged)
         }).collect();
         let merge = |mut into: Staged, other: &Staged| { into.merge(other); into };
-        let all = heard.iter().fold(Staged::new(), merge);
-        let backwards = heard.iter().rev().fold(Staged::new(), merge);
-        let twice = heard.iter().chain(&heard).fold(Staged::new(), merge);
-        let halves = heard.split_at(heard.len() / 2);
+        let all = received.iter().fold(Staged::new(), merge);
+        let backwards = received.iter().rev().fold(Staged::new(), merge);
+        let twice = received.iter().chain(&received).fold(Staged::new(), merge);
+        let halves = received.split_at(received.len() / 2);
         let apart = merge(halves.0.iter().fold(Staged::new(), merge), &halves.1.iter().fold(Staged::new(), merge));
         prop_assert_eq!(&all, &backwards);
         prop_assert_eq!(&all, &twice);
@@ -406,13 +406,13 @@ proptest! {
 }
 
 /// A random change: the index of its member, and a number that selects its kind.
-type Wished = (usize, usize);
+type ChangeSeed = (usize, usize);
 
-fn wish() -> impl Strategy<Value = Wished> {
+fn change_seed() -> impl Strategy<Value = ChangeSeed> {
     (0..24usize, 0..64usize)
 }
 
-fn wanted(layout: &Layout, at: usize, kind: usize, new: u64) -> (NodeId, Change) {
+fn change_from_seed(layout: &Layout, at: usize, kind: usize, new: u64) -> (NodeId, Change) {
     let members = layout.members();
     let old = members[at % members.len()].id;
     let id = new + at as u64;
@@ -428,10 +428,10 @@ fn wanted(layout: &Layout, at: usize, kind: usize, new: u64) -> (NodeId, Change)
 }
 
 /// Stages the changes one after the other, skipping those that are refused.
-fn sound(layout: &Layout, wishes: &[Wished], new: u64) -> Staged {
+fn stage_valid(layout: &Layout, changes: &[ChangeSeed], new: u64) -> Staged {
     let mut staged = Staged::new();
-    for (stamp, &(at, kind)) in (1..).zip(wishes) {
-        let (node, change) = wanted(layout, at, kind, new + 30 * stamp);
+    for (stamp, &(at, kind)) in (1..).zip(changes) {
+        let (node, change) = change_from_seed(layout, at, kind, new + 30 * stamp);
         let _ = staged.stage(layout, node, change, Stamp(new * 100 + stamp), NodeId(1));
     }
     staged
@@ -441,7 +441,7 @@ fn sound(layout: &Layout, wishes: &[Wished], new: u64) -> Staged {
 /// moves, and round-trips. No version spans fewer zones than both the first and the last, and the last has fair shares.
 fn assert_chain(parent: &Layout, plan: &Plan) {
     let mut last = parent;
-    let spread = |version: &Layout| zones_in_the_end(parent, plan.last(), version);
+    let spread = |version: &Layout| zone_counts(parent, plan.last(), version);
     let ends: Vec<usize> =
         spread(parent).into_iter().zip(spread(plan.last())).map(|(a, b)| a.min(b)).collect();
     let mut moves = plan.moves().iter();
@@ -452,9 +452,9 @@ fn assert_chain(parent: &Layout, plan: &Plan) {
             let changed: Vec<usize> = (0..parent.n()).filter(|&slot| before[slot] != after[slot]).collect();
             assert!(changed.len() <= 1, "{p}: {before:?} to {after:?}");
             for slot in changed {
-                let said = moves.next().expect("every change is a move");
-                assert_eq!((said.version, said.partition, said.slot), (version.version(), p, slot));
-                assert_eq!((said.from, said.to), (before[slot], after[slot]));
+                let listed = moves.next().expect("every change is a move");
+                assert_eq!((listed.version, listed.partition, listed.slot), (version.version(), p, slot));
+                assert_eq!((listed.from, listed.to), (before[slot], after[slot]));
             }
             let distinct: BTreeSet<&NodeId> = after.iter().collect();
             assert_eq!(distinct.len(), parent.n(), "{p}");
@@ -475,7 +475,7 @@ fn assert_chain(parent: &Layout, plan: &Plan) {
 }
 
 /// The number of zones of each partition, using the members' final zones, or the former zones of those that leave.
-fn zones_in_the_end(first: &Layout, last: &Layout, version: &Layout) -> Vec<usize> {
+fn zone_counts(first: &Layout, last: &Layout, version: &Layout) -> Vec<usize> {
     let zone = |&home: &NodeId| {
         let member = last.member(home).or(first.member(home)).expect("a member of one of them");
         member.zone.clone()
@@ -511,7 +511,7 @@ fn least_by_counting(before: &Layout, after: &Layout) -> usize {
 
 /// Proves that no assignment moves fewer replicas: the residual network has no negative cycle (Bellman-Ford). Its nodes are the members,
 /// the partitions, each partition's zones, and the sink.
-fn assert_least(before: &Layout, after: &Layout) {
+fn assert_minimal(before: &Layout, after: &Layout) {
     assert!(moves_between(before, after) >= least_by_counting(before, after));
     let zone_of = |at: usize| after.members()[at].zone.as_str();
     let zones: Vec<&str> =

@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 fn play(need: usize, homes: usize, events: &str) -> Quorum {
     let mut quorum = Quorum::new(need, homes);
     for event in events.split_whitespace() {
-        let (what, name) = event.split_at(1);
+        let (op, name) = event.split_at(1);
         let name = name.as_bytes()[0];
         let (node, home) = (NodeId(name.into()), name.is_ascii_uppercase());
-        match what {
+        match op {
             "?" => quorum.asked(node, home),
             "+" => quorum.ack(node, home),
             "-" => quorum.fail(node),
@@ -55,8 +55,8 @@ fn the_table() {
         (1, 2, "?A ?B +A",                  Pending,    "pw above w"),
         (1, 2, "?A ?B +A +B",               Reached,    "pw above w"),
     ];
-    for (need, homes, events, verdict, why) in table {
-        assert_eq!(play(need, homes, events).verdict(), verdict, "{why}: {need}/{homes} {events}");
+    for (need, homes, events, verdict, case) in table {
+        assert_eq!(play(need, homes, events).verdict(), verdict, "{case}: {need}/{homes} {events}");
     }
 }
 
@@ -83,17 +83,17 @@ proptest! {
         let mut quorum = Quorum::new(need, homes);
         let (mut acked, mut pending) = (BTreeSet::new(), BTreeSet::new());
         let mut reached = false;
-        for (what, node) in events {
+        for (op, node) in events {
             let home = node < 3;
-            match what {
+            match op {
                 0 => { quorum.asked(NodeId(node), home); if !acked.contains(&node) { pending.insert(node); } }
                 1 => { quorum.ack(NodeId(node), home); pending.remove(&node); acked.insert(node); }
                 _ => { quorum.fail(NodeId(node)); pending.remove(&node); }
             }
-            let of_homes = |set: &BTreeSet<u64>| set.iter().filter(|&&n| n < 3).count();
-            let enough = acked.len() >= need && of_homes(&acked) >= homes;
+            let count_homes = |set: &BTreeSet<u64>| set.iter().filter(|&&n| n < 3).count();
+            let enough = acked.len() >= need && count_homes(&acked) >= homes;
             let all: BTreeSet<u64> = acked.union(&pending).copied().collect();
-            let possible = all.len() >= need && of_homes(&all) >= homes;
+            let possible = all.len() >= need && count_homes(&all) >= homes;
             let expected = match (enough, possible) {
                 (true, _) => Verdict::Reached,
                 (false, true) => Verdict::Pending,

@@ -4,8 +4,8 @@
 use crate::common::{Replica, clock_of, dot, sibling, tombstone, values};
 use gramme_core::merkle;
 use gramme_core::reclaim::{
-    Arrival, Reply, Settling, admit, canonical, fill, furthest, is_amnesia, is_behind, lean, purge,
-    reclaimable, session_holds, stable,
+    Admission, Reply, Settling, admit, canonical, fill, furthest, has_lost_data, is_behind, purge,
+    reclaimable, session_holds, stable, strip_clock,
 };
 use gramme_core::{Context, Frontier, Incarnation, Key, Record};
 
@@ -27,7 +27,7 @@ fn value_at(incarnation: u64, n: u64) -> Record {
 
 /// The record with the shortest clock that this frontier allows, if that is shorter than the record's.
 fn strip(record: &Record, frontier: &Frontier) -> Option<Record> {
-    Some(lean(record.clone(), record, frontier, 0)).filter(|bare| bare != record)
+    Some(strip_clock(record.clone(), record, frontier, 0)).filter(|bare| bare != record)
 }
 
 fn reply<'a>(record: &'a Record, frontier: &'a Frontier) -> Reply<'a> {
@@ -56,7 +56,7 @@ fn a_tombstone_goes_once_its_whole_past_is_everywhere() {
 fn a_tombstone_stays_while_its_clock_covers_what_somebody_has_not_seen() {
     // The delete at 2.1 covers 1.9, which one home has never seen: if the tombstone were reclaimed, 1.9 would be new there.
     let covered = value_at(1, 9);
-    let record = covered.put(&Context::of(&covered, None), tombstone(dot(2, 1), 7));
+    let record = covered.put(&Context::from_record(&covered, None), tombstone(dot(2, 1), 7));
     assert!(!reclaimable(&record, &frontier(&[(2, 1)]), 0));
     assert!(reclaimable(&record, &frontier(&[(1, 9), (2, 1)]), 0));
 }
@@ -86,7 +86,7 @@ fn a_tombstone_that_only_some_homes_have_beside_a_value_is_a_difference_that_aud
     assert_eq!(filled.record.siblings(), both.siblings());
     assert_eq!(filled.conflicts, [], "nobody has lost anything");
     assert!(is_behind(replies[0], &filled.record) && !is_behind(replies[1], &filled.record));
-    let Arrival::Join(given) = admit(&alone, &both, &r, &r, 0) else { panic!("it comes from one as far") };
+    let Admission::Join(given) = admit(&alone, &both, &r, &r, 0) else { panic!("it comes from one as far") };
     let after = alone.join(&given);
     assert_eq!(item(&after), item(&both));
     assert!(
@@ -94,7 +94,7 @@ fn a_tombstone_that_only_some_homes_have_beside_a_value_is_a_difference_that_aud
         "and it stays for as long as the value does"
     );
     // A home whose frontier is behind cannot bring back what this one has reclaimed.
-    let Arrival::Join(given) = admit(&alone, &both, &r, &frontier(&[(1, 2)]), 0) else {
+    let Admission::Join(given) = admit(&alone, &both, &r, &frontier(&[(1, 2)]), 0) else {
         panic!("the value is there")
     };
     assert_eq!(alone.join(&given).siblings(), alone.siblings());
@@ -106,19 +106,19 @@ fn a_tombstone_that_only_some_homes_have_beside_a_value_is_a_difference_that_aud
 fn a_clock_grows_lean_only_once_its_whole_past_is_everywhere() {
     // Four incarnations wrote the key, one after the other.
     let write = |before: &Record, n: u64| {
-        before.put(&Context::of(before, None), sibling(dot(n, 1), u128::from(n), "v"))
+        before.put(&Context::from_record(before, None), sibling(dot(n, 1), u128::from(n), "v"))
     };
     let before = (1..=3).fold(Record::new(), |record, n| write(&record, n));
     let after = write(&before, 4);
     let seen = frontier(&[(1, 1), (2, 1), (3, 1)]);
-    let shorter = lean(after.clone(), &before, &seen, 2);
+    let shorter = strip_clock(after.clone(), &before, &seen, 2);
     assert_eq!(shorter.siblings(), after.siblings());
     assert!(!shorter.clock.covers(dot(1, 1)) && !shorter.clock.covers(dot(2, 1)));
     assert!(shorter.clock.covers(dot(3, 1)), "another home still shows the value that 4.1 has replaced");
-    assert_eq!(lean(after.clone(), &before, &seen, 4), after, "it is short enough");
+    assert_eq!(strip_clock(after.clone(), &before, &seen, 4), after, "it is short enough");
     let behind = frontier(&[(1, 1), (2, 1)]);
     assert_eq!(
-        lean(after.clone(), &before, &behind, 2),
+        strip_clock(after.clone(), &before, &behind, 2),
         after,
         "a home may still show what 3.1 has replaced"
     );
@@ -140,13 +140,13 @@ fn an_expired_value_goes_like_a_tombstone_but_only_by_a_sure_time() {
         (Record::new(), |past| fill(&[reply(&Record::new(), &r), reply(&record, &r)], past));
     assert_eq!(replies(expires), Default::default(), "nothing is lost, and nobody is repaired");
     assert_eq!(replies(0).conflicts, [dot(1, 1)]);
-    assert_eq!(admit(&gone, &record, &r, &r, expires), Arrival::Stale);
+    assert_eq!(admit(&gone, &record, &r, &r, expires), Admission::Stale);
 }
 
 #[test]
 fn a_frontier_settles_once_everyone_has_what_anyone_had() {
     let (a, b) = (frontier(&[(1, 5)]), frontier(&[(1, 5), (2, 3)]));
-    let reports = |of: [&Frontier; 2]| (stable(of.map(Some)), furthest(of.map(Some)));
+    let reports = |frontiers: [&Frontier; 2]| (stable(frontiers.map(Some)), furthest(frontiers.map(Some)));
     let mut settling = Settling::default();
     let (all, any) = reports([&a, &b]);
     assert_eq!(settling.settle(all.clone(), any.clone()), None);
@@ -171,15 +171,19 @@ fn stamp_rule() {
         ("below, from one without an entry of another life", 1, 4, frontier(&[(1, 5)]), true),
         ("above, from one behind", 2, 4, frontier(&[(1, 1)]), false),
     ];
-    for (what, incarnation, n, stamp, is_stale) in rows {
+    for (case, incarnation, n, stamp, is_stale) in rows {
         let incoming = value_at(incarnation, n);
         let arrival = admit(&Record::new(), &incoming, &here, &stamp, 0);
-        assert_eq!(arrival == Arrival::Stale, is_stale, "{what}");
-        if let Arrival::Join(record) = arrival {
-            assert_eq!(*record, incoming, "{what}: all of it is joined");
+        assert_eq!(arrival == Admission::Stale, is_stale, "{case}");
+        if let Admission::Join(record) = arrival {
+            assert_eq!(*record, incoming, "{case}: all of it is joined");
         }
-        assert_ne!(admit(&Record::new(), &incoming, &Frontier::none(), &stamp, 0), Arrival::Stale, "{what}");
-        assert_ne!(admit(&incoming, &incoming, &here, &stamp, 0), Arrival::Stale, "{what}: it is there");
+        assert_ne!(
+            admit(&Record::new(), &incoming, &Frontier::none(), &stamp, 0),
+            Admission::Stale,
+            "{case}"
+        );
+        assert_ne!(admit(&incoming, &incoming, &here, &stamp, 0), Admission::Stale, "{case}: it is there");
     }
 }
 
@@ -187,7 +191,7 @@ fn stamp_rule() {
 fn a_stale_sibling_takes_its_dot_along_and_its_fresh_brother_stays() {
     // The state of a hint holder: a zombie at 1.4 beside a fresh write at 3.1.
     let incoming = value_at(1, 4).join(&value_at(3, 1));
-    let Arrival::Join(rest) = admit(&Record::new(), &incoming, &frontier(&[(1, 5)]), &Frontier::none(), 0)
+    let Admission::Join(rest) = admit(&Record::new(), &incoming, &frontier(&[(1, 5)]), &Frontier::none(), 0)
     else {
         panic!("a fresh write must be taken");
     };
@@ -203,17 +207,17 @@ fn what_the_local_clock_covers_is_overwritten_here_and_not_stale() {
     let old = home.record.clone();
     home.put(&home.read(), "new");
     let arrival = admit(&home.record, &old, &frontier(&[(1, 1)]), &Frontier::none(), 0);
-    assert!(matches!(arrival, Arrival::Join(_)), "the join drops it by the clock");
+    assert!(matches!(arrival, Admission::Join(_)), "the join drops it by the clock");
 }
 
 #[test]
 fn a_tombstone_that_would_go_at_once_is_not_taken_from_anyone() {
     let here = frontier(&[(1, 2)]);
-    assert_eq!(admit(&Record::new(), &deleted(), &here, &here, 0), Arrival::Stale);
+    assert_eq!(admit(&Record::new(), &deleted(), &here, &here, 0), Admission::Stale);
     let zombie = value_at(1, 1);
     assert_ne!(
         admit(&zombie, &deleted(), &here, &here, 0),
-        Arrival::Stale,
+        Admission::Stale,
         "it still removes what it covers"
     );
 }
@@ -222,37 +226,43 @@ fn a_tombstone_that_would_go_at_once_is_not_taken_from_anyone() {
 fn a_late_tombstone_is_taken_where_it_bears_that_something_here_was_overwritten() {
     // The delete 1.2 is everywhere, and reclaimed here. Then a duplicate of the write that it overwrote came from a hint store. Another
     // home, which still had the delete, collapsed the duplicate and recorded that as its event 5.1.
-    let twin = value_at(9, 1);
-    let collapsed = deleted().join(&Record::from_parts(twin.clock.clone(), vec![], vec![]).expect("a clock"));
+    let duplicate = value_at(9, 1);
+    let collapsed =
+        deleted().join(&Record::from_parts(duplicate.clock.clone(), vec![], vec![]).expect("a clock"));
     let collapsed = collapsed.with_event(dot(5, 1));
     let here = frontier(&[(1, 2)]);
-    let Arrival::Join(taken) = admit(&twin, &collapsed, &here, &Frontier::none(), 0) else {
+    let Admission::Join(taken) = admit(&duplicate, &collapsed, &here, &Frontier::none(), 0) else {
         panic!("it is news")
     };
-    let joined = twin.join(&taken);
+    let joined = duplicate.join(&taken);
     assert_eq!(joined.siblings(), deleted().siblings(), "the twin is gone");
     assert!(!reclaimable(&joined, &here, 0) && reclaimable(&joined, &frontier(&[(1, 2), (5, 1), (9, 1)]), 0));
     let value = value_at(1, 2).join(&collapsed.without(&[dot(1, 2)]));
-    assert_eq!(admit(&twin, &value, &here, &Frontier::none(), 0), Arrival::Stale, "no value comes back");
+    assert_eq!(
+        admit(&duplicate, &value, &here, &Frontier::none(), 0),
+        Admission::Stale,
+        "no value comes back"
+    );
 
     let behind = Frontier::none();
-    let filled = fill(&[reply(&twin, &here), reply(&collapsed, &behind)], 0).record;
+    let filled = fill(&[reply(&duplicate, &here), reply(&collapsed, &behind)], 0).record;
     assert!(values(&filled).is_empty(), "and no reader is shown the twin");
-    assert!(is_behind(reply(&twin, &here), &filled), "a node that shows it is told");
+    assert!(is_behind(reply(&duplicate, &here), &filled), "a node that shows it is told");
 }
 
 /// Walk 36749: the duplicate reached a home after it had ignored the other home's state. It kept the duplicate, and the other home did not.
 #[test]
 fn a_late_tombstone_is_taken_if_it_covers_a_write_that_may_still_arrive() {
-    let (twin, here) = (value_at(9, 1), frontier(&[(1, 2)]));
-    let collapsed = deleted().join(&Record::from_parts(twin.clock.clone(), vec![], vec![]).expect("a clock"));
-    let Arrival::Join(taken) = admit(&Record::new(), &collapsed, &here, &Frontier::none(), 0) else {
+    let (duplicate, here) = (value_at(9, 1), frontier(&[(1, 2)]));
+    let collapsed =
+        deleted().join(&Record::from_parts(duplicate.clock.clone(), vec![], vec![]).expect("a clock"));
+    let Admission::Join(taken) = admit(&Record::new(), &collapsed, &here, &Frontier::none(), 0) else {
         panic!("it is news")
     };
-    assert!(values(&taken.join(&twin)).is_empty());
+    assert!(values(&taken.join(&duplicate)).is_empty());
     let everywhere = frontier(&[(1, 2), (9, 1)]);
     assert!(reclaimable(&taken, &everywhere, 0));
-    assert_eq!(admit(&Record::new(), &collapsed, &everywhere, &Frontier::none(), 0), Arrival::Stale);
+    assert_eq!(admit(&Record::new(), &collapsed, &everywhere, &Frontier::none(), 0), Admission::Stale);
 }
 
 #[test]
@@ -270,9 +280,9 @@ fn a_late_tombstone_does_not_come_back_for_what_is_left_out_itself() {
 #[test]
 fn what_was_reclaimed_is_no_amnesia() {
     let shown = deleted();
-    assert!(is_amnesia(&Record::new(), &shown, Incarnation(1), &frontier(&[(1, 1)])));
-    assert!(!is_amnesia(&Record::new(), &shown, Incarnation(1), &frontier(&[(1, 2)])));
-    assert!(!is_amnesia(&Record::new(), &shown, Incarnation(2), &Frontier::none()));
+    assert!(has_lost_data(&Record::new(), &shown, Incarnation(1), &frontier(&[(1, 1)])));
+    assert!(!has_lost_data(&Record::new(), &shown, Incarnation(1), &frontier(&[(1, 2)])));
+    assert!(!has_lost_data(&Record::new(), &shown, Incarnation(2), &Frontier::none()));
 }
 
 #[test]
@@ -316,11 +326,12 @@ fn homes_that_stripped_at_different_moments_need_no_repair() {
     assert!(!replies.iter().any(|reply| is_behind(*reply, &filled.record)));
     assert_eq!(canonical(&stripped, &r, 0), canonical(&home.record, &r, 0));
     // A difference in clocks alone needs no repair: readers see the same.
-    let told =
+    let longer_clock =
         home.record.join(&Record::from_parts(clock_of(dot(3, 1)), vec![], vec![]).expect("sound parts"));
-    assert!(!is_behind(reply(&home.record, &none), &told));
+    assert!(!is_behind(reply(&home.record, &none), &longer_clock));
     // One that misses a write is behind, whatever its frontier.
-    let newer = filled.record.put(&Context::of(&filled.record, None), sibling(dot(2, 1), 9, "newest"));
+    let newer =
+        filled.record.put(&Context::from_record(&filled.record, None), sibling(dot(2, 1), 9, "newest"));
     assert!(is_behind(replies[0], &newer));
 }
 
@@ -333,7 +344,7 @@ fn homes_equally_far_that_disagree_keep_the_value_and_say_so() {
     assert_eq!(filled.conflicts, [dot(1, 1)]);
     assert!(is_behind(replies[0], &filled.record));
     // The repair carries its receiver's frontier, so it is admitted.
-    assert_ne!(admit(&lost, &filled.record, &r, &r, 0), Arrival::Stale);
+    assert_ne!(admit(&lost, &filled.record, &r, &r, 0), Admission::Stale);
 }
 
 #[test]
@@ -394,14 +405,14 @@ fn a_late_value_overwrites_nothing_here_through_the_values_beside_it() {
     let beside = value_at(3, 1);
     let (local, late) = (left.join(&beside), home.record.join(&beside));
     let all = frontier(&[(1, 2), (3, 1)]);
-    let Arrival::Join(admitted) = admit(&local, &late, &all, &Frontier::none(), 0) else {
+    let Admission::Join(admitted) = admit(&local, &late, &all, &Frontier::none(), 0) else {
         panic!("it has 3.1")
     };
     assert_eq!(local.join(&admitted).siblings(), local.siblings());
 
     // With another new value it is the same, and the new one comes in.
     let late = late.join(&value_at(4, 1));
-    let Arrival::Join(admitted) = admit(&local, &late, &all, &Frontier::none(), 0) else {
+    let Admission::Join(admitted) = admit(&local, &late, &all, &Frontier::none(), 0) else {
         panic!("4.1 is new")
     };
     assert_eq!(values(&local.join(&admitted)), ["old", "v", "v"]);
@@ -410,9 +421,9 @@ fn a_late_value_overwrites_nothing_here_through_the_values_beside_it() {
 #[test]
 fn the_clock_of_late_values_overwrites_nothing_here() {
     let first = value_at(3, 1);
-    let second = first.put(&Context::of(&first, None), sibling(dot(1, 1), 2, "v"));
+    let second = first.put(&Context::from_record(&first, None), sibling(dot(1, 1), 2, "v"));
     let here = frontier(&[(1, 2), (3, 1)]);
-    assert_eq!(admit(&first, &second, &here, &Frontier::none(), 0), Arrival::Stale);
+    assert_eq!(admit(&first, &second, &here, &Frontier::none(), 0), Admission::Stale);
 }
 
 /// Two worlds get the same writes and the same messages. In one of them every replica strips clocks whenever
@@ -420,37 +431,37 @@ fn the_clock_of_late_values_overwrites_nothing_here() {
 #[test]
 fn strip_equivalence() {
     for seed in 1..=2000u64 {
-        let mut chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        let mut plain: Vec<Replica> = (1..=3).map(Replica::new).collect();
-        let mut stripped = plain.clone();
+        let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+        let mut unstripped: Vec<Replica> = (1..=3).map(Replica::new).collect();
+        let mut stripped = unstripped.clone();
         let mut contexts = vec![Context::blind()];
         for _ in 0..60 {
-            let (at, to) = (chance.below(3), chance.below(3));
-            match chance.below(8) {
+            let (at, to) = (rng.below(3), rng.below(3));
+            match rng.below(8) {
                 0..=2 => {
-                    let held = contexts[chance.below(contexts.len())].clone();
-                    let read = plain[at].read();
-                    let context = if chance.below(2) == 0 { held } else { read };
-                    let deletes = chance.below(4) == 0;
-                    for world in [&mut plain, &mut stripped] {
+                    let earlier = contexts[rng.below(contexts.len())].clone();
+                    let read = unstripped[at].read();
+                    let context = if rng.below(2) == 0 { earlier } else { read };
+                    let deletes = rng.below(4) == 0;
+                    for world in [&mut unstripped, &mut stripped] {
                         if deletes {
                             world[at].delete(&context)
                         } else {
                             world[at].put(&context, "v")
                         };
                     }
-                    contexts.push(plain[at].read());
+                    contexts.push(unstripped[at].read());
                 }
                 3..=5 => {
-                    for world in [&mut plain, &mut stripped] {
+                    for world in [&mut unstripped, &mut stripped] {
                         let record = world[at].record.clone();
                         world[to].record = world[to].record.join(&record);
                     }
                 }
                 _ => {
                     // What everyone has seen: everything, once all have everything; else nothing.
-                    let all = crate::common::joined(plain.iter().map(|replica| &replica.record));
-                    if plain.iter().all(|replica| replica.record == all) {
+                    let all = crate::common::joined(unstripped.iter().map(|replica| &replica.record));
+                    if unstripped.iter().all(|replica| replica.record == all) {
                         let tops =
                             (1..=3).map(|i| (i, all.clock.last_of(Incarnation(i)).map_or(0, |r| r.hi)));
                         let r = frontier(&tops.collect::<Vec<_>>());
@@ -460,7 +471,7 @@ fn strip_equivalence() {
                     }
                 }
             }
-            for (a, b) in plain.iter().zip(&stripped) {
+            for (a, b) in unstripped.iter().zip(&stripped) {
                 assert_eq!(a.record.siblings(), b.record.siblings(), "seed {seed}");
             }
         }
@@ -468,9 +479,9 @@ fn strip_equivalence() {
 }
 
 /// A small deterministic random number generator.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

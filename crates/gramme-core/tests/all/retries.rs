@@ -75,13 +75,13 @@ fn a_home_that_overwrote_what_it_never_had_still_has_to_be_told_of_it() {
         seen_at_a.add(sibling.dot);
     }
     assert!(at_b.siblings().iter().all(|s| seen_at_a.has(s.dot)), "no sibling of it is new to a");
-    assert!(at_b.is_news_to(&seen_at_a), "but b's last event is");
+    assert!(at_b.is_new_to(&seen_at_a), "but b's last event is");
     let mut at_a = a.record.join(&at_b);
     at_a.collapse_retries();
     assert_eq!(values(&at_a), ["third"]);
 
     seen_at_a.add(dot(2, 2));
-    assert!(!at_a.is_news_to(&seen_at_a), "what the last event knew is all there was to know");
+    assert!(!at_a.is_new_to(&seen_at_a), "what the last event knew is all there was to know");
 }
 
 #[test]
@@ -104,10 +104,10 @@ fn two_writes_that_overwrote_each_other_do_not_both_vanish() {
     // Both are tried at a and at b, which cannot reach each other; each coordinator lets the later arrival overwrite what it finds. So each
     // write has overwritten the other.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
-    a.put_over_found(7, "first");
-    a.put_over_found(8, "second");
-    b.put_over_found(8, "second");
-    b.put_over_found(7, "first");
+    a.put_without_read(7, "first");
+    a.put_without_read(8, "second");
+    b.put_without_read(8, "second");
+    b.put_without_read(7, "first");
     for order in [[&a, &b], [&b, &a]] {
         let mut both = joined(order.map(|r| &r.record));
         assert!(!both.collapse_retries());
@@ -119,11 +119,11 @@ fn two_writes_that_overwrote_each_other_do_not_both_vanish() {
 fn two_writes_that_overwrote_each_other_do_not_both_vanish_beside_a_third() {
     // The second write's client had read the write in between; a late retry of the first overwrote what it found.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
-    b.put_over_found(7, "first");
+    b.put_without_read(7, "first");
     b.put_as(&b.read(), 5, "between");
     let shown = b.read();
     a.put_as(&shown, 8, "second");
-    a.put_over_found(7, "first");
+    a.put_without_read(7, "first");
     b.put_as(&shown, 8, "second");
     b.put_as(&Context::blind(), 9, "third");
     let mut late = Record::new();
@@ -148,10 +148,10 @@ fn two_writes_that_overwrote_each_other_do_not_both_vanish_beside_a_third() {
 fn a_late_twin_that_overwrote_what_it_found_stays_as_its_only_trace() {
     // The third write's own retry was acknowledged from its remembered request id, so its coordinator had the only copy.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
-    b.put_over_found(7, "first");
+    b.put_without_read(7, "first");
     b.put_as(&b.read(), 8, "second");
     a.put_as(&b.read(), 9, "third");
-    a.put_over_found(7, "first");
+    a.put_without_read(7, "first");
     b.put_as(&Context::blind(), 10, "fourth");
     let mut both = a.record.join(&b.record);
     both.collapse_retries();
@@ -159,7 +159,7 @@ fn a_late_twin_that_overwrote_what_it_found_stays_as_its_only_trace() {
     // Once a client that read everything has overwritten it, no duplicate remains.
     let mut c = Replica::new(3);
     c.record = both.clone();
-    c.put_as(&Context::of(&both, None), 11, "last");
+    c.put_as(&Context::from_record(&both, None), 11, "last");
     let mut again = c.record.join(&a.record);
     again.collapse_retries();
     assert_eq!(values(&again), ["last"]);
@@ -168,9 +168,9 @@ fn a_late_twin_that_overwrote_what_it_found_stays_as_its_only_trace() {
 #[test]
 fn a_late_retry_beside_the_write_that_had_found_and_overwritten_it_is_dropped() {
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
-    a.put_over_found(7, "old");
-    a.put_over_found(8, "new");
-    b.put_over_found(7, "old");
+    a.put_without_read(7, "old");
+    a.put_without_read(8, "new");
+    b.put_without_read(7, "old");
     let mut both = a.record.join(&b.record);
     assert!(both.collapse_retries());
     assert_eq!(values(&both), ["new"]);
@@ -189,7 +189,7 @@ fn a_write_that_repeats_its_own_request_id_is_not_its_own_overwriter() {
 #[test]
 fn a_context_after_a_put_names_the_put() {
     let written = sibling(dot(1, 1), 7, "v");
-    let after = Context::blind().after_put_of(&written, NodeId(3));
+    let after = Context::blind().after_put(&written, NodeId(3));
     assert_eq!(after.requests, [written.spent()]);
     assert_eq!(after.preferred, Some(NodeId(3)));
     assert!(after.clock.covers(dot(1, 1)));

@@ -84,8 +84,8 @@ proptest! {
         let mut hlc = Hlc::default();
         let (mut before, mut wall) = (Stamp::default(), NOW);
         let mut given = BTreeSet::new();
-        for (what, x) in steps {
-            match what {
+        for (op, x) in steps {
+            match op {
                 0 => wall = NOW - TEN_YEARS + x,
                 1 => wall += x % 1000,
                 2 => {

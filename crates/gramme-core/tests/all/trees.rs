@@ -12,7 +12,7 @@ use gramme_core::{Context, Key, Record};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-fn of_value(name: &str, n: u64) -> (Key, Record) {
+fn keyed_record(name: &str, n: u64) -> (Key, Record) {
     (key(name), Record::new().put(&Context::blind(), sibling(dot(1, n), u128::from(n), "v")))
 }
 
@@ -24,14 +24,14 @@ fn tree_of<'a>(depth: u8, records: impl IntoIterator<Item = (&'a Key, &'a Record
 
 #[test]
 fn an_item_sees_siblings_and_checksums_but_no_clock() {
-    let (k, record) = of_value("k", 1);
+    let (k, record) = keyed_record("k", 1);
     let mut stripped = record.clone();
     stripped.clock.add_dot(dot(9, 9));
     assert_eq!(item(&k, &record), item(&k, &stripped));
     let rotten = Record::from_parts(record.clock.clone(), vec![sibling(dot(1, 1), 1, "w")], vec![]);
     assert_ne!(item(&k, &record), item(&k, &rotten.expect("a sound record")), "same dot, other value");
     assert_ne!(item(&k, &record), item(&key("l"), &record));
-    assert_ne!(item(&k, &record), item(&k, &of_value("k", 2).1));
+    assert_ne!(item(&k, &record), item(&k, &keyed_record("k", 2).1));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn a_twin_that_was_collapsed_on_one_side_only_is_a_difference_although_the_clock
 
 #[test]
 fn the_walk_down_ends_at_the_leaf_of_the_key_that_differs_whatever_the_depths() {
-    let records: Vec<(Key, Record)> = (1..=300).map(|n| of_value(&format!("k{n}"), n)).collect();
+    let records: Vec<(Key, Record)> = (1..=300).map(|n| keyed_record(&format!("k{n}"), n)).collect();
     let all = || records.iter().map(|(key, record)| (key, record));
     let (lost, _) = &records[123];
     for (mine, theirs) in [(2, 2), (3, 2), (2, 4)] {
@@ -72,9 +72,9 @@ fn the_walk_down_ends_at_the_leaf_of_the_key_that_differs_whatever_the_depths() 
         let depth = mine.depth().min(theirs.depth());
         let mut nodes = vec![0];
         for level in 0..depth {
-            let answer: Vec<Item> =
+            let reply: Vec<Item> =
                 nodes.iter().flat_map(|&node| theirs.children(level, node).expect("it is there")).collect();
-            nodes = mine.differing(level, &nodes, &answer).expect("a sound answer");
+            nodes = mine.differing(level, &nodes, &reply).expect("a sound answer");
         }
         assert_eq!(nodes, [leaf_of(lost.as_bytes(), depth)]);
     }
@@ -82,7 +82,7 @@ fn the_walk_down_ends_at_the_leaf_of_the_key_that_differs_whatever_the_depths() 
 
 #[test]
 fn an_answer_of_the_wrong_size_or_from_below_the_leaves_is_refused() {
-    let tree = tree_of(DEPTH_MIN, [of_value("k", 1)].iter().map(|(key, record)| (key, record)));
+    let tree = tree_of(DEPTH_MIN, [keyed_record("k", 1)].iter().map(|(key, record)| (key, record)));
     assert_eq!(tree.differing(0, &[0], &[0; FAN_OUT - 1]), None);
     assert_eq!(tree.differing(DEPTH_MIN, &[0], &[0; FAN_OUT]), None);
     assert_eq!(tree.differing(1, &[16], &[0; FAN_OUT]), None, "the root has sixteen children");
@@ -99,7 +99,7 @@ fn depth_follows_the_number_of_keys() {
 #[test]
 fn an_emptied_tree_reads_as_an_untouched_one() {
     let mut tree = Tree::new(DEPTH_MIN);
-    let (k, record) = of_value("k", 1);
+    let (k, record) = keyed_record("k", 1);
     tree.change(k.as_bytes(), 0, item(&k, &record));
     assert_eq!(tree.keys(), 1);
     tree.change(k.as_bytes(), item(&k, &record), 0);
@@ -108,7 +108,7 @@ fn an_emptied_tree_reads_as_an_untouched_one() {
 
 #[test]
 fn every_cut_of_a_stored_tree_is_refused() {
-    let tree = tree_of(DEPTH_MIN, [of_value("k", 1)].iter().map(|(key, record)| (key, record)));
+    let tree = tree_of(DEPTH_MIN, [keyed_record("k", 1)].iter().map(|(key, record)| (key, record)));
     let stored = written(&tree);
     assert_eq!(stored.len(), 1 + 1 + 1 + 32 + 16, "a leaf that holds nothing takes a bit");
     for cut in 0..stored.len() {
@@ -191,20 +191,20 @@ proptest! {
                 }
             };
             let k = key(&format!("k{name}"));
-            let of = |homes: &BTreeMap<u8, Replica>| homes.get(&name).map_or(0, |home| item(&k, &home.record));
-            let before = of(&homes);
+            let current_item = |homes: &BTreeMap<u8, Replica>| homes.get(&name).map_or(0, |home| item(&k, &home.record));
+            let before = current_item(&homes);
             change(&mut homes);
-            let after = of(&homes);
+            let after = current_item(&homes);
             tree.change(k.as_bytes(), before, after);
             disk.log.push((k, before, after));
         }
-        let mut anew = Tree::new(DEPTH_MAX);
+        let mut rebuilt = Tree::new(DEPTH_MAX);
         for (name, home) in &homes {
             let k = key(&format!("k{name}"));
-            anew.change(k.as_bytes(), 0, item(&k, &home.record));
+            rebuilt.change(k.as_bytes(), 0, item(&k, &home.record));
         }
-        let anew = anew.folded(depth);
-        prop_assert_eq!(&anew, &tree);
-        prop_assert_eq!(written(&anew), written(&tree));
+        let rebuilt = rebuilt.folded(depth);
+        prop_assert_eq!(&rebuilt, &tree);
+        prop_assert_eq!(written(&rebuilt), written(&tree));
     }
 }

@@ -177,17 +177,17 @@ fn a_value_expires_by_its_own_stamp() {
 #[test]
 fn a_thousand_interleaved_updates_never_leave_more_than_two_siblings() {
     let mut homes = [Replica::new(1), Replica::new(2)];
-    for turn in 0..1000 {
+    for step in 0..1000 {
         // Both clients read the same state and then write, which is the worst case.
         let seen = [homes[0].read(), homes[1].read()];
         for client in 0..2 {
-            homes[client].put(&seen[client], &format!("{client}/{turn}"));
-            assert!(homes[client].record.siblings().len() <= 2, "turn {turn}");
+            homes[client].put(&seen[client], &format!("{client}/{step}"));
+            assert!(homes[client].record.siblings().len() <= 2, "turn {step}");
         }
         let (left, right) = (homes[0].record.clone(), homes[1].record.clone());
         homes[0].receive(&right);
         homes[1].receive(&left);
-        assert!(homes[0].record.siblings().len() <= 2, "turn {turn}");
+        assert!(homes[0].record.siblings().len() <= 2, "turn {step}");
         assert_eq!(homes[0].record, homes[1].record);
     }
     assert_eq!(homes[0].record.clock.intervals().len(), 2, "one run of events per life");
@@ -197,10 +197,10 @@ fn a_thousand_interleaved_updates_never_leave_more_than_two_siblings() {
 fn a_thousand_interleaved_updates_through_one_coordinator_never_leave_more_than_two_siblings() {
     let mut home = Replica::new(1);
     let mut seen = [Context::blind(), Context::blind()];
-    for turn in 0..1000 {
-        let client = turn % 2;
-        home.put(&seen[client], &format!("{client}/{turn}"));
-        assert!(home.record.siblings().len() <= 2, "turn {turn}");
+    for step in 0..1000 {
+        let client = step % 2;
+        home.put(&seen[client], &format!("{client}/{step}"));
+        assert!(home.record.siblings().len() <= 2, "turn {step}");
         seen[client] = home.read();
     }
 }
@@ -209,10 +209,10 @@ fn a_thousand_interleaved_updates_through_one_coordinator_never_leave_more_than_
 fn a_client_that_never_reads_again_but_chains_its_puts_replaces_only_itself() {
     let mut home = Replica::new(1);
     let mut chain = [Context::blind(), Context::blind()];
-    for turn in 0..1000 {
-        let client = turn % 2;
-        chain[client] = home.put(&chain[client], &format!("{client}/{turn}"));
-        assert!(home.record.siblings().len() <= 2, "turn {turn}");
+    for step in 0..1000 {
+        let client = step % 2;
+        chain[client] = home.put(&chain[client], &format!("{client}/{step}"));
+        assert!(home.record.siblings().len() <= 2, "turn {step}");
     }
 }
 
@@ -221,8 +221,8 @@ fn a_loop_over_one_stale_context_adds_a_sibling_each_time_and_one_reader_ends_it
     let mut home = Replica::new(1);
     home.put(&Context::blind(), "first");
     let stale = home.read();
-    for turn in 0..50 {
-        home.put(&stale, &format!("{turn:02}"));
+    for step in 0..50 {
+        home.put(&stale, &format!("{step:02}"));
     }
     assert_eq!(home.record.siblings().len(), 50, "each saw only the first: none may drop another");
     let merged = home.read();
@@ -240,7 +240,7 @@ enum Step {
     /// A put or delete at a replica, with the `context`-th context handed out so far (or none).
     Put { at: usize, context: Option<usize>, delete: bool },
     /// Reads the replicas in the bit set `replicas`, and hands out the resulting context.
-    Read { of: usize },
+    Read { replicas: usize },
     /// The state of a replica is put on the wire.
     Send { from: usize },
     /// The `message`-th state ever sent arrives: late, twice, in any order.
@@ -256,7 +256,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         5 => (at.clone(), proptest::option::weighted(0.8, any::<usize>()), proptest::bool::weighted(0.2))
             .prop_map(|(at, context, delete)| Step::Put { at, context, delete }),
-        3 => (1..1usize << REPLICAS).prop_map(|of| Step::Read { of }),
+        3 => (1..1usize << REPLICAS).prop_map(|replicas| Step::Read { replicas }),
         3 => at.clone().prop_map(|from| Step::Send { from }),
         4 => (any::<usize>(), at.clone()).prop_map(|(message, at)| Step::Arrive { message, at }),
         1 => at.clone().prop_map(|at| Step::Restart { at }),
@@ -288,14 +288,14 @@ impl World {
         }
     }
 
-    fn take(&mut self, step: &Step) {
+    fn apply(&mut self, step: &Step) {
         match *step {
             Step::Put { at, context, delete } => self.put(at, context, delete),
-            Step::Read { of } => {
-                let of: Vec<usize> = (0..REPLICAS).filter(|i| of >> i & 1 == 1).collect();
-                let merged = joined(of.iter().map(|&i| &self.replicas[i].record));
-                let history = of.iter().flat_map(|&i| self.histories[i].clone()).collect();
-                self.contexts.push((Context::of(&merged, None), history));
+            Step::Read { replicas: chosen } => {
+                let chosen: Vec<usize> = (0..REPLICAS).filter(|i| chosen >> i & 1 == 1).collect();
+                let merged = joined(chosen.iter().map(|&i| &self.replicas[i].record));
+                let history = chosen.iter().flat_map(|&i| self.histories[i].clone()).collect();
+                self.contexts.push((Context::from_record(&merged, None), history));
             }
             Step::Send { from } => {
                 self.wire.push((self.replicas[from].record.clone(), self.histories[from].clone()));
@@ -321,7 +321,7 @@ impl World {
         };
         let before = self.replicas[at].record.clone();
         let replica = &mut self.replicas[at];
-        let answer = if delete { replica.delete(&context) } else { replica.put(&context, "v") };
+        let new_context = if delete { replica.delete(&context) } else { replica.put(&context, "v") };
         let event = self.events.len();
         self.events.push((dot(replica.incarnation, replica.n), past.clone()));
         let own = self.events[event].0;
@@ -330,7 +330,7 @@ impl World {
         let got: BTreeSet<Dot> = replica.record.siblings().iter().map(|s| s.dot).collect();
         assert_eq!(got, expected, "a put drops exactly what its context covers");
         self.histories[at].extend(past.iter().copied().chain([event]));
-        self.contexts.push((answer, past.into_iter().chain([event]).collect()));
+        self.contexts.push((new_context, past.into_iter().chain([event]).collect()));
     }
 
     /// Dots of the events that no other event of the history has in its past.
@@ -341,11 +341,11 @@ impl World {
 
     fn check(&self) {
         for (replica, history) in self.replicas.iter().zip(&self.histories) {
-            self.agree(&replica.record, history);
+            self.assert_matches(&replica.record, history);
         }
     }
 
-    fn agree(&self, record: &Record, history: &History) {
+    fn assert_matches(&self, record: &Record, history: &History) {
         let siblings: BTreeSet<Dot> = record.siblings().iter().map(|s| s.dot).collect();
         assert_eq!(siblings, self.maximal(history), "siblings are the maximal events");
         for (event, (dot, _)) in self.events.iter().enumerate() {
@@ -361,7 +361,7 @@ proptest! {
     fn siblings_are_the_maximal_events_of_what_a_replica_has_seen(steps in steps()) {
         let mut world = World::new();
         for step in &steps {
-            world.take(step);
+            world.apply(step);
             world.check();
         }
         // Joining all replicas gives the same state in any order.
@@ -369,13 +369,13 @@ proptest! {
         let back = joined(world.replicas.iter().rev().map(|r| &r.record));
         prop_assert_eq!(&all, &back);
         let everything = world.histories.iter().flatten().copied().collect();
-        world.agree(&all, &everything);
+        world.assert_matches(&all, &everything);
     }
 
     #[test]
     fn join_is_commutative_associative_and_idempotent(steps in steps()) {
         let mut world = World::new();
-        steps.iter().for_each(|step| world.take(step));
+        steps.iter().for_each(|step| world.apply(step));
         let states: Vec<&Record> =
             world.wire.iter().map(|m| &m.0).chain(world.replicas.iter().map(|r| &r.record)).take(7).collect();
         for a in &states {
@@ -396,7 +396,7 @@ proptest! {
     #[test]
     fn contexts_of_random_histories_come_back_from_their_tokens(steps in steps()) {
         let mut world = World::new();
-        steps.iter().for_each(|step| world.take(step));
+        steps.iter().for_each(|step| world.apply(step));
         let (key, secret) = (key("k"), [7; 16]);
         for (context, _) in &world.contexts {
             let token = context.to_token(&key, &secret);

@@ -57,21 +57,21 @@ fn by_two_choices(
     mut random: impl FnMut() -> u64,
 ) {
     let mut own = members.iter().position(|member| member.1.1 == me);
-    for left in (1..=members.len()).rev() {
+    for remaining in (1..=members.len()).rev() {
         let at = match own.take() {
             Some(own) => own,
-            None if left == 1 => 0,
-            None => cheaper_of_two(&members[..left], random()),
+            None if remaining == 1 => 0,
+            None => cheaper_of_two(&members[..remaining], random()),
         };
-        members.swap(at, left - 1);
-        order.push_back(members[left - 1].1.1);
+        members.swap(at, remaining - 1);
+        order.push_back(members[remaining - 1].1.1);
     }
 }
 
 /// Returns the index of the cheaper of two members chosen by `random`. On a tie it is the first of the two, which is random.
-fn cheaper_of_two(members: &[(u8, (u64, NodeId))], dice: u64) -> usize {
-    let one = dice as usize % members.len();
-    let other = (one + 1 + (dice >> 32) as usize % (members.len() - 1)) % members.len();
+fn cheaper_of_two(members: &[(u8, (u64, NodeId))], random: u64) -> usize {
+    let one = random as usize % members.len();
+    let other = (one + 1 + (random >> 32) as usize % (members.len() - 1)) % members.len();
     if members[other].1.0 < members[one].1.0 { other } else { one }
 }
 
@@ -100,10 +100,10 @@ const HOME_DOWN: u8 = 5;
 mod tests {
     use super::*;
 
-    fn first_of(members: &[(u64, NodeId)], dice: u64) -> NodeId {
+    fn first_of(members: &[(u64, NodeId)], random: u64) -> NodeId {
         let mut order = VecDeque::new();
         let mut members: Vec<_> = members.iter().map(|member| (HOME_UP, *member)).collect();
-        by_two_choices(&mut members, NodeId(1), &mut order, || dice);
+        by_two_choices(&mut members, NodeId(1), &mut order, || random);
         assert_eq!(order.len(), members.len());
         order[0]
     }

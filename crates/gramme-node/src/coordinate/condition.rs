@@ -20,20 +20,25 @@ pub(crate) async fn check(
     put: &Put,
     deadline: Mono,
 ) -> Result<Got, Failure> {
-    let got = strictly(node, partition, put, deadline)
+    let got = read_from_homes(node, partition, put, deadline)
         .await
         .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
-    let holds =
-        put.made_in(&got.record).is_some() || put.finds_as_expected(&got.record, got.mode, got.now_ms);
+    let holds = put.find_in(&got.record).is_some() || put.condition_holds(&got.record, got.mode, got.now_ms);
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
 }
 
-async fn strictly(node: &Node, partition: PartitionId, put: &Put, deadline: Mono) -> Result<Got, Failure> {
+async fn read_from_homes(
+    node: &Node,
+    partition: PartitionId,
+    put: &Put,
+    deadline: Mono,
+) -> Result<Got, Failure> {
     let settings = node.settings(put.key.bucket());
     let live = node.live();
     let n = live.reads().n();
-    let there = |&&home: &&gramme_core::NodeId| node.health(home) != Health::Down && !node.is_silent(home);
-    let homes = live.reads().homes(partition).iter().filter(there).count();
+    let is_reachable =
+        |&&home: &&gramme_core::NodeId| node.health(home) != Health::Down && !node.is_silent(home);
+    let homes = live.reads().homes(partition).iter().filter(is_reachable).count();
     let r = settings.r.resolve(n).unwrap_or(n).max(n / 2 + 1);
     let read = Get {
         key: put.key.clone(),
@@ -54,9 +59,9 @@ mod tests {
     use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
     use gramme_wire::Expect;
 
-    fn looks_like(record: &Record, expect: Expect, now_ms: u64) -> bool {
+    fn satisfies(record: &Record, expect: Expect, now_ms: u64) -> bool {
         let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
-        Put { expect: Some(expect), ..put }.finds_as_expected(record, Mode::Siblings, now_ms)
+        Put { expect: Some(expect), ..put }.condition_holds(record, Mode::Siblings, now_ms)
     }
 
     fn written(incarnation: u64, content: Content) -> Record {
@@ -97,7 +102,7 @@ mod tests {
                 Expect::NotTag(current),
                 Expect::NotTag(stale),
             ];
-            assert_eq!(conditions.map(|expect| looks_like(&record, expect, 10)), holds, "{record:?}");
+            assert_eq!(conditions.map(|expect| satisfies(&record, expect, 10)), holds, "{record:?}");
         }
     }
 
@@ -110,7 +115,7 @@ mod tests {
         let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
         let put = Put { expect: Some(Expect::Absent), ..put };
         assert_eq!(
-            [Mode::Lww, Mode::Siblings].map(|mode| put.finds_as_expected(&both, mode, 10)),
+            [Mode::Lww, Mode::Siblings].map(|mode| put.condition_holds(&both, mode, 10)),
             [true, false]
         );
     }
@@ -120,7 +125,7 @@ mod tests {
         let mut sibling = written(1, Content::Value(Bytes::from_static(b"v"))).siblings()[0].clone();
         sibling.ttl_ms = 5;
         let record = Record::new().put(&Context::blind(), sibling);
-        assert!(!looks_like(&record, Expect::Absent, 5));
-        assert!(looks_like(&record, Expect::Absent, 100));
+        assert!(!satisfies(&record, Expect::Absent, 5));
+        assert!(satisfies(&record, Expect::Absent, 100));
     }
 }

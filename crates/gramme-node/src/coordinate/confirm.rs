@@ -1,7 +1,7 @@
 //! Asks the homes of a partition whether they have a client's writes on disk, for WAIT.
 
 use crate::env::Mono;
-use crate::peers::{Answer, Step};
+use crate::peers::{PeerOutcome, Step};
 use crate::shard::{Node, now_or_later};
 use gramme_core::seen::SeenRow;
 use gramme_core::{Incarnation, NodeId, PartitionId};
@@ -23,9 +23,9 @@ pub(crate) async fn confirm(node: &Node, receipt: Receipt, wanted: u8, deadline:
     });
     let mut count = 0;
     while count < wanted
-        && let Step::Answer(_, answer) = gather.next(deadline).await
+        && let Step::Outcome(_, reply) = gather.next(deadline).await
     {
-        count += u8::from(matches!(answer, Answer::Said(PeerReply::Confirmed { is_durable: true })));
+        count += u8::from(matches!(reply, PeerOutcome::Replied(PeerReply::Confirmed { is_durable: true })));
     }
     // During a ring change a partition has more homes, some of which will drop it.
     count.min(node.layout().n() as u8)
@@ -40,7 +40,7 @@ pub(crate) async fn confirm_here(
 ) -> PeerReply {
     let (first, last) = writes.into_inner();
     let has_all = node.home(partition).is_some_and(|home| {
-        let covers = |row: &SeenRow| row.runs().iter().any(|&(low, high)| low <= first && last <= high);
+        let covers = |row: &SeenRow| row.ranges().iter().any(|&(low, high)| low <= first && last <= high);
         first == 0 || home.seen().row(incarnation).is_some_and(covers)
     });
     PeerReply::Confirmed { is_durable: has_all && node.0.store.wait_all().await.is_ok() }

@@ -19,10 +19,10 @@ impl Explain {
     }
 
     /// Adds a line. `text` is only called if the trace is wanted.
-    pub(crate) fn line(&mut self, what: impl FnOnce() -> String) {
+    pub(crate) fn line(&mut self, text: impl FnOnce() -> String) {
         if let Explain(Some(Lines { node, began, lines })) = self {
             let us = node.0.env.now().since(*began).as_micros();
-            lines.push(format!("{:>8.3} ms  {}", us as f64 / 1000.0, what()));
+            lines.push(format!("{:>8.3} ms  {}", us as f64 / 1000.0, text()));
         }
     }
 

@@ -10,9 +10,9 @@
 //! are late.
 
 use crate::coordinate::explain::Explain;
-use crate::coordinate::put::{Rest, put_here};
+use crate::coordinate::put::{Remainder, put_here};
 use crate::env::Mono;
-use crate::peers::{Answer, Came, Step};
+use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::request::Health;
 use crate::shard::Node;
@@ -24,9 +24,9 @@ use std::time::Duration;
 
 /// The result of forwarding a put to one candidate.
 enum Attempt {
-    Answered(Result<Done, Failure>),
+    Replied(Result<Done, Failure>),
     /// The candidate did not reply in time. It may have applied the put.
-    Unanswered,
+    TimedOut,
     /// The candidate does not even reply to pings. It may have applied the put.
     Silent,
     /// The candidate has definitely not applied the put.
@@ -34,13 +34,13 @@ enum Attempt {
 }
 
 /// Coordinates a put here or forwards it. Returns the result, and the work that remains on this node after the reply.
-pub(crate) async fn put_somewhere(
+pub(crate) async fn put_or_forward(
     node: &Node,
     partition: PartitionId,
     mut put: Put,
-    came: Came,
+    arrival: Arrival,
     deadline: Mono,
-) -> (Result<Done, Failure>, Rest) {
+) -> (Result<Done, Failure>, Remainder) {
     let mut explain = Explain::new(node, put.explain);
     let mut tried = Vec::new();
     let (mut asked, mut silent) = (0, 0);
@@ -49,14 +49,14 @@ pub(crate) async fn put_somewhere(
     let mut outcome = Outcome::NotApplied;
     while asked < ATTEMPTS_MAX {
         let Some(candidate) = next_candidate(node, partition, &put, &tried) else { break };
-        node.be_certain_of_time(deadline).await;
+        node.confirm_time(deadline).await;
         if candidate == node.id() {
-            let (result, rest) = put_here(node, partition, &mut put, came, deadline).await;
+            let (result, remainder) = put_here(node, partition, &mut put, arrival, deadline).await;
             match result {
-                Err(failure) if hands_on(&failure) => reason = failure.reason,
+                Err(failure) if should_forward(&failure) => reason = failure.reason,
                 result => {
-                    let result = result.map_err(|failure| by_size(node, &put, failure));
-                    return (after(result, outcome, explain.take()), rest);
+                    let result = result.map_err(|failure| correct_sibling_reason(node, &put, failure));
+                    return (with_earlier_attempts(result, outcome, explain.take()), remainder);
                 }
             }
             tried.push(candidate);
@@ -66,7 +66,7 @@ pub(crate) async fn put_somewhere(
         if node.0.env.now() >= deadline {
             break;
         }
-        if node.may_have_waited(came) {
+        if node.may_have_waited(arrival) {
             reason = Reason::Frozen;
             break;
         }
@@ -76,19 +76,23 @@ pub(crate) async fn put_somewhere(
         // The last candidate may take until the deadline.
         let is_last = asked + 1 == ATTEMPTS_MAX || !put.op.is_repeatable();
         let now = node.0.env.now();
-        let work = work_of(&put, deadline.since(now));
-        let patience = if is_last { deadline } else { now + work.min(deadline.since(now) / 2).max(PATIENCE) };
-        match attempt(node, partition, candidate, &put, work, patience.min(deadline)).await {
-            Attempt::Answered(Err(failure)) if worth_another(&failure) => {
+        let work = work_time(&put, deadline.since(now));
+        let attempt_deadline = if is_last {
+            deadline
+        } else {
+            now + work.min(deadline.since(now) / 2).max(FIRST_ATTEMPT_TIMEOUT)
+        };
+        match attempt(node, partition, candidate, &put, work, attempt_deadline.min(deadline)).await {
+            Attempt::Replied(Err(failure)) if should_try_next(&failure) => {
                 reason = failure.reason;
                 asked += 1;
             }
-            Attempt::Answered(result) => {
+            Attempt::Replied(result) => {
                 explain.line(|| format!("{} coordinated", node.name_of(candidate)));
-                let result = result.map_err(|failure| by_size(node, &put, failure));
-                return (after(result, outcome, explain.take()), Rest::nothing());
+                let result = result.map_err(|failure| correct_sibling_reason(node, &put, failure));
+                return (with_earlier_attempts(result, outcome, explain.take()), Remainder::nothing());
             }
-            Attempt::Unanswered => {
+            Attempt::TimedOut => {
                 explain.line(|| format!("{} did not answer in time", node.name_of(candidate)));
                 outcome = Outcome::MaybeApplied;
                 asked += 1;
@@ -99,11 +103,11 @@ pub(crate) async fn put_somewhere(
                 silent += 1;
                 asked += usize::from(silent >= node.layout().n());
             }
-            Attempt::NotApplied(why) => {
-                explain.line(|| format!("{} could not be asked: {why}", node.name_of(candidate)));
+            Attempt::NotApplied(cause) => {
+                explain.line(|| format!("{} could not be asked: {cause}", node.name_of(candidate)));
                 // Keeps the reason of a refusal, since it tells the client more than `Unavailable`.
-                if why != Reason::Unavailable {
-                    reason = why;
+                if cause != Reason::Unavailable {
+                    reason = cause;
                 }
             }
         }
@@ -113,22 +117,22 @@ pub(crate) async fn put_somewhere(
         }
     }
     let failure = Failure { outcome, explain: explain.take(), needed: 1, ..Failure::not_applied(reason) };
-    (Err(failure), Rest::nothing())
+    (Err(failure), Remainder::nothing())
 }
 
 /// Returns how long a coordinator may be busy, and therefore silent, with a put's elements. If a second coordinator took the put too, the
 /// collection would have each element twice. A put that clears a collection does not say how large that is, but its client has allowed
 /// extra time for it.
-fn work_of(put: &Put, left: Duration) -> Duration {
+fn work_time(put: &Put, remaining: Duration) -> Duration {
     let clears = put.op.clears_collection();
     let allowed =
-        if clears { left.saturating_sub(Duration::from_millis(REQUEST_MS)) / 2 } else { Duration::ZERO };
+        if clears { remaining.saturating_sub(Duration::from_millis(REQUEST_MS)) / 2 } else { Duration::ZERO };
     Duration::from_millis(put.work_ms()).max(allowed)
 }
 
 /// Corrects the reason if a coordinator refused a put because of the key's siblings. The coordinator reports only their
 /// number. If the bucket allows more siblings than that, they were not too many but too large.
-fn by_size(node: &Node, put: &Put, failure: Failure) -> Failure {
+fn correct_sibling_reason(node: &Node, put: &Put, failure: Failure) -> Failure {
     match failure.reason {
         Reason::TooManySiblings(count) if u64::from(count) < node.settings(put.key.bucket()).siblings_max => {
             Failure { reason: Reason::SiblingsTooLarge(count), ..failure }
@@ -139,7 +143,11 @@ fn by_size(node: &Node, put: &Put, failure: Failure) -> Failure {
 
 /// Adds the trace of earlier attempts to the last candidate's result. A failure's outcome also covers what the earlier candidates may have
 /// done.
-fn after(result: Result<Done, Failure>, before: Outcome, mut lines: Vec<String>) -> Result<Done, Failure> {
+fn with_earlier_attempts(
+    result: Result<Done, Failure>,
+    before: Outcome,
+    mut lines: Vec<String>,
+) -> Result<Done, Failure> {
     match result {
         Ok(mut done) => {
             lines.append(&mut done.explain);
@@ -160,9 +168,9 @@ fn after(result: Result<Done, Failure>, before: Outcome, mut lines: Vec<String>)
 /// them one at a time, so only one of several puts with the same condition is applied.
 fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeId]) -> Option<NodeId> {
     let me = node.id();
-    let able = node.0.store.check().is_ok();
+    let can_write = node.0.store.check().is_ok();
     let needs_first_home = put.needs_first_home();
-    if !needs_first_home && node.home(partition).is_some() && able && !tried.contains(&me) {
+    if !needs_first_home && node.home(partition).is_some() && can_write && !tried.contains(&me) {
         return Some(me);
     }
     let preferred = put.context.as_ref().and_then(|context| context.preferred);
@@ -170,7 +178,7 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
     let homes = live.homes(partition);
     let n = homes.len();
     let list = homes.into_iter().chain(live.fallbacks(partition)).enumerate();
-    let free = list.filter(|(_, id)| !tried.contains(id) && (*id != me || able));
+    let candidates = list.filter(|(_, id)| !tried.contains(id) && (*id != me || can_write));
     let detector = node.0.detector.borrow();
     let now = node.0.env.now();
     // Nodes that are homes in all live layouts come first. One that is a home in only some counts as a fallback in the others.
@@ -179,7 +187,7 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
         true => 1,
         false => 2,
     };
-    let best = free.min_by_key(|&(rank, id)| {
+    let best = candidates.min_by_key(|&(rank, id)| {
         let by_cost = rank < n && !needs_first_home;
         let order = if by_cost { detector.cost(id, now) } else { rank as u64 };
         // Nodes should agree on who checks a condition, and only some of them notice a short silence.
@@ -198,13 +206,13 @@ async fn attempt(
     to: NodeId,
     put: &Put,
     work: Duration,
-    patience: Mono,
+    deadline: Mono,
 ) -> Attempt {
     node.0.env.probe(Probe::Forwarded);
     let body = PeerRequest::Forward { put: Box::new(put.clone()) };
     // The request carries this attempt's deadline, so that the candidate does not start the put after this node has stopped waiting. A late
     // put without a context would overwrite writes that were acknowledged in the meantime.
-    let mut gather = node.0.routes.fan_out(&[to], partition, body, patience);
+    let mut gather = node.0.routes.fan_out(&[to], partition, body, deadline);
     // A put may be slow, so a ping shows sooner whether the node responds at all. If the candidate was already silent, no better one is
     // left, and this node just waits for it. All homes are pinged together, so that if several froze, this node notices them at once
     // instead of waiting for each.
@@ -212,31 +220,31 @@ async fn attempt(
         node.live().homes(partition).iter().for_each(|&home| node.ping_if_quiet(home));
         node.ping_if_quiet(to);
         // With two concurrent coordinators, both might find that a condition holds.
-        gather.heed_silence(put.op.is_repeatable() && put.expect.is_none() && work < PATIENCE);
+        gather.watch_silence(put.op.is_repeatable() && put.expect.is_none() && work < FIRST_ATTEMPT_TIMEOUT);
     }
-    match gather.next(patience).await {
-        Step::Answer(_, Answer::Said(PeerReply::Forward { result })) => {
-            Attempt::Answered(result.map(|done| *done).map_err(|failure| *failure))
+    match gather.next(deadline).await {
+        Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result })) => {
+            Attempt::Replied(result.map(|done| *done).map_err(|failure| *failure))
         }
-        Step::Answer(_, Answer::Said(PeerReply::Refused { failure }))
+        Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))
             if failure.outcome == Outcome::NotApplied =>
         {
             Attempt::NotApplied(failure.reason)
         }
-        Step::Answer(_, Answer::Unsent) => Attempt::NotApplied(Reason::Unavailable),
-        Step::Time if node.0.env.now() < patience => Attempt::Silent,
-        Step::Answer(..) | Step::Time | Step::Exhausted => Attempt::Unanswered,
+        Step::Outcome(_, PeerOutcome::Unsent) => Attempt::NotApplied(Reason::Unavailable),
+        Step::Timeout if node.0.env.now() < deadline => Attempt::Silent,
+        Step::Outcome(..) | Step::Timeout | Step::Exhausted => Attempt::TimedOut,
     }
 }
 
 /// Whether to try another candidate: only if the put was definitely not applied, and the request itself is not at fault.
-fn worth_another(failure: &Failure) -> bool {
+fn should_try_next(failure: &Failure) -> bool {
     failure.reason.retryable() && failure.outcome == Outcome::NotApplied
 }
 
 /// Whether this node could not start the put because its disk failed, its memory or hint store is full, or it lacks the elements that the
 /// put changes. Other nodes may still accept it.
-fn hands_on(failure: &Failure) -> bool {
+fn should_forward(failure: &Failure) -> bool {
     failure.outcome == Outcome::NotApplied
         && matches!(
             failure.reason,
@@ -246,4 +254,4 @@ fn hands_on(failure: &Failure) -> bool {
 
 const ATTEMPTS_MAX: usize = 2;
 /// The first candidate's timeout: twice as long as a home waits for a silent replica before it uses a fallback.
-const PATIENCE: Duration = Duration::from_millis(2 * FALLBACK_AFTER_MS_MAX);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2 * FALLBACK_AFTER_MS_MAX);

@@ -11,19 +11,19 @@ mod large;
 
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
-use crate::coordinate::fast_path::Left;
+use crate::coordinate::fast_path::Handover;
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::Live;
-use crate::peers::{Answer, Gather, Step};
+use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
-use crate::shard::state::{Asked, What};
+use crate::shard::state::{AskedPeer, FastOp};
 use crate::shard::{Node, local};
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
-use gramme_core::limits::{HEDGE_PERCENT_MAX, LOOKS_MAX};
+use gramme_core::limits::{HEDGE_PERCENT_MAX, READ_ATTEMPTS_MAX};
 use gramme_core::reclaim::{self, Reply};
 use gramme_core::{Context, Frontier, NodeId, PartitionId, Quorum, Record, Verdict};
 use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
@@ -52,16 +52,16 @@ pub(super) async fn get_with(
 }
 
 /// Continues a get that has left the fast path.
-pub(super) async fn go_on(
+pub(super) async fn resume(
     node: &Node,
     get: Get,
     primary: Option<NodeId>,
-    left: Left,
+    handover: Handover,
 ) -> Result<Got, Failure> {
-    let Left { open, gather } = left;
+    let Handover { open, gather } = handover;
     let mut reading = Reading::new(node, open.partition, get, gather)?;
     (reading.live, reading.primary) = (open.live, primary.map(Primary::Awaited));
-    if let What::Get(own) = open.what {
+    if let FastOp::Get(own) = open.op {
         reading.have = own.encoded.clone();
     }
     // This node itself comes first.
@@ -86,7 +86,7 @@ struct Reading {
     merged: Record,
     /// Whether a home lacks a value that it must have seen; see [`reclaim::Filled`].
     conflicts: bool,
-    answered: Vec<Answered>,
+    replies: Vec<ReplicaReply>,
     quorum: Quorum,
     /// Whether a home with a complete replica has replied.
     complete_home: bool,
@@ -137,7 +137,7 @@ impl Reading {
         if get.pr as usize > n {
             return Err(Failure::invalid(format!("pr is {}, but this cluster keeps N={n} copies", get.pr)));
         }
-        gather.heed_silence(true);
+        gather.watch_silence(true);
         let deadline = gather.deadline();
         let row = rows::key_row(partition, KIND_DATA, &get.key);
         Ok(Reading {
@@ -155,7 +155,7 @@ impl Reading {
             row,
             merged: Record::new(),
             conflicts: false,
-            answered: Vec::new(),
+            replies: Vec::new(),
             complete_home: false,
             damaged: false,
             out_of_memory: None,
@@ -169,13 +169,13 @@ impl Reading {
     }
 
     /// Adds a home that the fast path asked at `began`, and its reply if it has arrived.
-    fn was_asked(&mut self, asked: Asked, began: Mono) {
-        let Asked { peer, has_it } = asked;
+    fn was_asked(&mut self, asked: AskedPeer, began: Mono) {
+        let AskedPeer { peer, has_record: has_it } = asked;
         self.not_asked.retain(|&id| id != peer);
         self.expect(peer, began);
         self.asked_peers += 1;
         if has_it {
-            self.take(peer, Answer::Said(PeerReply::Same));
+            self.take(peer, PeerOutcome::Replied(PeerReply::Same));
         }
     }
 
@@ -184,25 +184,25 @@ impl Reading {
         let node = self.node.clone();
         let result = self.until_complete().await;
         node.coordinated(Operation::Get, node.0.env.now().since(began), result.is_ok());
-        let answer = result.map(|fastest| Got {
-            context: Context::of(&self.merged, fastest),
+        let got = result.map(|fastest| Got {
+            context: Context::from_record(&self.merged, fastest),
             record: self.merged.clone(),
             mode: self.mode,
             now_ms: node.reading_ms(),
             acks: acks(&self.quorum),
             explain: self.explain.take(),
         });
-        if answer.is_ok() {
-            node.found(&self.merged);
+        if got.is_ok() {
+            node.count_versions(&self.merged);
         }
-        self.go_on_behind();
-        answer
+        self.continue_in_background();
+        got
     }
 
     /// Waits until there are enough replies and this node has all their elements. Reads again if the node with the elements is gone.
     async fn until_complete(&mut self) -> Result<Option<NodeId>, Failure> {
-        for _ in 0..LOOKS_MAX {
-            let fastest = self.until_answered().await?;
+        for _ in 0..READ_ATTEMPTS_MAX {
+            let fastest = self.until_quorum().await?;
             if self.fetch_elements().await {
                 return Ok(fastest);
             }
@@ -219,7 +219,7 @@ impl Reading {
     }
 
     /// Waits until there are enough replies. Returns the home that replied first.
-    async fn until_answered(&mut self) -> Result<Option<NodeId>, Failure> {
+    async fn until_quorum(&mut self) -> Result<Option<NodeId>, Failure> {
         loop {
             if self.is_enough() {
                 return Ok(self.fastest);
@@ -234,16 +234,16 @@ impl Reading {
             // Ask more replicas until the expected replies can suffice, or none is left.
             while self.needs_more() && self.ask_next() {}
             match self.gather.next(self.hedge_at.min(self.listen_at)).await {
-                Step::Answer(peer, answer) => self.take(peer, answer),
-                Step::Time if self.node.0.env.now() < self.gather.deadline() => self.look_up(),
-                Step::Time | Step::Exhausted => return Err(self.failure()),
+                Step::Outcome(peer, reply) => self.take(peer, reply),
+                Step::Timeout if self.node.0.env.now() < self.gather.deadline() => self.on_timeout(),
+                Step::Timeout | Step::Exhausted => return Err(self.failure()),
             }
         }
     }
 
     fn is_enough(&self) -> bool {
         let found = !self.merged.is_empty();
-        let has_primary = matches!(self.primary, None | Some(Primary::Answered(_)));
+        let has_primary = matches!(self.primary, None | Some(Primary::Replied(_)));
         self.quorum.verdict() == Verdict::Reached
             && (found || self.complete_home)
             && self.session_holds()
@@ -255,22 +255,22 @@ impl Reading {
         match self.primary {
             Some(Primary::Awaited(primary)) => self.node.is_silent(primary),
             Some(Primary::Failed(_)) => true,
-            None | Some(Primary::Answered(_)) => false,
+            None | Some(Primary::Replied(_)) => false,
         }
     }
 
     /// Records whether the primary has returned its record. If this node is the primary and cannot read its own, it continues without.
-    fn note_primary(&mut self, from: NodeId, has_answered: bool) {
+    fn note_primary(&mut self, from: NodeId, has_replied: bool) {
         if self.primary == Some(Primary::Awaited(from)) {
-            let is_done = has_answered || from == self.node.id();
-            self.primary = Some(if is_done { Primary::Answered(from) } else { Primary::Failed(from) });
+            let is_done = has_replied || from == self.node.id();
+            self.primary = Some(if is_done { Primary::Replied(from) } else { Primary::Failed(from) });
         }
     }
 
     /// Whether the replies include everything that the client's `min` context covers. Homes remove tombstones, so the context may no longer
     /// cover a delete that the client has seen. A fallback may still have the deleted value, so a home must have replied.
     fn session_holds(&self) -> bool {
-        let replies = || self.answered.iter().map(Answered::reply);
+        let replies = || self.replies.iter().map(ReplicaReply::reply);
         let holds = |min: &Context| self.complete_home && reclaim::session_holds(&min.clock, replies());
         self.get.min.as_ref().is_none_or(holds)
     }
@@ -323,11 +323,11 @@ impl Reading {
     }
 
     /// Called when no reply has arrived for some time. Replaces each silent replica with another, and hedges if a replica is merely slow.
-    fn look_up(&mut self) {
+    fn on_timeout(&mut self) {
         let now = self.node.0.env.now();
         if now >= self.listen_at {
             self.listen_at = self.gather.deadline();
-            self.node.listen();
+            self.node.detect_silence();
         }
         let silent = self.gather.take_silent();
         for &peer in &silent {
@@ -390,18 +390,18 @@ impl Reading {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Primary {
     Awaited(NodeId),
-    Answered(NodeId),
+    Replied(NodeId),
     Failed(NodeId),
 }
 
 impl Primary {
     fn node(self) -> NodeId {
-        let (Primary::Awaited(node) | Primary::Answered(node) | Primary::Failed(node)) = self;
+        let (Primary::Awaited(node) | Primary::Replied(node) | Primary::Failed(node)) = self;
         node
     }
 }
 
-struct Answered {
+struct ReplicaReply {
     node: NodeId,
     home: bool,
     /// The record as received; empty if the replica has none.
@@ -410,7 +410,7 @@ struct Answered {
     frontier: Frontier,
 }
 
-impl Answered {
+impl ReplicaReply {
     fn reply(&self) -> Reply<'_> {
         Reply { record: &self.record, frontier: &self.frontier }
     }

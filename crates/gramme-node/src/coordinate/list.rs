@@ -4,7 +4,7 @@
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::Live;
-use crate::peers::{Answer, Step};
+use crate::peers::{PeerOutcome, Step};
 use crate::probe::Operation;
 use crate::request::{ListPage, Listed};
 use crate::shard::{Node, fetch, local};
@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(crate) async fn list(node: &Node, page: ListPage, deadline: Mono) -> Result<Listed, Failure> {
     let began = node.0.env.now();
     let result = list_page(node, &page, deadline).await;
-    let took = node.0.env.now().since(began);
-    node.coordinated(Operation::List, took, result.is_ok());
+    let elapsed = node.0.env.now().since(began);
+    node.coordinated(Operation::List, elapsed, result.is_ok());
     let settings = node.settings(&page.bucket);
     let (mut joined, next_after) = result?;
     let now_ms = node.reading_ms();
-    joined.retain(|_, record| record.shows_a_value(settings.mode, now_ms));
+    joined.retain(|_, record| record.has_visible_value(settings.mode, now_ms));
     Ok(Listed { entries: joined.into_iter().collect(), next_after, mode: settings.mode, now_ms })
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn gather_page(
     request: &PeerRequest,
     need: usize,
     deadline: Mono,
-) -> Result<Joined, Failure> {
+) -> Result<MergedPages, Failure> {
     if partition.0 as usize >= node.layout().partitions() {
         return Err(Failure::invalid(format!("there is no partition {partition}")));
     }
@@ -70,9 +70,9 @@ pub(super) async fn gather_page(
     let live = node.live();
     let mut quorum = Quorum::new(need, 0);
     let mut gather = node.0.routes.open(partition, deadline);
-    gather.heed_silence(true);
+    gather.watch_silence(true);
     let mut not_asked: VecDeque<NodeId> = best_homes(node, &live, partition);
-    let mut joined = Joined { past_ms: node.past_ms(), ..Joined::default() };
+    let mut joined = MergedPages { past_ms: node.past_ms(), ..MergedPages::default() };
     let mut overdue = false;
     loop {
         while (overdue || quorum.verdict() == Verdict::Impossible)
@@ -89,11 +89,11 @@ pub(super) async fn gather_page(
         if quorum.verdict() == Verdict::Reached {
             return Ok(joined);
         }
-        let patience = if not_asked.is_empty() { deadline } else { node.0.env.now() + OVERDUE };
-        match gather.next(patience).await {
-            Step::Answer(peer, answer) => joined.take(&mut quorum, peer, answer),
-            Step::Time if node.0.env.now() < deadline => overdue = true,
-            Step::Time | Step::Exhausted => {
+        let wait_until = if not_asked.is_empty() { deadline } else { node.0.env.now() + OVERDUE };
+        match gather.next(wait_until).await {
+            Step::Outcome(peer, reply) => joined.take(&mut quorum, peer, reply),
+            Step::Timeout if node.0.env.now() < deadline => overdue = true,
+            Step::Timeout | Step::Exhausted => {
                 let acks = acks(&quorum);
                 let reason = match joined.incomplete {
                     _ if joined.damaged => Reason::Damaged,
@@ -114,7 +114,7 @@ fn best_homes(node: &Node, live: &Live, partition: PartitionId) -> VecDeque<Node
 
 /// The pages of several homes, to be merged into one.
 #[derive(Default)]
-pub(super) struct Joined {
+pub(super) struct MergedPages {
     /// The time up to which expired values count as deleted.
     past_ms: u64,
     /// The records in each reply, with the home that sent it and its frontier.
@@ -129,18 +129,18 @@ pub(super) struct Joined {
     incomplete: u32,
 }
 
-impl Joined {
-    fn take(&mut self, quorum: &mut Quorum, from: NodeId, answer: Answer) {
-        let (complete, entries, more, frontier) = match answer {
-            Answer::Said(PeerReply::List { complete, entries, more, frontier }) => {
+impl MergedPages {
+    fn take(&mut self, quorum: &mut Quorum, from: NodeId, reply: PeerOutcome) {
+        let (complete, entries, more, frontier) = match reply {
+            PeerOutcome::Replied(PeerReply::List { complete, entries, more, frontier }) => {
                 (complete, entries, more, frontier)
             }
-            Answer::Said(PeerReply::Copy { complete, entries, more, frontier, seen }) => {
+            PeerOutcome::Replied(PeerReply::Copy { complete, entries, more, frontier, seen }) => {
                 self.seen.push(seen);
                 (complete, entries, more, frontier)
             }
-            answer => {
-                self.damaged |= matches!(answer, Answer::Said(PeerReply::Refused { failure }) if failure.reason == Reason::Damaged);
+            other => {
+                self.damaged |= matches!(other, PeerOutcome::Replied(PeerReply::Refused { failure }) if failure.reason == Reason::Damaged);
                 return quorum.fail(from);
             }
         };
@@ -176,7 +176,7 @@ impl Joined {
     }
 
     /// Merges the pages' records of one key. The key must not be past the end of a truncated page.
-    fn of(&self, key: &Bytes) -> Record {
+    fn merge_key(&self, key: &Bytes) -> Record {
         let nothing = Record::new();
         let replies: Vec<Reply<'_>> = self
             .pages
@@ -207,11 +207,11 @@ impl Joined {
         }
         let mut records = BTreeMap::new();
         for name in keys {
-            let mut record = self.of(name);
+            let mut record = self.merge_key(name);
             if record.summaries().next().is_some() {
                 let key = key_of(name).map_err(Failure::invalid)?;
-                let answers = self.pages.iter().filter_map(|(page, home, _)| Some((*home, page.get(name)?)));
-                let completed = fetch::complete_joined(node, partition, &key, &mut record, answers).await;
+                let replies = self.pages.iter().filter_map(|(page, home, _)| Some((*home, page.get(name)?)));
+                let completed = fetch::complete_joined(node, partition, &key, &mut record, replies).await;
                 completed.map_err(Failure::not_applied)?;
             }
             records.insert(name.clone(), record);

@@ -1,7 +1,7 @@
 //! Finds a key's homes and each one's record, for operators and tests.
 
 use crate::env::Mono;
-use crate::peers::{Answer, Step};
+use crate::peers::{PeerOutcome, Step};
 use crate::request::Located;
 use crate::shard::{Node, local};
 use gramme_core::codec::decode_record;
@@ -20,9 +20,9 @@ pub(crate) async fn locate(node: &Node, key: Key, deadline: Mono) -> Located {
     if homes.contains(&node.id()) {
         local::read_here(node, partition, &key, gather.ask_here(node.id()));
     }
-    while let Step::Answer(peer, answer) = gather.next(deadline).await {
+    while let Step::Outcome(peer, reply) = gather.next(deadline).await {
         if let Some(entry) = found.iter_mut().find(|entry| entry.0 == peer) {
-            entry.1 = held(answer, node.past_ms());
+            entry.1 = record_from(reply, node.past_ms());
         }
     }
     Located {
@@ -33,9 +33,9 @@ pub(crate) async fn locate(node: &Node, key: Key, deadline: Mono) -> Located {
     }
 }
 
-fn held(answer: Answer, past_ms: u64) -> Result<Option<Record>, String> {
-    match answer {
-        Answer::Said(PeerReply::Read { record, frontier, .. }) => {
+fn record_from(reply: PeerOutcome, past_ms: u64) -> Result<Option<Record>, String> {
+    match reply {
+        PeerOutcome::Replied(PeerReply::Read { record, frontier, .. }) => {
             let found = record.as_ref().map(decode_record).transpose().map_err(|bad| bad.to_string())?;
             // A record that may be reclaimed counts as removed, even if the home has not removed it yet.
             Ok(found.filter(|record| !reclaimable(record, &frontier, past_ms)))

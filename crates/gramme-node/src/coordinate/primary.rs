@@ -1,8 +1,8 @@
 //! The reads and writes of a key's primary, for Redis commands ([`crate::transact`]).
 
-use super::fast_path::{PlainPut, begin_put};
+use super::fast_path::{FastPut, begin_put};
 use super::get::get_with;
-use super::put::{self, Origin, within_reach};
+use super::put::{self, Origin, check_reachable};
 use super::within;
 use crate::env::Mono;
 use crate::request::{Get, Health};
@@ -15,22 +15,22 @@ use gramme_wire::{Done, Failure, Put, Reason};
 use std::pin::Pin;
 
 /// A write that the primary has appended and sent to the other homes. The next primary waits until it has finished.
-pub(crate) struct Begun<'n> {
-    way: Way<'n>,
+pub(crate) struct PendingWrite<'n> {
+    path: WritePath<'n>,
     _unconfirmed: Unconfirmed,
 }
 
-enum Way<'n> {
-    Plain(PlainPut<'n>),
+enum WritePath<'n> {
+    Fast(FastPut<'n>),
     General(Pin<Box<dyn Future<Output = Result<Done, Failure>>>>),
 }
 
-impl Begun<'_> {
+impl PendingWrite<'_> {
     /// Waits until W nodes have the write.
     pub(crate) async fn finish(self) -> Result<Done, Failure> {
-        match self.way {
-            Way::Plain(put) => put.finish().await,
-            Way::General(result) => result.await,
+        match self.path {
+            WritePath::Fast(put) => put.finish().await,
+            WritePath::General(result) => result.await,
         }
     }
 }
@@ -43,22 +43,22 @@ pub(crate) async fn begin_as_primary<'n>(
     put: &mut Put,
     origin: Origin,
     deadline: Mono,
-) -> Result<Begun<'n>, Failure> {
+) -> Result<PendingWrite<'n>, Failure> {
     let _unconfirmed = node.0.locks.count_write(partition);
-    if let Some(plain) = begin_put(node, partition, put, origin, deadline) {
-        return Ok(Begun { way: Way::Plain(plain), _unconfirmed });
+    if let Some(fast_put) = begin_put(node, partition, put, origin, deadline) {
+        return Ok(PendingWrite { path: WritePath::Fast(fast_put), _unconfirmed });
     }
     let began = node.0.env.now();
     let general = async {
         let mut _lock = None;
         if let Origin::Client(_) = origin {
             _lock = Some(node.lock_locally(partition, &put.key, node.next_stamp()).await);
-            node.be_certain_of_time(deadline).await;
+            node.confirm_time(deadline).await;
         }
         put::begin(node, partition, put, origin, deadline).await
     };
     let writing = Box::pin(general).await?;
-    Ok(Begun { way: Way::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed })
+    Ok(PendingWrite { path: WritePath::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed })
 }
 
 /// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. `None` if there are none.
@@ -67,11 +67,13 @@ pub(crate) async fn bury_as_primary<'n>(
     key: &Key,
     now_ms: u64,
     deadline: Mono,
-) -> Result<Option<Begun<'n>>, Failure> {
+) -> Result<Option<PendingWrite<'n>>, Failure> {
     let (began, _unconfirmed) = (node.0.env.now(), node.0.locks.count_write(node.partition_of(key)));
     let writing = put::begin_burial(node, key, now_ms, deadline).await?;
-    Ok(writing
-        .map(|writing| Begun { way: Way::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed }))
+    Ok(writing.map(|writing| PendingWrite {
+        path: WritePath::General(Box::pin(put::spawn(node, writing, began))),
+        _unconfirmed,
+    }))
 }
 
 /// Refuses a write if fewer than W nodes are reachable.
@@ -79,13 +81,13 @@ pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Resu
     let need = w.resolve(node.0.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
     let is_up = |home: &&NodeId| node.health(**home) != Health::Down;
     let homes = node.0.live.borrow().reads().homes(partition).iter().filter(is_up).count();
-    if homes >= need { Ok(()) } else { within_reach(node, partition, need, 0) }
+    if homes >= need { Ok(()) } else { check_reachable(node, partition, need, 0) }
 }
 
 /// Counts the homes of a partition that are reachable and respond to pings.
-pub(crate) fn answering_homes(node: &Node, partition: PartitionId) -> usize {
-    let answers = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
-    node.live().reads().homes(partition).iter().filter(answers).count()
+pub(crate) fn responsive_homes(node: &Node, partition: PartitionId) -> usize {
+    let is_responsive = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
+    node.live().reads().homes(partition).iter().filter(is_responsive).count()
 }
 
 /// Reads a key from `need` nodes, including this one, and merges the result into the local replica. Also returns the batch that has the
@@ -99,7 +101,7 @@ pub(crate) async fn read_into_own_copy(
 ) -> Result<(Record, BatchId), Failure> {
     // A ring change cannot advance while a read holds its layouts.
     let _live = node.live();
-    let homes = answering_homes(node, partition);
+    let homes = responsive_homes(node, partition);
     let read = |pr: usize| Get { r: Some(Level::Count(need as u8)), pr: pr as u8, ..Get::new(key.clone()) };
     let mut got = get_with(node, partition, read(need.min(homes)), Some(node.id()), deadline).await;
     // An incomplete home replies, but does not count.

@@ -10,14 +10,14 @@
 mod writing;
 
 use crate::coordinate::explain::Explain;
-use crate::coordinate::fast_path::Left;
+use crate::coordinate::fast_path::Handover;
 use crate::coordinate::get::get;
 use crate::coordinate::quorums::Need;
 use crate::coordinate::{condition, within};
 use crate::env::Mono;
-use crate::peers::Came;
+use crate::peers::Arrival;
 use crate::probe::Operation;
-use crate::replica::{Decided, Keeping, Minted, Replica};
+use crate::replica::{Decided, HintGuard, Minted, Replica};
 use crate::request::{Get, Health};
 use crate::shard::Node;
 use crate::store::StoredRecord;
@@ -36,23 +36,23 @@ pub(crate) async fn put_here(
     node: &Node,
     partition: PartitionId,
     put: &mut Put,
-    came: Came,
+    arrival: Arrival,
     deadline: Mono,
-) -> (Result<Done, Failure>, Rest) {
+) -> (Result<Done, Failure>, Remainder) {
     let began = node.0.env.now();
-    let (result, rest) = match begin(node, partition, put, Origin::Client(came), deadline).await {
-        Ok(mut writing) => (writing.until_reached().await, Rest(Some(writing))),
-        Err(failure) => (Err(failure), Rest::nothing()),
+    let (result, remainder) = match begin(node, partition, put, Origin::Client(arrival), deadline).await {
+        Ok(mut writing) => (writing.until_reached().await, Remainder(Some(writing))),
+        Err(failure) => (Err(failure), Remainder::nothing()),
     };
-    let took = node.0.env.now().since(began);
-    node.coordinated(Operation::Put, took, result.is_ok());
-    (result, rest)
+    let elapsed = node.0.env.now().since(began);
+    node.coordinated(Operation::Put, elapsed, result.is_ok());
+    (result, remainder)
 }
 
 /// Where a put comes from.
 #[derive(Clone, Copy)]
 pub(crate) enum Origin {
-    Client(Came),
+    Client(Arrival),
     /// A round that holds the key's lock, and has read the key.
     Round(Decided),
 }
@@ -64,17 +64,17 @@ impl Origin {
 
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
     pub(super) fn in_time(self, node: &Node, deadline: Mono) -> Result<(), Reason> {
-        if let Origin::Client(came) = self { in_time(node, came, deadline) } else { Ok(()) }
+        if let Origin::Client(arrival) = self { in_time(node, arrival, deadline) } else { Ok(()) }
     }
 }
 
 /// The work that remains of a put after the client has its reply.
-pub(crate) struct Rest(Option<Writing>);
+pub(crate) struct Remainder(Option<Writing>);
 
-impl Rest {
+impl Remainder {
     /// No work remains.
-    pub(crate) fn nothing() -> Rest {
-        Rest(None)
+    pub(crate) fn nothing() -> Remainder {
+        Remainder(None)
     }
 
     /// Collects late replies, and sends hints to fallbacks for the homes that have not replied by the deadline.
@@ -86,9 +86,9 @@ impl Rest {
 }
 
 /// Continues a put that has left the fast path. The put finishes even if the client disconnects.
-pub(super) async fn go_on(node: &Node, left: Left) -> Result<Done, Failure> {
-    let began = left.open.began;
-    spawn(node, Writing::go_on(node, left), began).await
+pub(super) async fn resume(node: &Node, handover: Handover) -> Result<Done, Failure> {
+    let began = handover.open.began;
+    spawn(node, Writing::resume(node, handover), began).await
 }
 
 /// Finishes a put in its own task, and returns a future of the result.
@@ -97,20 +97,20 @@ pub(super) fn spawn(
     mut writing: Writing,
     began: Mono,
 ) -> impl Future<Output = Result<Done, Failure>> + use<> {
-    let (answer, answered) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     node.spawn("put", async move |node| {
         let result = writing.until_reached().await;
         node.coordinated(Operation::Put, node.0.env.now().since(began), result.is_ok());
         // Fails if the client has disconnected.
-        let _ = answer.send(result);
+        let _ = sender.send(result);
         writing.collect_late().await;
     });
-    async { answered.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable))) }
+    async { receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable))) }
 }
 
 /// Collects the late replies to a put that has left the fast path.
-pub(super) async fn finish(node: &Node, left: Left) {
-    Writing::go_on(node, left).collect_late().await;
+pub(super) async fn finish(node: &Node, handover: Handover) {
+    Writing::resume(node, handover).collect_late().await;
 }
 
 /// Checks a put, appends its record here and sends it to the other homes. If this fails, nothing was written.
@@ -127,12 +127,12 @@ pub(super) async fn begin(
     let need = check(node, put, &settings).map_err(refuse)?;
     let is_from_client = origin.decided().is_none();
     if is_from_client {
-        within_reach(node, partition, need, put.pw.into()).map_err(refuse)?;
+        check_reachable(node, partition, need, put.pw.into()).map_err(refuse)?;
     }
-    let own = OwnCopy::of(node, partition, put).await.map_err(refuse)?;
+    let own = OwnCopy::open(node, partition, put).await.map_err(refuse)?;
     let mut explain = Explain::new(node, put.explain);
     let found = match put.reads_first() && is_from_client {
-        true => Some(as_expected(node, &own, put, deadline, &mut explain).await?),
+        true => Some(read_and_check(node, &own, put, deadline, &mut explain).await?),
         false => prepare(node, &own, put, settings.mode, deadline, &mut explain).await?,
     };
     put.key = put.key.detached();
@@ -162,16 +162,16 @@ struct OwnCopy {
     /// The homes that a fallback stands in for; empty if this node is a home.
     hint_for: Vec<NodeId>,
     /// Keeps the hint store from being destroyed while the put is in progress.
-    _kept: Option<Keeping>,
+    _kept: Option<HintGuard>,
 }
 
 impl OwnCopy {
-    async fn of(node: &Node, partition: PartitionId, put: &Put) -> Result<OwnCopy, Reason> {
+    async fn open(node: &Node, partition: PartitionId, put: &Put) -> Result<OwnCopy, Reason> {
         if let Some(replica) = node.home(partition) {
             return Ok(OwnCopy { replica, hint_for: Vec::new(), _kept: None });
         }
         let bytes = put.key.as_bytes().len() + put.op.value_len() + HINT_OVERHEAD_BYTES;
-        let keeping = node.0.hints.keep(partition, bytes).await?;
+        let keeping = node.0.hints.reserve(partition, bytes).await?;
         let hint_for = node.live().homes(partition);
         keeping.wanted_by(hint_for.iter().copied());
         Ok(OwnCopy { replica: keeping.replica().clone(), hint_for, _kept: Some(keeping) })
@@ -198,10 +198,10 @@ pub(super) async fn begin_burial(
     now_ms: u64,
     deadline: Mono,
 ) -> Result<Option<Writing>, Failure> {
-    let (began, mode) = (Came::from_here(node.0.env.now()), node.settings(key.bucket()).mode);
-    let may = || in_time(node, began, deadline);
+    let (began, mode) = (Arrival::from_here(node.0.env.now()), node.settings(key.bucket()).mode);
+    let check_in_time = || in_time(node, began, deadline);
     begin_own(node, key, deadline, async |replica, request| {
-        replica.bury(key, mode, now_ms, request, may).await
+        replica.bury(key, mode, now_ms, request, check_in_time).await
     })
     .await
 }
@@ -243,8 +243,8 @@ async fn finish_own(writing: Option<Writing>) -> Result<bool, Failure> {
 
 /// Refuses a write that is past its deadline, or may have waited while this node was frozen. Applying it now could overwrite what its
 /// client has since written through another node.
-pub(super) fn in_time(node: &Node, came: Came, deadline: Mono) -> Result<(), Reason> {
-    if node.may_have_waited(came) {
+pub(super) fn in_time(node: &Node, arrival: Arrival, deadline: Mono) -> Result<(), Reason> {
+    if node.may_have_waited(arrival) {
         Err(Reason::Frozen)
     } else if node.0.env.now() >= deadline {
         Err(Reason::TooLate)
@@ -286,18 +286,18 @@ pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
 
 /// Refuses a write if too few nodes are reachable. Otherwise this node alone would store it while the client retries at another node. After
 /// the network partition heals, this second copy would appear as a sibling of whatever has replaced the write.
-pub(super) fn within_reach(
+pub(super) fn check_reachable(
     node: &Node,
     partition: PartitionId,
     need: usize,
     homes: usize,
 ) -> Result<(), Reason> {
-    let is_there = |id: &&NodeId| node.health(**id) != Health::Down;
+    let is_reachable = |id: &&NodeId| node.health(**id) != Health::Down;
     let live = node.live();
-    let there = live.members().iter().filter(is_there).count();
-    let homes_there = |layout: &Layout| layout.homes(partition).iter().filter(is_there).count();
-    let fewest = live.layouts().map(|(_, layout)| homes_there(layout)).min().unwrap_or(0);
-    if there < need || fewest < homes { Err(Reason::Unavailable) } else { Ok(()) }
+    let reachable = live.members().iter().filter(is_reachable).count();
+    let reachable_homes = |layout: &Layout| layout.homes(partition).iter().filter(is_reachable).count();
+    let fewest = live.layouts().map(|(_, layout)| reachable_homes(layout)).min().unwrap_or(0);
+    if reachable < need || fewest < homes { Err(Reason::Unavailable) } else { Ok(()) }
 }
 
 /// Returns the put's context if its coordinator needs everything that the client has read. That is the case for changes of a collection or
@@ -336,21 +336,21 @@ async fn prepare(
         return Ok(None);
     }
     // A retry must not spend all its time looking for its earlier attempt.
-    let left = deadline.since(node.0.env.now());
-    let look_until = if blind_delete { deadline } else { node.0.env.now() + left / 2 };
+    let remaining = deadline.since(node.0.env.now());
+    let read_deadline = if blind_delete { deadline } else { node.0.env.now() + remaining / 2 };
     let read = match blind_delete || put.retry {
         true => Get::new(put.key.clone()),
         // Any home that has what the client has seen will do.
         false => Get { r: Some(Level::One), min: builds_on.cloned(), ..Get::new(put.key.clone()) },
     };
-    match get(node, own.replica.partition(), read, look_until).await {
+    match get(node, own.replica.partition(), read, read_deadline).await {
         Ok(got) => {
             explain.line(|| format!("read first: {} sibling(s)", got.record.siblings().len()));
             // A write of a collection removes only the elements that its coordinator has.
-            let is_collection = collection::has_seen(&got.record);
+            let is_collection = collection::has_history(&got.record);
             // If the record may contain an earlier attempt at this write, merge it locally, so that the write adopts that attempt. A delete
             // with a new dot would also cover what was written after the earlier attempt.
-            let is_known = put.made_in(&got.record).is_some();
+            let is_known = put.find_in(&got.record).is_some();
             if (put.retry || is_behind || is_collection) && !got.record.is_empty() || is_known {
                 own.merge(node, put, &got.record, deadline).await?;
             }
@@ -365,7 +365,7 @@ async fn prepare(
 
 /// Checks the put's condition, if it has one, and returns the context of what was read. The record is merged locally, so that a retry finds
 /// its first attempt, and an addition finds all earlier ones.
-async fn as_expected(
+async fn read_and_check(
     node: &Node,
     own: &OwnCopy,
     put: &Put,

@@ -19,7 +19,7 @@ pub(super) struct Quorums {
     need: Need,
     counts: Vec<Count>,
     /// The events so far, which are replayed when the live layouts change.
-    past: Vec<Happened>,
+    history: Vec<Event>,
 }
 
 /// How many nodes must have a write.
@@ -36,12 +36,12 @@ struct Count {
 }
 
 #[derive(Clone, Copy)]
-enum Happened {
+enum Event {
     Asked(NodeId),
     /// A node was asked that was a fallback in all layouts live at that time.
     AskedFallback(NodeId),
     /// The first node stands in for the second, which is a home.
-    Sits(NodeId, NodeId),
+    StandsIn(NodeId, NodeId),
     Acked(NodeId),
     Failed(NodeId),
 }
@@ -49,7 +49,7 @@ enum Happened {
 impl Quorums {
     /// Creates the counts, before any node was asked.
     pub(super) fn new(live: &Rc<Live>, partition: PartitionId, need: Need) -> Quorums {
-        let mut quorums = Quorums { partition, need, counts: Vec::new(), past: Vec::new() };
+        let mut quorums = Quorums { partition, need, counts: Vec::new(), history: Vec::new() };
         quorums.follow(live);
         quorums
     }
@@ -61,54 +61,54 @@ impl Quorums {
             quorum: Quorum::new(self.need.nodes, self.need.homes),
         };
         self.counts = live.layouts().map(|(_, layout)| count(layout)).collect();
-        for at in 0..self.past.len() {
-            self.count(self.past[at]);
+        for at in 0..self.history.len() {
+            self.count(self.history[at]);
         }
     }
 
     /// Notes that a node was asked, as a home or as a fallback.
     pub(super) fn asked(&mut self, node: NodeId) {
         let is_home = self.counts.iter().any(|count| count.layout.is_home(self.partition, node));
-        self.note(if is_home { Happened::Asked(node) } else { Happened::AskedFallback(node) });
+        self.note(if is_home { Event::Asked(node) } else { Event::AskedFallback(node) });
     }
 
     /// Records that a node which was already asked also stands in for `home`. It then also counts in the layouts in which `home` is a home
     /// and the node is not.
-    pub(super) fn sits(&mut self, node: NodeId, home: NodeId) {
-        self.note(Happened::Sits(node, home));
+    pub(super) fn stands_in(&mut self, node: NodeId, home: NodeId) {
+        self.note(Event::StandsIn(node, home));
     }
 
     /// Whether the node already counts in every layout in which `home` is a home.
     pub(super) fn is_seated(&self, node: NodeId, home: NodeId) -> bool {
-        let names = |count: &&Count| count.layout.is_home(self.partition, home);
+        let has_home = |count: &&Count| count.layout.is_home(self.partition, home);
         self.counts
             .iter()
-            .filter(names)
+            .filter(has_home)
             .all(|count| count.quorum.has_acked(node) || count.quorum.is_pending(node))
     }
 
     /// Notes that a node has the write.
     pub(super) fn ack(&mut self, node: NodeId) {
-        self.note(Happened::Acked(node));
+        self.note(Event::Acked(node));
     }
 
     /// Notes that a node does not have the write, and will not take it.
     pub(super) fn fail(&mut self, node: NodeId) {
-        self.note(Happened::Failed(node));
+        self.note(Event::Failed(node));
     }
 
-    fn note(&mut self, happened: Happened) {
-        self.past.push(happened);
-        self.count(happened);
+    fn note(&mut self, event: Event) {
+        self.history.push(event);
+        self.count(event);
     }
 
-    fn count(&mut self, happened: Happened) {
+    fn count(&mut self, event: Event) {
         let partition = self.partition;
-        match happened {
-            Happened::Asked(node) | Happened::AskedFallback(node) => {
+        match event {
+            Event::Asked(node) | Event::AskedFallback(node) => {
                 // A node that has ceased to be a home since it was asked counts like a fallback.
                 let is_home = self.counts.iter().any(|count| count.layout.is_home(partition, node));
-                let everywhere = !is_home || matches!(happened, Happened::AskedFallback(_));
+                let everywhere = !is_home || matches!(event, Event::AskedFallback(_));
                 for count in &mut self.counts {
                     let home = count.layout.is_home(partition, node);
                     if home || everywhere {
@@ -116,11 +116,11 @@ impl Quorums {
                     }
                 }
             }
-            Happened::Sits(node, home) => {
+            Event::StandsIn(node, home) => {
                 let acked = self.has_acked(node);
                 for count in &mut self.counts {
-                    let names = |node| count.layout.is_home(partition, node);
-                    if names(home) && !names(node) {
+                    let is_home = |node| count.layout.is_home(partition, node);
+                    if is_home(home) && !is_home(node) {
                         count.quorum.asked(node, false);
                         if acked {
                             count.quorum.ack(node, false);
@@ -128,7 +128,7 @@ impl Quorums {
                     }
                 }
             }
-            Happened::Acked(node) => {
+            Event::Acked(node) => {
                 for count in &mut self.counts {
                     let home = count.layout.is_home(partition, node);
                     if home || count.quorum.is_pending(node) {
@@ -136,7 +136,7 @@ impl Quorums {
                     }
                 }
             }
-            Happened::Failed(node) => self.counts.iter_mut().for_each(|count| count.quorum.fail(node)),
+            Event::Failed(node) => self.counts.iter_mut().for_each(|count| count.quorum.fail(node)),
         }
     }
 
@@ -211,18 +211,18 @@ mod tests {
         chain
             .add(&Link { decree: two, layout: next, cause: Cause::Forced { by: NodeId(1) } })
             .expect("taken");
-        let live = Live::of(&chain, &BTreeSet::from([one, two]), one, two, []).expect("known");
+        let live = Live::from_chain(&chain, &BTreeSet::from([one, two]), one, two, []).expect("known");
         let stay = first.homes(partition).iter().copied().filter(|&home| home != NodeId(4)).collect();
         (Rc::new(live), partition, stay, NodeId(4), NodeId(5))
     }
 
     #[test]
     fn who_goes_and_who_comes_count_by_one_layout_each() {
-        let (live, partition, stay, goes, comes) = replaced();
+        let (live, partition, stay, leaving, joining) = replaced();
         let mut quorums = Quorums::new(&live, partition, Need { nodes: 2, homes: 0 });
-        [stay[0], stay[1], goes, comes].into_iter().for_each(|node| quorums.asked(node));
-        quorums.ack(goes);
-        quorums.ack(comes);
+        [stay[0], stay[1], leaving, joining].into_iter().for_each(|node| quorums.asked(node));
+        quorums.ack(leaving);
+        quorums.ack(joining);
         assert_eq!(quorums.verdict(), Verdict::Pending, "one by each layout");
         quorums.ack(stay[0]);
         assert_eq!(quorums.verdict(), Verdict::Reached);
@@ -231,31 +231,31 @@ mod tests {
 
     #[test]
     fn a_node_that_sits_for_a_home_counts_there_too() {
-        let (live, partition, stay, goes, comes) = replaced();
+        let (live, partition, stay, leaving, joining) = replaced();
         let mut quorums = Quorums::new(&live, partition, Need { nodes: 1, homes: 0 });
-        quorums.asked(comes);
-        quorums.ack(comes);
+        quorums.asked(joining);
+        quorums.ack(joining);
         assert_eq!(quorums.verdict(), Verdict::Impossible, "nobody who is read by the old layout was asked");
-        assert!(!quorums.is_seated(comes, goes));
-        quorums.sits(comes, goes);
-        assert!(quorums.is_seated(comes, goes));
+        assert!(!quorums.is_seated(joining, leaving));
+        quorums.stands_in(joining, leaving);
+        assert!(quorums.is_seated(joining, leaving));
         assert_eq!(quorums.verdict(), Verdict::Reached);
         let _ = stay;
     }
 
     #[test]
     fn what_has_happened_counts_by_layouts_that_come_later() {
-        let (live, partition, stay, goes, comes) = replaced();
-        let old = Rc::new(Live::of_one(live.reads_decree(), live.reads().clone()));
+        let (live, partition, stay, leaving, joining) = replaced();
+        let old = Rc::new(Live::single(live.reads_decree(), live.reads().clone()));
         let mut quorums = Quorums::new(&old, partition, Need { nodes: 2, homes: 0 });
-        [stay[0], stay[1], goes].into_iter().for_each(|node| quorums.asked(node));
-        quorums.ack(goes);
+        [stay[0], stay[1], leaving].into_iter().for_each(|node| quorums.asked(node));
+        quorums.ack(leaving);
         quorums.ack(stay[0]);
         assert_eq!(quorums.verdict(), Verdict::Reached);
         quorums.follow(&live);
         assert_eq!(quorums.verdict(), Verdict::Pending, "the new layout has only one who stays");
-        quorums.asked(comes);
-        quorums.ack(comes);
+        quorums.asked(joining);
+        quorums.ack(joining);
         assert_eq!(quorums.verdict(), Verdict::Reached);
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn repair(
     partition: PartitionId,
     key: &Key,
     mut merged: Record,
-    answers: Vec<(NodeId, Rc<Record>)>,
+    replies: Vec<(NodeId, Rc<Record>)>,
     stale: Vec<(NodeId, Frontier)>,
 ) {
     let bytes = (merged.content_bytes() + RECORD_BYTES) * stale.len();
@@ -32,9 +32,9 @@ pub(crate) fn repair(
     }
     let key = key.detached();
     node.spawn("read repair", async move |node| {
-        let answers = answers.iter().map(|(from, record)| (*from, &**record));
+        let replies = replies.iter().map(|(from, record)| (*from, &**record));
         // If a repair does not arrive, the next read that finds the home stale sends it again.
-        if fetch::complete_joined(&node, partition, &key, &mut merged, answers).await.is_ok() {
+        if fetch::complete_joined(&node, partition, &key, &mut merged, replies).await.is_ok() {
             send(&node, partition, &key, &merged, stale).await;
         }
         node.0.repairs.borrow_mut().end(&key, bytes);
@@ -63,7 +63,7 @@ async fn send(
             gather.ask(home, body);
         }
     }
-    while let Step::Answer(..) = gather.next(deadline).await {}
+    while let Step::Outcome(..) = gather.next(deadline).await {}
 }
 
 /// A record's approximate overhead beyond its contents.

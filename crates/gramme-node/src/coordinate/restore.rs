@@ -29,8 +29,8 @@ pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Re
     for elements in restore.record.large_collections() {
         node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
     }
-    let record = StoredRecord::new(&restore.record).whole_up_to(FETCH_PAGE_BYTES_MAX);
-    let parts = (partition, restore.key, Sent::as_it_is(record));
+    let record = StoredRecord::new(&restore.record).encode_with_elements(FETCH_PAGE_BYTES_MAX);
+    let parts = (partition, restore.key, Sent::without_delta(record));
     let is_home = live.is_home(partition, node.id());
     let counted = (live, quorum);
     let mut spread = Spread::new(node, parts, gather, counted, false, Explain::new(node, false));

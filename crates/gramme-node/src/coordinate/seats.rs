@@ -30,7 +30,7 @@ enum State {
     Overloaded(Mono),
     /// The node cannot accept the put, or does not reply.
     Failed,
-    Has,
+    Acked,
 }
 
 /// Whether enough nodes have the put.
@@ -52,7 +52,7 @@ impl Seats {
 
     /// Records that a fallback was asked to take a home's seat, and must reply by `until`.
     pub(crate) fn ask_fallback(&mut self, home: NodeId, fallback: NodeId, until: Mono) {
-        if self.homes().any(|it| it == home) {
+        if self.homes().any(|id| id == home) {
             self.0.push(Holder { home, node: fallback, state: State::Asked(until) });
         }
     }
@@ -63,13 +63,13 @@ impl Seats {
     }
 
     /// Notes that `node` has the put.
-    pub(crate) fn has(&mut self, node: NodeId) {
-        self.change(node, |_| State::Has);
+    pub(crate) fn ack(&mut self, node: NodeId) {
+        self.change(node, |_| State::Acked);
     }
 
     /// Notes that `node` does not have the put, and will not take it.
     pub(crate) fn failed(&mut self, node: NodeId) {
-        self.change(node, |before| if before == State::Has { before } else { State::Failed });
+        self.change(node, |before| if before == State::Acked { before } else { State::Failed });
     }
 
     /// Records that the home `node` has refused because it is overloaded.
@@ -117,10 +117,10 @@ impl Seats {
 
     /// Returns the next time at which a seat may become vacant, unless a reply arrives first.
     pub(crate) fn next_at(&self, now: Mono) -> Option<Mono> {
-        let open = self.0.iter().filter(|holder| !self.seat(holder.home).any(|state| state == State::Has));
+        let open = self.0.iter().filter(|holder| !self.seat(holder.home).any(|state| state == State::Acked));
         let times = open.filter_map(|holder| match holder.state {
             State::Asked(until) | State::Overloaded(until) => Some(until),
-            State::Failed | State::Has => None,
+            State::Failed | State::Acked => None,
         });
         times.filter(|&until| until > now).min()
     }
@@ -150,7 +150,7 @@ impl State {
                 Need::Unmet => true,
             },
             State::Failed => true,
-            State::Has => false,
+            State::Acked => false,
         }
     }
 }
@@ -172,14 +172,14 @@ mod tests {
     fn three() -> Seats {
         let mut seats = Seats::default();
         [A, B, C].into_iter().for_each(|home| seats.ask_home(home, at(20)));
-        seats.has(A);
+        seats.ack(A);
         seats
     }
 
     #[test]
     fn a_silent_home_loses_its_seat_after_its_patience_and_the_silent_fallback_after_its_own() {
         let mut seats = three();
-        seats.has(B);
+        seats.ack(B);
         assert_eq!(seats.vacant(at(19), Need::Open), []);
         assert_eq!(seats.next_at(at(19)), Some(at(20)));
         assert_eq!(seats.vacant(at(20), Need::Open), [C]);
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(seats.vacant(at(39), Need::Open), []);
         assert_eq!(seats.vacant(at(40), Need::Open), [C], "the next fallback is due");
         seats.ask_fallback(C, E, at(60));
-        seats.has(D);
+        seats.ack(D);
         assert_eq!(seats.vacant(at(90), Need::Open), [], "late is not never");
         assert_eq!(seats.next_at(at(41)), None);
     }
@@ -198,7 +198,7 @@ mod tests {
         let mut seats = three();
         seats.failed(B);
         assert_eq!(seats.vacant(at(0), Need::Open), [B]);
-        seats.has(C);
+        seats.ack(C);
         seats.failed(C);
         assert_eq!(
             seats.vacant(at(99), Need::Open),
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn an_overloaded_home_keeps_its_seat_once_enough_have_the_put_and_loses_it_below_that() {
         let mut seats = three();
-        seats.has(B);
+        seats.ack(B);
         seats.overloaded(C);
         assert_eq!(seats.vacant(at(5), Need::Open), [], "the others may yet be enough");
         assert_eq!(seats.vacant(at(20), Need::Open), [C]);
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn after_the_answer_a_silent_home_has_until_the_deadline() {
         let mut seats = three();
-        seats.has(B);
+        seats.ack(B);
         seats.wait_for_homes(at(1000));
         assert_eq!(seats.vacant(at(999), Need::Met), []);
         assert_eq!(seats.next_at(at(50)), Some(at(1000)));
@@ -233,8 +233,8 @@ mod tests {
         let mut seats = three();
         seats.failed(C);
         seats.ask_fallback(C, D, at(40));
-        seats.has(D);
-        seats.has(B);
+        seats.ack(D);
+        seats.ack(B);
         assert_eq!(seats.vacant(at(500), Need::Unmet), []);
         assert!(seats.was_asked(D) && !seats.was_asked(E));
     }

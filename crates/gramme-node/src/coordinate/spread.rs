@@ -12,12 +12,12 @@ use crate::coordinate::quorums::Quorums;
 use crate::coordinate::seats::{Need, Seats};
 use crate::env::Mono;
 use crate::live::Live;
-use crate::peers::{Answer, Gather, Step};
+use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::shard::state::Asked;
+use crate::shard::state::AskedPeer;
 use gramme_core::limits::{COLLECTION_HINT_BYTES_MAX, FALLBACK_AFTER_MS_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Verdict};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
@@ -38,7 +38,7 @@ pub(super) struct Spread {
     stamp: Frontier,
     /// Nodes that refused the record because they use other layouts. They are asked again.
     stale: Vec<NodeId>,
-    again_at: Mono,
+    retry_at: Mono,
     pub(super) quorum: Quorums,
     pub(super) seats: Seats,
     pub(super) gather: Gather,
@@ -46,7 +46,7 @@ pub(super) struct Spread {
     /// The reason reported to the client if too few nodes accept the record.
     pub(super) shortfall: Reason,
     /// Whether the client has its reply.
-    pub(super) answered: bool,
+    pub(super) replied_to_client: bool,
     /// Whether a home may acknowledge the record as soon as it is in memory (section 6.1 of the paper). Each replica still writes it to
     /// disk with its next batch, whereas the paper asks only one of the N replicas for a durable write.
     pub(super) buffered: bool,
@@ -63,7 +63,7 @@ impl Spread {
         buffered: bool,
         explain: Explain,
     ) -> Spread {
-        gather.heed_silence(true);
+        gather.watch_silence(true);
         Spread {
             node: node.clone(),
             partition,
@@ -73,13 +73,13 @@ impl Spread {
             live,
             stamp: Frontier::none(),
             stale: Vec::new(),
-            again_at: Mono::default(),
+            retry_at: Mono::default(),
             quorum,
             seats: Seats::default(),
             gather,
             own_failed: false,
             shortfall: Reason::Unavailable,
-            answered: false,
+            replied_to_client: false,
             buffered,
             explain,
         }
@@ -111,17 +111,17 @@ impl Spread {
     }
 
     /// Takes over a record that the fast path sent to these homes at `began`.
-    pub(super) fn go_on(&mut self, asked: impl Iterator<Item = Asked>, began: Mono, stamp: Frontier) {
+    pub(super) fn resume(&mut self, asked: impl Iterator<Item = AskedPeer>, began: Mono, stamp: Frontier) {
         self.stamp = stamp;
         let me = self.node.id();
         self.quorum.asked(me);
         self.seats.ask_home(me, Mono(u64::MAX));
-        for Asked { peer, has_it } in asked {
+        for AskedPeer { peer, has_record: has_it } in asked {
             self.seats.ask_home(peer, began + self.node.0.detector.borrow().fallback_after(peer));
             self.quorum.asked(peer);
             if has_it {
                 self.quorum.ack(peer);
-                self.seats.has(peer);
+                self.seats.ack(peer);
             }
         }
     }
@@ -130,13 +130,13 @@ impl Spread {
         if home == self.node.id() {
             return self.seats.ask_home(home, Mono(u64::MAX));
         }
-        self.seats.ask_home(home, self.patience_with(home));
+        self.seats.ask_home(home, self.fallback_deadline(home));
         self.quorum.asked(home);
         self.gather.ask(home, self.merge(None, self.stamp.clone()));
     }
 
     /// Resends the record to the nodes that refused it because of their layouts, and sends it to any new homes in the current live layouts.
-    fn ask_again(&mut self) {
+    fn resend(&mut self) {
         let live = self.node.live();
         if !live.is_same(&self.live) {
             self.quorum.follow(&live);
@@ -153,7 +153,7 @@ impl Spread {
             } else {
                 self.quorum.fail(home);
                 // The node is no longer a home, so no fallback needs to take its place.
-                self.seats.has(home);
+                self.seats.ack(home);
             }
         }
     }
@@ -169,7 +169,7 @@ impl Spread {
     }
 
     /// Returns the time at which a fallback takes this node's place if it has not replied. If the node is down, that is now.
-    fn patience_with(&self, id: NodeId) -> Mono {
+    fn fallback_deadline(&self, id: NodeId) -> Mono {
         let now = self.node.0.env.now();
         match self.node.health(id) {
             Health::Down => now,
@@ -181,14 +181,14 @@ impl Spread {
     /// arrive.
     pub(super) async fn step(&mut self, end: Mono) -> bool {
         let now = self.node.0.env.now();
-        if !self.stale.is_empty() && now >= self.again_at {
-            self.ask_again();
+        if !self.stale.is_empty() && now >= self.retry_at {
+            self.resend();
             // The caller must recount before it waits: in the new layouts, enough nodes may already have the record.
             return true;
         }
         let mut until = self.seats.next_at(now).map_or(end, |at| at.min(end));
         if !self.stale.is_empty() {
-            until = until.min(self.again_at);
+            until = until.min(self.retry_at);
             // If no reply is outstanding, just wait out the pause.
             if !self.gather.is_waiting() {
                 self.node.0.env.sleep_until(until).await;
@@ -196,16 +196,16 @@ impl Spread {
             }
         }
         match self.gather.next(until).await {
-            Step::Answer(from, answer) => {
-                if self.answered {
+            Step::Outcome(from, reply) => {
+                if self.replied_to_client {
                     self.node.0.env.probe(Probe::LateAnswer);
                 }
-                self.take(from, answer);
+                self.take(from, reply);
                 true
             }
-            Step::Time if self.node.0.env.now() >= end => false,
-            Step::Time => {
-                if !self.answered {
+            Step::Timeout if self.node.0.env.now() >= end => false,
+            Step::Timeout => {
+                if !self.replied_to_client {
                     self.notice_silence();
                 }
                 true
@@ -214,33 +214,33 @@ impl Spread {
         }
     }
 
-    fn take(&mut self, from: NodeId, answer: Answer) {
+    fn take(&mut self, from: NodeId, reply: PeerOutcome) {
         let home = self.live.is_home(self.partition, from);
-        if let Answer::Said(PeerReply::Merge) = answer {
+        if let PeerOutcome::Replied(PeerReply::Merge) = reply {
             let how = if self.buffered && home { "in memory at" } else { "durable at" };
             self.explain.line(|| format!("{how} {}", describe(&self.node, self.partition, from)));
             self.quorum.ack(from);
-            self.seats.has(from);
+            self.seats.ack(from);
             return;
         }
-        if self.is_stale(from, &answer) {
+        if self.is_stale(from, &reply) {
             self.explain
                 .line(|| format!("{} goes by another layout", describe(&self.node, self.partition, from)));
             self.node.0.env.probe(Probe::WriteFenced);
             self.stale.push(from);
-            self.again_at = self.node.0.env.now() + FENCE_PAUSE;
+            self.retry_at = self.node.0.env.now() + FENCE_PAUSE;
             return;
         }
         self.explain
-            .line(|| format!("{} does not have it: {}", describe(&self.node, self.partition, from), answer));
+            .line(|| format!("{} does not have it: {}", describe(&self.node, self.partition, from), reply));
         self.quorum.fail(from);
         self.own_failed |= from == self.node.id();
-        if let Answer::Said(PeerReply::Refused { failure }) = &answer
+        if let PeerOutcome::Replied(PeerReply::Refused { failure }) = &reply
             && matches!(failure.reason, Reason::OutOfMemory(_))
         {
             self.shortfall = failure.reason.clone();
         }
-        if home && is_overload(&answer) {
+        if home && is_overload(&reply) {
             self.seats.overloaded(from);
         } else {
             self.seats.failed(from);
@@ -248,22 +248,22 @@ impl Spread {
     }
 
     /// Whether a home has refused because of its layouts: it has adopted a later one, or is not a home in those that it uses.
-    fn is_stale(&self, from: NodeId, answer: &Answer) -> bool {
-        let Answer::Said(PeerReply::Refused { failure }) = answer else { return false };
+    fn is_stale(&self, from: NodeId, reply: &PeerOutcome) -> bool {
+        let PeerOutcome::Replied(PeerReply::Refused { failure }) = reply else { return false };
         let is_other = matches!(failure.reason, Reason::StaleLayout | Reason::Unsuitable);
-        is_other && !self.answered && self.live.is_home(self.partition, from)
+        is_other && !self.replied_to_client && self.live.is_home(self.partition, from)
     }
 
     /// Called when a node has not replied in time. Finds out which of the asked nodes are silent. If the others are too few for the quorum,
     /// stops waiting for the silent ones. Otherwise keeps waiting, since a silent node may soon recover.
     fn notice_silence(&mut self) {
         let now = self.node.0.env.now();
-        self.node.listen();
+        self.node.detect_silence();
         let asked: Vec<NodeId> = self.seats.asked().collect();
-        let is_there = |&id: &NodeId| {
+        let may_ack = |&id: &NodeId| {
             self.quorum.has_acked(id) || (self.quorum.is_pending(id) && !self.node.is_silent(id))
         };
-        if asked.iter().copied().filter(is_there).count() < self.quorum.need() {
+        if asked.iter().copied().filter(may_ack).count() < self.quorum.need() {
             for id in asked.into_iter().filter(|&id| self.node.is_silent(id)) {
                 self.seats.give_up(id, now);
             }
@@ -272,12 +272,12 @@ impl Spread {
 
     /// Whether to skip hints because the record is large and they are not needed: the responsive homes suffice for the quorum, and there
     /// are at least two. A home that returns then fetches what it has missed from them.
-    fn does_without_hints(&self) -> bool {
-        let answers = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
-        let is_there =
-            |&id: &NodeId| self.quorum.has_acked(id) || (self.quorum.is_pending(id) && answers(id));
+    fn skips_hints(&self) -> bool {
+        let is_responsive = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
+        let may_ack =
+            |&id: &NodeId| self.quorum.has_acked(id) || (self.quorum.is_pending(id) && is_responsive(id));
         self.element_bytes > COLLECTION_HINT_BYTES_MAX
-            && self.live.homes(self.partition).into_iter().filter(is_there).count()
+            && self.live.homes(self.partition).into_iter().filter(may_ack).count()
                 >= self.quorum.need().max(2)
     }
 
@@ -293,22 +293,22 @@ impl Spread {
             // If this node is a home in one live layout but not in another, it first stands in for a home of the other layout, since it
             // already has the record.
             if self.seats.was_asked(me) && !self.quorum.is_seated(me, home) {
-                self.quorum.sits(me, home);
+                self.quorum.stands_in(me, home);
                 self.seats.ask_fallback(home, me, Mono(u64::MAX));
                 if self.quorum.has_acked(me) {
-                    self.seats.has(me);
+                    self.seats.ack(me);
                 }
                 continue;
             }
-            if need != Need::Unmet && self.does_without_hints() {
+            if need != Need::Unmet && self.skips_hints() {
                 continue;
             }
             let fallbacks = self.live.fallbacks(self.partition).into_iter();
-            let free = fallbacks.filter(|&id| id != me && !self.seats.was_asked(id));
-            let best = free.min_by_key(|&id| (self.node.health(id), self.node.is_silent(id)));
+            let candidates = fallbacks.filter(|&id| id != me && !self.seats.was_asked(id));
+            let best = candidates.min_by_key(|&id| (self.node.health(id), self.node.is_silent(id)));
             let Some(fallback) = best else { return };
             self.node.0.env.probe(Probe::HintAsked);
-            self.seats.ask_fallback(home, fallback, self.patience_with(fallback));
+            self.seats.ask_fallback(home, fallback, self.fallback_deadline(fallback));
             self.quorum.asked(fallback);
             self.gather.ask(fallback, self.merge(Some(home), Frontier::none()));
             self.explain.line(|| {
@@ -327,8 +327,8 @@ fn describe(node: &Node, partition: PartitionId, id: NodeId) -> String {
     format!("{} ({kind})", node.name_of(id))
 }
 
-fn is_overload(answer: &Answer) -> bool {
-    matches!(answer, Answer::Said(PeerReply::Refused { failure }) if failure.reason == Reason::Overloaded)
+fn is_overload(reply: &PeerOutcome) -> bool {
+    matches!(reply, PeerOutcome::Replied(PeerReply::Refused { failure }) if failure.reason == Reason::Overloaded)
 }
 
 /// The pause before resending to a replica that refused because of a newer layout. It gives this node time to learn that layout.

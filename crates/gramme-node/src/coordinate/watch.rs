@@ -17,13 +17,13 @@ pub(crate) async fn watch(node: &Node, partition: PartitionId, key: &Key, tag: u
     let homes = live.reads().homes(partition);
     let best = homes.iter().copied().find(|&home| node.health(home) == Health::Up && !node.is_silent(home));
     if let Some(home) = best {
-        let left = deadline.since(node.0.env.now());
+        let remaining = deadline.since(node.0.env.now());
         let body = PeerRequest::Watch { key: key.clone(), tag };
-        if let Some(PeerReply::Watched { tag }) = node.0.routes.ask(home, partition, body, left).await {
+        if let Some(PeerReply::Watched { tag }) = node.0.routes.ask(home, partition, body, remaining).await {
             return tag;
         }
     }
-    node.0.env.sleep_until(deadline.min(node.0.env.now() + AGAIN)).await;
+    node.0.env.sleep_until(deadline.min(node.0.env.now() + RETRY_PAUSE)).await;
     0
 }
 
@@ -37,14 +37,14 @@ pub(crate) async fn watch_here(
 ) -> Option<u64> {
     let watcher = node.0.store.watch(&node.home(partition)?.row(key));
     loop {
-        let held = node.home(partition)?.read(key).await.ok()?.record().tag();
+        let current = node.home(partition)?.read(key).await.ok()?.record().tag();
         // Leave time for the reply to reach a requesting peer.
-        if held != tag || !watcher.next(deadline - MARGIN).await {
-            return Some(held);
+        if current != tag || !watcher.next(deadline - MARGIN).await {
+            return Some(current);
         }
     }
 }
 
 /// The pause if no home replies.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const MARGIN: Duration = Duration::from_millis(50);

@@ -15,20 +15,20 @@ use gramme_wire::{Body, Message, PeerReply};
 use std::time::Duration;
 
 impl Node {
-    pub(crate) fn take(&self, event: Event) {
+    pub(crate) fn handle_event(&self, event: Event) {
         match event {
-            Event::Message { from, connection, message } => self.take_message(from, connection, message),
+            Event::Message { from, connection, message } => self.handle_message(from, connection, message),
             Event::PeerUp(peer) => {
                 self.0.detector.borrow_mut().connected(peer, self.0.env.now());
                 transact::connected(self, peer);
                 self.ask_clock(peer);
-                if self.sees_most() {
-                    self.0.shunned.set(false);
+                if self.sees_majority() {
+                    self.0.rejected.set(false);
                 }
-                handoff::came_back(self);
+                handoff::on_reconnect(self);
                 if self.0.options.shard == 0 {
-                    bucket_gossip::greet(self, peer);
-                    cluster_gossip::greet(self, peer);
+                    bucket_gossip::send_digest(self, peer);
+                    cluster_gossip::send_digest(self, peer);
                 }
                 if self.0.options.exchange {
                     exchange::connected(self, peer);
@@ -37,8 +37,8 @@ impl Node {
             Event::PeerDown(peer) => {
                 self.0.detector.borrow_mut().disconnected(peer);
                 self.0.env.clocks().disconnected(peer);
-                coordinate::lost(self, peer);
-                self.0.routes.lost(peer);
+                coordinate::on_peer_lost(self, peer);
+                self.0.routes.on_disconnect(peer);
                 transact::disconnected(self, peer);
                 exchange::disconnected(self, peer);
                 self.0.cluster.agreeing.borrow_mut().remove(&peer);
@@ -49,39 +49,39 @@ impl Node {
             Event::Fact(Fact::Roots { from, reply, roots }) => {
                 trees::roots::compare(self, from, reply, &roots);
             }
-            Event::Fact(Fact::Directory(state)) => directory_is(self, state),
-            Event::Fact(Fact::Layouts(installing)) => self.0.layout_switch.hand(installing),
-            Event::Fact(Fact::Report(report)) => steps::heard(self, report),
+            Event::Fact(Fact::Directory(state)) => set_directory_state(self, state),
+            Event::Fact(Fact::Layouts(installing)) => self.0.layout_switch.enqueue(installing),
+            Event::Fact(Fact::Report(report)) => steps::on_report(self, report),
             Event::Fact(Fact::Differs(peer)) if self.0.options.shard == 0 => {
-                cluster_gossip::greet(self, peer)
+                cluster_gossip::send_digest(self, peer)
             }
             Event::Fact(Fact::Differs(_)) => {}
             Event::Fact(Fact::Stopped(peer)) => transact::stopped(self, peer),
-            Event::Fact(Fact::Transact(letter)) => {
-                transact::receive(self, letter.from, letter.message, letter.deadline)
+            Event::Fact(Fact::Transact(envelope)) => {
+                transact::receive(self, envelope.from, envelope.message, envelope.deadline)
             }
             Event::Fact(Fact::Removed) => {
-                self.0.shunned.set(!self.sees_most());
+                self.0.rejected.set(!self.sees_majority());
             }
             Event::Fact(Fact::Digests { from, correlation, digests }) => {
-                exchange::answer(self, from, correlation, &digests);
+                exchange::on_digests(self, from, correlation, &digests);
             }
         }
     }
 
-    pub(crate) fn take_message(&self, from: NodeId, connection: u64, message: Message) {
+    pub(crate) fn handle_message(&self, from: NodeId, connection: u64, message: Message) {
         self.heard_time(from, connection, &message);
         let Message { correlation, partition, remaining_us, sent_ns, body } = message;
         let now = self.0.env.now();
         match body {
             Body::Reply(PeerReply::Digests { compared }) => {
                 self.0.detector.borrow_mut().heard(from, now);
-                exchange::answered(self, from, correlation, compared);
+                exchange::on_reply(self, from, correlation, compared);
             }
             Body::Reply(reply) => {
                 transact::replied(self, from);
-                if let Some(reply) = coordinate::answered(self, from, correlation, reply, now) {
-                    self.0.routes.answered(from, correlation, reply);
+                if let Some(reply) = coordinate::on_reply(self, from, correlation, reply, now) {
+                    self.0.routes.on_reply(from, correlation, reply);
                 }
             }
             Body::Request(request) => {
@@ -92,17 +92,17 @@ impl Node {
         }
     }
 
-    pub(crate) async fn beat_for_ever(self) {
+    pub(crate) async fn heartbeat_loop(self) {
         let env = &self.0.env;
         loop {
             let due = env.now() + BEAT;
             env.sleep_until(due).await;
             self.beat();
-            self.0.pulse.borrow_mut().round();
-            self.look_around(env.now().since(due));
+            self.0.pulse.borrow_mut().tick();
+            self.check_health(env.now().since(due));
             self.admission().beat(self.queues_percent());
-            self.ping_the_quiet();
-            transact::give_up_the_quiet(&self);
+            self.ping_quiet_peers();
+            transact::give_up_on_down_peers(&self);
             self.keep_time();
             transact::watch_expiry(&self);
             install::report(&self);
@@ -111,7 +111,7 @@ impl Node {
 }
 
 /// Handles a new state of the data directory. After data loss, the shard refills all its replicas.
-fn directory_is(node: &Node, state: DataState) {
+fn set_directory_state(node: &Node, state: DataState) {
     let before = node.0.directory.replace(state);
     if state != DataState::Refilling || before == DataState::Refilling {
         return;

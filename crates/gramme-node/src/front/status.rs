@@ -57,7 +57,7 @@ impl Node {
 /// Counts, per bucket, the keys with siblings for which this node is the first reachable home. Last-write-wins buckets are skipped, because
 /// their readers always see one value.
 fn conflicts(node: &Node) -> Vec<BucketConflicts> {
-    let mut found: BTreeMap<String, BucketConflicts> = BTreeMap::new();
+    let mut by_bucket: BTreeMap<String, BucketConflicts> = BTreeMap::new();
     for (row, values) in node.0.store.conflicts().rows() {
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
         let settings = node.settings(key.bucket());
@@ -65,18 +65,18 @@ fn conflicts(node: &Node) -> Vec<BucketConflicts> {
             continue;
         }
         let bucket = key.bucket().to_string();
-        let of_bucket =
-            found.entry(bucket.clone()).or_insert(BucketConflicts { bucket, keys: 0, crowded: 0 });
-        of_bucket.keys += 1;
-        of_bucket.crowded += usize::from(5 * values as u64 >= 4 * settings.siblings_max);
+        let counts =
+            by_bucket.entry(bucket.clone()).or_insert(BucketConflicts { bucket, keys: 0, crowded: 0 });
+        counts.keys += 1;
+        counts.crowded += usize::from(5 * values as u64 >= 4 * settings.siblings_max);
     }
-    found.into_values().collect()
+    by_bucket.into_values().collect()
 }
 
 /// Returns the busiest large collections for which this node is the first reachable home.
 fn busy(node: &Node) -> Vec<BusyCollection> {
     let mut busy = node.0.store.busy_collections();
-    busy.retain(|one| is_first_home(node, &one.key));
+    busy.retain(|collection| is_first_home(node, &collection.key));
     busy.truncate(BUSY_MAX);
     busy
 }

@@ -27,7 +27,7 @@ mod answer;
 mod lead;
 mod plan;
 
-pub(crate) use answer::{freeze, learn_all, survey, taught, teach};
+pub(crate) use answer::{freeze, learn_all, send_closed, send_closed_on_void, survey};
 pub(crate) use lead::learn_from;
 
 use crate::replica::Replica;
@@ -38,22 +38,23 @@ use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Finds and closes holes in all partitions of which this node is a home, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     loop {
-        node.rest(CLOSING_MS).await;
+        node.sleep_with_jitter(CLOSING_MS).await;
         for (partition, replica) in node.homes() {
-            let staying = node.0.holes.look(partition, holes_of(&replica), patience(&node, partition));
+            let persistent =
+                node.0.holes.update(partition, holes_of(&replica), rounds_before_leading(&node, partition));
             let mut waits_for = BTreeSet::new();
-            if !staying.is_empty() {
-                waits_for = lead::round(&node, partition, staying).await;
+            if !persistent.is_empty() {
+                waits_for = lead::round(&node, partition, persistent).await;
             }
-            node.0.holes.led(partition, waits_for);
+            node.0.holes.set_waits_for(partition, waits_for);
         }
     }
 }
 
 /// How many rounds a hole must persist before this home leads: one, plus two for each home ahead of it in the preference list.
-fn patience(node: &Node, partition: PartitionId) -> u32 {
+fn rounds_before_leading(node: &Node, partition: PartitionId) -> u32 {
     let before = node.live().homes(partition).into_iter().take_while(|&home| home != node.id()).count();
     1 + 2 * before as u32
 }
@@ -76,8 +77,8 @@ fn holes_of(replica: &Replica) -> BTreeMap<Incarnation, u64> {
     let closed = replica.ended().closed();
     let base = |incarnation| seen.row(incarnation).map_or(0, |row| row.base());
     let with_holes = seen.rows().filter(|(_, row)| holds_back([*row])).map(|(incarnation, _)| incarnation);
-    let begun = closed.ends().filter(|(_, end)| !end.closed).map(|(incarnation, _)| incarnation);
+    let frozen = closed.ends().filter(|(_, end)| !end.closed).map(|(incarnation, _)| incarnation);
     let open = |incarnation: &Incarnation| *incarnation != live && !closed.is_closed(*incarnation);
-    let all = with_holes.chain(begun).chain(replica.due().waits_for()).filter(open);
+    let all = with_holes.chain(frozen).chain(replica.due().waits_for()).filter(open);
     all.map(|incarnation| (incarnation, base(incarnation))).collect()
 }

@@ -21,7 +21,7 @@ mod give;
 pub(crate) mod refill;
 
 pub(crate) use ask::pull;
-pub(crate) use compare::{answer, answered};
+pub(crate) use compare::{on_digests, on_reply};
 pub(crate) use give::{begin, more};
 
 use crate::replica::Replica;
@@ -41,14 +41,14 @@ pub(crate) fn compare_now(node: &Node) {
 }
 
 /// Compares seen clocks with every peer every few seconds, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     loop {
-        node.rest(EXCHANGE_MS).await;
+        node.sleep_with_jitter(EXCHANGE_MS).await;
         let peers: Vec<NodeId> = node.peers().collect();
         compare::compare(&node, &peers, false).await;
         refill::continue_all(&node);
         refill::end_without_others(&node);
-        remember(&node);
+        save_reports(&node);
     }
 }
 
@@ -75,12 +75,12 @@ pub(crate) fn disconnected(node: &Node, peer: NodeId) {
 /// Returns the partitions of this shard whose copies are being refilled after a loss, each with the peers from which it
 /// still has to pull.
 pub(crate) fn refilling(node: &Node) -> Vec<Refilling> {
-    let of = |(partition, replica): (PartitionId, Rc<Replica>)| {
+    let status = |(partition, replica): (PartitionId, Rc<Replica>)| {
         let from = replica.awaited(&node.co_homes(partition));
         let has_lost = replica.is_incomplete() && !replica.is_filling();
         has_lost.then_some(Refilling { partition, from })
     };
-    node.homes().into_iter().filter_map(of).collect()
+    node.homes().into_iter().filter_map(status).collect()
 }
 
 /// For each partition and peer, returns how many writes the peer had seen at the last comparison and this home still
@@ -88,21 +88,21 @@ pub(crate) fn refilling(node: &Node) -> Vec<Refilling> {
 pub(crate) fn behind(node: &Node) -> Vec<Lag> {
     let now = node.0.env.now();
     let behind = node.0.exchange.behind.borrow();
-    let of = |(&(partition, peer), behind): (&(PartitionId, NodeId), &Behind)| {
+    let lag = |(&(partition, peer), behind): (&(PartitionId, NodeId), &Behind)| {
         let unseen = node.home(partition)?.seen().count_lacking(&behind.theirs);
         (unseen > 0).then(|| Lag { partition, peer, unseen, known_for: now.since(behind.since) })
     };
-    behind.iter().filter_map(of).collect()
+    behind.iter().filter_map(lag).collect()
 }
 
 /// Periodically persists what the other homes have reported as durably seen. If a crash loses recent reports, tombstones just stay longer.
-fn remember(node: &Node) {
-    if !node.0.exchange.is_time_to_remember(node.0.env.now()) {
+fn save_reports(node: &Node) {
+    if !node.0.exchange.is_save_due(node.0.env.now()) {
         return;
     }
     let rows: Vec<_> = node.homes().iter().filter_map(|(_, replica)| replica.members_to_save()).collect();
     if !rows.is_empty() {
         // The store reports errors itself.
-        let _ = node.0.store.append_plain(rows);
+        let _ = node.0.store.append_raw(rows);
     }
 }

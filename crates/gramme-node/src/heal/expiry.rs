@@ -34,12 +34,12 @@ pub(crate) async fn replace(
     let spread_ms = (5 * after_ms).saturating_mul(spread) >> 16;
     let held_back_ms = if is_dead { EXPIRY_HELD_BACK_MS } else { 0 };
     // Homes earlier in the preference list go first.
-    let turn_ms = waits_for(node, partition) * AGAIN_MS;
-    let at_ms = expired_ms + after_ms + spread_ms + held_back_ms + turn_ms;
+    let stagger_ms = homes_ahead(node, partition) * RETRY_MS;
+    let at_ms = expired_ms + after_ms + spread_ms + held_back_ms + stagger_ms;
     if env.time_ms() < at_ms {
         // A dead record keeps its place in the queue, so that it is reclaimed as soon as all homes have seen it.
         if !is_dead {
-            replica.strike(entry, Some((&key, at_ms.div_ceil(1000) as u32)))?;
+            replica.dequeue(entry, Some((&key, at_ms.div_ceil(1000) as u32)))?;
         }
         return Ok(());
     }
@@ -50,20 +50,20 @@ pub(crate) async fn replace(
         Ok(false) => {}
         // Tries again later. Meanwhile readers get the value as deleted anyway.
         Err(_) => {
-            replica.strike(entry, Some((&key, ((env.time_ms() + AGAIN_MS) / 1000) as u32)))?;
+            replica.dequeue(entry, Some((&key, ((env.time_ms() + RETRY_MS) / 1000) as u32)))?;
             return Ok(());
         }
     }
-    replica.due().look_again();
+    replica.due().request_recheck();
     Ok(())
 }
 
 /// How many healthy homes come before this one in the partition's preference list.
-fn waits_for(node: &Node, partition: PartitionId) -> u64 {
+fn homes_ahead(node: &Node, partition: PartitionId) -> u64 {
     let homes = node.live().homes(partition);
     let before = homes.iter().take_while(|&&home| home != node.id());
     before.filter(|&&home| node.health(home) == Health::Up).count() as u64
 }
 
 /// How long each home has to replace a key's expired values before the next home tries. Also the retry delay after a failure.
-const AGAIN_MS: u64 = 60_000;
+const RETRY_MS: u64 = 60_000;

@@ -22,27 +22,27 @@ use crate::store::rows::{self, KIND_HINT, KIND_HINT_ELEMENT, KIND_HINT_STORE, KI
 use gramme_core::limits::{HANDOFF_MS, HINT_PULLS_MAX, OFFER_MS, OFFERS_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Seen};
 use gramme_storage::EngineError;
-use gramme_wire::{PeerReply, PeerRequest, PullOf, Reason};
+use gramme_wire::{PeerReply, PeerRequest, PullSource, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Offers hints to the homes in rounds, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     loop {
         // Waits until the next round is due, or until a peer has connected again.
         let (hints, next_at) = (&node.0.hints, node.0.env.now() + Duration::from_millis(HANDOFF_MS));
-        node.until(next_at, &hints.hurried, || hints.hurry.take().then_some(())).await;
+        node.wait_until(next_at, &hints.hurried, || hints.hurry.take().then_some(())).await;
         let now = node.0.env.now();
         // Ends abandoned pull sessions, because an open session keeps its hint store from being destroyed.
-        node.0.exchange.end_sessions_left_alone(now);
+        node.0.exchange.expire_sessions(now);
         for (partition, store) in node.0.hints.all() {
-            consider(&node, partition, &store);
+            offer_or_destroy(&node, partition, &store);
         }
     }
 }
 
 /// Starts a round of handoff immediately, because a peer has reconnected.
-pub(crate) fn came_back(node: &Node) {
+pub(crate) fn on_reconnect(node: &Node) {
     if !node.0.hints.is_empty() {
         node.0.hints.hurry();
     }
@@ -50,10 +50,10 @@ pub(crate) fn came_back(node: &Node) {
 
 /// Offers a store to the homes that should pull it next, or destroys the store if all homes have durably seen
 /// everything in it.
-fn consider(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
+fn offer_or_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
     if store.is_doomed() {
         // An earlier removal has failed, perhaps because the disk was full.
-        if store.stuck().is_some() {
+        if store.removal_error().is_some() {
             spawn_destroy(node, partition, store);
         }
         return;
@@ -61,7 +61,7 @@ fn consider(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
     let homes = node.live().homes(partition);
     let lacking = store.not_covered(&homes);
     if lacking.is_empty() {
-        if store.is_unneeded() {
+        if store.is_unused() {
             spawn_destroy(node, partition, store);
         }
         return;
@@ -70,14 +70,14 @@ fn consider(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
     let is_wanted = |home: &NodeId| store.is_wanted_by(*home) || *home == node.id();
     let wanted: Vec<NodeId> = lacking.iter().copied().filter(is_wanted).collect();
     for home in if wanted.is_empty() { lacking } else { wanted } {
-        let is_there = home == node.id() || node.health(home) != Health::Down && !node.is_silent(home);
-        if is_there && node.0.hints.begin_offer(store, home, OFFERS_MAX) {
+        let is_reachable = home == node.id() || node.health(home) != Health::Down && !node.is_silent(home);
+        if is_reachable && node.0.hints.begin_offer(store, home, OFFERS_MAX) {
             let store = store.clone();
             node.spawn("offer hints", async move |node| {
                 let covered = offer(&node, partition, &store, home).await;
                 node.0.hints.end_offer(&store, home);
                 if covered {
-                    consider(&node, partition, &store);
+                    offer_or_destroy(&node, partition, &store);
                 }
             });
         }
@@ -91,13 +91,13 @@ async fn offer(node: &Node, partition: PartitionId, store: &Rc<HintStore>, home:
     let changes = store.usage().changes;
     let seen = store.replica().seen().clone();
     let is_covered = if home == node.id() {
-        take_own(node, partition, &seen).await.unwrap_or(false)
+        merge_own_hints(node, partition, &seen).await.unwrap_or(false)
     } else {
         node.0.env.probe(Probe::HintsOffered);
-        let (offer, within) =
+        let (offer, timeout) =
             (PeerRequest::Offer { seen, former_home: false }, Duration::from_millis(OFFER_MS));
-        let said = node.0.routes.ask(home, partition, offer, within).await;
-        said == Some(PeerReply::Offer { covered: true })
+        let reply = node.0.routes.ask(home, partition, offer, timeout).await;
+        reply == Some(PeerReply::Offer { covered: true })
     };
     if is_covered {
         store.cover(home, changes);
@@ -107,21 +107,21 @@ async fn offer(node: &Node, partition: PartitionId, store: &Rc<HintStore>, home:
 
 /// Merges the hints that this node kept as a fallback into its home data, since it has become a home of the partition.
 /// Returns whether the home has durably seen the whole store.
-async fn take_own(node: &Node, partition: PartitionId, theirs: &Seen) -> Result<bool, Reason> {
+async fn merge_own_hints(node: &Node, partition: PartitionId, theirs: &Seen) -> Result<bool, Reason> {
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
     let (generation, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
     if seen.contains(theirs) {
         return Ok(true);
     }
     let mut pages = pages_of(rows::row(partition.0, KIND_HINT, &[]));
-    let mut is_whole = true;
+    let mut is_intact = true;
     while let Some(page) = next_page(node, &mut pages).await.map_err(disk)? {
-        is_whole &= !page.damaged;
+        is_intact &= !page.damaged;
         for (row, value) in &page.rows {
             let hint = Key::from_joined(rows::rest(row)).ok().zip(rows::decode_hint(value).ok());
             // If a hint cannot be read, the home does not count the store as seen.
             let Some((key, (_, _, record))) = hint else {
-                is_whole = false;
+                is_intact = false;
                 continue;
             };
             let hint = fetch::receive(node, node.id(), partition, &key, &record, &[]).await?;
@@ -129,16 +129,16 @@ async fn take_own(node: &Node, partition: PartitionId, theirs: &Seen) -> Result<
         }
         node.0.store.wait_all().await.map_err(disk)?;
     }
-    Ok(is_whole && replica.join_seen(theirs, generation.number).await.map_err(disk)?)
+    Ok(is_intact && replica.join_seen(theirs, generation.number).await.map_err(disk)?)
 }
 
 /// Handles an offer of hints from a fallback, or of remaining data from a former home. Pulls what this home lacks before it replies.
-pub(crate) async fn offered(
+pub(crate) async fn on_offer(
     node: &Node,
     from: NodeId,
     partition: PartitionId,
     theirs: &Seen,
-    of: PullOf,
+    source: PullSource,
 ) -> Result<PeerReply, Reason> {
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
     if replica.durably_seen(node.0.directory.get()).await.map_err(disk)?.1.contains(theirs) {
@@ -147,10 +147,10 @@ pub(crate) async fn offered(
     if node.0.exchange.hint_pulls() >= HINT_PULLS_MAX {
         return Err(Reason::Overloaded);
     }
-    exchange::pull(node, partition, from, of).await?;
+    exchange::pull(node, partition, from, source).await?;
     let covered = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?.1.contains(theirs);
     if !covered && replica.ended().has_void(theirs) {
-        closing::teach(node, from, partition);
+        closing::send_closed(node, from, partition);
     }
     Ok(PeerReply::Offer { covered })
 }
@@ -165,7 +165,7 @@ fn spawn_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
             let hints = store.usage().rows;
             node.0.env.probe(Probe::HintStoreDestroyed { hints });
         }
-        node.0.hints.gone(partition, &store, removed.err());
+        node.0.hints.end_removal(partition, &store, removed.err());
     });
 }
 
@@ -174,7 +174,7 @@ fn spawn_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
 async fn destroy(node: &Node, partition: PartitionId) -> Result<(), EngineError> {
     let store = &node.0.store;
     let row = |kind| rows::row(partition.0, kind, &[]);
-    store.change_plain([(row(KIND_HINT_STORE), None), (row(KIND_HINTS_SINCE), None)])?;
+    store.change_raw([(row(KIND_HINT_STORE), None), (row(KIND_HINTS_SINCE), None)])?;
     // The engine shows all rows of the store only once they are durable.
     store.wait_all().await?;
     remove_rows(node, row(KIND_HINT)).await?;

@@ -13,7 +13,7 @@
 
 pub(crate) mod names;
 
-use crate::peers::{Answer, Step};
+use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::shard::{Node, fetch};
 use crate::store::rows;
@@ -27,13 +27,13 @@ use std::time::Duration;
 
 /// Repairs damaged rows one at a time, forever. If a row cannot be repaired yet, pauses, and tries all other damaged rows before retrying
 /// it.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let mut last = Bytes::new();
-    let mut told = false;
+    let mut reported = false;
     loop {
         let row = node.0.store.next_damaged(&last).await;
-        if !told && is_only_copy(&node, &row) {
-            told = true;
+        if !reported && is_only_copy(&node, &row) {
+            reported = true;
             node.0.env.probe(Probe::OnlyCopyDamaged);
         }
         if !mend(&node, &row).await {
@@ -46,19 +46,19 @@ pub(crate) async fn for_ever(node: Node) {
 
 /// Whether no other node has a copy from which the row could be mended.
 fn is_only_copy(node: &Node, row: &Bytes) -> bool {
-    place_of(row).is_some_and(|(partition, _)| node.co_homes(partition).is_empty())
+    parse_row(row).is_some_and(|(partition, _)| node.co_homes(partition).is_empty())
 }
 
 /// Mends a row. Returns whether the row can be read again.
 async fn mend(node: &Node, row: &Bytes) -> bool {
-    let Some((partition, key)) = place_of(row) else { return false };
+    let Some((partition, key)) = parse_row(row) else { return false };
     // A former home mends its rows too: the homes pull nothing from a partition with a row that cannot be read.
     let former = || {
         let all = node.0.former_homes.borrow();
         all.get(&partition).filter(|former| !former.wiping.get()).map(|former| former.replica().clone())
     };
     let Some(replica) = node.home(partition).or_else(former) else { return false };
-    match held_elsewhere(node, partition, &key).await {
+    match read_from_others(node, partition, &key).await {
         Some(record) => replica.mend(&key, &record).await.is_ok(),
         None => false,
     }
@@ -69,25 +69,26 @@ async fn mend(node: &Node, row: &Bytes) -> bool {
 ///
 /// Fallbacks must reply too, because the only other copy of an acknowledged write may be a hint. A home that is still filling is treated
 /// like a fallback. Fallbacks are asked before homes, so that a hint that is handed off in the meantime shows up in the home's reply.
-async fn held_elsewhere(node: &Node, partition: PartitionId, key: &Key) -> Option<Record> {
+async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Option<Record> {
     let (homes, fallbacks): (Vec<NodeId>, Vec<NodeId>) =
         node.peers().partition(|&peer| node.layout().is_home(partition, peer));
-    let mut held = held_by(node, partition, key, &fallbacks, false).await?;
+    let mut records = read_from(node, partition, key, &fallbacks, false).await?;
     if homes.is_empty() {
-        held.extend(held_by_lost(node, partition, key).await?);
+        records.extend(read_from_lost(node, partition, key).await?);
     } else {
-        held.extend(held_by(node, partition, key, &homes, true).await?);
+        records.extend(read_from(node, partition, key, &homes, true).await?);
     }
-    let replies: Vec<Reply<'_>> = held.iter().map(|(record, frontier)| Reply { record, frontier }).collect();
+    let replies: Vec<Reply<'_>> =
+        records.iter().map(|(record, frontier)| Reply { record, frontier }).collect();
     Some(fill(&replies, node.past_ms()).record)
 }
 
 /// Reads a key from its homes that were declared lost. Returns `None` if none of them replies from a complete replica.
-async fn held_by_lost(node: &Node, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
+async fn read_from_lost(node: &Node, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
     let mut all = None;
     for lost in node.live().lost_homes(partition) {
-        if let Some(held) = held_by(node, partition, key, &[lost], true).await {
-            all.get_or_insert_with(Vec::new).extend(held);
+        if let Some(records) = read_from(node, partition, key, &[lost], true).await {
+            all.get_or_insert_with(Vec::new).extend(records);
         }
     }
     all
@@ -95,7 +96,7 @@ async fn held_by_lost(node: &Node, partition: PartitionId, key: &Key) -> Option<
 
 /// Reads a key from these peers, and returns their records and frontiers. Returns `None` unless all reply. If `complete` is set, each must
 /// also have a complete replica.
-async fn held_by(
+async fn read_from(
     node: &Node,
     partition: PartitionId,
     key: &Key,
@@ -106,19 +107,21 @@ async fn held_by(
     let mut gather = node.0.routes.fan_out(peers, partition, PeerRequest::read(key.clone()), deadline);
     let mut all = Vec::with_capacity(peers.len());
     for _ in peers {
-        let Step::Answer(from, Answer::Said(answer)) = gather.next(deadline).await else { return None };
-        let PeerReply::Read { complete: is_complete, record, frontier } = answer else { return None };
-        let mut held = record.as_ref().map(decode_record).transpose().ok()?.unwrap_or_default();
-        if complete && !is_complete || held.siblings().iter().any(|sibling| !sibling.verifies()) {
+        let Step::Outcome(from, PeerOutcome::Replied(reply)) = gather.next(deadline).await else {
+            return None;
+        };
+        let PeerReply::Read { complete: is_complete, record, frontier } = reply else { return None };
+        let mut decoded = record.as_ref().map(decode_record).transpose().ok()?.unwrap_or_default();
+        if complete && !is_complete || decoded.siblings().iter().any(|sibling| !sibling.verifies()) {
             return None;
         }
-        fetch::complete(node, from, partition, key, &mut held, &[], |_| true).await.ok()?;
-        all.push((held, frontier));
+        fetch::complete(node, from, partition, key, &mut decoded, &[], |_| true).await.ok()?;
+        all.push((decoded, frontier));
     }
     Some(all)
 }
 
-fn place_of(row: &Bytes) -> Option<(PartitionId, Key)> {
+fn parse_row(row: &Bytes) -> Option<(PartitionId, Key)> {
     let partition = PartitionId(u16::from_be_bytes([*row.first()?, *row.get(1)?]));
     Some((partition, Key::from_joined(rows::rest(row)).ok()?))
 }

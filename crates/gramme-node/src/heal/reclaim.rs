@@ -17,7 +17,7 @@
 
 use crate::heal::{closing, expiry};
 use crate::probe::{Probe, Work};
-use crate::replica::{Look, Replica};
+use crate::replica::{EntryOutcome, Replica};
 use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
@@ -31,10 +31,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Reclaims tombstones and expired values, forever. The same rounds evict idle large collections from memory.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let mut round = 0;
     loop {
-        node.rest(RECLAIM_MS).await;
+        node.sleep_with_jitter(RECLAIM_MS).await;
         round += 1;
         node.0.store.expire_states();
         if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
@@ -55,7 +55,7 @@ pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica)
         return Vec::new();
     }
     let silent = |home: &NodeId| {
-        replica.members().of(*home).is_none_or(|known| known.bases.is_none())
+        replica.members().get(*home).is_none_or(|known| known.bases.is_none())
             || !node.0.detector.borrow().is_connected(*home)
     };
     let mut blocking: Vec<NodeId> = node.co_homes(partition).into_iter().filter(silent).collect();
@@ -68,8 +68,8 @@ pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica)
 
 /// Returns the distinct nodes that block the frontier of any partition of this shard.
 pub(crate) fn all_blocked_by(node: &Node) -> Vec<NodeId> {
-    let of = |(partition, replica): (PartitionId, Rc<Replica>)| blocked_by(node, partition, &replica);
-    let members: BTreeSet<NodeId> = node.homes().into_iter().flat_map(of).collect();
+    let blockers = |(partition, replica): (PartitionId, Rc<Replica>)| blocked_by(node, partition, &replica);
+    let members: BTreeSet<NodeId> = node.homes().into_iter().flat_map(blockers).collect();
     members.into_iter().collect()
 }
 
@@ -84,7 +84,7 @@ async fn settled(node: &Node, partition: PartitionId, replica: &Replica) -> Resu
     let own = replica.bases_of(&seen);
     let members = replica.members();
     let reported =
-        node.co_homes(partition).into_iter().map(|home| members.of(home).map(|known| &known.bases));
+        node.co_homes(partition).into_iter().map(|home| members.get(home).map(|known| &known.bases));
     let reports: Vec<_> = [Some(&own)].into_iter().chain(reported).collect();
     let (all, any) = (stable(reports.iter().copied()), furthest(reports));
     Ok(replica.reclaim().settle(all, any).unwrap_or_default())
@@ -97,20 +97,20 @@ async fn pass(
     replica: &Rc<Replica>,
     even_if_quiet: bool,
 ) -> Result<(), EngineError> {
-    if !replica.due().is_whole() {
-        list_all(node, partition, replica).await?;
+    if !replica.due().is_complete() {
+        rebuild_queue(node, partition, replica).await?;
     }
     let now_s = (node.0.env.time_ms() / 1000) as u32;
     let due = replica.due();
-    let rests = || !node.is_complete(replica) || replica.is_serving_session(node.0.env.now());
-    let waits = due.has_some(now_s);
-    if rests() || !(waits || even_if_quiet) {
+    let is_paused = || !node.is_complete(replica) || replica.is_serving_session(node.0.env.now());
+    let has_due = due.has_due(now_s);
+    if is_paused() || !(has_due || even_if_quiet) {
         return Ok(());
     }
     let all = settled(node, partition, replica).await?;
     // Checks again after the wait: if the copy has lost something meanwhile, it has begun a new generation, to which
     // `all` does not apply.
-    if rests() {
+    if is_paused() {
         return Ok(());
     }
     replica.advance_frontier(&all)?;
@@ -120,7 +120,7 @@ async fn pass(
     let Some(after) = due.begin(node.0.env.now(), now_s, &replica.frontier()) else { return Ok(()) };
     // The engine must show all entries up to this time.
     let next_s = match node.0.store.wait_all().await {
-        Ok(()) => look_at_all(node, partition, replica, after, now_s).await,
+        Ok(()) => check_due(node, partition, replica, after, now_s).await,
         Err(cause) => Err(cause),
     };
     due.end(*next_s.as_ref().unwrap_or(&0));
@@ -128,7 +128,7 @@ async fn pass(
 }
 
 /// Checks the queue entries after `after`, up to the time `until_s`. Returns the time of the next entry.
-async fn look_at_all(
+async fn check_due(
     node: &Node,
     partition: PartitionId,
     replica: &Replica,
@@ -136,18 +136,18 @@ async fn look_at_all(
     until_s: u32,
 ) -> Result<u32, EngineError> {
     let mut pages =
-        Pages::of(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
+        Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
     while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
         let mut cost = 0;
         for (entry, _) in &page.rows {
-            let Some((at_s, key)) = rows::due_of(entry) else { continue };
+            let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
             if at_s > until_s {
                 return Ok(at_s);
             }
             cost += ROW_COST_BYTES;
-            match replica.look_at(entry, key).await? {
-                Look::Gone | Look::Left => {}
-                Look::Expired { key, expired_ms, is_dead } => {
+            match replica.check_entry(entry, key).await? {
+                EntryOutcome::Removed | EntryOutcome::Deferred => {}
+                EntryOutcome::Expired { key, expired_ms, is_dead } => {
                     expiry::replace(node, partition, replica, entry, key, expired_ms, is_dead).await?;
                 }
             }
@@ -159,16 +159,24 @@ async fn look_at_all(
 
 /// Rebuilds the reclaim queue by scanning all records of a partition. A home does this once after data loss, or if its directory comes from
 /// a release that kept no queue.
-async fn list_all(node: &Node, partition: PartitionId, replica: &Rc<Replica>) -> Result<(), EngineError> {
+async fn rebuild_queue(
+    node: &Node,
+    partition: PartitionId,
+    replica: &Rc<Replica>,
+) -> Result<(), EngineError> {
     let generation = replica.generation(node.0.directory.get());
-    let mut pages = Pages::of(rows::row(partition.0, KIND_DATA, &[]), 256, RECLAIM_SLICE_BYTES as usize);
+    let mut pages = Pages::new(rows::row(partition.0, KIND_DATA, &[]), 256, RECLAIM_SLICE_BYTES as usize);
     node.0.store.wait_all().await?;
     while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
-        replica.enter_all(&page.rows)?;
+        replica.enqueue_all(&page.rows)?;
         if page.more {
             node.admission().slice(Work::Reclaim, RECLAIM_SLICE_BYTES).await;
         }
     }
     // If the copy has lost something meanwhile, the next round begins anew.
-    if replica.generation(node.0.directory.get()) == generation { replica.all_entered() } else { Ok(()) }
+    if replica.generation(node.0.directory.get()) == generation {
+        replica.mark_queue_complete()
+    } else {
+        Ok(())
+    }
 }

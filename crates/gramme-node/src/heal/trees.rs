@@ -25,19 +25,19 @@ use std::time::Duration;
 /// Starts the tasks of a shard that build, checkpoint and compare Merkle trees.
 pub(crate) fn begin(node: &Node) {
     let env = &node.0.env;
-    env.spawn("trees", scan::for_ever(node.clone()));
-    env.spawn("checkpoints", checkpoint_for_ever(node.clone()));
-    env.spawn("audits", audit::for_ever(node.clone()));
+    env.spawn("trees", scan::run_loop(node.clone()));
+    env.spawn("checkpoints", checkpoint_loop(node.clone()));
+    env.spawn("audits", audit::run_loop(node.clone()));
 }
 
 /// Checkpoints all trees on a clean shutdown, so that the next start need not scan the partitions.
 pub(crate) fn checkpoint_all(node: &Node) {
     let rows = node.0.trees.checkpoints(true, usize::MAX);
     // If the store refuses, the next start builds the trees again.
-    let _ = node.0.store.append_plain(rows);
+    let _ = node.0.store.append_raw(rows);
 }
 
-async fn checkpoint_for_ever(node: Node) {
+async fn checkpoint_loop(node: Node) {
     let env = node.0.env.clone();
     while node.0.store.broken().is_none() {
         env.sleep_until(env.now() + Duration::from_millis(TREE_CHECKPOINT_MS)).await;
@@ -45,7 +45,7 @@ async fn checkpoint_for_ever(node: Node) {
         let rows = node.0.trees.checkpoints(false, CHECKPOINTS_MAX);
         if !rows.is_empty() {
             // If the store refuses, the next start builds the trees again.
-            let _ = node.0.store.append_plain(rows);
+            let _ = node.0.store.append_raw(rows);
         }
     }
 }

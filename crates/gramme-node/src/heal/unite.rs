@@ -11,9 +11,9 @@ use gramme_core::limits::{REQUEST_MS_MAX, UNITE_MS};
 use std::time::Duration;
 
 /// Merges the siblings of large collections, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     loop {
-        node.rest(UNITE_MS).await;
+        node.sleep_with_jitter(UNITE_MS).await;
         round(&node).await;
     }
 }
@@ -25,19 +25,19 @@ async fn round(node: &Node) {
     for (row, rounds) in divided {
         let replica = rows::partition_of_home_data(&row).and_then(|partition| node.home(partition));
         let (Some(replica), Ok(key)) = (replica, Key::from_joined(rows::rest(&row))) else {
-            node.0.store.conflicts().leave_divided(&row);
+            node.0.store.conflicts().clear_divided(&row);
             continue;
         };
         let homes = node.live().homes(replica.partition());
         let before = homes.iter().take_while(|&&home| home != node.id()).count();
-        if rounds > before * ROUNDS_A_TURN {
+        if rounds > before * ROUNDS_PER_HOME {
             let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS_MAX);
             // After a failure the next round tries again, unless this home has stored the write.
             if let Ok(false) = coordinate::unite(node, &key, deadline).await {
-                node.0.store.conflicts().leave_divided(&row);
+                node.0.store.conflicts().clear_divided(&row);
             }
         }
     }
 }
 
-const ROUNDS_A_TURN: usize = 10;
+const ROUNDS_PER_HOME: usize = 10;

@@ -25,13 +25,13 @@ use gramme_core::limits::{
 };
 use gramme_core::{Member, NodeId};
 use latency::Latency;
-use slowness::{PART, Part, Slowness, is_bad};
+use slowness::{INTERVAL, IntervalStats, Slowness, is_bad};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The kind of a request. Latencies are compared only within one kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum RequestKind {
     /// The peer reads something.
     Read,
     /// The peer makes something durable.
@@ -44,13 +44,13 @@ pub(crate) enum Question {
 
 /// The failure detector's state for all peers. Callers pass in the current time.
 pub(crate) struct Detector {
-    peers: BTreeMap<NodeId, Opinion>,
+    peers: BTreeMap<NodeId, PeerState>,
     /// The factor by which timeouts are lengthened while this node's own event loop or disk is slow; otherwise 1.
-    widened: u32,
+    timeout_factor: u32,
     judged_at: Mono,
 }
 
-struct Opinion {
+struct PeerState {
     zone: String,
     connected: bool,
     heard_at: Mono,
@@ -58,7 +58,7 @@ struct Opinion {
     asked_at: Option<Mono>,
     silent_since: Option<Mono>,
     /// The peer stays suspect until this time, because it has only just recovered from a silence.
-    watched_until: Mono,
+    probation_until: Mono,
     unanswered: u32,
     unanswered_at: Mono,
     in_flight: u32,
@@ -70,135 +70,138 @@ struct Opinion {
 impl Detector {
     /// All peers count as down until they connect.
     pub(crate) fn new<'a>(peers: impl IntoIterator<Item = &'a Member>) -> Detector {
-        let peers = peers.into_iter().map(|peer| (peer.id, Opinion::blank(&peer.zone))).collect();
-        Detector { peers, widened: 1, judged_at: Mono(0) }
+        let peers = peers.into_iter().map(|peer| (peer.id, PeerState::new(&peer.zone))).collect();
+        Detector { peers, timeout_factor: 1, judged_at: Mono(0) }
     }
 
     /// Updates the list of members. The state of a non-member is kept for as long as it is connected.
-    pub(crate) fn members_are<'a>(&mut self, members: impl IntoIterator<Item = &'a Member>) {
-        let mut named = BTreeSet::new();
+    pub(crate) fn set_members<'a>(&mut self, members: impl IntoIterator<Item = &'a Member>) {
+        let mut member_ids = BTreeSet::new();
         for member in members {
-            let opinion = self.peers.entry(member.id).or_insert_with(|| Opinion::blank(&member.zone));
-            opinion.zone = member.zone.clone();
-            named.insert(member.id);
+            let state = self.peers.entry(member.id).or_insert_with(|| PeerState::new(&member.zone));
+            state.zone = member.zone.clone();
+            member_ids.insert(member.id);
         }
-        self.peers.retain(|id, opinion| opinion.connected || named.contains(id));
+        self.peers.retain(|id, state| state.connected || member_ids.contains(id));
     }
 
     /// Notes that a peer has connected. The peer may not be a member yet.
     pub(crate) fn connected(&mut self, peer: NodeId, now: Mono) {
-        self.peers.entry(peer).or_insert_with(|| Opinion::blank(""));
-        self.change(peer, |o| {
-            o.connected = true;
-            o.unanswered = 0;
-            o.hear(now);
+        self.peers.entry(peer).or_insert_with(|| PeerState::new(""));
+        self.change(peer, |state| {
+            state.connected = true;
+            state.unanswered = 0;
+            state.hear(now);
         });
     }
 
     /// Notes that the last connection to a peer has closed.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
-        self.change(peer, |o| {
-            o.connected = false;
-            o.asked_at = None;
+        self.change(peer, |state| {
+            state.connected = false;
+            state.asked_at = None;
         });
     }
 
     /// Records that a peer has sent any message. This does not reset its count of unanswered requests, because a peer whose disk hangs
     /// still sends messages.
     pub(crate) fn heard(&mut self, peer: NodeId, now: Mono) {
-        self.change(peer, |o| o.hear(now));
+        self.change(peer, |state| state.hear(now));
     }
 
     /// Records that a request was sent to a peer.
-    pub(crate) fn asked(&mut self, peer: NodeId, question: Question, now: Mono) {
-        self.change(peer, |o| {
-            if question != Question::Ping {
-                o.in_flight += 1;
+    pub(crate) fn asked(&mut self, peer: NodeId, kind: RequestKind, now: Mono) {
+        self.change(peer, |state| {
+            if kind != RequestKind::Ping {
+                state.in_flight += 1;
             }
-            if question != Question::Long {
-                o.asked_at = o.asked_at.or(Some(now));
+            if kind != RequestKind::Long {
+                state.asked_at = state.asked_at.or(Some(now));
             }
         });
     }
 
     /// Records a peer's reply and its latency.
-    pub(crate) fn answered(&mut self, peer: NodeId, question: Question, now: Mono, took: Duration) {
-        self.change(peer, |o| {
-            o.hear(now);
-            o.unanswered = 0;
-            o.in_flight = o.in_flight.saturating_sub(1);
-            match question {
-                Question::Read => {
-                    o.reads.record(took, now);
-                    o.slowness.answered(0, took);
+    pub(crate) fn replied(&mut self, peer: NodeId, kind: RequestKind, now: Mono, took: Duration) {
+        self.change(peer, |state| {
+            state.hear(now);
+            state.unanswered = 0;
+            state.in_flight = state.in_flight.saturating_sub(1);
+            match kind {
+                RequestKind::Read => {
+                    state.reads.record(took, now);
+                    state.slowness.record(0, took);
                 }
-                Question::Merge => {
-                    o.merges.record(took, now);
-                    o.slowness.answered(1, took);
+                RequestKind::Merge => {
+                    state.merges.record(took, now);
+                    state.slowness.record(1, took);
                 }
-                Question::Ping | Question::Long => {}
+                RequestKind::Ping | RequestKind::Long => {}
             }
         });
     }
 
     /// Records that a peer has refused a request because of a disk error or overload.
     pub(crate) fn failed(&mut self, peer: NodeId) {
-        self.change(peer, |o| o.slowness.failed());
+        self.change(peer, |state| state.slowness.failed());
     }
 
     /// Records that this node has stopped waiting for a reply. That counts against the peer if the wait was long.
-    pub(crate) fn unanswered(&mut self, peer: NodeId, question: Question, now: Mono, waited: Duration) {
-        self.change(peer, |o| {
-            o.in_flight = o.in_flight.saturating_sub(1);
-            if waited >= UNANSWERED && question != Question::Long {
-                o.unanswered = o.unanswered.saturating_add(1);
-                o.unanswered_at = now;
-                o.slowness.failed();
+    pub(crate) fn unanswered(&mut self, peer: NodeId, kind: RequestKind, now: Mono, waited: Duration) {
+        self.change(peer, |state| {
+            state.in_flight = state.in_flight.saturating_sub(1);
+            if waited >= UNANSWERED && kind != RequestKind::Long {
+                state.unanswered = state.unanswered.saturating_add(1);
+                state.unanswered_at = now;
+                state.slowness.failed();
             }
         });
     }
 
     /// Returns the peers that have gone silent since the last call: a request has been pending for longer than `fallback_after`, and
     /// nothing has arrived from the peer since it was sent.
-    pub(crate) fn listen(&mut self, now: Mono) -> Vec<NodeId> {
-        let widened = self.widened;
-        let mut gone = Vec::new();
-        for (&peer, o) in &mut self.peers {
-            let open = o.asked_at.map_or(Duration::ZERO, |asked| now.since(asked));
-            if o.connected && o.silent_since.is_none() && open >= o.patience() * widened {
-                o.silent_since = Some(now);
-                gone.push(peer);
+    pub(crate) fn detect_silence(&mut self, now: Mono) -> Vec<NodeId> {
+        let factor = self.timeout_factor;
+        let mut silent = Vec::new();
+        for (&peer, state) in &mut self.peers {
+            let pending_for = state.asked_at.map_or(Duration::ZERO, |asked| now.since(asked));
+            if state.connected && state.silent_since.is_none() && pending_for >= state.timeout() * factor {
+                state.silent_since = Some(now);
+                silent.push(peer);
             }
         }
-        gone
+        silent
     }
 
     /// Whether [`Detector::detect_silence`] has found the peer to be silent.
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
-        self.peers.get(&peer).is_some_and(|o| o.silent_since.is_some())
+        self.peers.get(&peer).is_some_and(|state| state.silent_since.is_some())
     }
 
     /// Compares the peers with each other every few seconds. Returns each peer that has become degraded, with `true`,
     /// and each that is no longer degraded, with `false`.
     pub(crate) fn judge(&mut self, now: Mono) -> Vec<(NodeId, bool)> {
-        if now.since(self.judged_at) < PART {
+        if now.since(self.judged_at) < INTERVAL {
             return Vec::new();
         }
         self.judged_at = now;
-        let parts: Vec<(NodeId, String, Part)> =
-            self.peers.iter_mut().map(|(&id, o)| (id, o.zone.clone(), o.slowness.end_part())).collect();
+        let intervals: Vec<(NodeId, String, IntervalStats)> = self
+            .peers
+            .iter_mut()
+            .map(|(&id, state)| (id, state.zone.clone(), state.slowness.end_interval()))
+            .collect();
         let mut changed = Vec::new();
-        for (id, zone, part) in &parts {
-            let neighbours: Vec<Part> = parts
+        for (id, zone, stats) in &intervals {
+            let neighbours: Vec<IntervalStats> = intervals
                 .iter()
-                .filter(|(other, its_zone, _)| other != id && its_zone == zone)
-                .map(|(.., part)| *part)
+                .filter(|(other, other_zone, _)| other != id && other_zone == zone)
+                .map(|(.., other_stats)| *other_stats)
                 .collect();
-            let verdict = is_bad(part, &neighbours);
-            if let Some(o) = self.peers.get_mut(id)
-                && o.slowness.judge(verdict)
+            let verdict = is_bad(stats, &neighbours);
+            if let Some(state) = self.peers.get_mut(id)
+                && state.slowness.judge(verdict)
             {
-                changed.push((*id, o.slowness.degraded()));
+                changed.push((*id, state.slowness.degraded()));
             }
         }
         changed
@@ -206,41 +209,41 @@ impl Detector {
 
     /// Whether a peer is much slower than its neighbours, or fails where they do not.
     pub(crate) fn is_degraded(&self, peer: NodeId) -> bool {
-        self.peers.get(&peer).is_some_and(|o| o.slowness.degraded())
+        self.peers.get(&peer).is_some_and(|state| state.slowness.degraded())
     }
 
     /// Restarts the silence timers of all peers, because this node itself was frozen until now.
     pub(crate) fn thawed(&mut self, now: Mono) {
-        for opinion in self.peers.values_mut() {
-            opinion.heard_at = now;
-            opinion.asked_at = None;
-            opinion.silent_since = None;
-            opinion.unanswered = 0;
+        for state in self.peers.values_mut() {
+            state.heard_at = now;
+            state.asked_at = None;
+            state.silent_since = None;
+            state.unanswered = 0;
         }
     }
 
     /// Records how late this node's own timer fired, or how long its disk has stalled. A long delay lengthens the timeouts for all peers.
     pub(crate) fn own_delay(&mut self, late: Duration) {
         let steps = u32::try_from(late.as_millis() / LAG.as_millis()).unwrap_or(u32::MAX);
-        self.widened = match steps {
-            0 => self.widened.saturating_sub(1).max(1),
-            _ => self.widened.saturating_add(steps).min(WIDENED_MAX),
+        self.timeout_factor = match steps {
+            0 => self.timeout_factor.saturating_sub(1).max(1),
+            _ => self.timeout_factor.saturating_add(steps).min(TIMEOUT_FACTOR_MAX),
         };
     }
 
     /// Whether this node considers a peer up, suspect or down.
     pub(crate) fn health(&self, peer: NodeId, now: Mono) -> Health {
-        let Some(o) = self.peers.get(&peer) else { return Health::Down };
-        if !o.connected {
+        let Some(state) = self.peers.get(&peer) else { return Health::Down };
+        if !state.connected {
             return Health::Down;
         }
-        let quiet = now.since(o.heard_at);
-        if quiet > DOWN_AFTER * self.widened {
+        let quiet = now.since(state.heard_at);
+        if quiet > DOWN_AFTER * self.timeout_factor {
             Health::Down
-        } else if quiet > SUSPECT_AFTER * self.widened
-            || o.silent_since.is_some()
-            || now < o.watched_until
-            || o.is_poor(now)
+        } else if quiet > SUSPECT_AFTER * self.timeout_factor
+            || state.silent_since.is_some()
+            || now < state.probation_until
+            || state.is_poor(now)
         {
             Health::Suspect
         } else {
@@ -250,21 +253,21 @@ impl Detector {
 
     /// Whether a peer is suspect for more than a short silence.
     pub(crate) fn is_poor(&self, peer: NodeId, now: Mono) -> bool {
-        self.peers.get(&peer).is_some_and(|o| o.is_poor(now))
+        self.peers.get(&peer).is_some_and(|state| state.is_poor(now))
     }
 
     /// For how long this node has heard nothing from a peer.
     pub(crate) fn quiet_for(&self, peer: NodeId, now: Mono) -> Duration {
-        self.peers.get(&peer).map_or(Duration::ZERO, |o| now.since(o.heard_at))
+        self.peers.get(&peer).map_or(Duration::ZERO, |state| now.since(state.heard_at))
     }
 
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
-        self.peers.get(&peer).is_some_and(|o| o.connected)
+        self.peers.get(&peer).is_some_and(|state| state.connected)
     }
 
     /// How long a read waits for a peer before it asks another replica.
     pub(crate) fn hedge_after(&self, peer: NodeId) -> Duration {
-        let p95_us = self.peers.get(&peer).map_or(0, |o| o.reads.p95_us);
+        let p95_us = self.peers.get(&peer).map_or(0, |state| state.reads.p95_us);
         let least = Duration::from_millis(HEDGE_AFTER_MS_MIN);
         Duration::from_micros(p95_us).clamp(least, Duration::from_millis(HEDGE_AFTER_MS_MAX))
     }
@@ -272,41 +275,41 @@ impl Detector {
     /// How long a put waits for a peer before it asks a fallback instead. Once a peer has been silent for that long,
     /// no request waits for it.
     pub(crate) fn fallback_after(&self, peer: NodeId) -> Duration {
-        self.peers.get(&peer).map_or(PATIENCE_MIN, Opinion::patience) * self.widened
+        self.peers.get(&peer).map_or(TIMEOUT_MIN, PeerState::timeout) * self.timeout_factor
     }
 
     /// The median and 99th percentile of a peer's read latency, in microseconds, or of its write latency if there are no reads.
     pub(crate) fn latency_us(&self, peer: NodeId) -> (u64, u64) {
-        let Some(o) = self.peers.get(&peer) else { return (0, 0) };
-        let shown = if o.reads.at(0.5) > 0 { &o.reads } else { &o.merges };
-        (shown.at(0.5), shown.at(0.99))
+        let Some(state) = self.peers.get(&peer) else { return (0, 0) };
+        let latency = if state.reads.at(0.5) > 0 { &state.reads } else { &state.merges };
+        (latency.at(0.5), latency.at(0.99))
     }
 
     /// The cost of a request to a peer, for choosing between replicas: its expected latency times the cube of its queue length, as far as
     /// this node knows it (C3, NSDI 2015).
     pub(crate) fn cost(&self, peer: NodeId, now: Mono) -> u64 {
-        self.peers.get(&peer).map_or(u64::MAX, |o| {
-            let queue = u64::from(o.in_flight) + 1;
-            o.reads.expected_us(now).saturating_mul(queue.saturating_pow(3))
+        self.peers.get(&peer).map_or(u64::MAX, |state| {
+            let queue = u64::from(state.in_flight) + 1;
+            state.reads.expected_us(now).saturating_mul(queue.saturating_pow(3))
         })
     }
 
-    fn change(&mut self, peer: NodeId, f: impl FnOnce(&mut Opinion)) {
-        if let Some(opinion) = self.peers.get_mut(&peer) {
-            f(opinion);
+    fn change(&mut self, peer: NodeId, f: impl FnOnce(&mut PeerState)) {
+        if let Some(state) = self.peers.get_mut(&peer) {
+            f(state);
         }
     }
 }
 
-impl Opinion {
-    fn blank(zone: &str) -> Opinion {
-        Opinion {
+impl PeerState {
+    fn new(zone: &str) -> PeerState {
+        PeerState {
             zone: zone.to_string(),
             connected: false,
             heard_at: Mono(0),
             asked_at: None,
             silent_since: None,
-            watched_until: Mono(0),
+            probation_until: Mono(0),
             unanswered: 0,
             unanswered_at: Mono(0),
             in_flight: 0,
@@ -320,15 +323,15 @@ impl Opinion {
         self.heard_at = now;
         self.asked_at = None;
         if let Some(since) = self.silent_since.take()
-            && now.since(since) > BLINK
+            && now.since(since) > SHORT_SILENCE
         {
-            self.watched_until = now + WATCHED;
+            self.probation_until = now + PROBATION;
         }
     }
 
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let p99_us = self.reads.p99_us.max(self.merges.p99_us);
-        Duration::from_micros(p99_us).clamp(PATIENCE_MIN, PATIENCE_MAX)
+        Duration::from_micros(p99_us).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
     }
 
     fn is_poor(&self, now: Mono) -> bool {
@@ -345,16 +348,16 @@ impl Opinion {
 /// A working peer answers pings long before this, so a longer silence is a reason to suspect it.
 const SUSPECT_AFTER: Duration = Duration::from_millis(600);
 const DOWN_AFTER: Duration = Duration::from_millis(1500);
-const PATIENCE_MIN: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
-const PATIENCE_MAX: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
+const TIMEOUT_MIN: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
+const TIMEOUT_MAX: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
 /// A request that stays unanswered for this long counts against the peer.
 const UNANSWERED: Duration = Duration::from_millis(150);
 const UNANSWERED_MAX: u32 = 3;
 const FORGIVEN_AFTER: Duration = Duration::from_millis(1500);
 /// After a silence no longer than this, a peer counts as up again immediately.
-const BLINK: Duration = Duration::from_millis(150);
+const SHORT_SILENCE: Duration = Duration::from_millis(150);
 /// After a longer silence, the peer stays suspect for this long.
-const WATCHED: Duration = Duration::from_millis(1000);
+const PROBATION: Duration = Duration::from_millis(1000);
 /// The timeout factor grows by one for each such amount of local delay.
 const LAG: Duration = Duration::from_millis(50);
-const WIDENED_MAX: u32 = 4;
+const TIMEOUT_FACTOR_MAX: u32 = 4;

@@ -4,7 +4,7 @@
 //! dropped, later replies are ignored.
 
 use crate::env::{Env, Mono};
-use crate::peers::{Detector, Question};
+use crate::peers::{Detector, RequestKind};
 use crate::signal::Signal;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{Message, PeerReply, PeerRequest, Reason};
@@ -21,22 +21,22 @@ type Timer = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The outcome of a request to one peer.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
-    Said(PeerReply),
+pub(crate) enum PeerOutcome {
+    Replied(PeerReply),
     /// The connection broke, so the peer may or may not have received the request.
     Lost,
     /// The request never left this node.
     Unsent,
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for PeerOutcome {
     /// Explains why the caller did not get the reply that it expected.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Answer::Said(PeerReply::Refused { failure }) => write!(f, "{failure}"),
-            Answer::Said(_) => write!(f, "it sent an unexpected reply"),
-            Answer::Lost => write!(f, "its connection broke"),
-            Answer::Unsent => write!(f, "it cannot be reached"),
+            PeerOutcome::Replied(PeerReply::Refused { failure }) => write!(f, "{failure}"),
+            PeerOutcome::Replied(_) => write!(f, "it sent an unexpected reply"),
+            PeerOutcome::Lost => write!(f, "its connection broke"),
+            PeerOutcome::Unsent => write!(f, "it cannot be reached"),
         }
     }
 }
@@ -44,9 +44,9 @@ impl fmt::Display for Answer {
 /// What [`Gather::next`] returns.
 #[derive(Debug)]
 pub(crate) enum Step {
-    Answer(NodeId, Answer),
+    Outcome(NodeId, PeerOutcome),
     /// The wait has timed out, or a peer has gone silent (see [`Gather::watch_silence`]).
-    Time,
+    Timeout,
     /// No reply is outstanding.
     Exhausted,
 }
@@ -55,7 +55,7 @@ pub(crate) enum Step {
 pub(crate) struct Routes {
     env: Env,
     /// The correlation id of one-way messages. Its top byte is the shard, so that a pong returns to the shard that sent the ping.
-    none: u64,
+    one_way: u64,
     next: Cell<u64>,
     open: RefCell<BTreeMap<u64, Rc<Route>>>,
     detector: Rc<RefCell<Detector>>,
@@ -63,12 +63,12 @@ pub(crate) struct Routes {
 
 #[derive(Default)]
 struct Route {
-    answers: RefCell<VecDeque<(NodeId, Answer)>>,
+    outcomes: RefCell<VecDeque<(NodeId, PeerOutcome)>>,
     waiting: RefCell<Vec<Waiting>>,
     /// Whether the caller wants to be woken when a peer goes silent. Such peers are collected in `silent`.
-    heeds_silence: Cell<bool>,
+    watches_silence: Cell<bool>,
     silent: RefCell<Vec<NodeId>>,
-    knows_of_silence: Cell<bool>,
+    silence_reported: Cell<bool>,
     signal: Signal,
 }
 
@@ -76,13 +76,13 @@ struct Route {
 struct Waiting {
     peer: NodeId,
     asked_at: Mono,
-    question: Question,
+    kind: RequestKind,
 }
 
 impl Route {
     fn silence(&self, peer: NodeId) {
         self.silent.borrow_mut().push(peer);
-        self.knows_of_silence.set(false);
+        self.silence_reported.set(false);
     }
 }
 
@@ -90,10 +90,10 @@ impl Routes {
     /// Every correlation id contains `shard`, so that replies return to this shard. Ids start at a random number, or a restarted process
     /// could mistake a late reply to its predecessor for one of its own.
     pub(crate) fn new(env: Env, shard: usize, detector: Rc<RefCell<Detector>>) -> Rc<Routes> {
-        let none = (shard as u64) << 56;
+        let one_way = (shard as u64) << 56;
         // With 55 random bits, at least 2^55 requests fit before the counter overflows into the shard's byte.
-        let first = none + 1 + (env.random() >> 9);
-        Rc::new(Routes { env, none, next: Cell::new(first), open: RefCell::default(), detector })
+        let first = one_way + 1 + (env.random() >> 9);
+        Rc::new(Routes { env, one_way, next: Cell::new(first), open: RefCell::default(), detector })
     }
 
     /// Sends one request to all these peers. Replies count until `deadline`, which travels with the request.
@@ -117,11 +117,11 @@ impl Routes {
         peer: NodeId,
         partition: PartitionId,
         request: PeerRequest,
-        within: Duration,
+        timeout: Duration,
     ) -> Option<PeerReply> {
-        let deadline = self.env.now() + within;
+        let deadline = self.env.now() + timeout;
         match self.fan_out(&[peer], partition, request, deadline).next(deadline).await {
-            Step::Answer(_, Answer::Said(body)) => Some(body),
+            Step::Outcome(_, PeerOutcome::Replied(body)) => Some(body),
             _ => None,
         }
     }
@@ -147,18 +147,18 @@ impl Routes {
     }
 
     /// Sends a one-way message.
-    pub(crate) fn tell(
+    pub(crate) fn send(
         &self,
         peer: NodeId,
         partition: PartitionId,
         request: PeerRequest,
         deadline: Mono,
     ) -> bool {
-        self.env.send(peer, self.message(self.none, partition, request, deadline))
+        self.env.send(peer, self.message(self.one_way, partition, request, deadline))
     }
 
     /// Like [`Routes::send`], but with a unique correlation id, so that the receiver can detect duplicates.
-    pub(crate) fn tell_once(
+    pub(crate) fn send_once(
         &self,
         peer: NodeId,
         partition: PartitionId,
@@ -178,45 +178,45 @@ impl Routes {
     }
 
     /// Delivers an incoming reply to the request that waits for it.
-    pub(crate) fn answered(&self, from: NodeId, correlation: u64, reply: PeerReply) {
+    pub(crate) fn on_reply(&self, from: NodeId, correlation: u64, reply: PeerReply) {
         let now = self.env.now();
         let Some(route) = self.open.borrow().get(&correlation).cloned() else {
             return self.detector.borrow_mut().heard(from, now);
         };
         let asked_at = {
             let mut waiting = route.waiting.borrow_mut();
-            let at = waiting.iter().position(|w| w.peer == from);
-            let found = at.map(|at| (waiting[at].asked_at, waiting[at].question));
-            if let Some(at) = at {
-                waiting.swap_remove(at);
+            let index = waiting.iter().position(|w| w.peer == from);
+            let entry = index.map(|index| (waiting[index].asked_at, waiting[index].kind));
+            if let Some(index) = index {
+                waiting.swap_remove(index);
             }
-            found
+            entry
         };
         // Ignores a duplicate reply.
-        let Some((asked_at, question)) = asked_at else { return };
+        let Some((asked_at, kind)) = asked_at else { return };
         {
             let mut detector = self.detector.borrow_mut();
-            detector.answered(from, question, now, now.since(asked_at));
-            if could_not(&reply) {
+            detector.replied(from, kind, now, now.since(asked_at));
+            if is_peer_failure(&reply) {
                 detector.failed(from);
             }
         }
-        route.answers.borrow_mut().push_back((from, Answer::Said(reply)));
+        route.outcomes.borrow_mut().push_back((from, PeerOutcome::Replied(reply)));
         route.signal.notify();
     }
 
     /// Notifies the requests that wait for a peer that its connection has closed.
-    pub(crate) fn lost(&self, peer: NodeId) {
+    pub(crate) fn on_disconnect(&self, peer: NodeId) {
         let routes: Vec<Rc<Route>> = self.open.borrow().values().cloned().collect();
         for route in routes {
             let before = route.waiting.borrow().len();
             route.waiting.borrow_mut().retain(|w| w.peer != peer);
             for _ in route.waiting.borrow().len()..before {
                 let (now, none) = (self.env.now(), Duration::ZERO);
-                self.detector.borrow_mut().unanswered(peer, Question::Long, now, none);
+                self.detector.borrow_mut().unanswered(peer, RequestKind::Long, now, none);
             }
             if route.waiting.borrow().len() < before {
-                route.answers.borrow_mut().push_back((peer, Answer::Lost));
+                route.outcomes.borrow_mut().push_back((peer, PeerOutcome::Lost));
                 route.signal.notify();
             }
         }
@@ -226,7 +226,7 @@ impl Routes {
     pub(crate) fn gone_silent(&self, peer: NodeId) {
         let routes: Vec<Rc<Route>> = self.open.borrow().values().cloned().collect();
         for route in routes {
-            if route.heeds_silence.get() && route.waiting.borrow().iter().any(|w| w.peer == peer) {
+            if route.watches_silence.get() && route.waiting.borrow().iter().any(|w| w.peer == peer) {
                 route.silence(peer);
                 route.signal.notify();
             }
@@ -261,29 +261,35 @@ impl Gather {
     /// Sends the request to one more peer. Returns `false` if it could not be sent, in which case [`Gather::next`] yields
     /// [`PeerOutcome::Unsent`] for this peer.
     pub(crate) fn ask(&self, peer: NodeId, request: PeerRequest) -> bool {
-        let question = question_of(&request);
+        let kind = request_kind(&request);
         let message = self.routes.message(self.correlation, self.partition, request, self.deadline);
         let asked_at = Mono(message.sent_ns);
         let sent = self.routes.env.send(peer, message);
         if sent {
-            self.route.waiting.borrow_mut().push(Waiting { peer, asked_at, question });
+            self.route.waiting.borrow_mut().push(Waiting { peer, asked_at, kind });
             let mut detector = self.routes.detector.borrow_mut();
-            detector.asked(peer, question, asked_at);
+            detector.asked(peer, kind, asked_at);
             if detector.is_silent(peer) {
                 self.route.silence(peer);
             }
         } else {
-            self.route.answers.borrow_mut().push_back((peer, Answer::Unsent));
+            self.route.outcomes.borrow_mut().push_back((peer, PeerOutcome::Unsent));
         }
         sent
     }
 
     /// Adds a peer that was already asked at `asked_at`, with its outcome if that is known.
-    pub(crate) fn was_asked(&self, peer: NodeId, question: Question, asked_at: Mono, answer: Option<Answer>) {
-        if let Some(answer) = answer {
-            return self.route.answers.borrow_mut().push_back((peer, answer));
+    pub(crate) fn add_asked(
+        &self,
+        peer: NodeId,
+        kind: RequestKind,
+        asked_at: Mono,
+        outcome: Option<PeerOutcome>,
+    ) {
+        if let Some(outcome) = outcome {
+            return self.route.outcomes.borrow_mut().push_back((peer, outcome));
         }
-        self.route.waiting.borrow_mut().push(Waiting { peer, asked_at, question });
+        self.route.waiting.borrow_mut().push(Waiting { peer, asked_at, kind });
         if self.routes.detector.borrow().is_silent(peer) {
             self.route.silence(peer);
         }
@@ -293,17 +299,17 @@ impl Gather {
     pub(crate) fn ask_here(&self, me: NodeId) -> impl FnOnce(PeerReply) + 'static {
         let route = self.route.clone();
         let asked_at = self.routes.env.now();
-        route.waiting.borrow_mut().push(Waiting { peer: me, asked_at, question: Question::Long });
+        route.waiting.borrow_mut().push(Waiting { peer: me, asked_at, kind: RequestKind::Long });
         move |body| {
             route.waiting.borrow_mut().retain(|w| w.peer != me);
-            route.answers.borrow_mut().push_back((me, Answer::Said(body)));
+            route.outcomes.borrow_mut().push_back((me, PeerOutcome::Replied(body)));
             route.signal.notify();
         }
     }
 
     /// Sets whether [`Gather::next`] also returns [`Step::Timeout`] when an awaited peer goes silent.
-    pub(crate) fn heed_silence(&self, heed: bool) {
-        self.route.heeds_silence.set(heed);
+    pub(crate) fn watch_silence(&self, watch: bool) {
+        self.route.watches_silence.set(watch);
     }
 
     /// Returns the awaited peers that have gone silent, each only once.
@@ -320,7 +326,7 @@ impl Gather {
 
     /// Whether a reply may still come.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.route.waiting.borrow().is_empty() || !self.route.answers.borrow().is_empty()
+        !self.route.waiting.borrow().is_empty() || !self.route.outcomes.borrow().is_empty()
     }
 
     /// Waits for the next reply, until `until` or the deadline at the latest, or until no reply is outstanding.
@@ -330,20 +336,20 @@ impl Gather {
 
     /// See [`Gather::next`].
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>, until: Mono) -> Poll<Step> {
-        if let Poll::Ready(step) = self.poll_answer(cx) {
+        if let Poll::Ready(step) = self.poll_reply(cx) {
             return Poll::Ready(step);
         }
-        let news = self.route.heeds_silence.get() && !self.route.silent.borrow().is_empty();
-        if news && !self.route.knows_of_silence.replace(true) {
-            return Poll::Ready(Step::Time);
+        let has_silent = self.route.watches_silence.get() && !self.route.silent.borrow().is_empty();
+        if has_silent && !self.route.silence_reported.replace(true) {
+            return Poll::Ready(Step::Timeout);
         }
-        self.poll_time(cx, until).map(|()| Step::Time)
+        self.poll_time(cx, until).map(|()| Step::Timeout)
     }
 
     /// Ready with the next reply, or when none is outstanding. Ignores the deadline.
-    pub(crate) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
-        if let Some((peer, answer)) = self.route.answers.borrow_mut().pop_front() {
-            return Poll::Ready(Step::Answer(peer, answer));
+    pub(crate) fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+        if let Some((peer, outcome)) = self.route.outcomes.borrow_mut().pop_front() {
+            return Poll::Ready(Step::Outcome(peer, outcome));
         }
         if self.route.waiting.borrow().is_empty() {
             return Poll::Ready(Step::Exhausted);
@@ -372,24 +378,24 @@ impl Drop for Gather {
         let unanswered = std::mem::take(&mut *self.route.waiting.borrow_mut());
         let now = self.routes.env.now();
         let mut detector = self.routes.detector.borrow_mut();
-        for Waiting { peer, asked_at, question } in unanswered {
-            detector.unanswered(peer, question, now, now.since(asked_at));
+        for Waiting { peer, asked_at, kind } in unanswered {
+            detector.unanswered(peer, kind, now, now.since(asked_at));
         }
     }
 }
 
-pub(crate) fn question_of(request: &PeerRequest) -> Question {
+pub(crate) fn request_kind(request: &PeerRequest) -> RequestKind {
     match request {
         PeerRequest::Read { .. } | PeerRequest::ReadPrimary { .. } | PeerRequest::Check { .. } => {
-            Question::Read
+            RequestKind::Read
         }
-        PeerRequest::Merge { .. } => Question::Merge,
-        PeerRequest::Ping => Question::Ping,
-        _ => Question::Long,
+        PeerRequest::Merge { .. } => RequestKind::Merge,
+        PeerRequest::Ping => RequestKind::Ping,
+        _ => RequestKind::Long,
     }
 }
 
 /// Whether a reply reports a disk error or overload.
-pub(crate) fn could_not(reply: &PeerReply) -> bool {
+pub(crate) fn is_peer_failure(reply: &PeerReply) -> bool {
     matches!(reply, PeerReply::Refused { failure } if matches!(failure.reason, Reason::Disk(_) | Reason::Overloaded))
 }

@@ -18,23 +18,23 @@ use std::time::Duration;
 
 /// When a write reached this node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Came {
+pub(crate) struct Arrival {
     /// When the event loop picked up the write.
     pub(crate) at: Mono,
     /// A lower bound on when the write was sent; zero if none is known.
     pub(crate) sent_after: Mono,
 }
 
-impl Came {
+impl Arrival {
     /// A client's write that was picked up at `at`, from a socket that was last drained at `emptied`. Allows for a short network delay,
     /// since the write may have been sent a little earlier.
-    pub(crate) fn from_client(at: Mono, emptied: Option<Mono>) -> Came {
-        Came { at, sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS) }
+    pub(crate) fn from_client(at: Mono, emptied: Option<Mono>) -> Arrival {
+        Arrival { at, sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS) }
     }
 
     /// A write that this node itself began at `at`.
-    pub(crate) fn from_here(at: Mono) -> Came {
-        Came { at, sent_after: Mono(0) }
+    pub(crate) fn from_here(at: Mono) -> Arrival {
+        Arrival { at, sent_after: Mono(0) }
     }
 }
 
@@ -44,42 +44,43 @@ pub(crate) struct Pulse {
     last: Mono,
     thawed: Option<Mono>,
     /// How often the loop's timer has fired since `thawed`.
-    rounds: u32,
+    ticks: u32,
 }
 
 impl Pulse {
     /// Starts with a first beat.
     pub(crate) fn new(now: Mono) -> Pulse {
-        Pulse { last: now, thawed: None, rounds: 0 }
+        Pulse { last: now, thawed: None, ticks: 0 }
     }
 
     /// Records that the loop is running. Returns whether it had stalled.
     pub(crate) fn beat(&mut self, now: Mono) -> bool {
-        let stopped = now.since(self.last) > Duration::from_millis(FREEZE_MS);
-        if stopped {
+        let stalled = now.since(self.last) > Duration::from_millis(FREEZE_MS);
+        if stalled {
             self.thaw(now);
         }
         self.last = self.last.max(now);
-        stopped
+        stalled
     }
 
     /// Records that the loop has resumed after a stall.
     pub(crate) fn thaw(&mut self, now: Mono) {
         self.thawed = Some(now);
-        self.rounds = 0;
+        self.ticks = 0;
     }
 
     /// Notes that the loop's timer has fired.
-    pub(crate) fn round(&mut self) {
-        self.rounds = self.rounds.saturating_add(1);
+    pub(crate) fn tick(&mut self) {
+        self.ticks = self.ticks.saturating_add(1);
     }
 
     /// Whether to refuse a write because it may have waited through a gap.
-    pub(crate) fn refuses(&self, came: Came, now: Mono) -> bool {
+    pub(crate) fn refuses(&self, arrival: Arrival, now: Mono) -> bool {
         let may_still_come =
-            |thawed| now.since(thawed) < Duration::from_millis(THAW_MS) || self.rounds < THAW_ROUNDS;
-        self.thawed
-            .is_some_and(|thawed| came.sent_after < thawed && (came.at <= thawed || may_still_come(thawed)))
+            |thawed| now.since(thawed) < Duration::from_millis(THAW_MS) || self.ticks < THAW_ROUNDS;
+        self.thawed.is_some_and(|thawed| {
+            arrival.sent_after < thawed && (arrival.at <= thawed || may_still_come(thawed))
+        })
     }
 }
 
@@ -91,8 +92,8 @@ mod tests {
         Mono(ms * 1_000_000)
     }
 
-    fn came(ms: u64) -> Came {
-        Came::from_here(at(ms))
+    fn arrival_at(ms: u64) -> Arrival {
+        Arrival::from_here(at(ms))
     }
 
     #[test]
@@ -100,7 +101,7 @@ mod tests {
         let mut pulse = Pulse::new(at(0));
         for ms in (100..5_000).step_by(100) {
             assert!(!pulse.beat(at(ms)));
-            assert!(!pulse.refuses(came(ms), at(ms)));
+            assert!(!pulse.refuses(arrival_at(ms), at(ms)));
         }
     }
 
@@ -109,14 +110,14 @@ mod tests {
         let mut pulse = Pulse::new(at(0));
         let thawed = at(FREEZE_MS + 1);
         assert!(pulse.beat(thawed));
-        assert!(pulse.refuses(Came::from_here(thawed), thawed));
-        assert!(pulse.refuses(came(FREEZE_MS + THAW_MS), at(FREEZE_MS + THAW_MS)));
-        (0..THAW_ROUNDS).for_each(|_| pulse.round());
+        assert!(pulse.refuses(Arrival::from_here(thawed), thawed));
+        assert!(pulse.refuses(arrival_at(FREEZE_MS + THAW_MS), at(FREEZE_MS + THAW_MS)));
+        (0..THAW_ROUNDS).for_each(|_| pulse.tick());
         let later = at(FREEZE_MS + THAW_MS + 2);
         assert!(!pulse.beat(later));
-        assert!(!pulse.refuses(Came::from_here(later), later));
+        assert!(!pulse.refuses(Arrival::from_here(later), later));
         assert!(
-            pulse.refuses(Came::from_here(thawed), later),
+            pulse.refuses(Arrival::from_here(thawed), later),
             "a write picked up before the thaw is always refused"
         );
     }
@@ -130,10 +131,10 @@ mod tests {
         pulse.beat(at(15_000));
         for round in 0..THAW_ROUNDS {
             let now = at(15_400 + u64::from(round) * 400);
-            assert!(!pulse.beat(now) && pulse.refuses(Came::from_here(now), now), "after {round} rounds");
-            pulse.round();
+            assert!(!pulse.beat(now) && pulse.refuses(Arrival::from_here(now), now), "after {round} rounds");
+            pulse.tick();
         }
-        assert!(!pulse.refuses(came(17_000), at(17_000)));
+        assert!(!pulse.refuses(arrival_at(17_000), at(17_000)));
     }
     /// Otherwise an overloaded node that stalls once a second would refuse all writes.
     #[test]
@@ -142,7 +143,7 @@ mod tests {
         let thawed = FREEZE_MS + 1;
         pulse.beat(at(thawed));
         let refuses =
-            |emptied: u64, ms: u64| pulse.refuses(Came::from_client(at(ms), Some(at(emptied))), at(ms));
+            |emptied: u64, ms: u64| pulse.refuses(Arrival::from_client(at(ms), Some(at(emptied))), at(ms));
         assert!(refuses(thawed - 1, thawed + 300), "it may have waited");
         assert!(refuses(thawed + 1, thawed + 300), "the network may have held it back");
         assert!(!refuses(thawed + THAW_MS + 1, thawed + THAW_MS + 2));

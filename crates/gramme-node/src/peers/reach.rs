@@ -21,12 +21,12 @@ pub(crate) struct Reach {
     stopped: BTreeSet<NodeId>,
     busy_until: Mono,
     /// The end of the grace period after startup, in which peers may still be connecting.
-    meets_until: Mono,
+    grace_until: Mono,
 }
 
 impl Reach {
     pub(crate) fn new(now: Mono) -> Reach {
-        Reach { meets_until: now + SILENCE, ..Reach::default() }
+        Reach { grace_until: now + SILENCE, ..Reach::default() }
     }
 
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
@@ -55,7 +55,7 @@ impl Reach {
     }
 
     /// Adds to the silence of all probed peers. Returns those that have now been silent for too long.
-    pub(crate) fn count(&mut self, running: Duration, now: Mono) -> Vec<NodeId> {
+    pub(crate) fn add_silence(&mut self, running: Duration, now: Mono) -> Vec<NodeId> {
         if self.is_busy(now) {
             return Vec::new();
         }
@@ -83,12 +83,12 @@ impl Reach {
 
     /// Records that a peer's process has exited. Returns `false` if that was already known.
     pub(crate) fn stopped(&mut self, peer: NodeId, now: Mono) -> bool {
-        let is_news = self.stopped.insert(peer);
-        if is_news {
-            let at = self.settles_at.entry(peer).or_insert(self.meets_until);
+        let is_new = self.stopped.insert(peer);
+        if is_new {
+            let at = self.settles_at.entry(peer).or_insert(self.grace_until);
             *at = (*at).min(now + RESEND);
         }
-        is_news
+        is_new
     }
 
     pub(crate) fn has_stopped(&self, peer: NodeId) -> bool {
@@ -97,11 +97,11 @@ impl Reach {
 
     /// Whether there has been enough time to resend what a lost peer left unfinished, or for a new peer to connect.
     pub(crate) fn has_settled(&self, peer: NodeId, now: Mono) -> bool {
-        now >= *self.settles_at.get(&peer).unwrap_or(&self.meets_until)
+        now >= *self.settles_at.get(&peer).unwrap_or(&self.grace_until)
     }
 
     /// Suspends the counting of silence until `until`, because a large command is keeping nodes busy.
-    pub(crate) fn be_patient(&mut self, until: Mono) {
+    pub(crate) fn mark_busy(&mut self, until: Mono) {
         self.busy_until = self.busy_until.max(until);
     }
 
@@ -126,10 +126,13 @@ mod tests {
     fn a_probed_peer_is_lost_by_silence_and_returns_with_a_reply() {
         let mut reach = Reach::default();
         assert!(reach.probe(PEER) && !reach.probe(PEER));
-        assert_eq!(reach.count(STEP, Mono(0)), []);
+        assert_eq!(reach.add_silence(STEP, Mono(0)), []);
         assert!(!reach.replied(PEER), "in time");
         reach.probe(PEER);
-        assert_eq!([reach.count(STEP, Mono(0)), reach.count(STEP, Mono(0))], [vec![], vec![PEER]]);
+        assert_eq!(
+            [reach.add_silence(STEP, Mono(0)), reach.add_silence(STEP, Mono(0))],
+            [vec![], vec![PEER]]
+        );
         reach.went_silent(PEER, Mono(0));
         assert!(reach.is_silent(PEER) && reach.replied(PEER) && !reach.is_silent(PEER));
     }
@@ -146,8 +149,8 @@ mod tests {
     fn silence_does_not_count_while_a_large_command_runs() {
         let mut reach = Reach::default();
         reach.probe(PEER);
-        reach.be_patient(Mono(5));
-        assert_eq!(reach.count(4 * STEP, Mono(4)), []);
-        assert_eq!(reach.count(2 * STEP, Mono(5)), [PEER]);
+        reach.mark_busy(Mono(5));
+        assert_eq!(reach.add_silence(4 * STEP, Mono(4)), []);
+        assert_eq!(reach.add_silence(2 * STEP, Mono(5)), [PEER]);
     }
 }

@@ -22,89 +22,89 @@ use std::time::Duration;
 /// What this node has measured on the newest connection of each peer.
 #[derive(Debug, Default)]
 pub(crate) struct Transit {
-    ways: BTreeMap<NodeId, Way>,
+    links: BTreeMap<NodeId, Link>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Way {
+struct Link {
     connection: u64,
     /// The offset of the first message.
     first: i128,
     /// The smallest offset of all messages.
-    least: i128,
+    min_offset: i128,
     /// The minimum offset as of the peer's last reply, and how much too large it may be: the round trip time, if the reply was slow.
     measured: Option<(i128, i128)>,
     /// When this node noticed that the peer's clock had stopped. Cleared once the peer must know it too.
-    doubted: Option<Mono>,
+    pause_noticed: Option<Mono>,
     /// When the peer learned of its pause, by its own clock, and the minimum offset for messages sent before that.
-    earlier: Option<(u64, i128)>,
+    before_pause: Option<(u64, i128)>,
     /// When this node last heard from the peer.
-    at: Mono,
+    heard_at: Mono,
     /// The send time of the latest request that the peer has replied to on this connection.
-    asked: Mono,
+    asked_at: Mono,
 }
 
 impl Transit {
     /// Records a message's send time. If it shows that this node's clock has stopped, returns the length of the pause in nanoseconds, or 0
     /// for a possible pause of unknown length.
     pub(crate) fn heard(&mut self, from: NodeId, connection: u64, sent_ns: u64, now: Mono) -> Option<u64> {
-        let difference = difference(sent_ns, now);
-        let (measured, doubted, earlier) = (None, None, None);
-        let fresh = Way {
+        let offset_ns = offset(sent_ns, now);
+        let (measured, pause_noticed, before_pause) = (None, None, None);
+        let fresh = Link {
             connection,
-            first: difference,
-            least: difference,
+            first: offset_ns,
+            min_offset: offset_ns,
             measured,
-            doubted,
-            earlier,
-            at: now,
-            asked: Mono(0),
+            pause_noticed,
+            before_pause,
+            heard_at: now,
+            asked_at: Mono(0),
         };
-        let way = self.ways.entry(from).or_insert(fresh);
-        if way.connection != connection {
-            *way = fresh;
+        let link = self.links.entry(from).or_insert(fresh);
+        if link.connection != connection {
+            *link = fresh;
         }
-        let drift = i128::from(now.0.saturating_sub(way.at.0) / DRIFT);
-        way.least = difference.min(way.least + drift);
-        way.at = way.at.max(now);
-        let (before, excess) = way.measured.unwrap_or((way.first, 0));
-        let lost = before - difference;
-        if lost < i128::from(FREEZE_MS * 1_000_000) + excess {
+        let drift = i128::from(now.0.saturating_sub(link.heard_at.0) / DRIFT);
+        link.min_offset = offset_ns.min(link.min_offset + drift);
+        link.heard_at = link.heard_at.max(now);
+        let (before, excess) = link.measured.unwrap_or((link.first, 0));
+        let pause_ns = before - offset_ns;
+        if pause_ns < i128::from(FREEZE_MS * 1_000_000) + excess {
             return None;
         }
-        if way.measured.is_none() {
-            way.first = difference;
+        if link.measured.is_none() {
+            link.first = offset_ns;
             return Some(0);
         }
         // Shifts the measurements of all peers by the pause. So it is reported only once, although every peer's messages show it, and the
         // next pause is measured from here.
-        for way in self.ways.values_mut() {
-            way.first -= lost;
-            way.measured = way.measured.map(|(least, excess)| (least - lost, excess));
+        for link in self.links.values_mut() {
+            link.first -= pause_ns;
+            link.measured = link.measured.map(|(least, excess)| (least - pause_ns, excess));
         }
-        u64::try_from(lost).ok()
+        u64::try_from(pause_ns).ok()
     }
 
     /// Records that the message just heard is a reply, with a round trip of `took_ns`. Returns `true` on noticing that the peer was paused,
     /// in which case the caller should send it another request.
-    pub(crate) fn answered(&mut self, from: NodeId, sent_ns: u64, took_ns: u64, now: Mono) -> bool {
-        let Some(way) = self.ways.get_mut(&from) else { return false };
-        let least = difference(sent_ns, now) - i128::from(took_ns);
-        let stood_still = least - way.least > i128::from(FREEZE_MS * 1_000_000);
+    pub(crate) fn replied(&mut self, from: NodeId, sent_ns: u64, took_ns: u64, now: Mono) -> bool {
+        let Some(link) = self.links.get_mut(&from) else { return false };
+        let least = offset(sent_ns, now) - i128::from(took_ns);
+        let was_paused = least - link.min_offset > i128::from(FREEZE_MS * 1_000_000);
         let asked = Mono(now.0.saturating_sub(took_ns));
-        way.asked = way.asked.max(asked);
-        if stood_still && way.doubted.is_none_or(|since| asked < since) {
-            let is_news = way.doubted.is_none();
-            way.doubted.get_or_insert(now);
-            return is_news;
+        link.asked_at = link.asked_at.max(asked);
+        if was_paused && link.pause_noticed.is_none_or(|since| asked < since) {
+            let is_new = link.pause_noticed.is_none();
+            link.pause_noticed.get_or_insert(now);
+            return is_new;
         }
-        if way.doubted.take().is_some() {
-            way.earlier = Some((sent_ns, way.least));
+        if link.pause_noticed.take().is_some() {
+            link.before_pause = Some((sent_ns, link.min_offset));
         }
-        way.least = way.least.max(least);
+        link.min_offset = link.min_offset.max(least);
         let excess = if took_ns < FREEZE_MS * 1_000_000 / 4 { 0 } else { i128::from(took_ns) };
-        if way.measured.is_none_or(|(_, before)| excess <= before) {
-            way.measured = Some((way.least, excess));
+        if link.measured.is_none_or(|(_, before)| excess <= before) {
+            link.measured = Some((link.min_offset, excess));
         }
         false
     }
@@ -112,22 +112,22 @@ impl Transit {
     /// Returns a lower bound on when the peer sent the message just heard. A connection keeps messages in order, so anything that follows a
     /// reply was sent after its request.
     pub(crate) fn sent_after(&self, from: NodeId) -> Mono {
-        self.ways.get(&from).map_or(Mono(0), |way| way.asked)
+        self.links.get(&from).map_or(Mono(0), |link| link.asked_at)
     }
 
     /// Converts the time left for a message to a deadline on this node's clock.
     pub(crate) fn deadline(&self, from: NodeId, sent_ns: u64, remaining_us: u32, now: Mono) -> Mono {
-        let least = |way: &Way| match way.earlier {
+        let least = |link: &Link| match link.before_pause {
             Some((knew_ns, least)) if sent_ns < knew_ns => least,
-            _ => way.least,
+            _ => link.min_offset,
         };
-        let least = self.ways.get(&from).map_or(i128::MAX, least);
-        let waited = u64::try_from((difference(sent_ns, now) - least).max(0)).unwrap_or(u64::MAX);
+        let least = self.links.get(&from).map_or(i128::MAX, least);
+        let waited = u64::try_from((offset(sent_ns, now) - least).max(0)).unwrap_or(u64::MAX);
         now + Duration::from_micros(remaining_us.into()).saturating_sub(Duration::from_nanos(waited))
     }
 }
 
-fn difference(sent_ns: u64, now: Mono) -> i128 {
+fn offset(sent_ns: u64, now: Mono) -> i128 {
     i128::from(now.0) - i128::from(sent_ns)
 }
 
@@ -183,7 +183,7 @@ mod tests {
                 let now = if slower { sent_ns - gained } else { sent_ns + gained };
                 let left = deadline(&mut transit, 1, sent_ns, 1_000_000, now).since(Mono(now));
                 assert!(left >= Duration::from_millis(900), "{left:?} left in second {second}");
-                transit.answered(PEER, sent_ns, MS, Mono(now));
+                transit.replied(PEER, sent_ns, MS, Mono(now));
             }
         }
     }
@@ -196,7 +196,7 @@ mod tests {
             let (sent_ns, now) = (second * 1_000 * MS, second * 1_000 * MS + 400 * MS);
             let left = deadline(&mut transit, 1, sent_ns, 300_000, now).since(Mono(now));
             assert_eq!(left, Duration::ZERO, "400 ms in the queue, 300 ms to live");
-            transit.answered(PEER, sent_ns, 401 * MS, Mono(now));
+            transit.replied(PEER, sent_ns, 401 * MS, Mono(now));
         }
     }
 
@@ -204,7 +204,7 @@ mod tests {
     fn a_message_from_later_than_can_be_says_that_this_clock_stood_still() {
         let mut transit = Transit::default();
         assert_eq!(transit.heard(PEER, 1, 0, Mono(MS)), None);
-        transit.answered(PEER, 0, MS, Mono(MS));
+        transit.replied(PEER, 0, MS, Mono(MS));
         // First come messages that were queued during the pause, each with a smaller offset than the one before.
         assert_eq!(transit.heard(PEER, 1, 300 * MS, Mono(2 * MS)), None);
         assert_eq!(transit.heard(PEER, 1, 4_000 * MS, Mono(2 * MS)), Some(3_999 * MS));
@@ -218,10 +218,10 @@ mod tests {
         let peers = [PEER, NodeId(PEER.0 + 1), NodeId(PEER.0 + 2)];
         for peer in peers {
             assert_eq!(transit.heard(peer, 1, 0, Mono(MS)), None);
-            transit.answered(peer, 0, MS, Mono(MS));
+            transit.replied(peer, 0, MS, Mono(MS));
         }
-        let told = peers.map(|peer| transit.heard(peer, 1, 2_001 * MS, Mono(2 * MS)));
-        assert_eq!(told, [Some(2_000 * MS), None, None]);
+        let pauses = peers.map(|peer| transit.heard(peer, 1, 2_001 * MS, Mono(2 * MS)));
+        assert_eq!(pauses, [Some(2_000 * MS), None, None]);
     }
 
     /// A machine that is paused twice in a second must notice both pauses, or it would forward old messages.
@@ -229,7 +229,7 @@ mod tests {
     fn a_clock_that_stands_still_again_at_once_is_noticed_again() {
         let mut transit = Transit::default();
         assert_eq!(transit.heard(PEER, 1, 0, Mono(MS)), None);
-        transit.answered(PEER, 0, MS, Mono(MS));
+        transit.replied(PEER, 0, MS, Mono(MS));
         assert_eq!(transit.heard(PEER, 1, 2_001 * MS, Mono(2 * MS)), Some(2_000 * MS));
         assert_eq!(transit.heard(PEER, 1, 4_002 * MS, Mono(3 * MS)), Some(2_000 * MS));
     }
@@ -250,7 +250,7 @@ mod tests {
     fn slow_answers_still_tell_that_this_clock_stood_still_for_longer_than_they_took() {
         let mut transit = Transit::default();
         assert_eq!(transit.heard(PEER, 1, 0, Mono(400 * MS)), None);
-        transit.answered(PEER, 0, 400 * MS, Mono(400 * MS));
+        transit.replied(PEER, 0, 400 * MS, Mono(400 * MS));
         assert_eq!(
             transit.heard(PEER, 1, 801 * MS, Mono(401 * MS)),
             None,
@@ -264,13 +264,13 @@ mod tests {
     fn what_a_peer_that_stood_still_sends_is_late_until_it_must_know() {
         let mut transit = Transit::default();
         deadline(&mut transit, 1, 0, 0, MS);
-        assert!(!transit.answered(PEER, 0, MS, Mono(MS)));
+        assert!(!transit.replied(PEER, 0, MS, Mono(MS)));
         // The peer is paused for three seconds, and then replies to a request sent in the meantime.
         let now = 3_100 * MS;
         assert_eq!(transit.heard(PEER, 1, 100 * MS, Mono(now)), None);
-        assert!(transit.answered(PEER, 100 * MS, 80 * MS, Mono(now)), "it has to be asked again");
+        assert!(transit.replied(PEER, 100 * MS, 80 * MS, Mono(now)), "it has to be asked again");
         assert_eq!(deadline(&mut transit, 1, 101 * MS, 300_000, now + MS), Mono(now + MS), "late");
-        assert!(!transit.answered(PEER, 102 * MS, MS, Mono(now + 2 * MS)));
+        assert!(!transit.replied(PEER, 102 * MS, MS, Mono(now + 2 * MS)));
         assert!(
             deadline(&mut transit, 1, 103 * MS, 300_000, now + 3 * MS) >= Mono(now + 302 * MS),
             "in time"

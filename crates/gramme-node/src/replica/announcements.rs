@@ -5,7 +5,7 @@
 use crate::env::Env;
 use crate::replica::Replica;
 use gramme_core::bucket::Mode;
-use gramme_core::collection::{Edits, Kind, To};
+use gramme_core::collection::{EditOp, Edits, Kind};
 use gramme_core::notifications::{Event, database_of};
 use gramme_core::{Key, Record};
 use gramme_wire::pubsub::Subject;
@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 #[derive(Default)]
-pub(super) struct Lines(RefCell<BTreeMap<Key, Line>>);
+pub(super) struct EventQueues(RefCell<BTreeMap<Key, EventQueue>>);
 
 #[derive(Default)]
-struct Line {
+struct EventQueue {
     /// How many writes have left the queue.
     sent: usize,
     /// The events of the remaining writes, in order; `None` while a write is in flight.
@@ -30,9 +30,9 @@ struct Line {
 /// gone or too few nodes have replied.
 pub(crate) struct Announcement {
     env: Env,
-    lines: Rc<Lines>,
+    queues: Rc<EventQueues>,
     key: Key,
-    place: usize,
+    position: usize,
     events: Vec<Event>,
 }
 
@@ -45,17 +45,17 @@ impl Announcement {
 
 impl Drop for Announcement {
     fn drop(&mut self) {
-        let (mut lines, flags) = (self.lines.0.borrow_mut(), self.env.notifications().flags);
-        let Entry::Occupied(mut entry) = lines.entry(self.key.clone()) else { return };
-        let line = entry.get_mut();
-        line.waiting[self.place - line.sent] = Some(std::mem::take(&mut self.events));
-        while let Some(events) = line.waiting.front_mut().and_then(Option::take) {
-            line.waiting.pop_front();
-            line.sent += 1;
+        let (mut queues, flags) = (self.queues.0.borrow_mut(), self.env.notifications().flags);
+        let Entry::Occupied(mut entry) = queues.entry(self.key.clone()) else { return };
+        let queue = entry.get_mut();
+        queue.waiting[self.position - queue.sent] = Some(std::mem::take(&mut self.events));
+        while let Some(events) = queue.waiting.front_mut().and_then(Option::take) {
+            queue.waiting.pop_front();
+            queue.sent += 1;
             let messages = events.into_iter().flat_map(|event| flags.messages(&self.key, event));
             messages.for_each(|(channel, message)| self.env.publish(Subject::Channel, &channel, &message));
         }
-        if line.waiting.is_empty() {
+        if queue.waiting.is_empty() {
             entry.remove();
         }
     }
@@ -78,10 +78,10 @@ impl Replica {
         match &put.events {
             Some(given) => events.extend(given),
             None => {
-                let [was_there, is_there] = [before, after].map(|record| record.shows_a_value(mode, now_ms));
-                events.extend((is_there && !was_there).then_some(Event::New));
+                let [existed, exists] = [before, after].map(|record| record.has_visible_value(mode, now_ms));
+                events.extend((exists && !existed).then_some(Event::New));
                 events.extend(events_of_operation(put).into_iter().flatten());
-                events.extend((was_there && !is_there).then_some(Event::Del));
+                events.extend((existed && !exists).then_some(Event::Del));
             }
         }
         events.retain(|event| setting.flags.wants(*event));
@@ -93,12 +93,12 @@ impl Replica {
         if events.is_empty() {
             return None;
         }
-        let mut lines = self.lines.0.borrow_mut();
-        let line = lines.entry(key.clone()).or_default();
-        let place = line.sent + line.waiting.len();
-        line.waiting.push_back(None);
-        let (env, lines, key) = (self.env.clone(), self.lines.clone(), key.clone());
-        Some(Box::new(Announcement { env, lines, key, place, events }))
+        let mut queues = self.event_queues.0.borrow_mut();
+        let queue = queues.entry(key.clone()).or_default();
+        let position = queue.sent + queue.waiting.len();
+        queue.waiting.push_back(None);
+        let (env, queues, key) = (self.env.clone(), self.event_queues.clone(), key.clone());
+        Some(Box::new(Announcement { env, queues, key, position, events }))
     }
 }
 
@@ -118,7 +118,7 @@ fn events_of_operation(put: &Put) -> [Option<Event>; 2] {
                 Kind::List => (Event::Rpush, Event::Lrem),
                 Kind::Stream => (Event::Xadd, Event::Xdel),
             };
-            let has = |is_gone: bool| list.iter().any(|edit| (edit.to == To::Gone) == is_gone);
+            let has = |is_gone: bool| list.iter().any(|edit| (edit.to == EditOp::Remove) == is_gone);
             [has(false).then_some(added), has(true).then_some(removed)]
         }
         Op::Delete { .. } | Op::Expire { .. } => [None, None],

@@ -26,45 +26,45 @@ pub(crate) struct EndedIncarnations {
     partition: PartitionId,
     closed: RefCell<Closed>,
     /// Whether a row could not be read, so that a promise of this node may be lost.
-    garbled: bool,
+    is_corrupt: bool,
 }
 
 impl EndedIncarnations {
     /// Loads the rows. If one is corrupt, [`EndedIncarnations::is_corrupt`] returns `true`.
     pub(crate) async fn load(env: &Env, partition: PartitionId) -> Result<EndedIncarnations, EngineError> {
         let mut closed = Closed::new();
-        let mut garbled = false;
-        let mut pages = Pages::of(rows::row(partition.0, KIND_END, &[]), 512, 1 << 20);
+        let mut is_corrupt = false;
+        let mut pages = Pages::new(rows::row(partition.0, KIND_END, &[]), 512, 1 << 20);
         loop {
             let page = match pages.next(|scan| env.engine().scan(scan)).await {
                 Ok(Some(page)) => page,
                 Ok(None) => break,
                 Err(EngineError::Corrupt(_)) => {
-                    garbled = true;
+                    is_corrupt = true;
                     break;
                 }
                 Err(cause) => return Err(cause),
             };
-            garbled |= page.damaged;
+            is_corrupt |= page.damaged;
             for (row, value) in &page.rows {
                 let incarnation = <[u8; 8]>::try_from(&rows::rest(row)[..]).ok();
                 match incarnation.zip(rows::decode_end(value).ok()) {
                     Some((incarnation, end)) => {
                         closed.set(Incarnation(u64::from_be_bytes(incarnation)), end);
                     }
-                    None => garbled = true,
+                    None => is_corrupt = true,
                 }
             }
         }
-        if garbled {
+        if is_corrupt {
             env.probe(Probe::Corrupt);
         }
-        Ok(EndedIncarnations { partition, closed: RefCell::new(closed), garbled })
+        Ok(EndedIncarnations { partition, closed: RefCell::new(closed), is_corrupt })
     }
 
     /// Whether a row could not be read when the node started. If so, a home's copy is refilled.
-    pub(crate) fn garbled(&self) -> bool {
-        self.garbled
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.is_corrupt
     }
 
     /// The ended incarnations, each with the set of its valid writes.
@@ -102,7 +102,7 @@ impl EndedIncarnations {
     }
 
     /// Whether a sibling of a record has a void dot: the sibling's incarnation has ended, and its set lacks the dot.
-    pub(crate) fn bears_void(&self, record: &Record) -> bool {
+    pub(crate) fn has_void_sibling(&self, record: &Record) -> bool {
         let closed = self.closed.borrow();
         !closed.is_empty() && record.siblings().iter().any(|sibling| closed.is_void(sibling.dot))
     }
@@ -174,12 +174,12 @@ impl Replica {
     /// Removes the whole record if it has a void dot: its other siblings and its clock may already reflect the void
     /// write. Only a replica that has lost its promise can have such a record. The caller must hold the row's lock.
     /// Returns what is stored afterwards.
-    pub(crate) async fn rid_of_void(
+    pub(crate) async fn drop_if_void(
         &self,
         row: &Bytes,
         local: Rc<StoredRecord>,
     ) -> Result<Rc<StoredRecord>, EngineError> {
-        if !self.ended.bears_void(local.record()) {
+        if !self.ended.has_void_sibling(local.record()) {
             return Ok(local);
         }
         self.env.probe(Probe::VoidDropped);

@@ -22,12 +22,12 @@ pub(crate) struct HintStore {
     covered: RefCell<BTreeMap<NodeId, u64>>,
     /// The homes to which the store is being offered now.
     pub(super) offering: RefCell<BTreeSet<NodeId>>,
-    needed: Cell<usize>,
+    guards: Cell<usize>,
     /// The bytes that writers have reserved for hints that are not stored yet.
     pub(super) reserved: Cell<u64>,
     doomed: Cell<bool>,
     /// The error with which the removal of the store failed, if it did.
-    stuck: RefCell<Option<EngineError>>,
+    removal_error: RefCell<Option<EngineError>>,
 }
 
 impl HintStore {
@@ -39,16 +39,16 @@ impl HintStore {
             wanted_by: RefCell::default(),
             covered: RefCell::default(),
             offering: RefCell::default(),
-            needed: Cell::new(0),
+            guards: Cell::new(0),
             reserved: Cell::new(0),
             doomed: Cell::new(false),
-            stuck: RefCell::default(),
+            removal_error: RefCell::default(),
         }
     }
 
     /// Counts a hint row that was found on the disk, and notes which homes the hint is for.
-    pub(crate) fn remember(&self, row: &Bytes, value: &Bytes) {
-        let homes = self.replica.remember(row, value);
+    pub(crate) fn load_hint(&self, row: &Bytes, value: &Bytes) {
+        let homes = self.replica.load_hint(row, value);
         self.wanted_by.borrow_mut().extend(homes);
     }
 
@@ -79,19 +79,19 @@ impl HintStore {
     }
 
     /// Whether there is no [`HintGuard`]: no writer is adding a hint, and no home is pulling.
-    pub(crate) fn is_unneeded(&self) -> bool {
-        self.needed.get() == 0
+    pub(crate) fn is_unused(&self) -> bool {
+        self.guards.get() == 0
     }
 
     /// Marks the store as being removed. From now on it takes no more hints.
     pub(crate) fn doom(&self) {
         self.doomed.set(true);
-        *self.stuck.borrow_mut() = None;
+        *self.removal_error.borrow_mut() = None;
     }
 
     /// Notes the error with which the removal of the store failed.
-    pub(crate) fn is_stuck(&self, cause: EngineError) {
-        *self.stuck.borrow_mut() = Some(cause);
+    pub(crate) fn set_removal_error(&self, cause: EngineError) {
+        *self.removal_error.borrow_mut() = Some(cause);
     }
 
     /// Whether the store is being removed, and so takes no more hints.
@@ -100,23 +100,23 @@ impl HintStore {
     }
 
     /// The error with which the removal of the store failed, if it did.
-    pub(crate) fn stuck(&self) -> Option<EngineError> {
-        self.stuck.borrow().clone()
+    pub(crate) fn removal_error(&self) -> Option<EngineError> {
+        self.removal_error.borrow().clone()
     }
 }
 
 /// Keeps a hint store from being removed. Held by a reader, or by a writer while it adds one hint.
-pub(crate) struct Keeping {
+pub(crate) struct HintGuard {
     store: Rc<HintStore>,
     bytes: u64,
 }
 
-impl Keeping {
+impl HintGuard {
     /// Pins the store, and reserves `bytes` bytes in it.
-    pub(crate) fn new(store: Rc<HintStore>, bytes: u64) -> Keeping {
-        store.needed.set(store.needed.get() + 1);
+    pub(crate) fn new(store: Rc<HintStore>, bytes: u64) -> HintGuard {
+        store.guards.set(store.guards.get() + 1);
         store.reserved.set(store.reserved.get() + bytes);
-        Keeping { store, bytes }
+        HintGuard { store, bytes }
     }
 
     pub(crate) fn replica(&self) -> &Rc<Replica> {
@@ -129,9 +129,9 @@ impl Keeping {
     }
 }
 
-impl Drop for Keeping {
+impl Drop for HintGuard {
     fn drop(&mut self) {
-        self.store.needed.set(self.store.needed.get() - 1);
+        self.store.guards.set(self.store.guards.get() - 1);
         self.store.reserved.set(self.store.reserved.get() - self.bytes);
     }
 }
@@ -149,7 +149,7 @@ pub(crate) struct HintUsage {
 impl Replica {
     /// Counts a hint that was found on the disk, and adds its writes to the seen clock. Returns the homes that the hint
     /// is for, or none if the hint cannot be read.
-    pub(crate) fn remember(&self, row: &Bytes, value: &Bytes) -> Vec<NodeId> {
+    pub(crate) fn load_hint(&self, row: &Bytes, value: &Bytes) -> Vec<NodeId> {
         let hint = rows::decode_hint(value);
         let elements = hint.as_ref().map_or(0, |(_, record, _)| element_bytes(record));
         let HintUsage { rows, bytes, changes } = self.usage.get();
@@ -160,7 +160,7 @@ impl Replica {
         });
         match hint {
             Ok((homes, record, _)) => {
-                self.follow(&record);
+                self.observe_stamps(&record);
                 self.note_seen(record.siblings().iter().map(|sibling| sibling.dot));
                 homes
             }

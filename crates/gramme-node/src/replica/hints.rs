@@ -10,12 +10,12 @@
 //! A full store refuses new hints, so that the coordinator tries the next fallback. It never evicts a hint.
 
 use crate::probe::Probe;
-use crate::replica::{HintStore, Keeping, Replica, Shared};
+use crate::replica::{HintGuard, HintStore, Replica, Shared};
 use crate::request::HintsStatus;
 use crate::signal::Signal;
 use crate::store::rows::{self, KIND_HINT, KIND_HINTS_SINCE};
 use crate::store::{Pages, disk};
-use gramme_core::limits::{HINT_RUNS_MAX, HINT_STORE_BYTES_MAX, HINTS_ALARM_PERCENT};
+use gramme_core::limits::{HINT_RANGES_MAX, HINT_STORE_BYTES_MAX, HINTS_ALARM_PERCENT};
 use gramme_core::{NodeId, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::Reason;
@@ -60,35 +60,35 @@ impl HintStores {
     /// incarnation.
     pub(crate) async fn load(&self, partition: PartitionId) -> Result<(), EngineError> {
         let since = self.shared.env.engine().get(&rows::row(partition.0, KIND_HINTS_SINCE, &[])).await?;
-        let mut found: Option<Rc<HintStore>> = None;
-        let mut pages = Pages::of(rows::row(partition.0, KIND_HINT, &[]), 1024, 4 << 20);
+        let mut opened: Option<Rc<HintStore>> = None;
+        let mut pages = Pages::new(rows::row(partition.0, KIND_HINT, &[]), 1024, 4 << 20);
         while let Some(page) = pages.next(|scan| self.shared.env.engine().scan(scan)).await? {
             for (row, value) in &page.rows {
-                let store = match &found {
+                let store = match &opened {
                     Some(store) => store,
-                    None => found.insert(self.create(partition, since.as_deref())?),
+                    None => opened.insert(self.create(partition, since.as_deref())?),
                 };
-                store.remember(row, value);
+                store.load_hint(row, value);
             }
         }
-        self.look();
+        self.update_alarm();
         Ok(())
     }
 
     /// Reserves about `bytes` bytes for a hint in a partition's hint store. Creates the store if there is none. Waits
     /// while an earlier store of the partition is being removed.
-    pub(crate) async fn keep(&self, partition: PartitionId, bytes: usize) -> Result<Keeping, Reason> {
+    pub(crate) async fn reserve(&self, partition: PartitionId, bytes: usize) -> Result<HintGuard, Reason> {
         let store = self.changed.wait_for(|| self.open(partition).transpose()).await?;
-        self.check_room(&store, bytes as u64)?;
-        let keeping = Keeping::new(store, bytes as u64);
-        self.look();
-        Ok(keeping)
+        self.check_capacity(&store, bytes as u64)?;
+        let guard = HintGuard::new(store, bytes as u64);
+        self.update_alarm();
+        Ok(guard)
     }
 
     /// Keeps a partition's hint store from being removed while a reader needs it. `None` if there is no store, or if it
     /// is being removed already.
-    pub(crate) fn read(&self, partition: PartitionId) -> Option<Keeping> {
-        self.get(partition).filter(|store| !store.is_doomed()).map(|store| Keeping::new(store, 0))
+    pub(crate) fn read(&self, partition: PartitionId) -> Option<HintGuard> {
+        self.get(partition).filter(|store| !store.is_doomed()).map(|store| HintGuard::new(store, 0))
     }
 
     /// Every store, in order of partition.
@@ -129,14 +129,14 @@ impl HintStores {
     }
 
     /// Notes that the rows of a store were removed, or that the removal failed with this error.
-    pub(crate) fn gone(&self, partition: PartitionId, store: &HintStore, failed: Option<EngineError>) {
-        match failed {
+    pub(crate) fn end_removal(&self, partition: PartitionId, store: &HintStore, error: Option<EngineError>) {
+        match error {
             None => {
                 self.stores.borrow_mut().remove(&partition);
             }
-            Some(cause) => store.is_stuck(cause),
+            Some(cause) => store.set_removal_error(cause),
         }
-        self.look();
+        self.update_alarm();
         self.changed.notify();
     }
 
@@ -146,14 +146,14 @@ impl HintStores {
     }
 
     /// Raises the alarm if the stores are nearly full, and clears it once they are well below the threshold.
-    pub(crate) fn look(&self) {
-        self.look_at(100 * self.bytes() / self.bytes_max.max(1));
+    pub(crate) fn update_alarm(&self) {
+        self.update_alarm_with(100 * self.bytes() / self.bytes_max.max(1));
     }
 
-    fn look_at(&self, percent: u64) {
-        let stands = self.alarm.get();
+    fn update_alarm_with(&self, percent: u64) {
+        let current = self.alarm.get();
         let level = if percent >= 100 { 100 } else { HINTS_ALARM_PERCENT };
-        if percent >= HINTS_ALARM_PERCENT && level > stands {
+        if percent >= HINTS_ALARM_PERCENT && level > current {
             self.alarm.set(level);
             self.shared.env.probe(Probe::HintsAlarm(percent));
         } else if percent < HINTS_ALARM_PERCENT - ALARM_OFF_PERCENT {
@@ -180,7 +180,7 @@ impl HintStores {
     /// store is being removed.
     fn open(&self, partition: PartitionId) -> Result<Option<Rc<HintStore>>, Reason> {
         if let Some(store) = self.get(partition) {
-            return match store.stuck() {
+            return match store.removal_error() {
                 Some(cause) => Err(disk(cause)),
                 None => Ok((!store.is_doomed()).then_some(store)),
             };
@@ -196,7 +196,7 @@ impl HintStores {
             None => {
                 let now_ms = self.shared.env.time_ms();
                 let row = rows::row(partition.0, KIND_HINTS_SINCE, &[]);
-                self.shared.store.append_plain([(row, rows::encode_since(now_ms))])?;
+                self.shared.store.append_raw([(row, rows::encode_since(now_ms))])?;
                 now_ms
             }
         };
@@ -209,15 +209,15 @@ impl HintStores {
         self.stores.borrow().values().map(|store| store.usage().bytes + store.reserved.get()).sum()
     }
 
-    fn check_room(&self, store: &HintStore, bytes: u64) -> Result<(), Reason> {
+    fn check_capacity(&self, store: &HintStore, bytes: u64) -> Result<(), Reason> {
         let fits = self.bytes() + bytes <= self.bytes_max
             && store.usage().bytes + store.reserved.get() + bytes <= HINT_STORE_BYTES_MAX
-            && store.replica().seen_runs() < HINT_RUNS_MAX;
+            && store.replica().seen_runs() < HINT_RANGES_MAX;
         if fits {
             return Ok(());
         }
         self.shared.env.probe(Probe::HintsFull);
-        self.look_at(100);
+        self.update_alarm_with(100);
         Err(Reason::HintsFull)
     }
 }

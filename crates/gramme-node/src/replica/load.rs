@@ -19,37 +19,37 @@ impl Replica {
     /// Loads a home's state, and adds the row of a new incarnation to the current batch.
     pub(crate) async fn open(shared: &Shared, partition: PartitionId) -> Result<Replica, EngineError> {
         let env = &shared.env;
-        let (seen, last_stamp, garbled) = load_seen(env, partition).await?;
+        let (seen, last_stamp, corrupt) = load_seen(env, partition).await?;
         let row = load_row(env, partition).await?;
         let members = load_members(env, partition).await?;
         let frontier = load_frontier(env, partition).await?;
         let lost_frontier = frontier.is_none();
-        let loss = loss::unnoted(env, partition.0).await?;
+        let loss = loss::unhandled(env, partition.0).await?;
         // The clock continues after the last stored stamp, but ignores a stamp that is too far ahead.
         if !shared.hlc.borrow_mut().observe(last_stamp, env.time_ms()) {
             env.probe(Probe::StampAhead);
         }
-        let has_lost = !garbled.is_empty()
+        let has_lost = !corrupt.is_empty()
             || lost_frontier
             || loss.is_some()
-            || shared.ended[&partition].garbled()
-            || matches!(row, Loaded::Garbled)
-            || matches!(row, Loaded::Nothing) && !seen.is_empty();
+            || shared.ended[&partition].is_corrupt()
+            || matches!(row, Loaded::Corrupt)
+            || matches!(row, Loaded::Missing) && !seen.is_empty();
         let replica = Replica::blank(shared, partition, Role::Home);
         // A home without rows has nothing to queue for reclaiming.
-        replica.due.set_whole(matches!(row, Loaded::Nothing) && seen.is_empty());
+        replica.due.set_complete(matches!(row, Loaded::Missing) && seen.is_empty());
         if let Loaded::Row(incarnation, copy) = row {
             *replica.copy.borrow_mut() = copy;
-            replica.due.set_whole(load_bookmark(env, partition).await? == Some(incarnation));
+            replica.due.set_complete(load_bookmark(env, partition).await? == Some(incarnation));
         }
         *replica.seen.borrow_mut() = seen;
         *replica.members.borrow_mut() = members;
         replica.reclaim.set(frontier.unwrap_or_default());
         if has_lost {
-            replica.store.change_plain(garbled.into_iter().map(|row| (row, None)))?;
+            replica.store.change_raw(corrupt.into_iter().map(|row| (row, None)))?;
             replica.begin_refill(0)?;
             // Not before the refill: a crash may leave only the first of two batches.
-            replica.store.append_plain(loss)?;
+            replica.store.append_raw(loss)?;
         } else {
             replica.renew()?;
         }
@@ -61,8 +61,8 @@ impl Replica {
 async fn load_seen(env: &Env, partition: PartitionId) -> Result<(Seen, Stamp, Vec<Bytes>), EngineError> {
     let mut seen = Seen::new();
     let mut last_stamp = Stamp::default();
-    let mut garbled = Vec::new();
-    let mut pages = Pages::of(rows::row(partition.0, KIND_SEEN, &[]), 512, 1 << 20);
+    let mut corrupt = Vec::new();
+    let mut pages = Pages::new(rows::row(partition.0, KIND_SEEN, &[]), 512, 1 << 20);
     loop {
         let page = match pages.next(|scan| env.engine().scan(scan)).await {
             Ok(Some(page)) if !page.damaged => page,
@@ -70,7 +70,7 @@ async fn load_seen(env: &Env, partition: PartitionId) -> Result<(Seen, Stamp, Ve
             Ok(Some(_)) | Err(EngineError::Corrupt(_)) => {
                 // Even the keys of the corrupt rows are unreadable. The default incarnation's row is a placeholder for them, so that the
                 // list is not empty.
-                garbled.push(rows::seen_row(partition, KIND_SEEN, Incarnation::default()));
+                corrupt.push(rows::seen_row(partition, KIND_SEEN, Incarnation::default()));
                 break;
             }
             Err(cause) => return Err(cause),
@@ -82,38 +82,38 @@ async fn load_seen(env: &Env, partition: PartitionId) -> Result<(Seen, Stamp, Ve
                     seen.set_row(Incarnation(u64::from_be_bytes(incarnation)), runs);
                     last_stamp = last_stamp.max(stamp);
                 }
-                None => garbled.push(row.clone()),
+                None => corrupt.push(row.clone()),
             }
         }
     }
-    garbled.iter().for_each(|_| env.probe(Probe::Corrupt));
-    Ok((seen, last_stamp, garbled))
+    corrupt.iter().for_each(|_| env.probe(Probe::Corrupt));
+    Ok((seen, last_stamp, corrupt))
 }
 
 /// The result of reading a replica's metadata row, which holds its incarnation and data state.
 enum Loaded {
-    Nothing,
+    Missing,
     Row(Incarnation, HomeCopy),
-    Garbled,
+    Corrupt,
 }
 
 async fn load_row(env: &Env, partition: PartitionId) -> Result<Loaded, EngineError> {
-    let found = match env.engine().get(&rows::row(partition.0, KIND_REPLICA, &[])).await {
-        Ok(None) => return Ok(Loaded::Nothing),
+    let decoded = match env.engine().get(&rows::row(partition.0, KIND_REPLICA, &[])).await {
+        Ok(None) => return Ok(Loaded::Missing),
         Ok(Some(bytes)) => rows::decode_replica(&bytes).ok(),
         Err(EngineError::Corrupt(_)) => None,
         Err(cause) => return Err(cause),
     };
-    if found.is_none() {
+    if decoded.is_none() {
         env.probe(Probe::Corrupt);
     }
-    Ok(found.map_or(Loaded::Garbled, |(incarnation, copy)| Loaded::Row(incarnation, copy)))
+    Ok(decoded.map_or(Loaded::Corrupt, |(incarnation, copy)| Loaded::Row(incarnation, copy)))
 }
 
 /// Reads the last incarnation under which the reclaim queue was complete, if that is known.
 async fn load_bookmark(env: &Env, partition: PartitionId) -> Result<Option<Incarnation>, EngineError> {
     match env.engine().get(&rows::row(partition.0, KIND_DUE, &[])).await {
-        Ok(found) => Ok(found.and_then(|bytes| rows::decode_bookmark(&bytes).ok())),
+        Ok(value) => Ok(value.and_then(|bytes| rows::decode_bookmark(&bytes).ok())),
         Err(EngineError::Corrupt(_)) => Ok(None),
         Err(cause) => Err(cause),
     }

@@ -39,12 +39,12 @@ impl Members {
     }
 
     /// The generation and the bases that another home has reported, if it has reported any.
-    pub(crate) fn of(&self, member: NodeId) -> Option<&Remembered> {
+    pub(crate) fn get(&self, member: NodeId) -> Option<&Remembered> {
         self.known.get(&member)
     }
 
     /// Whether another home now reports a different generation than the remembered one, or has seen less than it once reported.
-    pub(crate) fn is_more_than(&self, member: NodeId, generation: Generation, bases: &Frontier) -> bool {
+    pub(crate) fn contradicts(&self, member: NodeId, generation: Generation, bases: &Frontier) -> bool {
         self.known.get(&member).is_some_and(|known| {
             known.generation != generation.number || generation.complete && !bases.reaches(&known.bases)
         })
@@ -76,22 +76,22 @@ mod tests {
         let mut members = Members::default();
         members.note(PEER, generation(5), base(9));
         members.note(PEER, generation(5), base(4));
-        assert_eq!(members.of(PEER), Some(&Remembered { generation: 5, bases: base(9) }));
+        assert_eq!(members.get(PEER), Some(&Remembered { generation: 5, bases: base(9) }));
         members.note(PEER, generation(4), base(100));
         assert_eq!(
-            members.of(PEER),
+            members.get(PEER),
             Some(&Remembered { generation: 5, bases: base(9) }),
             "an older copy spoke"
         );
         members.note(PEER, generation(6), base(1));
-        assert_eq!(members.of(PEER), Some(&Remembered { generation: 6, bases: base(1) }));
+        assert_eq!(members.get(PEER), Some(&Remembered { generation: 6, bases: base(1) }));
     }
 
     #[test]
     fn who_proves_nothing_reports_nothing() {
         let mut members = Members::default();
         members.note(PEER, Generation { number: 5, complete: false }, base(9));
-        assert_eq!(members.of(PEER), Some(&Remembered { generation: 5, bases: Frontier::none() }));
+        assert_eq!(members.get(PEER), Some(&Remembered { generation: 5, bases: Frontier::none() }));
     }
 
     #[test]
@@ -101,7 +101,7 @@ mod tests {
         members.note(PEER, generation(5), base(9));
         let row = members.take_unsaved().expect("something is new");
         assert_eq!(members.take_unsaved(), None);
-        assert_eq!(Members::read(Some(&row)).of(PEER), members.of(PEER));
-        assert!(Members::read(Some(&row.slice(1..))).of(PEER).is_none(), "garbled");
+        assert_eq!(Members::read(Some(&row)).get(PEER), members.get(PEER));
+        assert!(Members::read(Some(&row.slice(1..))).get(PEER).is_none(), "garbled");
     }
 }

@@ -6,12 +6,12 @@
 use crate::env::Env;
 use crate::memory::Pressure;
 use crate::probe::Probe;
-use crate::replica::{Replica, Role, check_clock, united};
+use crate::replica::{Replica, Role, check_clock, union_of_homes};
 use crate::store::large::changed_elements;
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
-use gramme_core::reclaim::{Arrival, admit_while_filling, is_amnesia};
+use gramme_core::reclaim::{Admission, admit_while_filling, has_lost_data};
 use gramme_core::{Frontier, Key, NodeId, Record};
 use gramme_storage::EngineError;
 use gramme_wire::Reason;
@@ -31,31 +31,32 @@ impl Replica {
         &self,
         key: &Key,
         incoming: StoredRecord,
-        stamp: &Frontier,
+        sender_frontier: &Frontier,
         hint_for: &[NodeId],
-        may: impl FnOnce() -> Result<(), Reason>,
+        precheck: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Merged, Reason> {
-        self.check_room()?;
+        self.check_capacity()?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
-        let local = self.rid_of_void(&row, local).await.map_err(disk)?;
-        let Some(real) = self.ended.admit(incoming.record()) else {
+        let local = self.drop_if_void(&row, local).await.map_err(disk)?;
+        let Some(valid) = self.ended.admit(incoming.record()) else {
             self.env.probe(Probe::VoidRefused);
             return Err(Reason::Void);
         };
-        may()?;
-        self.trip_if_amnesiac(local.record(), incoming.record())?;
-        self.follow(incoming.record());
+        precheck()?;
+        self.check_tripwire(local.record(), incoming.record())?;
+        self.observe_stamps(incoming.record());
         let filling = self.reclaim.filling();
         let (frontier, past_ms) = (self.frontier(), self.past_ms());
-        let admitted = match admit_while_filling(local.record(), real, &frontier, &filling, stamp, past_ms) {
-            Arrival::Join(admitted) => admitted,
-            Arrival::Stale => {
-                self.env.probe(Probe::StaleIgnored);
-                return Ok(Merged { batch: self.store.batch_of(&row) });
-            }
-        };
+        let admitted =
+            match admit_while_filling(local.record(), valid, &frontier, &filling, sender_frontier, past_ms) {
+                Admission::Join(admitted) => admitted,
+                Admission::Stale => {
+                    self.env.probe(Probe::StaleIgnored);
+                    return Ok(Merged { batch: self.store.batch_of(&row) });
+                }
+            };
         let mut joined = local.record().join(&admitted);
         if joined.heal(&admitted) {
             self.env.probe(Probe::Healed);
@@ -72,7 +73,7 @@ impl Replica {
         // Another node can take a hint instead, so the last of the memory is reserved for this node's own partitions.
         let refused_from = if self.role == Role::Home { Pressure::Critical } else { Pressure::Full };
         self.store.check_merge(local.record(), &joined, refused_from).map_err(disk)?;
-        let homes = united(&local.hint_for, hint_for);
+        let homes = union_of_homes(&local.hint_for, hint_for);
         self.counter.set(collapsed.map_or(self.counter.get(), |dot| dot.n));
         let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(collapsed);
         let fresh = self.note_seen(dots());
@@ -83,7 +84,7 @@ impl Replica {
         if joined.siblings().len() > local.record().siblings().len().max(incoming.record().siblings().len()) {
             self.env.probe(Probe::SiblingsJoined);
         }
-        let joined = self.leaner(joined, local.record());
+        let joined = self.prune_clock(joined, local.record());
         let is_as_sent = joined == *incoming.record() && joined.large_collections().next().is_none();
         let mut stored = if is_as_sent { incoming } else { StoredRecord::new(&joined) };
         stored.hint_for = homes;
@@ -95,8 +96,8 @@ impl Replica {
     /// readable. The replica takes a new incarnation: the lost record may have had dots of the old one, and no later write may claim to
     /// have seen them.
     pub(crate) async fn mend(&self, key: &Key, record: &Record) -> Result<(), Reason> {
-        self.check_room()?;
-        if self.ended.bears_void(record) {
+        self.check_capacity()?;
+        if self.ended.has_void_sibling(record) {
             return Err(Reason::Void);
         }
         let row = self.row(key);
@@ -110,10 +111,10 @@ impl Replica {
             }
         }
         let mut elements: BTreeMap<_, _> =
-            self.store.without_elements(&row).await.map_err(disk)?.into_iter().collect();
+            self.store.element_removals(&row).await.map_err(disk)?.into_iter().collect();
         elements.extend(changed_elements(&row, &StoredRecord::default(), record));
         self.renew().map_err(disk)?;
-        self.follow(record);
+        self.observe_stamps(record);
         let fresh = self.note_seen(record.siblings().iter().map(|sibling| sibling.dot));
         let seen = fresh.into_iter().map(|incarnation| self.seen_row(incarnation));
         // The lost record's hash is unknown, so a scan must rebuild the tree.
@@ -128,8 +129,8 @@ impl Replica {
 
     /// The tripwire: checks whether a peer's record has dots of this replica's current incarnation that the replica does not know. If so,
     /// it has lost data (`docs/protocol.md#refill`): a home starts a refill, and a fallback takes a new incarnation.
-    fn trip_if_amnesiac(&self, local: &Record, incoming: &Record) -> Result<(), Reason> {
-        let forgot = is_amnesia(local, incoming, self.incarnation.get(), &self.frontier());
+    fn check_tripwire(&self, local: &Record, incoming: &Record) -> Result<(), Reason> {
+        let forgot = has_lost_data(local, incoming, self.incarnation.get(), &self.frontier());
         if forgot {
             self.env.probe(Probe::Tripwire);
             match self.role {
@@ -145,11 +146,11 @@ impl Replica {
 /// fails its checksum.
 pub(crate) fn receive(env: &Env, encoded: &Bytes) -> Result<StoredRecord, Reason> {
     let own = Bytes::copy_from_slice(encoded);
-    let refused = |what: String| {
+    let refused = |detail: String| {
         env.probe(Probe::Corrupt);
-        Reason::Invalid(format!("a peer sent a record that cannot be stored: {what}"))
+        Reason::Invalid(format!("a peer sent a record that cannot be stored: {detail}"))
     };
-    let record = decode_record(&own).map_err(|bad| refused(bad.to_string()))?;
+    let record = decode_record(&own).map_err(|error| refused(error.to_string()))?;
     match record.siblings().iter().find(|sibling| !sibling.verifies()) {
         Some(sibling) => Err(refused(format!("the value of {} fails its checksum", sibling.dot))),
         None => Ok(StoredRecord::decoded(record, own, Vec::new())),

@@ -7,7 +7,7 @@ mod apply;
 
 use crate::probe::Probe;
 use crate::replica::announcements::Announcement;
-use crate::replica::{Replica, Role, Sent, check_clock, united};
+use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
 use crate::store::{BatchId, StoredRecord, disk};
 use apply::PendingWrite;
 use bytes::Bytes;
@@ -65,23 +65,26 @@ impl Replica {
     pub(crate) async fn put(
         &self,
         put: &Put,
-        found: Option<Context>,
+        read_context: Option<Context>,
         settings: &BucketSettings,
         hint_for: &[NodeId],
         decided: Option<Decided>,
-        may: impl FnOnce() -> Result<(), Reason>,
+        precheck: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Minted, Reason> {
-        self.check_room()?;
+        self.check_capacity()?;
         let row = self.row(&put.key);
         let _lock = self.store.lock(&row).await;
         let stored = match self.store.latest(&row).await {
-            Ok(local) => self.rid_of_void(&row, local).await,
+            Ok(local) => self.drop_if_void(&row, local).await,
             Err(cause) => Err(cause),
         };
-        may()?;
+        precheck()?;
         let is_lost = matches!(stored, Err(EngineError::Corrupt(_))) && self.alone.get();
-        let local =
-            if is_lost { self.give_up(&row).await? } else { stored.map_err(|cause| self.refusal(cause))? };
+        let local = if is_lost {
+            self.discard_damaged(&row).await?
+        } else {
+            stored.map_err(|cause| self.refusal(cause))?
+        };
         let now_ms = decided.map_or_else(|| self.env.time_ms(), |decided| decided.now_ms);
         let adopted = match decided {
             None => self.adopt(put, &row, &local, now_ms),
@@ -95,7 +98,7 @@ impl Replica {
             self.env.probe(Probe::RetryAdopted);
             return Ok(minted);
         }
-        if has_changed(put, local.record(), found.as_ref(), settings.mode, now_ms) {
+        if has_changed(put, local.record(), read_context.as_ref(), settings.mode, now_ms) {
             return Err(Reason::Unexpected);
         }
         if matches!(put.op, Op::Add { .. }) && !hint_for.is_empty() {
@@ -115,7 +118,7 @@ impl Replica {
             runs_kept: self.runs_kept(local.record()),
             now_ms,
             sibling: self.sibling(put, settings, stamp),
-            saw: replaced_by(put, found, local.record(), settings.mode),
+            saw: replaced_by(put, read_context, local.record(), settings.mode),
         };
         let (sibling, saw) = write.apply()?;
         let dot = sibling.dot;
@@ -123,12 +126,12 @@ impl Replica {
         // them as if the client had read them.
         let mut record = match put.context.is_some() || put.op.is_delete() {
             true => local.record().put(&saw, sibling),
-            false => local.record().put_over_found(&saw, sibling),
+            false => local.record().put_without_read(&saw, sibling),
         };
         record.collapse_retries();
         check_siblings(local.record(), &record, settings)?;
-        let hint_for = united(&local.hint_for, hint_for);
-        let number = if matches!(put.op, Op::Add { .. }) { number_at(&record, dot) } else { None };
+        let hint_for = union_of_homes(&local.hint_for, hint_for);
+        let number = if matches!(put.op, Op::Add { .. }) { counter_at(&record, dot) } else { None };
         let events = self.events_of(put, [local.record(), &record], settings.mode, now_ms);
         let minted = self.mint(row, &local, record, hint_for, dot, saw)?;
         Ok(Minted { number, announcement: self.announce(&put.key, events), ..minted })
@@ -142,13 +145,13 @@ impl Replica {
         mode: Mode,
         now_ms: u64,
         request: RequestId,
-        may: impl FnOnce() -> Result<(), Reason>,
+        precheck: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Option<Minted>, Reason> {
-        self.check_room()?;
+        self.check_capacity()?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
-        may()?;
+        precheck()?;
         let Some((saw, stamp)) = local.record().expired(now_ms) else { return Ok(None) };
         let dot = self.next_dot();
         let mut tombstone = Sibling {
@@ -165,7 +168,7 @@ impl Replica {
         if counter::has_runs(local.record()) {
             counter::bury(local.record(), &mut tombstone);
         }
-        if collection::has_seen(local.record()) {
+        if collection::has_history(local.record()) {
             collection::bury(local.record(), &mut tombstone);
         }
         if hyperloglog::siblings::has_additions(local.record()) {
@@ -188,7 +191,7 @@ impl Replica {
         dot: Dot,
         saw: Context,
     ) -> Result<Minted, Reason> {
-        let record = self.leaner(record, local.record());
+        let record = self.prune_clock(record, local.record());
         check_clock(&record)?;
         self.store.check_change(local.record(), &record).map_err(disk)?;
         if record.siblings().len() > SIBLINGS_SOFT_MAX {
@@ -201,7 +204,7 @@ impl Replica {
         stored.hint_for = hint_for;
         let stored = Rc::new(stored);
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
-        let (sent, context) = (Sent::of(&stored, local), self.context_after(&saw, &record, dot));
+        let (sent, context) = (Sent::new(&stored, local), self.context_after(&saw, &record, dot));
         let (element_bytes, siblings) = (stored.element_bytes(), record.siblings().len());
         Ok(Minted { dot, batch, sent, element_bytes, context, siblings, number: None, announcement: None })
     }
@@ -224,8 +227,8 @@ impl Replica {
 
     fn adopt(&self, put: &Put, row: &Bytes, local: &StoredRecord, now_ms: u64) -> Option<Minted> {
         let name = matches!(put.op, Op::Add { named: true, .. }).then_some(put.request);
-        let number = name.and_then(|name| counter::counted(local.record(), name, now_ms));
-        let dot = if number.is_some() { Dot::default() } else { put.made_in(local.record())? };
+        let number = name.and_then(|name| counter::already_applied(local.record(), name, now_ms));
+        let dot = if number.is_some() { Dot::default() } else { put.find_in(local.record())? };
         Some(Minted { number, ..self.as_stored(put, row, local, dot) })
     }
 
@@ -234,7 +237,7 @@ impl Replica {
         let saw = put.context.clone().unwrap_or_default();
         let record = local.record();
         let (context, siblings) = (self.context_after(&saw, record, dot), record.siblings().len());
-        let (sent, batch) = (Sent::as_it_is(local.encoded.clone()), self.store.batch_of(row));
+        let (sent, batch) = (Sent::without_delta(local.encoded.clone()), self.store.batch_of(row));
         Minted {
             dot,
             batch,
@@ -251,7 +254,7 @@ impl Replica {
     /// or the one that the coordinator chose because the client sent none.
     fn context_after(&self, saw: &Context, record: &Record, dot: Dot) -> Context {
         match record.sibling(dot) {
-            Some(written) => saw.after_put_of(written, self.node),
+            Some(written) => saw.after_put(written, self.node),
             // The write was overwritten before this retry, so there is no sibling that the context would have to cover.
             None => saw.clone(),
         }
@@ -286,11 +289,11 @@ fn needs_latest(op: &Op, local: &Record, now_ms: u64) -> bool {
 }
 
 /// Whether another client has written since the coordinator checked the put's condition against `read_context`.
-fn has_changed(put: &Put, local: &Record, found: Option<&Context>, mode: Mode, now_ms: u64) -> bool {
-    let is_new = |sibling: &Sibling| found.is_some_and(|found| !found.clock.covers(sibling.dot));
+fn has_changed(put: &Put, local: &Record, context: Option<&Context>, mode: Mode, now_ms: u64) -> bool {
+    let is_new = |sibling: &Sibling| context.is_some_and(|context| !context.clock.covers(sibling.dot));
     match put.expect {
         None => false,
-        Some(Expect::Elements(_)) => !put.finds_as_expected(local, mode, now_ms),
+        Some(Expect::Elements(_)) => !put.condition_holds(local, mode, now_ms),
         // The read has left out a tombstone that another home has reclaimed already.
         Some(Expect::Absent) => local.values(now_ms).any(is_new),
         Some(_) => local.siblings().iter().any(is_new),
@@ -298,28 +301,28 @@ fn has_changed(put: &Put, local: &Record, found: Option<&Context>, mode: Mode, n
 }
 
 /// Returns the context that a put replaces at a minimum: what its client or its coordinator has read.
-fn replaced_by(put: &Put, found: Option<Context>, local: &Record, mode: Mode) -> Context {
+fn replaced_by(put: &Put, read_context: Option<Context>, local: &Record, mode: Mode) -> Context {
     // In an `lww` bucket a put that expects no value also replaces a tombstone that the read has left out.
-    let found = found.filter(|_| (put.expect, mode) != (Some(Expect::Absent), Mode::Lww));
+    let read_context = read_context.filter(|_| (put.expect, mode) != (Some(Expect::Absent), Mode::Lww));
     // A collection edit replaces only the state that it builds on, because its client may have seen elements that are not here.
     let given = put.context.clone().filter(|_| !put.op.is_for_collection());
-    given.or(found).unwrap_or_else(|| blindly(local, mode))
+    given.or(read_context).unwrap_or_else(|| blind_context(local, mode))
 }
 
 /// Returns the counter value that the write with this dot has stored.
-fn number_at(record: &Record, dot: Dot) -> Option<i64> {
+fn counter_at(record: &Record, dot: Dot) -> Option<i64> {
     match &record.sibling(dot)?.content {
-        Content::Value(text) => counter::whole(text),
+        Content::Value(text) => counter::parse_integer(text),
         Content::Tombstone | Content::Elements(_) => None,
     }
 }
 
 /// Returns the context for a put that came without one. In a `siblings` bucket the context is empty, so the put
 /// replaces nothing. In an `lww` bucket it covers the whole stored record.
-fn blindly(local: &Record, mode: Mode) -> Context {
+fn blind_context(local: &Record, mode: Mode) -> Context {
     match mode {
         Mode::Siblings => Context::blind(),
-        Mode::Lww => Context::of(local, None),
+        Mode::Lww => Context::from_record(local, None),
     }
 }
 

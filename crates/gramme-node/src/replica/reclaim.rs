@@ -6,14 +6,14 @@
 
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::replica::due::Due;
+use crate::replica::due::ReclaimQueue;
 use crate::replica::{Replica, Role};
 use crate::store::rows::{self, KIND_FRONTIER};
 use bytes::Bytes;
-use gramme_core::codec::{Glance, decode_record};
+use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::counter::RUNS_KEPT;
-use gramme_core::limits::{CLOCK_RUNS_KEPT, PULL_LEASE_MS};
-use gramme_core::reclaim::{Settling, is_dead, lean, reclaimable};
+use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS};
+use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
 use gramme_storage::EngineError;
 use std::cell::{Cell, RefCell};
@@ -95,7 +95,7 @@ impl Replica {
             return Ok(());
         }
         let row = rows::row(self.partition.0, KIND_FRONTIER, &[]);
-        self.store.append_plain([(row, rows::encode_frontier(&joined))])?;
+        self.store.append_raw([(row, rows::encode_frontier(&joined))])?;
         *self.reclaim.frontier.borrow_mut() = joined;
         Ok(())
     }
@@ -112,7 +112,7 @@ impl Replica {
     }
 
     /// This home's reclaim queue.
-    pub(crate) fn due(&self) -> &Due {
+    pub(crate) fn due(&self) -> &ReclaimQueue {
         &self.due
     }
 
@@ -123,12 +123,12 @@ impl Replica {
     }
 
     /// Prunes the clock of a changed record, if it has grown long and the frontier allows it. `before` is the record before the change.
-    pub(super) fn leaner(&self, after: Record, before: &Record) -> Record {
+    pub(super) fn prune_clock(&self, after: Record, before: &Record) -> Record {
         let runs = after.clock.intervals().len();
-        if runs <= CLOCK_RUNS_KEPT || self.may_not_forget() {
+        if runs <= CLOCK_INTERVALS_KEPT || self.must_keep_all() {
             return after;
         }
-        let after = lean(after, before, &self.reclaim.frontier.borrow(), CLOCK_RUNS_KEPT);
+        let after = strip_clock(after, before, &self.reclaim.frontier.borrow(), CLOCK_INTERVALS_KEPT);
         if after.clock.intervals().len() < runs {
             self.env.probe(Probe::Stripped);
         }
@@ -138,50 +138,50 @@ impl Replica {
     /// Returns how many runs a counter may keep, or `None` if other homes may not have seen all of its record.
     pub(super) fn runs_kept(&self, record: &Record) -> Option<usize> {
         let frontier = self.reclaim.frontier.borrow();
-        let is_settled = matches!(record.siblings(), [one] if frontier.covers(one.dot));
-        (is_settled && !self.may_not_forget()).then_some(RUNS_KEPT)
+        let is_settled = matches!(record.siblings(), [sibling] if frontier.covers(sibling.dot));
+        (is_settled && !self.must_keep_all()).then_some(RUNS_KEPT)
     }
 
     /// Whether this home must keep everything for now: a pull session reads from it, or its copy is incomplete.
-    fn may_not_forget(&self) -> bool {
+    fn must_keep_all(&self) -> bool {
         self.role != Role::Home || self.is_incomplete() || self.is_serving_session(self.env.now())
     }
 
     /// Checks the record of a reclaim queue entry, and removes it if it is dead and all homes have seen it.
-    pub(crate) async fn look_at(&self, entry: &Bytes, key: Key) -> Result<Look, EngineError> {
+    pub(crate) async fn check_entry(&self, entry: &Bytes, key: Key) -> Result<EntryOutcome, EngineError> {
         let row = self.row(&key);
         let _lock = self.store.lock(&row).await;
         let local = match self.store.latest(&row).await {
             // The row may become readable again without being mended, so its entry stays.
             Err(EngineError::Corrupt(_)) => {
-                self.due.left(entry, false, [].into_iter());
-                return Ok(Look::Left);
+                self.due.defer(entry, false, [].into_iter());
+                return Ok(EntryOutcome::Deferred);
             }
-            found => found?,
+            result => result?,
         };
         let (record, past_ms) = (local.record(), self.past_ms());
-        let Some(look_s) = self.due.look_s(record) else { return self.strike(entry, None) };
-        if u64::from(look_s) * 1000 > self.env.time_ms() {
+        let Some(due_s) = self.due.due_s(record) else { return self.dequeue(entry, None) };
+        if u64::from(due_s) * 1000 > self.env.time_ms() {
             self.watch_expiry(&row, || record.expires_ms(), true);
-            return self.strike(entry, Some((&key, look_s)));
+            return self.dequeue(entry, Some((&key, due_s)));
         }
         let frontier = self.reclaim.frontier();
         if reclaimable(record, &frontier, past_ms) {
-            if self.may_not_forget() {
-                self.due.look_again();
-                self.due.left(entry, is_dead(record, 0), [].into_iter());
-                return Ok(Look::Left);
+            if self.must_keep_all() {
+                self.due.request_recheck();
+                self.due.defer(entry, is_dead(record, 0), [].into_iter());
+                return Ok(EntryOutcome::Deferred);
             }
             self.remove(row.clone(), &local, [])?;
             self.env.probe(Probe::Reclaimed);
-            return self.strike(entry, None);
+            return self.dequeue(entry, None);
         }
         let beyond = record.clock.intervals().iter().filter(|run| run.hi > frontier.base(run.incarnation));
-        self.due.left(entry, is_dead(record, 0), beyond.copied());
+        self.due.defer(entry, is_dead(record, 0), beyond.copied());
         let expired_ms = record.expires_ms().filter(|&at_ms| at_ms <= past_ms);
         Ok(match expired_ms {
-            Some(expired_ms) => Look::Expired { key, expired_ms, is_dead: is_dead(record, past_ms) },
-            None => Look::Left,
+            Some(expired_ms) => EntryOutcome::Expired { key, expired_ms, is_dead: is_dead(record, past_ms) },
+            None => EntryOutcome::Deferred,
         })
     }
 
@@ -189,7 +189,7 @@ impl Replica {
     pub(super) fn entry_for(&self, row: &Bytes, before: &Record, after: &Record) -> Option<(Bytes, Bytes)> {
         // A node that is unsure of the time makes a tombstone due immediately, since its own clock may be far ahead.
         let now_ms = self.env.past_ms(0);
-        let (before_s, after_s) = (self.due.look_s(before), self.due.look_s(after)?);
+        let (before_s, after_s) = (self.due.due_s(before), self.due.due_s(after)?);
         let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, now_ms);
         self.watch_expiry(row, || after.expires_ms(), entry.is_some());
         entry
@@ -199,18 +199,18 @@ impl Replica {
     pub(super) fn entry_after(
         &self,
         row: &Bytes,
-        before: Option<&Glance<'_>>,
-        after: &Glance<'_>,
+        before: Option<&RecordPeek<'_>>,
+        after: &RecordPeek<'_>,
     ) -> Option<(Bytes, Bytes)> {
-        let look_s = |record: &Glance<'_>| match record.value {
-            Some(_) => self.due.look_s_at(record.expires_ms()?),
+        let due_s = |record: &RecordPeek<'_>| match record.value {
+            Some(_) => self.due.due_s_for_expiry(record.expires_ms()?),
             None => Some(0),
         };
-        let after_s = look_s(after)?;
+        let after_s = due_s(after)?;
         let entry = self.due.entry(
             self.partition,
             &rows::rest(row),
-            before.and_then(look_s),
+            before.and_then(due_s),
             after_s,
             self.env.past_ms(0),
         );
@@ -219,37 +219,41 @@ impl Replica {
     }
 
     /// Removes an entry from the reclaim queue, and reschedules its key if `later` is given.
-    pub(crate) fn strike(&self, entry: &Bytes, later: Option<(&Key, u32)>) -> Result<Look, EngineError> {
+    pub(crate) fn dequeue(
+        &self,
+        entry: &Bytes,
+        later: Option<(&Key, u32)>,
+    ) -> Result<EntryOutcome, EngineError> {
         let later = later.map(|(key, at_s)| self.due.enter(self.partition, key.joined(), at_s));
         let later = later.map(|(row, value)| (row, Some(value)));
-        self.store.change_plain([(entry.clone(), None)].into_iter().chain(later))?;
-        self.due.went(entry);
-        Ok(Look::Gone)
+        self.store.change_raw([(entry.clone(), None)].into_iter().chain(later))?;
+        self.due.mark_removed(entry);
+        Ok(EntryOutcome::Removed)
     }
 
     /// Adds reclaim queue entries for rows that may have none. An unreadable row gets one too, since its content is unknown.
-    pub(crate) fn enter_all(&self, rows: &[(Bytes, Bytes)]) -> Result<(), EngineError> {
-        let nothing = Record::new();
-        let entries = rows.iter().filter_map(|(row, shown)| match decode_record(shown) {
-            Ok(record) => self.entry_for(row, &nothing, &record),
+    pub(crate) fn enqueue_all(&self, rows: &[(Bytes, Bytes)]) -> Result<(), EngineError> {
+        let empty = Record::new();
+        let entries = rows.iter().filter_map(|(row, value)| match decode_record(value) {
+            Ok(record) => self.entry_for(row, &empty, &record),
             Err(_) => Some(self.due.enter(self.partition, &rows::rest(row), 0)),
         });
-        self.store.append_plain(entries.collect::<Vec<_>>()).map(drop)
+        self.store.append_raw(entries.collect::<Vec<_>>()).map(drop)
     }
 
     /// Marks the reclaim queue as complete, in memory and on disk.
-    pub(crate) fn all_entered(&self) -> Result<(), EngineError> {
-        self.due.set_whole(true);
-        self.store.append_plain(self.due.bookmark(self.partition, self.incarnation.get())).map(drop)
+    pub(crate) fn mark_queue_complete(&self) -> Result<(), EngineError> {
+        self.due.set_complete(true);
+        self.store.append_raw(self.due.bookmark(self.partition, self.incarnation.get())).map(drop)
     }
 }
 
 /// The result of checking an entry of the reclaim queue.
-pub(crate) enum Look {
+pub(crate) enum EntryOutcome {
     /// The entry was removed, with or without its record.
-    Gone,
+    Removed,
     /// The record must stay for now, and so does the entry.
-    Left,
+    Deferred,
     /// The record must stay for now, and has a value that expired some time ago.
     Expired {
         key: Key,

@@ -90,8 +90,8 @@ impl Replica {
         let (key, row) = self.replica_row(incarnation, &copy);
         let frontier = rows::row(self.partition.0, KIND_FRONTIER, &[]);
         // The loss may have included entries of the reclaim queue.
-        self.due.set_whole(false);
-        self.store.change_plain(removed.chain([(key, Some(row)), (frontier, None)]))?;
+        self.due.set_complete(false);
+        self.store.change_raw(removed.chain([(key, Some(row)), (frontier, None)]))?;
         *self.seen.borrow_mut() = Seen::new();
         self.reclaim().forget();
         self.incarnation.set(incarnation);
@@ -109,23 +109,23 @@ impl Replica {
         if copy.awaited(co_homes).is_empty() {
             copy.state = DataState::Complete;
         }
-        let stored = match self.store.append_plain([self.replica_row(self.incarnation.get(), &copy)]) {
+        let stored = match self.store.append_raw([self.replica_row(self.incarnation.get(), &copy)]) {
             Ok(batch) => self.store.wait(batch).await,
             Err(cause) => Err(cause),
         };
-        let mut now = self.copy.borrow_mut();
+        let mut current = self.copy.borrow_mut();
         // If the copy has lost something meanwhile, a new generation has begun, and this home pulls everything again.
-        if !now.pulled_from.contains(&home) {
+        if !current.pulled_from.contains(&home) {
             return stored;
         }
-        if stored.is_err() && now.state != DataState::Complete {
-            now.pulled_from.remove(&home);
+        if stored.is_err() && current.state != DataState::Complete {
+            current.pulled_from.remove(&home);
         }
         stored?;
         // Having pulled everything from the other home, this replica also has whatever that home remembers of it.
         self.verified_by(home);
         if copy.state == DataState::Complete {
-            now.state = DataState::Complete;
+            current.state = DataState::Complete;
             self.env.probe(Probe::Refilled);
         }
         Ok(())
@@ -142,15 +142,15 @@ impl Replica {
     ) -> Result<(), Reason> {
         let _lock = self.store.lock(row).await;
         let local = self.store.latest(row).await.map_err(disk)?;
-        let local = self.rid_of_void(row, local).await.map_err(disk)?;
+        let local = self.drop_if_void(row, local).await.map_err(disk)?;
         let mine = self.frontier();
-        let nothing = Record::new();
-        let purged = reclaim::purge(local.record(), theirs.unwrap_or(&nothing), their_frontier, &mine);
-        let left = purged.as_ref().unwrap_or(local.record());
+        let empty = Record::new();
+        let purged = reclaim::purge(local.record(), theirs.unwrap_or(&empty), their_frontier, &mine);
+        let remaining = purged.as_ref().unwrap_or(local.record());
         // Checked first: if the seen clock in memory had changed and a full disk refused the rows, nothing would write
         // them later.
         self.store.check().map_err(disk)?;
-        let fresh = self.note_seen(left.siblings().iter().map(|sibling| sibling.dot));
+        let fresh = self.note_seen(remaining.siblings().iter().map(|sibling| sibling.dot));
         match purged {
             Some(record) if record.is_empty() => {
                 self.env.probe(Probe::Purged);
@@ -164,7 +164,7 @@ impl Replica {
             None if fresh.is_empty() => {}
             None => {
                 let seen = fresh.into_iter().map(|incarnation| self.seen_row(incarnation));
-                self.store.append_plain(seen).map_err(disk)?;
+                self.store.append_raw(seen).map_err(disk)?;
             }
         }
         Ok(())
@@ -195,16 +195,16 @@ impl Replica {
             forget_oldest_exceptions(&mut self.seen.borrow_mut(), incarnation);
         }
         let batch =
-            self.store.append_plain(changed.into_iter().map(|incarnation| self.seen_row(incarnation)))?;
+            self.store.append_raw(changed.into_iter().map(|incarnation| self.seen_row(incarnation)))?;
         self.store.wait(batch).await?;
         Ok(true)
     }
 
     /// Returns this replica's generation and seen clock, after waiting until both are durable.
     pub(crate) async fn durably_seen(&self, directory: DataState) -> Result<(Generation, Seen), EngineError> {
-        let now = (self.generation(directory), self.seen.borrow().clone());
+        let snapshot = (self.generation(directory), self.seen.borrow().clone());
         self.store.wait_all().await?;
-        Ok(now)
+        Ok(snapshot)
     }
 
     /// Notes what another home has reported as durably seen.

@@ -4,7 +4,7 @@
 use crate::replica::{Replica, Role};
 use crate::store::rows::{self, KIND_SEEN};
 use bytes::Bytes;
-use gramme_core::limits::SEEN_RUNS_MAX;
+use gramme_core::limits::SEEN_RANGES_MAX;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Dot, Incarnation, Record, Seen};
 
@@ -16,7 +16,7 @@ impl Replica {
 
     /// Returns how many runs of consecutive writes the seen clock has, over all incarnations.
     pub(crate) fn seen_runs(&self) -> usize {
-        self.seen.borrow().rows().map(|(_, row)| row.runs().len()).sum()
+        self.seen.borrow().rows().map(|(_, row)| row.ranges().len()).sum()
     }
 
     /// Returns a 64-bit hash of all writes that this replica has merged.
@@ -57,20 +57,20 @@ impl Replica {
     /// The row that stores one incarnation's part of the seen clock.
     pub(crate) fn seen_row(&self, incarnation: Incarnation) -> (Bytes, Bytes) {
         let seen = self.seen.borrow();
-        let nothing = SeenRow::default();
-        let value = rows::encode_seen(seen.row(incarnation).unwrap_or(&nothing), self.hlc.borrow().last());
+        let empty = SeenRow::default();
+        let value = rows::encode_seen(seen.row(incarnation).unwrap_or(&empty), self.hlc.borrow().last());
         (self.seen_row_key(incarnation), value)
     }
 }
 
-/// Shortens a row that has more than [`SEEN_RUNS_MAX`] runs: keeps the first run, which is the base, and the newest
-/// [`SEEN_RUNS_MAX`] / 2 runs.
+/// Shortens a row that has more than [`SEEN_RANGES_MAX`] runs: keeps the first run, which is the base, and the newest
+/// [`SEEN_RANGES_MAX`] / 2 runs.
 pub(crate) fn forget_oldest_exceptions(seen: &mut Seen, incarnation: Incarnation) {
-    let Some(runs) = seen.row(incarnation).map(SeenRow::runs).filter(|runs| runs.len() > SEEN_RUNS_MAX)
+    let Some(runs) = seen.row(incarnation).map(SeenRow::ranges).filter(|runs| runs.len() > SEEN_RANGES_MAX)
     else {
         return;
     };
-    let newer = &runs[runs.len() - SEEN_RUNS_MAX / 2..];
-    let kept = SeenRow::from_runs(runs[..1].iter().chain(newer).copied());
+    let newer = &runs[runs.len() - SEEN_RANGES_MAX / 2..];
+    let kept = SeenRow::from_ranges(runs[..1].iter().chain(newer).copied());
     seen.set_row(incarnation, kept);
 }

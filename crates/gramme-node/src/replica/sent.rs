@@ -19,13 +19,18 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
-    pub(super) fn of(stored: &StoredRecord, before: &StoredRecord) -> Sent {
+    pub(super) fn new(stored: &StoredRecord, before: &StoredRecord) -> Sent {
         let (after, mut changes) = (mark_of(&before.encoded), Writer::new());
         let olds: Vec<&Arc<Elements>> = before.large_collections().collect();
         for new in stored.large_collections().filter(|new| !olds.contains(new)) {
             let nearest = match olds[..] {
-                [] => return Sent { after, ..Sent::as_it_is(stored.whole_up_to(COLLECTION_SENT_BYTES_MAX)) },
-                [one] => Some(one),
+                [] => {
+                    return Sent {
+                        after,
+                        ..Sent::without_delta(stored.encode_with_elements(COLLECTION_SENT_BYTES_MAX))
+                    };
+                }
+                [only] => Some(only),
                 _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
             };
             nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, usize::MAX));
@@ -36,7 +41,7 @@ impl Sent {
     }
 
     /// Sends the record without a delta, so that it does not depend on what the other homes hold.
-    pub(crate) fn as_it_is(record: Bytes) -> Sent {
+    pub(crate) fn without_delta(record: Bytes) -> Sent {
         Sent { record, after: None, changes: Bytes::new() }
     }
 }

@@ -53,8 +53,8 @@ impl Timers {
 
     /// Returns the range of expiry times to read from the queue now, and marks it as read.
     fn next_to_read(&mut self, now_ms: u64) -> Option<(u64, u64)> {
-        let has_room = self.by_time.len() <= self.capacity / 2;
-        if self.dropped_ms.take_if(|at_ms| has_room && *at_ms <= now_ms + AHEAD_MS).is_some() {
+        let has_capacity = self.by_time.len() <= self.capacity / 2;
+        if self.dropped_ms.take_if(|at_ms| has_capacity && *at_ms <= now_ms + AHEAD_MS).is_some() {
             self.read_until_ms = 0;
         }
         let until_ms = now_ms + AHEAD_MS;
@@ -111,9 +111,9 @@ impl Replica {
         let Some((from_ms, until_ms)) = next else { return };
         let from_s = match from_ms {
             0 => Some((now_ms.saturating_sub(self.entry_lag_ms()) / 1000) as u32),
-            _ => self.due.look_s_at(from_ms),
+            _ => self.due.due_s_for_expiry(from_ms),
         };
-        let Some((from_s, until_s)) = from_s.zip(self.due.look_s_at(until_ms)) else { return };
+        let Some((from_s, until_s)) = from_s.zip(self.due.due_s_for_expiry(until_ms)) else { return };
         if self.read_entries(from_s, until_s).await.is_err()
             && let Some(timers) = &mut *self.timers.borrow_mut()
         {
@@ -124,10 +124,10 @@ impl Replica {
     async fn read_entries(&self, from_s: u32, until_s: u32) -> Result<(), EngineError> {
         self.store.wait_all().await?;
         let entries =
-            Pages::of(rows::row(self.partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize);
+            Pages::new(rows::row(self.partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize);
         let mut pages = entries.after(Some(rows::due_row(self.partition, from_s, &[])));
         while let Some(page) = pages.next(|scan| self.store.scan(scan)).await? {
-            for (at_s, key) in page.rows.iter().filter_map(|(entry, _)| rows::due_of(entry)) {
+            for (at_s, key) in page.rows.iter().filter_map(|(entry, _)| rows::parse_due_row(entry)) {
                 if at_s > until_s {
                     return Ok(());
                 }

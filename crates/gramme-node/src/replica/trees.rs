@@ -4,7 +4,7 @@
 //! Invariant: a tree is the sum of the hashes ([`merkle::Item`]) of all records of its partition in their latest state, durable or not.
 
 use crate::env::Env;
-use crate::replica::watched::{Audited, Watched};
+use crate::replica::watched::{AuditState, TreeState};
 use crate::store::rows::{self, KIND_TREE};
 use bytes::Bytes;
 use gramme_core::limits::TREE_SHARD_BYTES_MAX;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 /// The Merkle trees of one shard.
 #[derive(Default)]
 pub(crate) struct Trees {
-    partitions: RefCell<BTreeMap<PartitionId, Watched>>,
+    partitions: RefCell<BTreeMap<PartitionId, TreeState>>,
 }
 
 impl Trees {
@@ -25,7 +25,7 @@ impl Trees {
     pub(crate) async fn watch(&self, env: &Env, partition: PartitionId) -> Result<(), EngineError> {
         let row = rows::row(partition.0, KIND_TREE, &[]);
         let stored = env.engine().get(&row).await?.unwrap_or_default();
-        let watched = Watched::new(rows::decode_tree(&stored).ok());
+        let watched = TreeState::new(rows::decode_tree(&stored).ok());
         self.partitions.borrow_mut().insert(partition, watched);
         Ok(())
     }
@@ -66,23 +66,23 @@ impl Trees {
     /// Drops the tree of a partition because a row is overwritten whose old content is unknown. A scan builds the tree
     /// again. Returns the checkpoint's row with an empty value. The caller must add this row to the same batch.
     pub(crate) fn forget(&self, partition: PartitionId) -> (Bytes, Bytes) {
-        self.with(partition, Watched::forget);
+        self.with(partition, TreeState::forget);
         (rows::row(partition.0, KIND_TREE, &[]), Bytes::new())
     }
 
     /// Calls `f` with the state of a partition's tree. `None` if the shard keeps no tree for the partition.
-    pub(crate) fn with<T>(&self, partition: PartitionId, look: impl FnOnce(&mut Watched) -> T) -> Option<T> {
-        self.partitions.borrow_mut().get_mut(&partition).map(look)
+    pub(crate) fn with<T>(&self, partition: PartitionId, f: impl FnOnce(&mut TreeState) -> T) -> Option<T> {
+        self.partitions.borrow_mut().get_mut(&partition).map(f)
     }
 
     /// The result of the audits between this home's copy of a partition and a peer's.
-    pub(crate) fn audited(&self, partition: PartitionId, peer: NodeId) -> Audited {
+    pub(crate) fn audited(&self, partition: PartitionId, peer: NodeId) -> AuditState {
         self.with(partition, |watched| watched.audits.get(&peer).copied()).flatten().unwrap_or_default()
     }
 
     /// Calls `f` with the tree of a partition, if it has been built.
-    pub(crate) fn tree<T>(&self, partition: PartitionId, look: impl FnOnce(&Tree) -> T) -> Option<T> {
-        self.with(partition, |watched| watched.tree().map(look)).flatten()
+    pub(crate) fn tree<T>(&self, partition: PartitionId, f: impl FnOnce(&Tree) -> T) -> Option<T> {
+        self.with(partition, |watched| watched.tree().map(f)).flatten()
     }
 
     /// All partitions whose trees the shard keeps, in order.
@@ -94,9 +94,9 @@ impl Trees {
     /// most [`TREE_SHARD_BYTES_MAX`].
     pub(crate) fn depth_for(&self, keys: u64) -> u8 {
         let partitions = self.partitions.borrow();
-        let room = TREE_SHARD_BYTES_MAX / partitions.len().max(1);
+        let bytes_max = TREE_SHARD_BYTES_MAX / partitions.len().max(1);
         let wanted = merkle::depth_for(keys);
-        let fits = |depth: &u8| (16usize << (4 * u32::from(*depth))) <= room;
+        let fits = |depth: &u8| (16usize << (4 * u32::from(*depth))) <= bytes_max;
         (merkle::DEPTH_MIN..=wanted).rev().find(fits).unwrap_or(merkle::DEPTH_MIN)
     }
 

@@ -9,16 +9,16 @@ impl Replica {
     /// Coordinates a write that replaces all siblings of a collection and changes nothing for readers. `None` if there are no such
     /// siblings.
     pub(crate) async fn unite(&self, key: &Key, request: RequestId) -> Result<Option<Minted>, Reason> {
-        self.check_room()?;
+        self.check_capacity()?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
-        let local = self.rid_of_void(&row, local).await.map_err(|cause| self.refusal(cause))?;
+        let local = self.drop_if_void(&row, local).await.map_err(|cause| self.refusal(cause))?;
         let dot = self.next_dot();
-        let Some(united) = collection::united(local.record(), dot) else { return Ok(None) };
+        let Some(united) = collection::merge_siblings(local.record(), dot) else { return Ok(None) };
         // An import recognises its keys by the first half of the request id, so that half is kept.
         let request = RequestId(united.request.0 ^ request.0 >> 64);
-        let saw = Context::of(local.record(), None);
+        let saw = Context::from_record(local.record(), None);
         let record = local.record().put(&saw, Sibling { request, author: self.node, ..united });
         self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)
     }

@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 
 /// The Merkle tree of one partition, with the state of its scans and audits.
 #[derive(Default)]
-pub(crate) struct Watched {
+pub(crate) struct TreeState {
     tree: Option<Tree>,
     scan: Option<Scanning>,
     /// Whether the stored checkpoint equals `tree`.
     checkpointed: bool,
     dirty: bool,
     /// The result of the audits with each other home.
-    pub(crate) audits: BTreeMap<NodeId, Audited>,
+    pub(crate) audits: BTreeMap<NodeId, AuditState>,
     /// When the last scan of the whole partition ended.
     pub(crate) scanned_at: Option<Mono>,
     /// Whether a full scan has been requested.
@@ -32,7 +32,7 @@ pub(crate) struct Watched {
 
 /// How this home's copy of a partition compares with another home's.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Audited {
+pub(crate) struct AuditState {
     /// When the two copies were last found equal, or made equal.
     pub(crate) verified_at: Option<Mono>,
     /// Since when audits have found differences that they could not all repair. `None` if there are none.
@@ -46,10 +46,10 @@ struct Scanning {
     touched: BTreeMap<Bytes, Item>,
 }
 
-impl Watched {
+impl TreeState {
     /// Starts with the tree of a checkpoint, or without one.
-    pub(crate) fn new(tree: Option<Tree>) -> Watched {
-        Watched { checkpointed: tree.is_some(), tree, ..Watched::default() }
+    pub(crate) fn new(tree: Option<Tree>) -> TreeState {
+        TreeState { checkpointed: tree.is_some(), tree, ..TreeState::default() }
     }
 
     /// The tree, if it has been built.
@@ -81,21 +81,21 @@ impl Watched {
 
     /// Returns the tree if it should be checkpointed: it differs from the stored checkpoint, and has not changed since the last call.
     /// `even_busy` waives the second condition.
-    pub(crate) fn take_checkpoint(&mut self, at_any_rate: bool) -> Option<&Tree> {
-        let is_busy = std::mem::take(&mut self.dirty) && !at_any_rate;
+    pub(crate) fn take_checkpoint(&mut self, even_busy: bool) -> Option<&Tree> {
+        let is_busy = std::mem::take(&mut self.dirty) && !even_busy;
         let tree = self.tree.as_ref().filter(|_| !self.checkpointed && !is_busy)?;
         self.checkpointed = true;
         Some(tree)
     }
 
     /// Begins a scan with an empty new tree.
-    pub(crate) fn scan_begins(&mut self) {
+    pub(crate) fn begin_scan(&mut self) {
         self.scan = Some(Scanning { tree: Tree::new(DEPTH_MAX), cursor: None, touched: BTreeMap::new() });
     }
 
     /// Prepares for the next page by forgetting the touched keys. The caller must then wait until all earlier writes
     /// are durable, so that the page shows them.
-    pub(crate) fn page_begins(&mut self) {
+    pub(crate) fn begin_page(&mut self) {
         if let Some(scan) = &mut self.scan {
             scan.touched.clear();
         }
@@ -103,16 +103,16 @@ impl Watched {
 
     /// Adds a page to the new tree. `items` has the hashes of all keys after the previous page, up to and including
     /// `last`, in key order. `last` is `None` for the last page.
-    pub(crate) fn page_read(&mut self, items: &[(Bytes, Item)], last: Option<Bytes>) {
+    pub(crate) fn add_page(&mut self, items: &[(Bytes, Item)], last: Option<Bytes>) {
         let Some(scan) = &mut self.scan else { return };
         let within = |key: &Bytes| last.as_ref().is_none_or(|last| key <= last);
         let touched = std::mem::take(&mut scan.touched);
-        for (key, shown) in items {
-            scan.tree.change(key, 0, touched.get(key).copied().unwrap_or(*shown));
+        for (key, scanned) in items {
+            scan.tree.change(key, 0, touched.get(key).copied().unwrap_or(*scanned));
         }
-        let is_shown = |key: &Bytes| items.binary_search_by(|item| item.0.cmp(key)).is_ok();
+        let is_in_page = |key: &Bytes| items.binary_search_by(|item| item.0.cmp(key)).is_ok();
         for (key, item) in &touched {
-            if within(key) && !is_shown(key) {
+            if within(key) && !is_in_page(key) {
                 scan.tree.change(key, 0, *item);
             }
         }
@@ -122,10 +122,10 @@ impl Watched {
 
     /// Ends a scan after its last page. The new tree, folded to `depth`, replaces the old one, unless some rows were unreadable
     /// (`is_intact` is `false`) and an old tree exists. Returns whether the two trees differed.
-    pub(crate) fn scan_ends(&mut self, depth: u8, now: Mono, whole: bool) -> bool {
+    pub(crate) fn end_scan(&mut self, depth: u8, now: Mono, is_intact: bool) -> bool {
         let Some(scan) = self.scan.take() else { return false };
         (self.scanned_at, self.scan_wanted) = (Some(now), false);
-        if !whole && self.tree.is_some() {
+        if !is_intact && self.tree.is_some() {
             return false;
         }
         let built = scan.tree.folded(depth);

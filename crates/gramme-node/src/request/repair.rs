@@ -58,7 +58,7 @@ pub struct Verify {
     /// The number of partitions that it has read.
     pub done: usize,
     /// The number of partitions that it has to read.
-    pub of: usize,
+    pub total: usize,
     /// The number of keys that it has read.
     pub keys: u64,
     /// The number of rows that cannot be read, or whose values fail their checksums.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A ring change that an administrator requests. Nodes are given by name or id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ChangeRequest {
     /// A node that asks to join becomes a member.
     Join {
         node: String,
@@ -56,9 +56,9 @@ pub struct HistoryItem {
     /// How many members the layout has.
     pub members: usize,
     /// The names of the members that this layout adds.
-    pub came: Vec<String>,
+    pub added: Vec<String>,
     /// The names of the members that this layout removes.
-    pub went: Vec<String>,
+    pub removed: Vec<String>,
     /// The number of slots whose home differs from the previous layout.
     pub moved: usize,
     /// The version of the earlier layout that this layout restores; 0 if it restores none.
@@ -71,7 +71,7 @@ pub struct StagedItem {
     pub node: NodeId,
     pub name: String,
     /// The change in words, such as `leaves` or `weight 2`.
-    pub what: String,
+    pub description: String,
     /// When it was staged, in milliseconds since 1970.
     pub at_ms: u64,
     /// The name of the node at which it was staged.
@@ -97,7 +97,7 @@ pub struct RingStatus {
     pub progress: Vec<(NodeId, Progress)>,
     /// The changes that are staged and not committed, in order of node.
     pub staged: Vec<StagedItem>,
-    pub asking: Vec<NodeKnown>,
+    pub joining: Vec<NodeKnown>,
     /// Removed nodes that still hand over their data.
     pub leaving: Vec<NodeId>,
     /// Whether this node is a member in the last committed layout.
@@ -137,7 +137,7 @@ pub struct Incoming {
     /// Homes from which this node has pulled everything.
     pub done: Vec<NodeId>,
     /// Homes from which this node has not yet pulled everything.
-    pub left: Vec<NodeId>,
+    pub pending: Vec<NodeId>,
     /// The number of records that this node has pulled for the partition since the process started.
     pub records: u64,
     pub bytes: u64,
@@ -148,7 +148,7 @@ pub struct Incoming {
 pub struct Outgoing {
     pub partition: PartitionId,
     /// Homes that have not yet confirmed that they have all data of the partition.
-    pub left: Vec<NodeId>,
+    pub pending: Vec<NodeId>,
 }
 
 /// The data that a shard pulls and hands over.

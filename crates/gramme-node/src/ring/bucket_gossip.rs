@@ -12,9 +12,9 @@ use gramme_wire::{Failure, Message, PeerRequest};
 use std::time::Duration;
 
 /// Sends a peer the digest of this node's bucket settings.
-pub(crate) fn greet(node: &Node, peer: NodeId) {
+pub(crate) fn send_digest(node: &Node, peer: NodeId) {
     let digest = node.0.buckets.borrow().digest();
-    tell(node, peer, PeerRequest::BucketsDigest { digest });
+    send_gossip(node, peer, PeerRequest::BucketsDigest { digest });
 }
 
 /// Handles a peer's digest. If it differs from this node's, the two exchange all settings.
@@ -29,12 +29,12 @@ pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)
     let n = node.layout().n();
     let changed: Vec<(String, BucketFact)> = {
         let mut buckets = node.0.buckets.borrow_mut();
-        let is_sound = |(name, fact): &(String, BucketFact)| {
+        let try_merge = |(name, fact): &(String, BucketFact)| {
             fact.settings.check(n).is_ok()
-                && buckets.has_room_for(name)
+                && buckets.has_capacity_for(name)
                 && buckets.merge_one(name, fact.clone())
         };
-        facts.into_iter().filter(is_sound).collect()
+        facts.into_iter().filter(try_merge).collect()
     };
     for (_, fact) in &changed {
         // This node's clock does not follow a stamp that is too far ahead, but the settings are still accepted.
@@ -43,8 +43,8 @@ pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)
     if !changed.is_empty() {
         // If the store refuses this, its next write fails too. The new settings then apply only until the process
         // ends.
-        let _ = node.0.store.append_plain(changed.iter().map(|(name, fact)| bucket_row(name, fact)));
-        node.0.env.tell_shards(Fact::Buckets(node.0.buckets.borrow().clone()));
+        let _ = node.0.store.append_raw(changed.iter().map(|(name, fact)| bucket_row(name, fact)));
+        node.0.env.notify_shards(Fact::Buckets(node.0.buckets.borrow().clone()));
     }
     if reply {
         send_all(node, from, false);
@@ -59,7 +59,7 @@ pub(crate) async fn set_bucket(
 ) -> Result<BucketSettings, Failure> {
     gramme_core::id::check_bucket(name).map_err(Failure::invalid)?;
     settings.check(node.layout().n()).map_err(Failure::invalid)?;
-    if !node.0.buckets.borrow().has_room_for(name) {
+    if !node.0.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(
             "{BUCKETS_MAX} buckets have settings already, which is the most allowed"
         )));
@@ -68,13 +68,13 @@ pub(crate) async fn set_bucket(
     let before = node.0.buckets.borrow().facts().find(|fact| fact.0 == name).map(|fact| fact.1.stamp);
     let stamp = node.stamp_after(before.unwrap_or_default());
     let fact = BucketFact { settings, stamp, author: node.id() };
-    let appended = node.0.store.append_plain([bucket_row(name, &fact)]);
+    let appended = node.0.store.append_raw([bucket_row(name, &fact)]);
     let batch = appended.map_err(|cause| Failure::not_applied(disk(cause)))?;
     // Merged in memory before the wait, in the order of the appends. So settings that a peer sends during the
     // sync are compared with these.
     node.0.buckets.borrow_mut().merge_one(name, fact);
     node.0.store.wait(batch).await.map_err(|cause| Failure::maybe_applied(disk(cause)))?;
-    node.0.env.tell_shards(Fact::Buckets(node.0.buckets.borrow().clone()));
+    node.0.env.notify_shards(Fact::Buckets(node.0.buckets.borrow().clone()));
     for peer in node.peers().collect::<Vec<_>>() {
         send_all(node, peer, false);
     }
@@ -84,12 +84,12 @@ pub(crate) async fn set_bucket(
 fn send_all(node: &Node, peer: NodeId, reply: bool) {
     let buckets = node.0.buckets.borrow().clone();
     let facts = buckets.facts().map(|(name, fact)| (name.to_string(), fact.clone())).collect();
-    tell(node, peer, PeerRequest::Buckets { facts, reply });
+    send_gossip(node, peer, PeerRequest::Buckets { facts, reply });
 }
 
 /// Sends a peer a message that may be lost, because a later exchange makes up for it.
-pub(crate) fn tell(node: &Node, peer: NodeId, request: PeerRequest) {
+pub(crate) fn send_gossip(node: &Node, peer: NodeId, request: PeerRequest) {
     let deadline = node.0.env.now() + Duration::from_millis(GOSSIP_MS);
     // A message to a disconnected peer is lost, but the peer catches up when it reconnects.
-    let _ = node.0.routes.tell(peer, Message::NO_PARTITION, request, deadline);
+    let _ = node.0.routes.send(peer, Message::NO_PARTITION, request, deadline);
 }

@@ -26,80 +26,85 @@ use std::time::Duration;
 
 /// Sends a digest to one random peer every second. While some member has never been heard from, it goes to all peers, because a new cluster
 /// starts without that member only once they all agree on that. Bucket settings are gossiped separately, in the same rounds.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     loop {
         env.sleep_until(env.now() + Duration::from_millis(GOSSIP_MS)).await;
-        node.0.cluster.forget_what_was_ahead(node.id(), node.0.env.time_ms());
-        say_again_if_outdone(&node);
-        steps::look(&node);
+        node.0.cluster.drop_future_entries(node.id(), node.0.env.time_ms());
+        republish_if_superseded(&node);
+        steps::advance(&node);
         let is_complete = node.0.cluster.unheard(node.live().newest()).is_empty();
-        let peers = if is_complete { some_peers(&node, 1) } else { node.peers().collect() };
-        peers.into_iter().for_each(|peer| greet(&node, peer));
-        some_peers(&node, 1).into_iter().for_each(|peer| bucket_gossip::greet(&node, peer));
+        let peers = if is_complete { random_peers(&node, 1) } else { node.peers().collect() };
+        peers.into_iter().for_each(|peer| send_digest(&node, peer));
+        random_peers(&node, 1).into_iter().for_each(|peer| bucket_gossip::send_digest(&node, peer));
     }
 }
 
 /// Stores the entries that have arrived, and only then uses them and passes them on.
-pub(crate) async fn take_for_ever(node: Node) {
+pub(crate) async fn apply_loop(node: Node) {
     let gossip = &node.0.cluster;
     loop {
-        upgrade::look(&node);
-        let arrived = gossip.arrived().await;
-        let mut news = gossip.known().clone();
+        upgrade::upgrade_new_cluster(&node);
+        let arrived = gossip.dequeue_all().await;
+        let mut updated = gossip.known().clone();
         let mut chain = node.0.ring_change.chain.borrow().clone();
-        let taken = take(&node, arrived, &mut news, &mut chain);
-        if taken.is_empty() {
+        let accepted = merge_entries(&node, arrived, &mut updated, &mut chain);
+        if accepted.is_empty() {
             continue;
         }
-        let forgotten = forget_the_past(&mut news, &mut chain);
-        let rows = taken.iter().map(|(name, entry)| row(name, entry)).map(|(row, value)| (row, Some(value)));
+        let forgotten = prune_obsolete(&mut updated, &mut chain);
+        let rows =
+            accepted.iter().map(|(name, entry)| row(name, entry)).map(|(row, value)| (row, Some(value)));
         let removed = forgotten.iter().map(|name| (rows::node_row(KIND_CLUSTER, &name_bytes(name)), None));
-        let is_kept = match node.0.store.change_plain(rows.chain(removed)) {
+        let is_durable = match node.0.store.change_raw(rows.chain(removed)) {
             Ok(batch) => node.0.store.wait(batch).await.is_ok(),
             Err(_) => false,
         };
-        if !is_kept {
+        if !is_durable {
             // Perhaps no other node has these entries yet, for example a layout that was just committed here. So this
             // node keeps trying to store them.
             node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(GOSSIP_MS)).await;
-            taken.into_iter().for_each(|(name, entry)| _ = gossip.keep(name, entry));
+            accepted.into_iter().for_each(|(name, entry)| _ = gossip.enqueue(name, entry));
             continue;
         }
         let before = node.0.ring_change.chain.borrow().settled();
-        let now = chain.settled();
-        gossip.set_known(news);
-        users::tell_outside(&node, &taken);
-        notifications::tell_runtime(&node);
+        let after = chain.settled();
+        gossip.set_known(updated);
+        users::update_runtime_if_changed(&node, &accepted);
+        notifications::update_runtime(&node);
         *node.0.ring_change.chain.borrow_mut() = chain;
-        if before != now {
-            commit::learn(&node, now);
+        if before != after {
+            commit::learn(&node, after);
         }
         node.0.ring_change.news.notify();
-        steps::look(&node);
-        taken.iter().for_each(|_| node.0.env.probe(Probe::NodeFactTaken));
-        for peer in some_peers(&node, GOSSIP_PUSHES) {
-            tell(&node, peer, Reconcile::Entries(Difference { send: taken.clone(), want: Vec::new() }));
+        steps::advance(&node);
+        accepted.iter().for_each(|_| node.0.env.probe(Probe::NodeFactTaken));
+        for peer in random_peers(&node, GOSSIP_PUSHES) {
+            send_step(
+                &node,
+                peer,
+                Reconcile::Entries(Difference { send: accepted.clone(), want: Vec::new() }),
+            );
         }
     }
 }
 
 /// Merges the new and valid entries into `updated`, and layouts also into `chain`. Returns those entries.
-fn take(
+fn merge_entries(
     node: &Node,
     mut arrived: Vec<(Name, Entry)>,
-    news: &mut Gossip,
+    updated: &mut Gossip,
     chain: &mut Chain,
 ) -> Vec<(Name, Entry)> {
     // After the sort, each layout follows its parent. Then all layouts are tried again from the last to the first,
     // because a node that begins with a late layout knows each earlier one only by the layout that follows it.
     arrived.sort_by(|one, other| one.0.cmp(&other.0));
-    let back: Vec<(Name, Entry)> =
+    let second_pass: Vec<(Name, Entry)> =
         arrived.iter().rev().filter(|(name, _)| matches!(name, Name::Layout(..))).cloned().collect();
-    let mut taken = Vec::new();
-    let firsts = arrived.len();
-    for (at, (name, entry)) in arrived.into_iter().chain(back).enumerate() {
-        if !news.is_news(&name, &entry) || is_of_the_past(chain, &name) {
+    let mut accepted = Vec::new();
+    let first_pass_len = arrived.len();
+    for (index, (name, entry)) in arrived.into_iter().chain(second_pass).enumerate() {
+        if !updated.is_newer(&name, &entry) || is_obsolete(chain, &name) {
             continue;
         }
         if matches!(name, Name::Layout(..)) {
@@ -111,23 +116,23 @@ fn take(
                     node.0.env.probe(Probe::LayoutContradicted(decree));
                 }
                 // The second pass tries this layout again.
-                Some(Err(_)) | None if at < firsts => continue,
+                Some(Err(_)) | None if index < first_pass_len => continue,
                 Some(Err(BadLink::NoParent | BadLink::Unproven(_))) | None => {
                     node.0.env.probe(Probe::NodeFactRefused);
                     continue;
                 }
             }
         }
-        if news.merge_one(&name, &entry) {
-            taken.push((name, entry));
+        if updated.merge_one(&name, &entry) {
+            accepted.push((name, entry));
         }
     }
-    taken
+    accepted
 }
 
 /// Whether an entry is about a removed node and no longer needed: a staged change of it, or any entry once it was
 /// removed many layouts ago. All nodes forget the same entries, since all know the same layouts.
-fn is_of_the_past(chain: &Chain, name: &Name) -> bool {
+fn is_obsolete(chain: &Chain, name: &Name) -> bool {
     let head = chain.head();
     let long_ago = |node: NodeId| {
         let at = chain.removed_at(node);
@@ -144,11 +149,11 @@ fn is_of_the_past(chain: &Chain, name: &Name) -> bool {
 }
 
 /// Forgets the entries that are no longer needed, and the layouts that gossip no longer has.
-fn forget_the_past(news: &mut Gossip, chain: &mut Chain) -> Vec<Name> {
-    let old = |(name, _): (&Name, &Entry)| is_of_the_past(chain, name).then(|| name.clone());
-    let forgotten: Vec<Name> = news.entries().filter_map(old).collect();
-    forgotten.iter().for_each(|name| news.forget(name));
-    let first = news.entries().find_map(|(name, _)| match name {
+fn prune_obsolete(updated: &mut Gossip, chain: &mut Chain) -> Vec<Name> {
+    let old = |(name, _): (&Name, &Entry)| is_obsolete(chain, name).then(|| name.clone());
+    let forgotten: Vec<Name> = updated.entries().filter_map(old).collect();
+    forgotten.iter().for_each(|name| updated.forget(name));
+    let first = updated.entries().find_map(|(name, _)| match name {
         Name::Layout(decree, _) => Some(*decree),
         _ => None,
     });
@@ -160,7 +165,7 @@ fn forget_the_past(news: &mut Gossip, chain: &mut Chain) -> Vec<Name> {
 
 /// Publishes the entries of an admin operation: stores them durably, and gossips them.
 pub(crate) async fn publish(node: &Node, entries: Vec<(Name, Entry)>) -> Result<(), String> {
-    if !entries.iter().cloned().all(|(name, entry)| node.0.cluster.keep(name, entry)) {
+    if !entries.iter().cloned().all(|(name, entry)| node.0.cluster.enqueue(name, entry)) {
         return Err("this node's gossip queue is full: try again".to_string());
     }
     let is_known = || {
@@ -168,24 +173,25 @@ pub(crate) async fn publish(node: &Node, entries: Vec<(Name, Entry)>) -> Result<
         entries.iter().all(|(name, entry)| known.get(name).is_some_and(|known| known >= entry)).then_some(())
     };
     let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
-    node.until(until, &node.0.ring_change.news, is_known).await.ok_or_else(|| {
-        "the change could not be made durable here in time: it may or may not take effect, check again".to_string()
+    node.wait_until(until, &node.0.ring_change.news, is_known).await.ok_or_else(|| {
+        "the change could not be made durable here in time: it may or may not take effect, check again"
+            .to_string()
     })
 }
 
 /// Sends a peer the digest of all gossip that this node knows.
-pub(crate) fn greet(node: &Node, peer: NodeId) {
+pub(crate) fn send_digest(node: &Node, peer: NodeId) {
     let digest = node.0.cluster.known().digest();
-    tell(node, peer, Reconcile::Digest { digest });
+    send_step(node, peer, Reconcile::Digest { digest });
 }
 
 /// Handles one step of a reconciliation with a peer. Replies with the next step, if there is a difference.
-pub(crate) fn hear(node: &Node, from: NodeId, step: Reconcile) {
+pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
     // Peers send gossip to shard 0. Only a peer that runs another program would send it to another shard.
     if node.0.options.shard != 0 {
         return;
     }
-    let answer = {
+    let reply = {
         let known = node.0.cluster.known();
         match &step {
             Reconcile::Digest { digest } => {
@@ -202,66 +208,66 @@ pub(crate) fn hear(node: &Node, from: NodeId, step: Reconcile) {
                 .map(|send| Reconcile::Entries(Difference { send, want: Vec::new() })),
         }
     };
-    let agrees = answer.is_none() && matches!(step, Reconcile::Digest { .. });
+    let agrees = reply.is_none() && matches!(step, Reconcile::Digest { .. });
     if agrees && node.0.cluster.agreeing.borrow_mut().insert(from) {
-        steps::tell_outside(node);
+        steps::update_runtime(node);
     }
-    if let Some(answer) = answer {
-        tell(node, from, answer);
+    if let Some(reply) = reply {
+        send_step(node, from, reply);
     }
     if let Reconcile::Entries(Difference { send, .. }) = step {
-        send.into_iter().for_each(|(name, entry)| consider(node, name, entry));
+        send.into_iter().for_each(|(name, entry)| receive_entry(node, name, entry));
     }
 }
 
 /// Validates an entry from a peer, and queues it to be stored.
-fn consider(node: &Node, name: Name, entry: Entry) {
+fn receive_entry(node: &Node, name: Name, entry: Entry) {
     let gossip = &node.0.cluster;
-    if !gossip.known().is_news(&name, &entry) {
+    if !gossip.known().is_newer(&name, &entry) {
         return;
     }
     if name == Name::Node(node.id()) {
-        return gossip.outdone_by(&entry);
+        return gossip.superseded_by(&entry);
     }
     if name == Name::Progress(node.id()) {
-        return gossip.progress_outdone_by(&entry);
+        return gossip.progress_superseded_by(&entry);
     }
-    if !gossip.is_believable(&name, &entry, node.0.env.time_ms()) {
+    if !gossip.is_acceptable(&name, &entry, node.0.env.time_ms()) {
         return node.0.env.probe(Probe::NodeFactRefused);
     }
-    if !gossip.keep(name, entry) {
+    if !gossip.enqueue(name, entry) {
         node.0.env.probe(Probe::Shed);
     }
 }
 
 /// Republishes this node's own entries with a later stamp, if another process has used a newer one under its id. This happens at most once
 /// a second, because two nodes with the same id would otherwise overwrite each other in a tight loop.
-fn say_again_if_outdone(node: &Node) {
+fn republish_if_superseded(node: &Node) {
     let gossip = &node.0.cluster;
-    if let Some((outdone, theirs)) = gossip.progress_outdone.take() {
-        let mine = steps::mine(node, &gossip.known());
+    if let Some((outdone, theirs)) = gossip.progress_superseded.take() {
+        let mine = steps::own_progress(node, &gossip.known());
         let (name, entry) = mine.join(theirs).entry(node.id(), node.stamp_after(outdone), gossip.boot);
-        gossip.keep(name, entry);
+        gossip.enqueue(name, entry);
     }
-    let Some(outdone) = gossip.outdone.take() else { return };
+    let Some(outdone) = gossip.superseded.take() else { return };
     let (name, entry) = gossip.fact().entry(node.id(), node.stamp_after(outdone), gossip.boot);
     node.0.env.probe(Probe::NodeFactOutdone);
-    gossip.keep(name, entry);
+    gossip.enqueue(name, entry);
 }
 
 /// Returns `count` different peers, chosen at random; all peers if there are fewer.
-fn some_peers(node: &Node, count: usize) -> Vec<NodeId> {
+fn random_peers(node: &Node, count: usize) -> Vec<NodeId> {
     let mut peers: Vec<NodeId> = node.peers().collect();
     if peers.len() > count {
-        for at in 0..count {
-            let other = at + (node.0.env.random() % (peers.len() - at) as u64) as usize;
-            peers.swap(at, other);
+        for index in 0..count {
+            let other = index + (node.0.env.random() % (peers.len() - index) as u64) as usize;
+            peers.swap(index, other);
         }
         peers.truncate(count);
     }
     peers
 }
 
-fn tell(node: &Node, peer: NodeId, step: Reconcile) {
-    bucket_gossip::tell(node, peer, PeerRequest::Reconcile(step));
+fn send_step(node: &Node, peer: NodeId, step: Reconcile) {
+    bucket_gossip::send_gossip(node, peer, PeerRequest::Reconcile(step));
 }

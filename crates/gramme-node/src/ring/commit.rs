@@ -7,16 +7,16 @@
 use super::stage;
 use crate::data_state::DataState;
 use crate::env::Mono;
-use crate::peers::{Answer, Gather, Step as Heard, refused};
+use crate::peers::{Gather, PeerOutcome, Step as Heard, refused};
 use crate::probe::Probe;
 use crate::request::Committed;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_ACCEPTOR};
 use gramme_core::change::{Cause, Link};
 use gramme_core::gossip::{Difference, Entry, Name};
-use gramme_core::limits::{COMMIT_ASK_MS, COMMIT_MS, STAGE_MS};
+use gramme_core::limits::{COMMIT_MS, COMMIT_RETRY_MS, STAGE_MS};
 use gramme_core::paxos::{
-    Acceptor, Ballot, Decree, Outcome, Proposal, Proposer, Request, Says, Settled, Step, majority,
+    Acceptor, Ballot, Decree, Outcome, Proposal, Proposer, Request, Settled, Step, Vote, majority,
 };
 use gramme_core::{Layout, LayoutHash, NodeId};
 use gramme_wire::{Message, PeerReply, PeerRequest, Reason, Reconcile};
@@ -25,16 +25,16 @@ use std::time::Duration;
 
 /// Commits the plan with this hash, if the staged changes still result in that plan.
 pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
-    let _turn = Turn::take(node)?;
-    let planned = agreed(node, hash)?;
+    let _guard = CommitGuard::take(node)?;
+    let planned = checked_plan(node, hash)?;
     let mut layouts = Vec::new();
     for layout in planned.plan.chain() {
         match settle(node, layout).await {
             Ok(decree) => layouts.push((decree, layout.hash())),
-            Err(why) if layouts.is_empty() => return Err(why),
-            Err(why) => {
+            Err(reason) if layouts.is_empty() => return Err(reason),
+            Err(reason) => {
                 return Err(format!(
-                    "{} of the plan's {} layouts were committed and are being applied; then {why}; what is left is in the next `gramme cluster plan`",
+                    "{} of the plan's {} layouts were committed and are being applied; then {reason}; what is left is in the next `gramme cluster plan`",
                     layouts.len(),
                     planned.plan.chain().len()
                 ));
@@ -46,19 +46,19 @@ pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, S
 
 /// Starts a new lineage with the plan that has this hash, because a majority of the members is permanently lost.
 pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
-    let _turn = Turn::take(node)?;
-    let planned = agreed(node, hash)?;
+    let _guard = CommitGuard::take(node)?;
+    let planned = checked_plan(node, hash)?;
     let (decree, head) = stage::head(node);
     let members: Vec<NodeId> = head.members().iter().map(|member| member.id).collect();
-    let there = 1 + heads_of(node, &members).await.len();
-    if there >= majority(head.members().len()) {
+    let reachable = 1 + heads_of(node, &members).await.len();
+    if reachable >= majority(head.members().len()) {
         return Err(format!(
-            "{there} of {} members answer and may vote, which is a majority: use `gramme cluster commit`",
+            "{reachable} of {} members answer and may vote, which is a majority: use `gramme cluster commit`",
             head.members().len()
         ));
     }
     let lost: usize = planned.plan.last().removed().len().saturating_sub(head.removed().len());
-    if head.members().len().saturating_sub(lost) > 2 * there {
+    if head.members().len().saturating_sub(lost) > 2 * reachable {
         return Err(
             "the plan keeps members that do not answer: stage the leave of each with --lost first, or they would continue with the old lineage".to_string(),
         );
@@ -75,7 +75,7 @@ pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, St
 
 /// Cancels ring changes, by committing a return to the layout that reads use.
 pub(crate) async fn abort(node: &Node) -> Result<(), String> {
-    let _turn = Turn::take(node)?;
+    let _guard = CommitGuard::take(node)?;
     stage::may_change(node)?;
     let layout = {
         let chain = node.0.ring_change.chain.borrow();
@@ -92,39 +92,39 @@ pub(crate) async fn abort(node: &Node) -> Result<(), String> {
                 lost.name
             ));
         }
-        head.back_to_that_of(base)
+        head.revert_to(base)
     };
     settle(node, &layout).await.map(|_| ())
 }
 
 /// Declares a removed node permanently lost, so that no node waits for it to hand over its data. No replica moves, so this needs no plan
 /// and is committed immediately.
-pub(crate) async fn give_up(node: &Node, lost: NodeId) -> Result<(), String> {
-    let _turn = Turn::take(node)?;
+pub(crate) async fn declare_lost(node: &Node, lost: NodeId) -> Result<(), String> {
+    let _guard = CommitGuard::take(node)?;
     let (_, head) = stage::head(node);
-    let layout = head.giving_up(BTreeSet::from([lost])).map_err(|bad| bad.to_string())?;
+    let layout = head.with_lost(BTreeSet::from([lost])).map_err(|error| error.to_string())?;
     settle(node, &layout).await.map(|_| ())
 }
 
 /// Held by the commit that is running at this node. No other can start until it is dropped.
-struct Turn(Node);
+struct CommitGuard(Node);
 
-impl Turn {
-    fn take(node: &Node) -> Result<Turn, String> {
+impl CommitGuard {
+    fn take(node: &Node) -> Result<CommitGuard, String> {
         if node.0.ring_change.committing.replace(true) {
             return Err("this node is committing already: wait for its answer".to_string());
         }
-        Ok(Turn(node.clone()))
+        Ok(CommitGuard(node.clone()))
     }
 }
 
-impl Drop for Turn {
+impl Drop for CommitGuard {
     fn drop(&mut self) {
         self.0.0.ring_change.committing.set(false);
     }
 }
 
-fn agreed(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned, String> {
+fn checked_plan(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned, String> {
     if let Some(decree) = committed_as(node, hash) {
         return Err(format!("that plan was committed already, as {decree}: see `gramme cluster history`"));
     }
@@ -168,8 +168,11 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
             Ok(decree)
         }
         Outcome::AnotherWasChosen { proposal, certificate } => {
-            let layout = Layout::decode(&proposal.bytes)
-                .map_err(|_| format!("what was chosen for {decree} is not a valid layout: an administrator must investigate"))?;
+            let layout = Layout::decode(&proposal.bytes).map_err(|_| {
+                format!(
+                    "what was chosen for {decree} is not a valid layout: an administrator must investigate"
+                )
+            })?;
             publish(node, &Link { decree, layout, cause: Cause::Chosen(certificate) }).await?;
             Err(format!(
                 "another administrator's plan was committed first, as {decree}: this one was not; check again with `gramme cluster plan`"
@@ -185,12 +188,12 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
             other.decree
         )),
         Outcome::NoQuorum { answered, needed, may_come } => {
-            let what = match may_come {
+            let consequence = match may_come {
                 true => "it may still be committed once they are back, if somebody commits then",
                 false => "nothing was committed",
             };
             Err(format!(
-                "only {answered} of {} members have answered, and a ring change needs {needed}: {what}; reads and writes do not depend on it",
+                "only {answered} of {} members have answered, and a ring change needs {needed}: {consequence}; reads and writes do not depend on it",
                 members.len()
             ))
         }
@@ -203,10 +206,10 @@ async fn propose(node: &Node, mut proposer: Proposer) -> Outcome {
     let end = env.now() + Duration::from_millis(COMMIT_MS);
     while env.now() < end {
         let (to, request) = proposer.requests();
-        let until = (env.now() + Duration::from_millis(COMMIT_ASK_MS)).min(end);
+        let until = (env.now() + Duration::from_millis(COMMIT_RETRY_MS)).min(end);
         let mut gather = node.0.routes.open(Message::NO_PARTITION, until);
         ask(node, &gather, &to, &request);
-        if let Some(outcome) = hear(node, &mut proposer, &mut gather, until).await {
+        if let Some(outcome) = collect_replies(node, &mut proposer, &mut gather, until).await {
             return outcome;
         }
     }
@@ -217,7 +220,7 @@ fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
     for &member in to {
         if member == node.id() {
             let (own, request) = (gather.ask_here(member), request.clone());
-            node.spawn("own vote", async move |node| own(answer(&node, &request).await));
+            node.spawn("own vote", async move |node| own(vote(&node, &request).await));
         } else {
             gather.ask(member, PeerRequest::Paxos(Box::new(request.clone())));
         }
@@ -225,54 +228,59 @@ fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
 }
 
 /// Collects the members' replies to one request. Returns `None` if the proposer must send its next request.
-async fn hear(node: &Node, proposer: &mut Proposer, gather: &mut Gather, until: Mono) -> Option<Outcome> {
+async fn collect_replies(
+    node: &Node,
+    proposer: &mut Proposer,
+    gather: &mut Gather,
+    until: Mono,
+) -> Option<Outcome> {
     let env = node.0.env.clone();
     loop {
         let (from, reply) = match gather.next(until).await {
-            Heard::Answer(from, Answer::Said(PeerReply::Paxos(reply))) => (from, *reply),
-            Heard::Answer(..) => continue,
-            Heard::Time => return None,
+            Heard::Outcome(from, PeerOutcome::Replied(PeerReply::Paxos(reply))) => (from, *reply),
+            Heard::Outcome(..) => continue,
+            Heard::Timeout => return None,
             Heard::Exhausted => {
                 // Pauses before retrying the unreachable members.
                 env.sleep_until(until.min(env.now() + ASK_PAUSE)).await;
                 return None;
             }
         };
-        match proposer.hear(from, reply) {
+        match proposer.handle_reply(from, reply) {
             Step::Wait => {}
-            Step::Ask => return None,
-            Step::StandBack => {
-                let pause = STAND_BACK_MS + env.random() % (4 * STAND_BACK_MS);
+            Step::Send => return None,
+            Step::BackOff => {
+                let pause = BACKOFF_MS + env.random() % (4 * BACKOFF_MS);
                 env.sleep_until(env.now() + Duration::from_millis(pause)).await;
                 return (!proposer.retry()).then(|| proposer.give_up());
             }
-            Step::Teach(who, settled) => teach(node, who, settled),
+            Step::SendLayouts(member, settled) => send_missing_layouts(node, member, settled),
             Step::End(outcome) => return Some(outcome),
         }
     }
 }
 
 /// Sends a member the layouts that it has not learned. The next request goes to that member too.
-fn teach(node: &Node, who: NodeId, settled: Settled) {
+fn send_missing_layouts(node: &Node, member: NodeId, settled: Settled) {
     let known = node.0.cluster.known();
     let lacks =
         |(name, _): &(&Name, &Entry)| matches!(name, Name::Layout(decree, _) if *decree > settled.decree);
     let send = known.entries().filter(lacks).map(|(name, entry)| (name.clone(), entry.clone())).collect();
     let body = PeerRequest::Reconcile(Reconcile::Entries(Difference { send, want: Vec::new() }));
-    crate::ring::bucket_gossip::tell(node, who, body);
+    crate::ring::bucket_gossip::send_gossip(node, member, body);
 }
 
 /// Stores a link durably at this node, and gossips it.
 async fn publish(node: &Node, link: &Link) -> Result<(), String> {
     let (name, entry) = link.entry();
-    let _room = node.0.cluster.keep(name, entry);
+    let _queued = node.0.cluster.enqueue(name, entry);
     let change = &node.0.ring_change;
     let is_known = || {
         let chain = change.chain.borrow();
         chain.layout(link.decree).is_some_and(|layout| layout.hash() == link.layout.hash()).then_some(())
     };
     let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
-    node.until(until, &change.news, is_known).await.ok_or_else(|| {
+    node.wait_until(until, &change.news, is_known).await.ok_or_else(|| {
         format!(
             "{} is committed, and could not be made durable here in time: look at this node's disk, and at `gramme cluster history` of another",
             link.decree
@@ -281,7 +289,7 @@ async fn publish(node: &Node, link: &Link) -> Result<(), String> {
 }
 
 /// Handles a Paxos request as an acceptor. Local and remote requests go to the same acceptor.
-pub(crate) async fn answer(node: &Node, request: &Request) -> PeerReply {
+pub(crate) async fn vote(node: &Node, request: &Request) -> PeerReply {
     if node.0.options.shard != 0 || !is_proposable(request) {
         return refused(Reason::Invalid("this is no layout that could be committed".to_string()));
     }
@@ -289,19 +297,19 @@ pub(crate) async fn answer(node: &Node, request: &Request) -> PeerReply {
     if node.0.directory.get() != DataState::Complete {
         return refused(Reason::Unavailable);
     }
-    let heard = node.0.ring_change.acceptor.borrow_mut().as_mut().map(|acceptor| {
-        let answer = acceptor.hear(request);
-        (answer.reply, answer.changed.then(|| acceptor.encode()))
+    let vote_result = node.0.ring_change.acceptor.borrow_mut().as_mut().map(|acceptor| {
+        let output = acceptor.handle(request);
+        (output.reply, output.changed.then(|| acceptor.encode()))
     });
-    let Some((reply, state)) = heard else { return refused(Reason::Unavailable) };
+    let Some((reply, state)) = vote_result else { return refused(Reason::Unavailable) };
     node.0.env.probe(Probe::Voted);
-    let kept = match state
-        .map(|state| node.0.store.append_plain([(rows::node_row(KIND_ACCEPTOR, &[]), state.into())]))
+    let persisted = match state
+        .map(|state| node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), state.into())]))
     {
         Some(Err(cause)) => Err(cause),
         _ => node.0.store.wait_all().await,
     };
-    match kept {
+    match persisted {
         Ok(()) => PeerReply::Paxos(Box::new(reply)),
         // The vote may or may not be on disk, so this member abstains for the rest of this decree.
         Err(cause) => {
@@ -325,13 +333,13 @@ pub(crate) fn forget(node: &Node) {
     *node.0.ring_change.acceptor.borrow_mut() = None;
     node.0.ring_change.silent_until.set(None);
     // If the store refuses this, it cannot store votes either, so the member does not vote.
-    let _ = node.0.store.append_plain([(rows::node_row(KIND_ACCEPTOR, &[]), FORGOT.into())]);
+    let _ = node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), FORGOT.into())]);
 }
 
 /// For a member that has lost its votes, determines from which decree it may vote again. A vote counted only if a majority voted too, and
 /// each of those members knew that every earlier decree was settled. Any majority of the other members includes one of them. So this
 /// member's last vote was at most for the decree after the highest that such a majority knows.
-pub(crate) async fn recover_for_ever(node: Node) {
+pub(crate) async fn recover_loop(node: Node) {
     let env = node.0.env.clone();
     loop {
         env.sleep_until(env.now() + Duration::from_millis(COMMIT_MS)).await;
@@ -359,18 +367,18 @@ pub(crate) async fn recover_for_ever(node: Node) {
 
 /// Asks the other members for the last decree that they know to be settled. Only members that may vote report one.
 async fn heads_of(node: &Node, members: &[NodeId]) -> Vec<Decree> {
-    let until = node.0.env.now() + Duration::from_millis(COMMIT_ASK_MS);
+    let until = node.0.env.now() + Duration::from_millis(COMMIT_RETRY_MS);
     let others: Vec<NodeId> = members.iter().copied().filter(|&id| id != node.id()).collect();
     // If an acceptor is asked about a decree that was settled long ago, it answers with the last one that it
     // knows to be settled.
     let (decree, parent) = (Decree::default(), LayoutHash::default());
-    let ask = Request::Prepare { decree, parent, ballot: Ballot::default() };
-    let body = PeerRequest::Paxos(Box::new(ask));
+    let prepare = Request::Prepare { decree, parent, ballot: Ballot::default() };
+    let body = PeerRequest::Paxos(Box::new(prepare));
     let mut gather = node.0.routes.fan_out(&others, Message::NO_PARTITION, body, until);
     let mut heads = Vec::new();
-    while let Heard::Answer(_, answer) = gather.next(until).await {
-        if let Answer::Said(PeerReply::Paxos(reply)) = answer
-            && let Says::Settled(settled) = reply.says
+    while let Heard::Outcome(_, outcome) = gather.next(until).await {
+        if let PeerOutcome::Replied(PeerReply::Paxos(reply)) = outcome
+            && let Vote::Settled(settled) = reply.vote
         {
             heads.push(settled.decree);
         }
@@ -380,24 +388,24 @@ async fn heads_of(node: &Node, members: &[NodeId]) -> Vec<Decree> {
 
 /// Updates this member's acceptor with what is settled. If the acceptor was lost, a new one starts at the first decree on which this member
 /// cannot have voted.
-pub(crate) fn learn(node: &Node, now: Settled) {
+pub(crate) fn learn(node: &Node, settled: Settled) {
     let mut acceptor = node.0.ring_change.acceptor.borrow_mut();
-    let may_begin = node.0.ring_change.silent_until.get().is_some_and(|until| now.decree >= until);
+    let may_begin = node.0.ring_change.silent_until.get().is_some_and(|until| settled.decree >= until);
     match acceptor.as_mut() {
         // If there is a contradiction, the chain of layouts raises the alarm.
-        Some(acceptor) => _ = acceptor.settle(now),
-        None if may_begin => *acceptor = Some(Acceptor::new(now)),
+        Some(acceptor) => _ = acceptor.settle(settled),
+        None if may_begin => *acceptor = Some(Acceptor::new(settled)),
         None => return,
     }
     if let Some(acceptor) = acceptor.as_ref() {
         // If the disk loses this row, the chain of layouts still shows what is settled.
-        let _ = node.0.store.append_plain([(rows::node_row(KIND_ACCEPTOR, &[]), acceptor.encode().into())]);
+        let _ = node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), acceptor.encode().into())]);
     }
 }
 
 /// Stored instead of an acceptor that lost its votes: bytes that decode to no acceptor.
 const FORGOT: &[u8] = b"forgot";
 const ASK_PAUSE: Duration = Duration::from_millis(100);
-const STAND_BACK_MS: u64 = 40;
+const BACKOFF_MS: u64 = 40;
 /// The maximum number of committed layouts to which this node has not yet begun to move.
 const WAITING_MAX: usize = 64;

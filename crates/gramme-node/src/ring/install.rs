@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Installs each set of layouts that the shard receives, in order.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let switch = &node.0.layout_switch;
     loop {
         let installing = switch.next().await;
@@ -39,25 +39,25 @@ async fn install(node: &Node, installing: &NewLayouts) -> Result<(), EngineError
     let mut fresh = Vec::new();
     for partition in node.own_partitions().filter(|&partition| live.is_home(partition, me)) {
         match node.home(partition) {
-            None => fresh.push((partition, once_possible(node, || acquire(node, partition)).await?)),
-            Some(replica) if !live.goes_on_from(&before, partition, me) => {
-                once_possible(node, || async { begin_anew(node, &replica) }).await?;
+            None => fresh.push((partition, retry_on_disk_error(node, || acquire(node, partition)).await?)),
+            Some(replica) if !live.is_home_since(&before, partition, me) => {
+                retry_on_disk_error(node, || async { restart_fill(node, &replica) }).await?;
             }
             Some(_) => {}
         }
     }
-    once_possible(node, || node.0.store.wait_all()).await?;
-    let (came, gone) = change_over(node, live, fresh);
+    retry_on_disk_error(node, || node.0.store.wait_all()).await?;
+    let (added, removed) = switch_over(node, live, fresh);
     node.0.layout_switch.epoch.set(installing.epoch);
-    (0..came).for_each(|_| node.0.env.probe(Probe::HomeCame));
-    (0..gone).for_each(|_| node.0.env.probe(Probe::HomeLeft));
+    (0..added).for_each(|_| node.0.env.probe(Probe::HomeCame));
+    (0..removed).for_each(|_| node.0.env.probe(Probe::HomeLeft));
     // The homes to pull from may have changed even where this node got no new partition.
     exchange::fill(node);
     Ok(())
 }
 
 /// Repeats an attempt while the disk is full or cannot be read. Fails only if the store is broken.
-async fn once_possible<T>(
+async fn retry_on_disk_error<T>(
     node: &Node,
     attempt: impl AsyncFn() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
@@ -74,9 +74,9 @@ async fn once_possible<T>(
 
 /// Makes a replica that has missed writes pull everything again, and drops its Merkle tree. The replica's own row is written first, so that
 /// a crash never leaves a tree without a replica.
-fn begin_anew(node: &Node, replica: &Replica) -> Result<(), EngineError> {
+fn restart_fill(node: &Node, replica: &Replica) -> Result<(), EngineError> {
     replica.begin_filling()?;
-    node.0.store.append_plain([node.0.trees.forget(replica.partition())]).map(drop)
+    node.0.store.append_raw([node.0.trees.forget(replica.partition())]).map(drop)
 }
 
 /// Opens the home replica of a partition of which this node becomes a home, for the first time or again.
@@ -88,7 +88,7 @@ async fn acquire(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, Eng
         None => node.open_home(partition).await?,
     };
     // The replica is empty, or lacks the writes made since this node was last a home.
-    let begun = begin_anew(node, &replica);
+    let begun = restart_fill(node, &replica);
     if let (Err(_), Some(former)) = (&begun, former) {
         node.0.former_homes.borrow_mut().insert(partition, former);
     }
@@ -96,15 +96,15 @@ async fn acquire(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, Eng
 }
 
 /// Swaps the layouts and the replicas atomically. Returns how many replicas were added and how many removed.
-fn change_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
-    let (me, came) = (node.id(), fresh.len());
+fn switch_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
+    let (me, added) = (node.id(), fresh.len());
     node.0.homes.borrow_mut().extend(fresh);
     let before = node.0.live.replace(live.clone());
-    node.0.layout_switch.goes_by_no_more(&before);
+    node.0.layout_switch.retire(&before);
     drop(before);
-    let goes = |partition: &PartitionId| !live.is_home(*partition, me);
-    let gone: Vec<PartitionId> = node.0.homes.borrow().keys().copied().filter(goes).collect();
-    for &partition in &gone {
+    let is_removed = |partition: &PartitionId| !live.is_home(*partition, me);
+    let removed: Vec<PartitionId> = node.0.homes.borrow().keys().copied().filter(is_removed).collect();
+    for &partition in &removed {
         let Some(replica) = node.0.homes.borrow_mut().remove(&partition) else { continue };
         node.0.trees.unwatch(partition);
         node.0.former_homes.borrow_mut().insert(partition, Rc::new(FormerHome::new(replica)));
@@ -113,8 +113,8 @@ fn change_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>
         replica.alone.set(live.reads().homes(partition) == [me]);
     }
     let known = live.members().iter().filter_map(|&id| live.member(id));
-    node.0.detector.borrow_mut().members_are(known.filter(|member| member.id != me));
-    (came, gone.len())
+    node.0.detector.borrow_mut().set_members(known.filter(|member| member.id != me));
+    (added, removed.len())
 }
 
 /// Reports this shard's progress with the new layouts to shard 0, if it has changed.
@@ -127,16 +127,16 @@ pub(crate) fn report(node: &Node) {
         // The hints that this node kept as a fallback must be in its home data. A home without other homes has
         // nothing to wait for.
         let has_taken_over = hints.is_none_or(|store| store.not_covered(&[me]).is_empty());
-        let is_whole = node.generation_of(&replica).complete && has_taken_over;
+        let is_complete = node.generation_of(&replica).complete && has_taken_over;
         let is_alone = node.co_homes(partition).is_empty() && !replica.is_filling();
-        !live.newest().is_home(partition, me) || is_whole || is_alone
+        !live.newest().is_home(partition, me) || is_complete || is_alone
     };
     let filled = node.homes().into_iter().all(holds_all);
     let empty = node.0.former_homes.borrow().is_empty() && node.0.hints.is_empty();
     let Some(report) = switch.report(node.0.options.shard, filled, empty) else { return };
     if node.0.options.shard == 0 {
-        super::steps::heard(node, report);
+        super::steps::on_report(node, report);
     } else {
-        node.0.env.tell_shards(Fact::Report(report));
+        node.0.env.notify_shards(Fact::Report(report));
     }
 }

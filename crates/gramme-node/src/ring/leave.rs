@@ -9,12 +9,12 @@
 //!
 //! The node sends no frontier with the data that it keeps. So values that the homes know to be deleted stay deleted.
 
-use crate::peers::{Answer, Step};
+use crate::peers::{PeerOutcome, Step};
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::shard::former::{is_former_home, look_at_rows, remove_rows};
+use crate::shard::former::{is_former_home, remove_rows, scan_former_home};
 use crate::shard::state::FormerHome;
 use crate::store::rows::{
     self, KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE,
@@ -28,7 +28,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Hands over the data of all former homes in rounds, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     loop {
         env.sleep_until(env.now() + Duration::from_millis(HANDOFF_MS)).await;
@@ -51,13 +51,13 @@ pub(crate) async fn for_ever(node: Node) {
 }
 
 async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>) -> Result<(), EngineError> {
-    if !former.looked.get() {
+    if !former.scanned.get() {
         // Some requests that began while this node was a home still write to the replica, or read from it.
         if Rc::strong_count(former.replica()) > 1 {
             return Ok(());
         }
-        look_at_rows(node, former.replica()).await?;
-        former.looked.set(is_former_home(node, former.replica()));
+        scan_former_home(node, former.replica()).await?;
+        former.scanned.set(is_former_home(node, former.replica()));
     }
     offer(node, partition, former).await;
     let live = node.live();
@@ -65,10 +65,11 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     let is_covered = former.lacking(&homes).is_empty();
     let is_read = former.replica().is_serving_session(node.0.env.now());
     // A task that is mending a row would write after the other rows are gone.
-    let is_mended = Rc::strong_count(former.replica()) > 1;
+    let is_mending = Rc::strong_count(former.replica()) > 1;
     // Meanwhile this node may have become a home again, or the live layouts may have changed.
-    let is_mine = node.0.former_homes.borrow().get(&partition).is_some_and(|now| Rc::ptr_eq(now, former));
-    if !is_covered || is_read || is_mended || !is_mine || homes.is_empty() {
+    let is_mine =
+        node.0.former_homes.borrow().get(&partition).is_some_and(|current| Rc::ptr_eq(current, former));
+    if !is_covered || is_read || is_mending || !is_mine || homes.is_empty() {
         return Ok(());
     }
     former.wiping.set(true);
@@ -77,7 +78,7 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     wiped?;
     node.0.env.probe(Probe::LeftWiped);
     let mut all = node.0.former_homes.borrow_mut();
-    if all.get(&partition).is_some_and(|now| Rc::ptr_eq(now, former)) {
+    if all.get(&partition).is_some_and(|current| Rc::ptr_eq(current, former)) {
         all.remove(&partition);
     }
     Ok(())
@@ -85,8 +86,9 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
 
 /// Offers the data to every reachable home that has not yet confirmed it. The home pulls what it lacks before it replies.
 async fn offer(node: &Node, partition: PartitionId, former: &FormerHome) {
-    let there = |home: &NodeId| node.health(*home) != Health::Down && !node.is_silent(*home);
-    let lacking = former.lacking(&node.live().homes(partition)).into_iter().filter(there).collect::<Vec<_>>();
+    let is_reachable = |home: &NodeId| node.health(*home) != Health::Down && !node.is_silent(*home);
+    let lacking =
+        former.lacking(&node.live().homes(partition)).into_iter().filter(is_reachable).collect::<Vec<_>>();
     if lacking.is_empty() {
         return;
     }
@@ -96,8 +98,8 @@ async fn offer(node: &Node, partition: PartitionId, former: &FormerHome) {
     let deadline = node.0.env.now() + Duration::from_millis(OFFER_MS);
     let body = PeerRequest::Offer { seen, former_home: true };
     let mut gather = node.0.routes.fan_out(&lacking, partition, body, deadline);
-    while let Step::Answer(home, answer) = gather.next(deadline).await {
-        if matches!(answer, Answer::Said(PeerReply::Offer { covered: true })) {
+    while let Step::Outcome(home, outcome) = gather.next(deadline).await {
+        if matches!(outcome, PeerOutcome::Replied(PeerReply::Offer { covered: true })) {
             former.cover(home);
         }
     }
@@ -111,12 +113,12 @@ async fn wipe(node: &Node, partition: PartitionId, replica: &Replica) -> Result<
     let seen: Vec<Bytes> =
         replica.seen().rows().map(|(incarnation, _)| replica.seen_row_key(incarnation)).collect();
     let claims = [row(KIND_MEMBERS), row(KIND_FRONTIER), row(KIND_TREE)].into_iter().chain(seen);
-    store.change_plain(claims.map(|row| (row, None)))?;
+    store.change_raw(claims.map(|row| (row, None)))?;
     store.wait_all().await?;
     for kind in [KIND_SEEN, KIND_DUE, KIND_DATA, KIND_ELEMENT] {
         remove_rows(node, row(kind)).await?;
     }
-    store.change_plain([(row(KIND_REPLICA), None)])?;
+    store.change_raw([(row(KIND_REPLICA), None)])?;
     store.wait_all().await
 }
 

@@ -20,7 +20,7 @@ pub(crate) async fn set(node: &Node, flags: Flags) -> Result<(), String> {
         };
     }
     let before = node.0.cluster.known().get(&Name::Notifications).map(|entry| entry.stamp);
-    let setting = known(node).with_flags(flags, node.0.env.time_ms());
+    let setting = current_setting(node).with_flags(flags, node.0.env.time_ms());
     let (name, entry) = setting.entry(node.stamp_after(before.unwrap_or_default()), node.id());
     cluster_gossip::publish(node, vec![(name, entry.clone())]).await?;
     let peers: Vec<NodeId> = node.peers().filter(|&peer| node.reaches(peer)).collect();
@@ -28,25 +28,25 @@ pub(crate) async fn set(node: &Node, flags: Flags) -> Result<(), String> {
     let mut gather =
         node.0.routes.fan_out(&peers, Message::NO_PARTITION, PeerRequest::Notify { entry }, deadline);
     // A peer that does not reply learns the setting by gossip.
-    while let Step::Answer(..) = gather.next(deadline).await {}
+    while let Step::Outcome(..) = gather.next(deadline).await {}
     Ok(())
 }
 
 /// Accepts the setting from a peer, and replies once it is in effect here.
 pub(crate) async fn adopt(node: &Node, entry: Entry) -> PeerReply {
-    let is_believable = node.0.options.shard == 0
-        && node.0.cluster.is_believable(&Name::Notifications, &entry, node.0.env.time_ms());
+    let is_valid = node.0.options.shard == 0
+        && node.0.cluster.is_acceptable(&Name::Notifications, &entry, node.0.env.time_ms());
     let is_durable =
-        is_believable && cluster_gossip::publish(node, vec![(Name::Notifications, entry)]).await.is_ok();
+        is_valid && cluster_gossip::publish(node, vec![(Name::Notifications, entry)]).await.is_ok();
     PeerReply::Confirmed { is_durable }
 }
 
 /// Passes the stored setting to the runtime.
-pub(crate) fn tell_runtime(node: &Node) {
-    node.0.env.notifications_are(known(node));
+pub(crate) fn update_runtime(node: &Node) {
+    node.0.env.set_notifications(current_setting(node));
 }
 
-fn known(node: &Node) -> Notifications {
+fn current_setting(node: &Node) -> Notifications {
     let gossip = node.0.cluster.known();
     gossip.get(&Name::Notifications).and_then(|entry| Notifications::read(entry).ok()).unwrap_or_default()
 }

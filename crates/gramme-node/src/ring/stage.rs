@@ -1,26 +1,26 @@
 //! Stages the ring changes that administrators request, and computes what committing them would do. A staged change is stored durably and
 //! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
-use crate::request::{Health, Planned, Wanted};
+use crate::request::{ChangeRequest, Health, Planned};
 use crate::ring::{cluster_gossip, commit};
 use crate::shard::Node;
 use gramme_core::gossip::{Entry, Name, NodeFact};
-use gramme_core::layout::plan::{self, BadPlan, zones_at_least};
+use gramme_core::layout::plan::{self, BadPlan, min_zones};
 use gramme_core::layout::staged::{Change, Staged};
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
 
 /// Stages a change. Declaring an already removed node lost is committed immediately instead, since no data moves.
-pub(crate) async fn stage(node: &Node, wanted: &Wanted) -> Result<(), String> {
+pub(crate) async fn stage(node: &Node, request: &ChangeRequest) -> Result<(), String> {
     may_change(node)?;
     let (_, head) = head(node);
-    if let Some(lost) = removed_and_lost(node, &head, wanted)? {
-        return commit::give_up(node, lost).await;
+    if let Some(lost) = removed_and_lost(node, &head, request)? {
+        return commit::declare_lost(node, lost).await;
     }
-    let (about, change) = change_of(node, &head, wanted)?;
+    let (about, change) = change_of(node, &head, request)?;
     let mut all = staged(node, &head);
     let stamp = node.stamp_after(all.latest());
-    all.stage(&head, about, change, stamp, node.id()).map_err(|bad| bad.to_string())?;
+    all.stage(&head, about, change, stamp, node.id()).map_err(|error| error.to_string())?;
     publish(node, &all, stamp).await
 }
 
@@ -30,7 +30,7 @@ pub(crate) async fn unstage(node: &Node) -> Result<(), String> {
     let (_, head) = head(node);
     let mut all = staged(node, &head);
     let stamp = node.stamp_after(all.latest());
-    all.clear(&head, stamp, node.id()).map_err(|bad| bad.to_string())?;
+    all.clear(&head, stamp, node.id()).map_err(|error| error.to_string())?;
     publish(node, &all, stamp).await
 }
 
@@ -38,14 +38,14 @@ pub(crate) async fn unstage(node: &Node) -> Result<(), String> {
 pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
     may_change(node)?;
     let (after, head) = head(node);
-    let plan = plan::plan(&head, &staged(node, &head)).map_err(|bad| match bad {
+    let plan = plan::plan(&head, &staged(node, &head)).map_err(|error| match error {
         BadPlan::Nothing => {
             "nothing is staged, and every share is as it should be: stage a change first, such as `gramme cluster join NODE`".to_string()
         }
-        bad => bad.to_string(),
+        error => error.to_string(),
     })?;
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
-    let zones = (zones_at_least(&head), zones_at_least(plan.last()));
+    let zones = (min_zones(&head), min_zones(plan.last()));
     Ok(Planned { plan, after, live_homes_kept, zones })
 }
 
@@ -61,9 +61,9 @@ pub(crate) fn staged(node: &Node, head: &Layout) -> Staged {
     let mut all = Staged::new();
     for (name, entry) in node.0.cluster.known().entries() {
         if matches!(name, Name::Staged(_))
-            && let Ok(one) = Staged::decode(&entry.bytes)
+            && let Ok(decoded) = Staged::decode(&entry.bytes)
         {
-            all.merge(&one);
+            all.merge(&decoded);
         }
     }
     all.forget(head);
@@ -80,7 +80,7 @@ pub(crate) fn may_change(node: &Node) -> Result<(), String> {
         ));
     }
     let head = chain.head().1;
-    if head.removed().contains(&node.id()) || node.0.shunned.get() {
+    if head.removed().contains(&node.id()) || node.0.rejected.get() {
         return Err("this node was removed from the cluster: ask a member".to_string());
     }
     if head.member(node.id()).is_none() {
@@ -91,49 +91,49 @@ pub(crate) fn may_change(node: &Node) -> Result<(), String> {
 
 /// Durably stores and gossips the staged changes that have this stamp.
 async fn publish(node: &Node, all: &Staged, stamp: Stamp) -> Result<(), String> {
-    let fresh = all.singles().filter(|(_, one)| one.single() == Some((stamp, node.id())));
-    let entry = |one: Staged| Entry { stamp, tie: node.id().0, bytes: one.encode().into() };
+    let fresh = all.singles().filter(|(_, single)| single.single() == Some((stamp, node.id())));
+    let entry = |single: Staged| Entry { stamp, tie: node.id().0, bytes: single.encode().into() };
     let entries: Vec<(Name, Entry)> =
-        fresh.map(|(key, one)| (Name::Staged(key.into()), entry(one))).collect();
+        fresh.map(|(key, single)| (Name::Staged(key.into()), entry(single))).collect();
     cluster_gossip::publish(node, entries).await
 }
 
 /// Returns the node that an administrator declares lost, if it was removed and nodes still wait for it.
-fn removed_and_lost(node: &Node, head: &Layout, wanted: &Wanted) -> Result<Option<NodeId>, String> {
-    let Wanted::Leave { node: who, lost: true } = wanted else { return Ok(None) };
-    let id = known_named(node, head, who)?;
+fn removed_and_lost(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<Option<NodeId>, String> {
+    let ChangeRequest::Leave { node: name, lost: true } = request else { return Ok(None) };
+    let id = find_node(node, head, name)?;
     if !head.removed().contains(&id) {
         return Ok(None);
     }
     let change = &node.0.ring_change;
-    if change.decommissioned.borrow().contains(&id) || change.chain.borrow().given_up().contains(&id) {
-        return Err(format!("{who} was removed from this cluster already, and no node waits for it"));
+    if change.decommissioned.borrow().contains(&id) || change.chain.borrow().lost_nodes().contains(&id) {
+        return Err(format!("{name} was removed from this cluster already, and no node waits for it"));
     }
     if is_up(node, id) {
         return Err(format!(
-            "{who} was removed, and is up: it hands over what it has by itself, and may be stopped when `gramme status` names it no more"
+            "{name} was removed, and is up: it hands over what it has by itself, and may be stopped when `gramme status` names it no more"
         ));
     }
     Ok(Some(id))
 }
 
-fn change_of(node: &Node, head: &Layout, wanted: &Wanted) -> Result<(NodeId, Change), String> {
-    Ok(match wanted {
-        Wanted::Join { node: who, weight, zone } => {
-            let new = newcomer(node, head, who, weight.unwrap_or(1), zone.as_deref())?;
+fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(NodeId, Change), String> {
+    Ok(match request {
+        ChangeRequest::Join { node: name, weight, zone } => {
+            let new = newcomer(node, head, name, weight.unwrap_or(1), zone.as_deref())?;
             (new.id, Change::Join(new))
         }
-        Wanted::Leave { node: who, lost } => {
-            let id = member_named(node, head, who)?;
+        ChangeRequest::Leave { node: name, lost } => {
+            let id = find_member(node, head, name)?;
             if *lost && is_up(node, id) {
                 return Err(format!(
-                    "{who} is up, so it is not lost: stage its leave without --lost, and it hands over what it has"
+                    "{name} is up, so it is not lost: stage its leave without --lost, and it hands over what it has"
                 ));
             }
             (id, if *lost { Change::Lost } else { Change::Leave })
         }
-        Wanted::Replace { old, new, force } => {
-            let id = member_named(node, head, old)?;
+        ChangeRequest::Replace { old, new, force } => {
+            let id = find_member(node, head, old)?;
             let up = is_up(node, id);
             if up && !force {
                 return Err(format!(
@@ -145,8 +145,12 @@ fn change_of(node: &Node, head: &Layout, wanted: &Wanted) -> Result<(NodeId, Cha
             let new = newcomer(node, head, new, weight, zone.as_deref())?;
             (id, if up { Change::Replace(new) } else { Change::ReplaceLost(new) })
         }
-        Wanted::Weight { node: who, weight } => (known_named(node, head, who)?, Change::Weight(*weight)),
-        Wanted::Zone { node: who, zone } => (known_named(node, head, who)?, Change::Zone(zone.clone())),
+        ChangeRequest::Weight { node: name, weight } => {
+            (find_node(node, head, name)?, Change::Weight(*weight))
+        }
+        ChangeRequest::Zone { node: name, zone } => {
+            (find_node(node, head, name)?, Change::Zone(zone.clone()))
+        }
     })
 }
 
@@ -159,15 +163,15 @@ fn is_up(node: &Node, id: NodeId) -> bool {
 fn newcomer(
     node: &Node,
     head: &Layout,
-    who: &str,
+    name: &str,
     weight: u32,
     zone: Option<&str>,
 ) -> Result<Member, String> {
-    let id = known_named(node, head, who)?;
+    let id = find_node(node, head, name)?;
     if let Some(member) = head.member(id) {
         return Err(format!("{} is a member of this cluster already", member.name));
     }
-    let fact = fact_of(node, id).ok_or_else(|| nobody(node, head, who))?;
+    let fact = fact_of(node, id).ok_or_else(|| unknown_node_error(node, head, name))?;
     Ok(Member {
         id,
         name: fact.name,
@@ -183,43 +187,47 @@ fn fact_of(node: &Node, id: NodeId) -> Option<NodeFact> {
     known.get(&Name::Node(id)).and_then(|entry| NodeFact::read(entry).ok())
 }
 
-fn member_named(node: &Node, head: &Layout, who: &str) -> Result<NodeId, String> {
-    let id = known_named(node, head, who)?;
+fn find_member(node: &Node, head: &Layout, name: &str) -> Result<NodeId, String> {
+    let id = find_node(node, head, name)?;
     match head.member(id) {
         Some(_) => Ok(id),
         None if head.removed().contains(&id) => Err(format!(
-            "{who} was removed from this cluster already, and others have its share: `gramme cluster join NODE` adds a node, and `gramme cluster leave {who} --lost` says that {who} never comes back"
+            "{name} was removed from this cluster already, and others have its share: `gramme cluster join NODE` adds a node, and `gramme cluster leave {name} --lost` says that {name} never comes back"
         )),
-        None => Err(format!("{who} is no member of this cluster: it only asks to join")),
+        None => Err(format!("{name} is no member of this cluster: it only asks to join")),
     }
 }
 
 /// Finds a node by its id or name: first among the members, then among the other nodes that are known.
-fn known_named(node: &Node, head: &Layout, who: &str) -> Result<NodeId, String> {
+fn find_node(node: &Node, head: &Layout, query: &str) -> Result<NodeId, String> {
     let members = head.members().iter().map(|member| (member.id, member.name.clone()));
     let known = node.nodes_known();
     let others = known.iter().map(|known| (known.node, known.fact.name.clone()));
     let others = others.filter(|(id, _)| head.member(*id).is_none());
-    let matches = |(id, name): &(NodeId, String)| name == who || id.to_string() == who;
-    let found: Vec<(NodeId, String)> = members.filter(matches).collect();
-    let found = if found.is_empty() { others.filter(matches).collect() } else { found };
-    match found[..] {
+    let matches = |(id, name): &(NodeId, String)| name == query || id.to_string() == query;
+    let candidates: Vec<(NodeId, String)> = members.filter(matches).collect();
+    let candidates = if candidates.is_empty() { others.filter(matches).collect() } else { candidates };
+    match candidates[..] {
         [(id, _)] => Ok(id),
-        [] => Err(nobody(node, head, who)),
+        [] => Err(unknown_node_error(node, head, query)),
         _ => {
-            let ids: Vec<String> = found.iter().map(|(id, _)| id.to_string()).collect();
-            Err(format!("{} nodes are called {who}: name one by its id, {}", found.len(), ids.join(" or ")))
+            let ids: Vec<String> = candidates.iter().map(|(id, _)| id.to_string()).collect();
+            Err(format!(
+                "{} nodes are called {query}: name one by its id, {}",
+                candidates.len(),
+                ids.join(" or ")
+            ))
         }
     }
 }
 
-fn nobody(node: &Node, head: &Layout, who: &str) -> String {
+fn unknown_node_error(node: &Node, head: &Layout, name: &str) -> String {
     let members: Vec<&str> = head.members().iter().map(|member| member.name.as_str()).collect();
-    let asking: Vec<String> =
-        super::status::asking(node, head).into_iter().map(|known| known.fact.name).collect();
-    let asking = match asking.is_empty() {
+    let joining: Vec<String> =
+        super::status::joining(node, head).into_iter().map(|known| known.fact.name).collect();
+    let joining = match joining.is_empty() {
         true => "none asks to join: start one with `gramme server --join SEED`".to_string(),
-        false => format!("asking to join: {}", asking.join(", ")),
+        false => format!("asking to join: {}", joining.join(", ")),
     };
-    format!("no node is called {who}: members are {}; {asking}", members.join(", "))
+    format!("no node is called {name}: members are {}; {joining}", members.join(", "))
 }

@@ -15,7 +15,7 @@ use crate::probe::Probe;
 use crate::ring::cluster_gossip;
 use crate::shard::Node;
 use crate::shard::load::{all_progress, progress_of};
-use gramme_core::change::{Chain, Progress, Stand, Step, catch_up, stand};
+use gramme_core::change::{Chain, ChangeState, Progress, Step, catch_up, change_state};
 use gramme_core::gossip::{Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
 use gramme_core::{NodeId, Stamp};
@@ -24,51 +24,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Handles a shard's report of its progress with new layouts.
-pub(crate) fn heard(node: &Node, report: SwitchReport) {
+pub(crate) fn on_report(node: &Node, report: SwitchReport) {
     if node.0.options.shard != 0 {
         return;
     }
-    if node.0.ring_change.heard(report) {
-        look(node);
+    if node.0.ring_change.record_report(report) {
+        advance(node);
     }
 }
 
 /// Takes the next step of the ring change, if it is allowed.
-pub(crate) fn look(node: &Node) {
+pub(crate) fn advance(node: &Node) {
     if node.0.options.shard != 0 {
         return;
     }
     let change = &node.0.ring_change;
     let next = {
         let (chain, known) = (change.chain.borrow(), node.0.cluster.known());
-        let said = all_progress(&known, node.id());
-        let mine = mine(node, &known);
-        match catch_up(&chain, mine, &said) {
-            Some(there) => Err(there),
-            None => Ok((stand(&chain, node.id(), mine, &said), mine, said)),
+        let reported = all_progress(&known, node.id());
+        let mine = own_progress(node, &known);
+        match catch_up(&chain, mine, &reported) {
+            Some(progress) => Err(progress),
+            None => Ok((change_state(&chain, node.id(), mine, &reported), mine, reported)),
         }
     };
-    let (stand, mine, said) = match next {
+    let (stand, mine, reported) = match next {
         Ok(next) => next,
-        Err(there) => return say(node, there),
+        Err(progress) => return publish_progress(node, progress),
     };
-    let decommissioned = decommissioned(&change.chain.borrow(), mine, node.id(), &said);
+    let decommissioned = decommissioned(&change.chain.borrow(), mine, node.id(), &reported);
     let may_read = stand.step == Step::Read && stand.awaited.is_empty();
     let reads = if may_read { stand.target } else { mine.reads };
     let live = {
         let chain = change.chain.borrow();
-        let leaving = leaving(&chain, &said);
-        Live::of(&chain, &stand.live, reads, mine.adopted, leaving)
+        let leaving = leaving(&chain, &reported);
+        Live::from_chain(&chain, &stand.live, reads, mine.adopted, leaving)
     };
     *change.decommissioned.borrow_mut() = decommissioned;
     if let Some(live) = live {
         install(node, live);
     }
-    tell_outside(node);
+    update_runtime(node);
     let reached = step_taken(node, &stand, mine, may_read);
     change.news.notify();
     if let Some(reached) = reached {
-        say(node, reached);
+        publish_progress(node, reached);
     }
 }
 
@@ -81,23 +81,23 @@ pub(crate) fn differs(node: &Node, peer: NodeId) {
     }
     node.0.ring_change.compared_at.set(now);
     match node.0.options.shard {
-        0 => cluster_gossip::greet(node, peer),
-        _ => node.0.env.tell_shards(Fact::Differs(peer)),
+        0 => cluster_gossip::send_digest(node, peer),
+        _ => node.0.env.notify_shards(Fact::Differs(peer)),
     }
 }
 
 /// What this node has last reported of its progress, or the first layout if it has reported nothing.
-pub(crate) fn mine(node: &Node, known: &Gossip) -> Progress {
-    progress_of(known, node.id()).unwrap_or(Progress::at(beginning(node)))
+pub(crate) fn own_progress(node: &Node, known: &Gossip) -> Progress {
+    progress_of(known, node.id()).unwrap_or(Progress::at(first_decree(node)))
 }
 
 /// The number of the first layout, with which every node begins.
-fn beginning(node: &Node) -> Decree {
+fn first_decree(node: &Node) -> Decree {
     Decree { lineage: 0, version: node.0.options.layout.version() }
 }
 
 /// Returns the progress that this node may report next; `None` if it must still wait for a shard or for another node.
-fn step_taken(node: &Node, stand: &Stand, mine: Progress, may_read: bool) -> Option<Progress> {
+fn step_taken(node: &Node, stand: &ChangeState, mine: Progress, may_read: bool) -> Option<Progress> {
     let is_all = |has| node.0.ring_change.all_shards(node.0.options.shards, has);
     let target = stand.target;
     match stand.step {
@@ -106,9 +106,9 @@ fn step_taken(node: &Node, stand: &Stand, mine: Progress, may_read: bool) -> Opt
             Some(Progress { filled: target, ..mine })
         }
         Step::Read if may_read && is_all(|report| report.drained) => Some(Progress { reads: target, ..mine }),
-        Step::Rest
+        Step::Idle
             if stand.awaited.is_empty()
-                && mine.reads != beginning(node)
+                && mine.reads != first_decree(node)
                 && mine.emptied != mine.reads
                 && is_all(|report| report.empty) =>
         {
@@ -122,14 +122,14 @@ fn step_taken(node: &Node, stand: &Stand, mine: Progress, may_read: bool) -> Opt
 fn install(node: &Node, live: Live) {
     let Some(installing) = node.0.ring_change.install(live) else { return };
     node.0.env.probe(Probe::RingInstalled);
-    node.0.env.tell_shards(Fact::Layouts(installing.clone()));
-    node.0.layout_switch.hand(installing);
+    node.0.env.notify_shards(Fact::Layouts(installing.clone()));
+    node.0.layout_switch.enqueue(installing);
 }
 
 /// Publishes this node's progress in the ring change, unless it has already done so.
-fn say(node: &Node, progress: Progress) {
+fn publish_progress(node: &Node, progress: Progress) {
     let stamp = node.stamp_after(Stamp::default());
-    node.0.cluster.say_progress(node.id(), progress, stamp);
+    node.0.cluster.publish_progress(node.id(), progress, stamp);
 }
 
 /// Whether a node that is no longer a member has reported that it has handed over all its data; `None` if it is a
@@ -143,7 +143,7 @@ fn decommissioned(
     chain: &Chain,
     mine: Progress,
     me: NodeId,
-    said: &BTreeMap<NodeId, Progress>,
+    reported: &BTreeMap<NodeId, Progress>,
 ) -> BTreeSet<NodeId> {
     let removed = chain.head().1.removed();
     let is_decommissioned = |(node, progress): (NodeId, Progress)| {
@@ -151,30 +151,30 @@ fn decommissioned(
             removed.contains(&node) && has_handed_over(chain, node, progress) == Some(true);
         is_decommissioned.then_some(node)
     };
-    let all = said.iter().map(|(node, progress)| (*node, *progress)).chain([(me, mine)]);
+    let all = reported.iter().map(|(node, progress)| (*node, *progress)).chain([(me, mine)]);
     all.filter_map(is_decommissioned).collect()
 }
 
 /// The removed nodes that were not declared lost, and may still have something to hand over.
-fn leaving(chain: &Chain, said: &BTreeMap<NodeId, Progress>) -> Vec<NodeId> {
+fn leaving(chain: &Chain, reported: &BTreeMap<NodeId, Progress>) -> Vec<NodeId> {
     let was_lost = |node: NodeId| chain.line().any(|(_, layout)| layout.lost().contains(&node));
     let leaves = |(&node, &progress): (&NodeId, &Progress)| {
         (has_handed_over(chain, node, progress) == Some(false) && !was_lost(node)).then_some(node)
     };
-    said.iter().filter_map(leaves).collect()
+    reported.iter().filter_map(leaves).collect()
 }
 
 /// Passes this node's layouts and peers to the runtime, if they have changed.
-pub(crate) fn tell_outside(node: &Node) {
+pub(crate) fn update_runtime(node: &Node) {
     let change = &node.0.ring_change;
     let live = change.installed();
-    let peers = live.voices().iter().filter(|&&peer| peer != node.id());
+    let peers = live.participants().iter().filter(|&&peer| peer != node.id());
     let facts = node.0.cluster.known();
     let peer = |&id: &NodeId| {
         let fact = facts.get(&Name::Node(id)).and_then(|entry| NodeFact::read(entry).ok());
         let member = live.member(id);
-        let says = fact.filter(|fact| !fact.address.is_empty()).map(|fact| (fact.name, fact.address));
-        let (name, address) = says.or(member.map(|m| (m.name.clone(), m.address.clone())))?;
+        let advertised = fact.filter(|fact| !fact.address.is_empty()).map(|fact| (fact.name, fact.address));
+        let (name, address) = advertised.or(member.map(|m| (m.name.clone(), m.address.clone())))?;
         Some((id, Peer { name, address }))
     };
     let unheard = node.0.cluster.unheard(live.newest());
@@ -192,8 +192,8 @@ pub(crate) fn tell_outside(node: &Node) {
         unheard,
     };
     drop(facts);
-    if let Some(ring) = change.tell(ring) {
-        node.0.env.ring_is(ring);
+    if let Some(ring) = change.ring_if_changed(ring) {
+        node.0.env.set_ring(ring);
     }
 }
 

@@ -13,26 +13,26 @@ use std::rc::Rc;
 pub(crate) fn status(node: &Node) -> TransfersStatus {
     let (live, me) = (node.live(), node.id());
     let transfers = &node.0.transfers;
-    let comes =
+    let is_gained =
         |partition: PartitionId| live.newest().is_home(partition, me) && !live.reads().is_home(partition, me);
     let incoming = |(partition, replica): (PartitionId, Rc<Replica>)| {
         let co_homes = node.co_homes(partition);
-        let left = replica.awaited(&co_homes);
-        let came = transfers.of(partition);
-        let done = co_homes.into_iter().filter(|home| !left.contains(home)).collect();
-        Incoming { partition, done, left, records: came.records, bytes: came.bytes }
+        let pending = replica.awaited(&co_homes);
+        let pulled = transfers.counts_for(partition);
+        let done = co_homes.into_iter().filter(|home| !pending.contains(home)).collect();
+        Incoming { partition, done, pending, records: pulled.records, bytes: pulled.bytes }
     };
     let homes = node.homes();
     let arrived =
-        homes.iter().filter(|(partition, replica)| comes(*partition) && !replica.is_incomplete()).count();
-    let coming = homes.into_iter().filter(|(_, replica)| replica.is_incomplete());
-    let incoming: Vec<Incoming> = coming.map(incoming).collect();
+        homes.iter().filter(|(partition, replica)| is_gained(*partition) && !replica.is_incomplete()).count();
+    let incomplete = homes.into_iter().filter(|(_, replica)| replica.is_incomplete());
+    let incoming: Vec<Incoming> = incomplete.map(incoming).collect();
     let outgoing = node
         .0
         .former_homes
         .borrow()
         .iter()
-        .map(|(&partition, former)| Outgoing { partition, left: former.lacking(&live.homes(partition)) })
+        .map(|(&partition, former)| Outgoing { partition, pending: former.lacking(&live.homes(partition)) })
         .collect();
     let (bytes, bytes_per_s) = transfers.bytes(node.0.env.now());
     TransfersStatus { incoming, arrived, outgoing, paused: transfers.paused.get(), bytes, bytes_per_s }

@@ -14,7 +14,7 @@ use gramme_core::{NodeId, Stamp};
 use std::collections::BTreeSet;
 
 /// Raises a new cluster to the newest level that all its nodes know. Every node does so, with the same entry.
-pub(crate) fn look(node: &Node) {
+pub(crate) fn upgrade_new_cluster(node: &Node) {
     let newest = {
         let known = node.0.cluster.known();
         (known.level() + 1..=LEVEL).rev().find(|&level| is_new(node, &known, level))
@@ -22,7 +22,7 @@ pub(crate) fn look(node: &Node) {
     if let Some(level) = newest {
         let entry = Entry { stamp: Stamp::default(), tie: 0, bytes: Default::default() };
         // If the queue is full, this is retried when the next gossip arrives.
-        node.0.cluster.keep(Name::Level(level), entry);
+        node.0.cluster.enqueue(Name::Level(level), entry);
     }
 }
 
@@ -31,12 +31,12 @@ fn is_new(node: &Node, known: &Gossip, level: u32) -> bool {
     let (decree, head) = stage::head(node);
     let is_first = decree == Decree { lineage: 0, version: node.0.options.layout.version() };
     let new = features_of(level) | made_with(level);
-    let says = |id| fact_of(known, id).is_some_and(|fact| fact.features & new == new);
-    is_first && head.members().iter().all(|member| says(member.id))
+    let qualifies = |id| fact_of(known, id).is_some_and(|fact| fact.features & new == new);
+    is_first && head.members().iter().all(|member| qualifies(member.id))
 }
 
 /// Switches the cluster to the newest formats of this release.
-pub(crate) async fn order(node: &Node) -> Result<(), String> {
+pub(crate) async fn upgrade(node: &Node) -> Result<(), String> {
     stage::may_change(node)?;
     if node.0.cluster.known().level() >= LEVEL {
         return Ok(());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Durably sets a user, or removes it (`None`), and gossips the change.
 pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<(), String> {
     let (_, head) = stage::head(node);
-    if head.removed().contains(&node.id()) || node.0.shunned.get() {
+    if head.removed().contains(&node.id()) || node.0.rejected.get() {
         return Err("this node was removed from the cluster: ask a member".to_string());
     }
     if !is_user_name(name) {
@@ -56,14 +56,14 @@ fn check(name: &str, user: Option<&User>, entry: &Entry) -> Result<(), String> {
 }
 
 /// Passes the stored users to the runtime.
-pub(crate) fn tell_at_start(node: &Node) {
-    node.0.env.accounts_are(accounts(&node.0.cluster.known()));
+pub(crate) fn update_runtime(node: &Node) {
+    node.0.env.set_accounts(accounts(&node.0.cluster.known()));
 }
 
 /// Passes the users to the runtime, if one of these entries affects them.
-pub(crate) fn tell_outside(node: &Node, taken: &[(Name, Entry)]) {
-    if taken.iter().any(|(name, _)| matches!(name, Name::User(_) | Name::Level(_))) {
-        tell_at_start(node);
+pub(crate) fn update_runtime_if_changed(node: &Node, accepted: &[(Name, Entry)]) {
+    if accepted.iter().any(|(name, _)| matches!(name, Name::User(_) | Name::Level(_))) {
+        update_runtime(node);
     }
 }
 

@@ -35,14 +35,13 @@ pub(crate) async fn receive(
     let row =
         rows::key_row(partition, if node.home(partition).is_some() { KIND_DATA } else { KIND_HINT }, key);
     let local = node.0.store.latest(&row).await.map_err(disk)?;
-    let is_news =
-        |dot| !node.0.store.at_hand(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
-    if incoming.record().summaries().any(|(dot, _)| is_news(dot)) {
+    let is_new = |dot| !node.0.store.cached(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
+    if incoming.record().summaries().any(|(dot, _)| is_new(dot)) {
         // Elements that the merge would refuse are not fetched.
         node.0.store.check_merge(local.record(), incoming.record(), Pressure::Critical).map_err(disk)?;
     }
     let mut record = incoming.record().clone();
-    complete(node, from, partition, key, &mut record, changes, is_news).await?;
+    complete(node, from, partition, key, &mut record, changes, is_new).await?;
     Ok(StoredRecord::new(&record))
 }
 
@@ -67,13 +66,13 @@ pub(crate) async fn complete(
     }
     let queue = node.0.fetches.queue(&row, from);
     let failures = queue.failures.get();
-    let _turn = queue.turn.lock().await;
+    let _guard = queue.mutex.lock().await;
     while let Some(summary) = lacking(record) {
         // If a fetch has failed meanwhile, the waiters' states are just as outdated. A new request is more likely to succeed.
         if queue.failures.get() != failures {
             return Err(Reason::Unavailable);
         }
-        let found = match held(node, partition, key, summary.checksum()).await {
+        let resolved = match local_state(node, partition, key, summary.checksum()).await {
             None if from != node.id() => {
                 // A fetch that builds on a state in memory shares most elements with it.
                 if store.base(&row).is_none_or(|base| base.bytes() < summary.bytes() / 2) {
@@ -81,9 +80,9 @@ pub(crate) async fn complete(
                 }
                 fetch(node, from, partition, key, &summary).await
             }
-            held => held,
+            local => local,
         };
-        let Some(elements) = found.filter(|elements| *elements == summary) else {
+        let Some(elements) = resolved.filter(|elements| *elements == summary) else {
             queue.failures.set(failures + 1);
             return Err(Reason::Unavailable);
         };
@@ -100,11 +99,11 @@ pub(crate) async fn complete_joined<'a>(
     partition: PartitionId,
     key: &Key,
     joined: &mut Record,
-    answers: impl Iterator<Item = (NodeId, &'a Record)>,
+    replies: impl Iterator<Item = (NodeId, &'a Record)>,
 ) -> Result<(), Reason> {
-    for (from, answer) in answers {
+    for (from, reply) in replies {
         // If this fails, another node may have the same elements.
-        _ = complete(node, from, partition, key, joined, &[], |dot| answer.sibling(dot).is_some()).await;
+        _ = complete(node, from, partition, key, joined, &[], |dot| reply.sibling(dot).is_some()).await;
     }
     if joined.summaries().next().is_none() { Ok(()) } else { Err(Reason::Unavailable) }
 }
@@ -122,9 +121,9 @@ async fn fetch(
         while let wanted = fetch.wanted()
             && !wanted.is_empty()
         {
-            let ask = PeerRequest::Fetch { key: key.clone(), state: summary.checksum(), wanted };
-            match node.0.routes.ask(from, partition, ask, Duration::from_millis(FETCH_PAGE_MS)).await? {
-                PeerReply::Fetch { page } => fetch.take(&page).ok()?,
+            let request = PeerRequest::Fetch { key: key.clone(), state: summary.checksum(), wanted };
+            match node.0.routes.ask(from, partition, request, Duration::from_millis(FETCH_PAGE_MS)).await? {
+                PeerReply::Fetch { page } => fetch.apply_reply(&page).ok()?,
                 _ => return None,
             }
         }
@@ -136,23 +135,25 @@ async fn fetch(
 }
 
 /// Serves one page of another node's fetch.
-pub(crate) async fn give(
+pub(crate) async fn serve_fetch(
     node: &Node,
     partition: PartitionId,
     key: &Key,
     state: u64,
     wanted: &[Wanted],
 ) -> Result<PeerReply, Reason> {
-    let Some(elements) = held(node, partition, key, state).await else { return Ok(PeerReply::Unknown) };
+    let Some(elements) = local_state(node, partition, key, state).await else {
+        return Ok(PeerReply::Unknown);
+    };
     node.0.store.keep_state(&rows::key_row(partition, KIND_DATA, key), &elements);
-    let page = fetch::answer(&elements, wanted);
+    let page = fetch::reply(&elements, wanted);
     page.map(|page| PeerReply::Fetch { page })
         .map_err(|_| Reason::Invalid("the collection has no such range".to_string()))
 }
 
 /// Returns the state of a collection with this checksum, from memory or disk. If the disk has a different state, that one is cached
 /// afterwards.
-async fn held(node: &Node, partition: PartitionId, key: &Key, checksum: u64) -> Option<Arc<Elements>> {
+async fn local_state(node: &Node, partition: PartitionId, key: &Key, checksum: u64) -> Option<Arc<Elements>> {
     if let Some(known) = node.0.store.state(&rows::key_row(partition, KIND_DATA, key), checksum) {
         return Some(known);
     }
@@ -161,7 +162,8 @@ async fn held(node: &Node, partition: PartitionId, key: &Key, checksum: u64) -> 
     {
         // The store has reported a row that cannot be read.
         let Ok(stored) = node.0.store.latest(&replica.row(key)).await else { continue };
-        if let Some(elements) = stored.record().large_collections().find(|it| it.checksum() == checksum) {
+        if let Some(elements) = stored.record().large_collections().find(|state| state.checksum() == checksum)
+        {
             return Some(elements.clone());
         }
     }

@@ -13,7 +13,7 @@ use gramme_storage::{EngineError, Page};
 
 /// Scans every row of a former home, adding its dots to the seen clock and removing void records. Stops early if the node becomes a home
 /// again, because the replica then starts with an empty seen clock.
-pub(crate) async fn look_at_rows(node: &Node, replica: &Replica) -> Result<(), EngineError> {
+pub(crate) async fn scan_former_home(node: &Node, replica: &Replica) -> Result<(), EngineError> {
     let mut pages = pages_of(rows::row(replica.partition().0, KIND_DATA, &[]));
     node.0.store.wait_all().await?;
     while let Some(page) = next_page(node, &mut pages).await? {
@@ -21,7 +21,7 @@ pub(crate) async fn look_at_rows(node: &Node, replica: &Replica) -> Result<(), E
             let _lock = node.0.store.lock(row).await;
             // Skips a row that cannot be read: no home can pull it from here either.
             let Ok(local) = node.0.store.latest(row).await else { continue };
-            let stored = replica.rid_of_void(row, local).await?;
+            let stored = replica.drop_if_void(row, local).await?;
             if !is_former_home(node, replica) {
                 return Ok(());
             }
@@ -38,7 +38,7 @@ pub(crate) fn is_former_home(node: &Node, replica: &Replica) -> bool {
 
 /// Returns pages over all rows that begin with this prefix.
 pub(crate) fn pages_of(prefix: Bytes) -> Pages {
-    Pages::of(prefix, 128, 1 << 20)
+    Pages::new(prefix, 128, 1 << 20)
 }
 
 /// Reads the next page, then waits until the background budget covers its size.
@@ -58,7 +58,7 @@ pub(crate) async fn remove_rows(node: &Node, prefix: Bytes) -> Result<(), Engine
     while let Some(page) = next_page(node, &mut pages).await? {
         for (row, value) in &page.rows {
             let elements = match may_have_elements(row, value) {
-                true => node.0.store.without_elements(row).await?,
+                true => node.0.store.element_removals(row).await?,
                 false => Vec::new(),
             };
             node.0.store.remove(row.clone(), elements)?;

@@ -79,7 +79,7 @@ impl Node {
     }
 
     /// The frontier of a home replica here, for use by other nodes; empty while the copy is not complete.
-    pub(crate) fn vouched(&self, replica: &Replica) -> Frontier {
+    pub(crate) fn vouched_frontier(&self, replica: &Replica) -> Frontier {
         if self.is_complete(replica) { replica.frontier() } else { Frontier::none() }
     }
 
@@ -95,11 +95,11 @@ impl Node {
     /// Every other member of any live layout that is not lost, and removed nodes that still hand over their data.
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
         let me = self.id();
-        self.live().voices().clone().into_iter().filter(move |&id| id != me)
+        self.live().participants().clone().into_iter().filter(move |&id| id != me)
     }
 
     /// Whether this node is connected to a majority of the other members of the layout that reads use. If so, they accept it as a member.
-    pub(crate) fn sees_most(&self) -> bool {
+    pub(crate) fn sees_majority(&self) -> bool {
         let live = self.live();
         let others = live.reads().members().iter().map(|member| member.id).filter(|&id| id != self.id());
         let (seen, unseen): (Vec<_>, Vec<_>) =

@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::env::Mono;
-use crate::peers::Question;
+use crate::peers::RequestKind;
 use crate::probe::Probe;
 use gramme_core::NodeId;
 use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, IN_FLIGHT_MAX, PING_MS, SERVED_MAX};
@@ -29,7 +29,7 @@ impl Node {
     }
 
     /// Re-evaluates the health of all peers. `late` is how late this node's own timer fired.
-    pub(crate) fn look_around(&self, late: Duration) {
+    pub(crate) fn check_health(&self, late: Duration) {
         let now = self.0.env.now();
         let stall = self.0.store.stalls_for();
         if stall > Duration::ZERO && !self.0.disk_stalls.replace(stall > Duration::ZERO) {
@@ -37,7 +37,7 @@ impl Node {
         }
         self.0.disk_stalls.set(stall > Duration::ZERO);
         self.0.detector.borrow_mut().own_delay(late.max(stall));
-        self.listen();
+        self.detect_silence();
         let changed = self.0.detector.borrow_mut().judge(now);
         for (_, degraded) in changed {
             self.0.env.probe(if degraded { Probe::PeerDegraded } else { Probe::PeerRestored });
@@ -45,17 +45,17 @@ impl Node {
     }
 
     /// Finds the peers that have gone silent, notifies the requests that wait for them, and pings those peers.
-    pub(crate) fn listen(&self) {
+    pub(crate) fn detect_silence(&self) {
         let now = self.0.env.now();
-        let gone = self.0.detector.borrow_mut().listen(now);
-        for peer in gone {
+        let silent = self.0.detector.borrow_mut().detect_silence(now);
+        for peer in silent {
             self.0.env.probe(Probe::PeerSilent);
             self.0.routes.gone_silent(peer);
             self.ping(peer);
         }
     }
 
-    /// Whether a peer has gone silent: see [`Detector::listen`].
+    /// Whether a peer has gone silent: see [`Detector::detect_silence`].
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
         peer != self.id() && self.0.detector.borrow().is_silent(peer)
     }
@@ -71,9 +71,9 @@ impl Node {
 
     pub(crate) fn ping(&self, peer: NodeId) {
         let now = self.0.env.now();
-        self.0.detector.borrow_mut().asked(peer, Question::Ping, now);
+        self.0.detector.borrow_mut().asked(peer, RequestKind::Ping, now);
         let deadline = now + Duration::from_millis(PING_MS);
-        self.0.routes.tell(peer, Message::NO_PARTITION, PeerRequest::Ping, deadline);
+        self.0.routes.send(peer, Message::NO_PARTITION, PeerRequest::Ping, deadline);
     }
 
     /// How full the fullest queue of this shard is.
@@ -84,7 +84,7 @@ impl Node {
         percent(inner.in_flight.get(), IN_FLIGHT_MAX).max(serving).max(inner.store.fill_percent())
     }
 
-    pub(crate) fn ping_the_quiet(&self) {
+    pub(crate) fn ping_quiet_peers(&self) {
         let now = self.0.env.now();
         let quiet = |peer: &NodeId| {
             let detector = self.0.detector.borrow();

@@ -7,10 +7,10 @@ use crate::probe::Probe;
 use crate::shard::Options;
 use crate::shard::state::decode_bucket;
 use crate::store::Pages;
-use crate::store::rows::{self, KIND_ACCEPTOR, KIND_BUCKET, KIND_CLUSTER, decode_known};
+use crate::store::rows::{self, KIND_ACCEPTOR, KIND_BUCKET, KIND_CLUSTER, decode_gossip};
 use gramme_core::NodeId;
 use gramme_core::bucket::Buckets;
-use gramme_core::change::{BadLink, Chain, Link, Progress, stand};
+use gramme_core::change::{BadLink, Chain, Link, Progress, change_state};
 use gramme_core::codec::BadBytes;
 use gramme_core::gossip::{Entry, Gossip, Name};
 use gramme_core::paxos::{Acceptor, Decree};
@@ -18,15 +18,15 @@ use gramme_storage::EngineError;
 use std::collections::BTreeMap;
 
 /// The stored state of the ring.
-pub(crate) struct Remembered {
+pub(crate) struct StoredRing {
     pub(crate) known: Gossip,
     pub(crate) chain: Chain,
     pub(crate) mine: Progress,
 }
 
-impl Remembered {
+impl StoredRing {
     /// Reads the state from the disk.
-    pub(crate) async fn load(env: &Env, options: &Options) -> Result<Remembered, EngineError> {
+    pub(crate) async fn load(env: &Env, options: &Options) -> Result<StoredRing, EngineError> {
         let mut known = load_gossip(env).await?;
         let mut chain = Chain::new(options.layout.clone());
         let layouts = known.entries().filter(|(name, _)| matches!(name, Name::Layout(..)));
@@ -45,23 +45,23 @@ impl Remembered {
         {
             env.probe(Probe::LayoutContradicted(decree));
         }
-        Ok(Remembered { known, chain, mine })
+        Ok(StoredRing { known, chain, mine })
     }
 
     /// Whether this node has adopted no layout but the first, as far as its disk shows.
-    pub(crate) fn is_at_the_beginning(&self, options: &Options) -> bool {
+    pub(crate) fn is_at_first_layout(&self, options: &Options) -> bool {
         self.mine.adopted == Decree { lineage: 0, version: options.layout.version() }
     }
 
     /// The layouts that the shard uses when it starts.
     pub(crate) fn live(&self, options: &Options) -> Live {
-        let said = all_progress(&self.known, options.id);
-        let stand = stand(&self.chain, options.id, self.mine, &said);
+        let reported = all_progress(&self.known, options.id);
+        let stand = change_state(&self.chain, options.id, self.mine, &reported);
         // This node does not use a layout for writes before it has adopted it.
         let live = stand.live.into_iter().filter(|decree| *decree <= self.mine.adopted).collect();
         let first = Decree { lineage: 0, version: options.layout.version() };
-        Live::of(&self.chain, &live, self.mine.reads, self.mine.adopted, [])
-            .unwrap_or_else(|| Live::of_one(first, options.layout.clone()))
+        Live::from_chain(&self.chain, &live, self.mine.reads, self.mine.adopted, [])
+            .unwrap_or_else(|| Live::single(first, options.layout.clone()))
     }
 }
 
@@ -71,28 +71,28 @@ pub(crate) fn progress_of(known: &Gossip, node: NodeId) -> Option<Progress> {
 
 /// What every node but this one has reported of its progress.
 pub(crate) fn all_progress(known: &Gossip, me: NodeId) -> BTreeMap<NodeId, Progress> {
-    let of = |(name, entry): (&Name, &Entry)| match name {
+    let parse = |(name, entry): (&Name, &Entry)| match name {
         Name::Progress(node) if *node != me => Some((*node, Progress::read(entry).ok()?)),
         _ => None,
     };
-    known.entries().filter_map(of).collect()
+    known.entries().filter_map(parse).collect()
 }
 
 /// Reads the stored entries of one kind of gossip. It skips damaged entries, because peers have them too and will
 /// send them again.
-async fn remembered<T>(
+async fn load_entries<T>(
     env: &Env,
     kind: u8,
     decode: fn(&[u8]) -> Result<T, BadBytes>,
 ) -> Result<Vec<T>, EngineError> {
-    let (mut known, mut pages) = (Vec::new(), Pages::of(rows::node_row(kind, &[]), 256, 1 << 20));
+    let (mut known, mut pages) = (Vec::new(), Pages::new(rows::node_row(kind, &[]), 256, 1 << 20));
     while let Some(page) = pages.next(|scan| env.engine().scan(scan)).await? {
         if page.damaged {
             env.probe(Probe::Corrupt);
         }
         for (_, bytes) in &page.rows {
             match decode(bytes) {
-                Ok(one) => known.push(one),
+                Ok(entry) => known.push(entry),
                 Err(_) => env.probe(Probe::Corrupt),
             }
         }
@@ -102,7 +102,7 @@ async fn remembered<T>(
 
 async fn load_gossip(env: &Env) -> Result<Gossip, EngineError> {
     let mut known = Gossip::new();
-    for (name, entry) in remembered(env, KIND_CLUSTER, decode_known).await? {
+    for (name, entry) in load_entries(env, KIND_CLUSTER, decode_gossip).await? {
         known.merge_one(&name, &entry);
     }
     Ok(known)
@@ -111,7 +111,7 @@ async fn load_gossip(env: &Env) -> Result<Gossip, EngineError> {
 /// Reads the bucket settings that the store kept.
 pub(crate) async fn load_buckets(env: &Env) -> Result<Buckets, EngineError> {
     let mut buckets = Buckets::new();
-    for (name, fact) in remembered(env, KIND_BUCKET, decode_bucket).await? {
+    for (name, fact) in load_entries(env, KIND_BUCKET, decode_bucket).await? {
         buckets.merge_one(&name, fact);
     }
     Ok(buckets)
@@ -121,13 +121,13 @@ pub(crate) async fn load_buckets(env: &Env) -> Result<Buckets, EngineError> {
 /// not vote on the open decree.
 pub(crate) async fn load_acceptor(env: &Env, chain: &Chain) -> Result<Option<Acceptor>, EngineError> {
     let settled = chain.settled();
-    let found = match env.engine().get(&rows::node_row(KIND_ACCEPTOR, &[])).await {
+    let decoded = match env.engine().get(&rows::node_row(KIND_ACCEPTOR, &[])).await {
         Ok(None) => return Ok(Some(Acceptor::new(settled))),
         Ok(Some(bytes)) => Acceptor::decode(&bytes).ok(),
         Err(EngineError::Corrupt(_)) => None,
         Err(cause) => return Err(cause),
     };
-    let Some(mut acceptor) = found else {
+    let Some(mut acceptor) = decoded else {
         env.probe(Probe::Corrupt);
         return Ok(None);
     };

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
 use gramme_core::collection::{self, Changes};
 use gramme_core::limits::{
-    FETCH_PAGE_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, LOOKS_MAX, READ_CHANGES_MAX,
+    FETCH_PAGE_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, READ_ATTEMPTS_MAX, READ_CHANGES_MAX,
 };
 use gramme_core::{Frontier, Key, NodeId, PartitionId};
 use gramme_storage::Scan;
@@ -29,9 +29,9 @@ pub(crate) async fn read(
     let (encoded, frontier, complete) = match node.home(partition) {
         Some(replica) => {
             let row = replica.row(key);
-            let look =
+            let read_once =
                 async || node.0.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause));
-            let (encoded, frontier) = at_one_frontier(node, &replica, look).await?;
+            let (encoded, frontier) = at_one_frontier(node, &replica, read_once).await?;
             (encoded, frontier, node.is_complete(&replica))
         }
         None => {
@@ -59,8 +59,8 @@ pub(crate) async fn read_home(
     replica: &Replica,
     key: &Key,
 ) -> Result<(Rc<StoredRecord>, Frontier), Reason> {
-    let look = async || replica.read(key).await.map_err(|cause| replica.refusal(cause));
-    at_one_frontier(node, replica, look).await
+    let read_once = async || replica.read(key).await.map_err(|cause| replica.refusal(cause));
+    at_one_frontier(node, replica, read_once).await
 }
 
 /// Runs a read, and returns the frontier that was in effect throughout it, retrying if that changes. A later frontier would claim writes
@@ -69,14 +69,14 @@ pub(crate) async fn read_home(
 async fn at_one_frontier<T>(
     node: &Node,
     replica: &Replica,
-    look: impl AsyncFn() -> Result<T, Reason>,
+    read_once: impl AsyncFn() -> Result<T, Reason>,
 ) -> Result<(T, Frontier), Reason> {
-    let mut before = node.vouched(replica);
-    for _ in 0..LOOKS_MAX {
-        let found = look().await?;
-        let after = node.vouched(replica);
+    let mut before = node.vouched_frontier(replica);
+    for _ in 0..READ_ATTEMPTS_MAX {
+        let result = read_once().await?;
+        let after = node.vouched_frontier(replica);
         if after == before {
-            return Ok((found, before));
+            return Ok((result, before));
         }
         before = after;
     }
@@ -88,11 +88,11 @@ pub(crate) fn read_here(
     node: &Node,
     partition: PartitionId,
     key: &Key,
-    answer: impl FnOnce(PeerReply) + 'static,
+    respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let key = key.clone();
     now_or_later(node, "read here", async move |node| {
-        answer(read(&node, partition, &key, None).await.unwrap_or_else(refused))
+        respond(read(&node, partition, &key, None).await.unwrap_or_else(refused))
     });
 }
 
@@ -103,9 +103,9 @@ pub(crate) fn merge_here(
     from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
-    answer: impl FnOnce(PeerReply) + 'static,
+    respond: impl FnOnce(PeerReply) + 'static,
 ) {
-    now_or_later(node, "merge", async move |node| merge(&node, from, partition, request, answer).await);
+    now_or_later(node, "merge", async move |node| merge(&node, from, partition, request, respond).await);
 }
 
 async fn merge(
@@ -113,26 +113,26 @@ async fn merge(
     from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
-    answer: impl FnOnce(PeerReply) + 'static,
+    respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, changes, .. } = request else {
-        return answer(refused(Reason::Invalid("a merge was expected".to_string())));
+        return respond(refused(Reason::Invalid("a merge was expected".to_string())));
     };
     let key = key.detached();
     if node.home(partition).is_none() && hint_for.is_none() {
-        return answer(refused(Reason::Unsuitable));
+        return respond(refused(Reason::Unsuitable));
     }
     let incoming = match fetch::receive(node, from, partition, &key, &record, &changes).await {
         Ok(incoming) => incoming,
-        Err(reason) => return answer(refused(reason)),
+        Err(reason) => return respond(refused(reason)),
     };
     let merged = match (node.home(partition), hint_for) {
         // A home stores the record as its own data, even if the sender meant it as a hint for another home.
         (Some(replica), _) => {
             // Layouts may have changed while the merge waited for the row's lock.
             let is_stale = || fence > 0 && fence < node.live().fence();
-            let may = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
-            replica.merge(&key, incoming, &stamp, &[], may).await
+            let precheck = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
+            replica.merge(&key, incoming, &stamp, &[], precheck).await
         }
         (None, Some(home)) => keep_hint(node, partition, &key, incoming, home).await,
         (None, None) => Err(Reason::Unsuitable),
@@ -141,33 +141,33 @@ async fn merge(
         // A hint is always durable before this node acknowledges it, because its home is not there to notice a loss.
         Ok(Merged { batch }) => {
             let buffered = buffered && hint_for.is_none();
-            stored(node, partition, &key, batch, buffered, answer);
+            acknowledge_merge(node, partition, &key, batch, buffered, respond);
         }
-        Err(reason) => answer(refused(reason)),
+        Err(reason) => respond(refused(reason)),
     }
 }
 
 /// Acknowledges a merge once its batch is durable, or immediately if the write is buffered.
-pub(crate) fn stored(
+pub(crate) fn acknowledge_merge(
     node: &Node,
     partition: PartitionId,
     key: &Key,
     batch: BatchId,
     buffered: bool,
-    answer: impl FnOnce(PeerReply) + 'static,
+    respond: impl FnOnce(PeerReply) + 'static,
 ) {
     if buffered {
         buffer(node, partition, key, batch);
-        return answer(PeerReply::Merge);
+        return respond(PeerReply::Merge);
     }
-    node.0.store.when_durable(batch, move |fate| answer(merge_reply(fate)));
+    node.0.store.when_durable(batch, move |result| respond(merge_reply(result)));
 }
 
 /// Checks whether this node has a complete replica whose record matches the reader's mark. If so, returns the batch that must be durable
 /// before it replies.
 pub(crate) fn holds(node: &Node, partition: PartitionId, key: &Key, have: Mark) -> Option<BatchId> {
     let replica = node.home(partition).filter(|home| node.is_complete(home))?;
-    let (own, batch) = node.0.store.bytes_at_hand_to_show(&replica.row(key))?;
+    let (own, batch) = node.0.store.cached_bytes_for_read(&replica.row(key))?;
     (mark_of(&own) == Some(have)).then_some(batch)
 }
 
@@ -181,7 +181,8 @@ fn changed_since(
 ) -> Option<Bytes> {
     let row = rows::key_row(partition, KIND_DATA, key);
     let (before, mut changes) = (node.0.store.state(&row, base)?, Writer::new());
-    for (_, summary) in decode_record(encoded).ok()?.summaries().filter(|(_, it)| it.checksum() != base) {
+    for (_, summary) in decode_record(encoded).ok()?.summaries().filter(|(_, state)| state.checksum() != base)
+    {
         Changes::write(
             &mut changes,
             &before,
@@ -206,9 +207,9 @@ pub(crate) fn take_over(
 /// Makes a buffered write visible to readers, and measures for how long a crash could still lose it.
 pub(crate) fn buffer(node: &Node, partition: PartitionId, key: &Key, batch: BatchId) {
     let (env, began) = (node.0.env.clone(), node.0.env.now());
-    node.0.store.show(&rows::key_row(partition, KIND_DATA, key), batch);
-    node.0.store.once_settled(batch, move |fate| {
-        if fate.is_ok() {
+    node.0.store.make_visible(&rows::key_row(partition, KIND_DATA, key), batch);
+    node.0.store.once_settled(batch, move |result| {
+        if result.is_ok() {
             env.probe(Probe::Buffered { window: env.now().since(began) });
         }
     });
@@ -225,12 +226,12 @@ async fn keep_hint(
     if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) {
         return Err(Reason::Unsuitable);
     }
-    let held = node.0.store.at_hand(&rows::key_row(partition, KIND_HINT, key));
-    let elements = incoming.element_bytes().saturating_sub(held.map_or(0, |held| held.element_bytes()));
-    let keeping =
-        node.0.hints.keep(partition, key.as_bytes().len() + incoming.encoded.len() + elements).await?;
-    let merged = keeping.replica().merge(key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
-    keeping.wanted_by([home]);
+    let cached = node.0.store.cached(&rows::key_row(partition, KIND_HINT, key));
+    let elements = incoming.element_bytes().saturating_sub(cached.map_or(0, |cached| cached.element_bytes()));
+    let guard =
+        node.0.hints.reserve(partition, key.as_bytes().len() + incoming.encoded.len() + elements).await?;
+    let merged = guard.replica().merge(key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
+    guard.wanted_by([home]);
     node.0.env.probe(Probe::HintStored);
     Ok(merged)
 }
@@ -239,12 +240,12 @@ async fn keep_hint(
 pub(crate) async fn rows_here(
     node: &Node,
     partition: PartitionId,
-    asked: &PeerRequest,
+    request: &PeerRequest,
 ) -> Result<PeerReply, Reason> {
     let row = |rest: &[u8]| rows::row(partition.0, rows::KIND_DATA, rest);
-    let (prefix, after, keys_max, values) = match asked {
+    let (prefix, after, keys_max, values) = match request {
         PeerRequest::List { bucket, prefix, after, keys_max, values } => {
-            gramme_core::id::check_bucket(bucket).map_err(|bad| Reason::Invalid(bad.to_string()))?;
+            gramme_core::id::check_bucket(bucket).map_err(|error| Reason::Invalid(error.to_string()))?;
             let row = |key: &[u8]| row(&[&[bucket.len() as u8], bucket.as_bytes(), key].concat());
             (row(prefix), after.as_deref().map(row), *keys_max, *values)
         }
@@ -255,17 +256,17 @@ pub(crate) async fn rows_here(
     };
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
     // The digest is taken before the page is read, so that it covers no write that the page may lack.
-    let seen = matches!(asked, PeerRequest::Copy { .. }).then(|| replica.seen_digest());
+    let seen = matches!(request, PeerRequest::Copy { .. }).then(|| replica.seen_digest());
     let rows_max = (keys_max as usize).clamp(1, LIST_PAGE_KEYS_MAX);
     let scan = Scan { prefix, after, rows_max, bytes_max: LIST_PAGE_BYTES_MAX };
-    let look = async || replica.scan(scan.clone()).await.map_err(|cause| replica.refusal(cause));
-    let (found, frontier) = at_one_frontier(node, &replica, look).await?;
-    if !found.whole && replica.alone.get() {
+    let read_once = async || replica.scan(scan.clone()).await.map_err(|cause| replica.refusal(cause));
+    let (page, frontier) = at_one_frontier(node, &replica, read_once).await?;
+    if !page.is_intact && replica.alone.get() {
         return Err(Reason::Damaged);
     }
-    let (complete, mut more) = (found.whole && node.is_complete(&replica), found.more);
-    let (mut entries, mut element_bytes) = (Vec::with_capacity(found.rows.len()), 0);
-    for (key, record) in found.rows {
+    let (complete, mut more) = (page.is_intact && node.is_complete(&replica), page.more);
+    let (mut entries, mut element_bytes) = (Vec::with_capacity(page.rows.len()), 0);
+    for (key, record) in page.rows {
         if element_bytes >= LIST_PAGE_BYTES_MAX {
             more = true;
             break;
@@ -275,7 +276,7 @@ pub(crate) async fn rows_here(
             true if has_summary(&record) => {
                 let stored = replica.read(&key).await.map_err(|cause| replica.refusal(cause))?;
                 element_bytes += stored.element_bytes();
-                stored.whole_up_to(FETCH_PAGE_BYTES_MAX)
+                stored.encode_with_elements(FETCH_PAGE_BYTES_MAX)
             }
             true => record,
         };
@@ -295,7 +296,7 @@ fn without_values(node: &Node, encoded: Bytes) -> Bytes {
     let Ok(mut record) = decode_record(&encoded) else { return encoded };
     // Only merging a collection's siblings shows whether it is empty. Large ones are skipped, since a home soon merges those.
     if record.siblings().len() > 1 && record.summaries().next().is_none() {
-        collection::show(&mut record, node.reading_ms());
+        collection::resolve(&mut record, node.reading_ms());
     }
     encode_record(&record.without_values())
 }
@@ -304,11 +305,11 @@ fn without_values(node: &Node, encoded: Bytes) -> Bytes {
 pub(crate) fn page_here(
     node: &Node,
     partition: PartitionId,
-    asked: &PeerRequest,
-    answer: impl FnOnce(PeerReply) + 'static,
+    request: &PeerRequest,
+    respond: impl FnOnce(PeerReply) + 'static,
 ) {
-    let asked = asked.clone();
+    let request = request.clone();
     now_or_later(node, "list here", async move |node| {
-        answer(rows_here(&node, partition, &asked).await.unwrap_or_else(refused))
+        respond(rows_here(&node, partition, &request).await.unwrap_or_else(refused))
     });
 }

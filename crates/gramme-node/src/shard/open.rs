@@ -7,9 +7,9 @@ use crate::data_state::DataState;
 use crate::env::Env;
 use crate::peers::{Detector, Pulse, Reach, Routes};
 use crate::replica::{EndedByPartition, EndedIncarnations, HintStores, Replica, Shared, Trees};
-use crate::shard::load::{Remembered, load_acceptor, load_buckets};
+use crate::shard::load::{StoredRing, load_acceptor, load_buckets};
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, FormerHome, Holes, LayoutSwitch, Locks, Plain, RingChange, Rounds,
+    Audits, ClusterGossip, Exchange, FastPath, FormerHome, Holes, LayoutSwitch, Locks, RingChange, Rounds,
     Transfers,
 };
 use crate::shard::{Inner, Node, Options};
@@ -25,13 +25,13 @@ use std::rc::Rc;
 
 impl Node {
     /// Opens a shard. For shard 0, the caller must then pass the node's layouts to the runtime.
-    pub(crate) async fn opened(env: Env, options: Options) -> Result<Node, EngineError> {
+    pub(crate) async fn open_shard(env: Env, options: Options) -> Result<Node, EngineError> {
         let admission = Admission::new(env.clone());
         let store = Store::new(env.clone(), options.cache_bytes, options.shards, admission.clone());
-        env.spawn("admission", admission.clone().hand_out_for_ever());
+        env.spawn("admission", admission.clone().run_loop());
         let hlc = Rc::new(RefCell::new(Hlc::default()));
-        let remembered = Remembered::load(&env, &options).await?;
-        let live = remembered.live(&options);
+        let stored_ring = StoredRing::load(&env, &options).await?;
+        let live = stored_ring.live(&options);
         let (mut homes, mut former_homes) = (BTreeMap::new(), BTreeMap::new());
         let mut ended = EndedByPartition::new();
         for partition in options.own_partitions() {
@@ -56,7 +56,7 @@ impl Node {
             }
             let home = Replica::open(&shared, partition).await?;
             // A former home may become a home again, and must then keep its Merkle tree up to date.
-            home.watched_by(trees.clone());
+            home.attach_trees(trees.clone());
             if !is_home {
                 former_homes.insert(partition, Rc::new(FormerHome::new(Rc::new(home))));
                 continue;
@@ -65,7 +65,7 @@ impl Node {
             home.alone.set(live.reads().homes(partition) == [options.id]);
             // The homes of the first layout have nothing to pull: there is no data yet.
             let is_first =
-                remembered.is_at_the_beginning(&options) && live.reads().is_home(partition, options.id);
+                stored_ring.is_at_first_layout(&options) && live.reads().is_home(partition, options.id);
             if !is_here && !is_first {
                 home.begin_filling()?;
             } else if options.directory == DataState::Refilling {
@@ -74,8 +74,8 @@ impl Node {
             homes.insert(partition, Rc::new(home));
         }
         let buckets = load_buckets(&env).await?;
-        let Remembered { known, chain, .. } = remembered;
-        let loss = if options.shard == 0 { loss::unnoted(&env, NODE_ROWS).await? } else { None };
+        let StoredRing { known, chain, .. } = stored_ring;
+        let loss = if options.shard == 0 { loss::unhandled(&env, NODE_ROWS).await? } else { None };
         let acceptor = match options.directory {
             // A member that has lost its disk has also lost what it had promised as an acceptor.
             DataState::Refilling => None,
@@ -84,13 +84,13 @@ impl Node {
         };
         if let Some(noted) = loss {
             // Empty bytes mark the acceptor's state as lost.
-            store.append_plain([(rows::node_row(KIND_ACCEPTOR, &[]), Bytes::new()), noted])?;
+            store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), Bytes::new()), noted])?;
         }
         let cluster = ClusterGossip::open(&env, &options, known, &store, &hlc)?;
         let ring_change = RingChange::new(chain, acceptor, live.clone());
         // Commits start only now, so that the first batch holds everything appended so far. If the disk is full, the store refuses whatever
         // is appended after that batch.
-        env.spawn("commit", store.clone().commit_for_ever());
+        env.spawn("commit", store.clone().commit_loop());
         match store.wait_all().await {
             // The shard opens even with a full disk. It serves reads, but accepts no writes until there is space.
             Ok(()) | Err(EngineError::Full) => {}
@@ -99,7 +99,7 @@ impl Node {
         let peers = live.members().iter().filter(|&&id| id != options.id).filter_map(|&id| live.member(id));
         let detector = Rc::new(RefCell::new(Detector::new(peers)));
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
-        let plain = Plain::new(options.shard, env.random());
+        let fast_path = FastPath::new(options.shard, env.random());
         let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random()));
         let reach = RefCell::new(Reach::new(env.now()));
         let pulse = RefCell::new(Pulse::new(env.now()));
@@ -125,14 +125,14 @@ impl Node {
             cluster,
             detector,
             routes,
-            plain,
+            fast_path,
             locks,
             rounds,
             expiring: Default::default(),
             reach,
             ask_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),
-            told: Signal::default(),
+            clock_reported: Signal::default(),
             transit: RefCell::default(),
             once: RefCell::default(),
             pulse,
@@ -146,7 +146,7 @@ impl Node {
             late: Cell::new(0),
             served: Cell::new(0),
             draining: Cell::new(false),
-            shunned: Cell::new(false),
+            rejected: Cell::new(false),
             idle: Signal::default(),
         })))
     }
@@ -154,7 +154,7 @@ impl Node {
     /// Opens this node's replica of a partition from disk.
     pub(crate) async fn open_home(&self, partition: PartitionId) -> Result<Rc<Replica>, EngineError> {
         let home = Replica::open(&self.0.hints.shared, partition).await?;
-        home.watched_by(self.0.trees.clone());
+        home.attach_trees(self.0.trees.clone());
         Ok(Rc::new(home))
     }
 }
@@ -162,7 +162,7 @@ impl Node {
 /// Whether this node's disk holds a replica of the partition.
 async fn has_rows(env: &Env, partition: PartitionId) -> Result<bool, EngineError> {
     match env.engine().get(&rows::row(partition.0, KIND_REPLICA, &[])).await {
-        Ok(found) => Ok(found.is_some()),
+        Ok(value) => Ok(value.is_some()),
         Err(EngineError::Corrupt(_)) => Ok(true),
         Err(cause) => Err(cause),
     }

@@ -33,7 +33,7 @@ pub struct Options {
     /// to work alone.
     pub exchange: bool,
     /// Whether to force some requests off the fast path for no reason, at the start or at any later point. Only the simulator sets this.
-    pub mixes_ways: bool,
+    pub mixes_paths: bool,
 }
 
 impl Options {

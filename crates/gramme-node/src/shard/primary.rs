@@ -33,12 +33,12 @@ impl Node {
     /// Pings the peer's shard with the same number as this one, which owns most of the same partitions.
     pub(crate) fn ping_own_shard(&self, peer: NodeId) {
         let deadline = self.0.env.now() + Duration::from_millis(PING_MS);
-        self.0.routes.tell(peer, PartitionId(self.0.options.shard as u16), PeerRequest::Ping, deadline);
+        self.0.routes.send(peer, PartitionId(self.0.options.shard as u16), PeerRequest::Ping, deadline);
     }
 
     /// Returns the node that should be a partition's primary: its first reachable home, or else its first reachable fallback. Skips the
     /// nodes in `avoided`.
-    pub(crate) fn first_in_reach(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
+    pub(crate) fn first_reachable(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
         let live = self.0.live.borrow();
         let mut list = live.reads().preference_list(partition).iter().copied();
         list.find(|&node| !live.is_lost(node) && !avoided.contains(&node) && self.reaches(node))
@@ -50,7 +50,7 @@ impl Node {
     }
 
     pub(crate) fn is_primary(&self, partition: PartitionId) -> bool {
-        self.0.locks.office(partition).primacy.is_primary(self.layout_number())
+        self.0.locks.primary_state(partition).primacy.is_primary(self.layout_number())
     }
 
     /// Whether this node can store writes. Otherwise it leaves its partitions to their next homes.
@@ -70,7 +70,10 @@ impl Node {
 
     fn takes_writes(&self) -> bool {
         let store = &self.0.store;
-        store.check().is_ok() && !store.is_full() && !store.is_under(Pressure::Full) && !self.is_leaving()
+        store.check().is_ok()
+            && !store.is_full()
+            && !store.is_under_pressure(Pressure::Full)
+            && !self.is_leaving()
     }
 
     /// Whether a GET may rely on this node's copy of a key: no transaction is about to change it.
@@ -83,7 +86,7 @@ impl Node {
     /// Whether this node is a home that has all acknowledged writes of earlier primaries.
     pub(crate) fn has_caught_up(&self, partition: PartitionId) -> bool {
         let Some(home) = self.home(partition).filter(|home| self.is_complete(home)) else { return false };
-        self.0.locks.office(partition).primacy.has_caught_up(|owed| home.seen().contains(owed))
+        self.0.locks.primary_state(partition).primacy.has_caught_up(|owed| home.seen().contains(owed))
     }
 
     /// Whether a SET may overwrite a key here without a round.

@@ -1,7 +1,7 @@
 //! Spawns a shard's tasks, and counts and limits the work in flight.
 
 use crate::env::Mono;
-use crate::peers::Came;
+use crate::peers::Arrival;
 use crate::probe::{Operation, Probe};
 use crate::shard::Node;
 use crate::signal::Signal;
@@ -15,13 +15,13 @@ use tokio::sync::oneshot;
 impl Node {
     /// Calls `check` immediately and after every notification of `signal`, until it returns `Some`. Returns `None` if the time `until`
     /// comes first.
-    pub(crate) async fn until<T>(
+    pub(crate) async fn wait_until<T>(
         &self,
         until: Mono,
         signal: &Signal,
-        look: impl FnMut() -> Option<T>,
+        check: impl FnMut() -> Option<T>,
     ) -> Option<T> {
-        signal.wait_or(self.0.env.sleep_until(until), look).await
+        signal.wait_or(self.0.env.sleep_until(until), check).await
     }
 
     /// Refuses a request if the node is stopping, is not a member, or has reached its limit of operations in flight.
@@ -38,19 +38,19 @@ impl Node {
 
     /// Whether the node is stopping, or is not a member. Then it could not even forward requests to the homes.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.0.draining.get() || self.0.shunned.get() || !self.0.live.borrow().members().contains(&self.id())
+        self.0.draining.get() || self.0.rejected.get() || !self.0.live.borrow().members().contains(&self.id())
     }
 
     /// Records a completed client operation and its latency.
     pub(crate) fn coordinated(&self, operation: Operation, took: Duration, ok: bool) {
         if operation != Operation::List {
-            self.0.admission.foreground_took(took);
+            self.0.admission.record_foreground(took);
         }
         self.0.env.probe(Probe::Coordinated { operation, took, ok });
     }
 
     /// Counts the values that a get has found (the paper, 6.3).
-    pub(crate) fn found(&self, record: &Record) {
+    pub(crate) fn count_versions(&self, record: &Record) {
         let values = record.siblings().iter().filter(|sibling| sibling.content != Content::Tombstone);
         match values.count() {
             0 => {}
@@ -65,7 +65,7 @@ impl Node {
     }
 
     /// Sleeps for about `ms` milliseconds. The jitter keeps nodes that started together from working in lockstep.
-    pub(crate) async fn rest(&self, ms: u64) {
+    pub(crate) async fn sleep_with_jitter(&self, ms: u64) {
         let (env, ms) = (&self.0.env, ms - ms / 4 + self.0.env.random() % (ms / 2));
         env.sleep_until(env.now() + Duration::from_millis(ms)).await;
     }
@@ -80,37 +80,37 @@ impl Node {
     pub(crate) async fn task<T: 'static>(
         &self,
         name: &'static str,
-        flow: impl AsyncFnOnce(&Node) -> Result<T, Failure> + 'static,
+        work: impl AsyncFnOnce(&Node) -> Result<T, Failure> + 'static,
     ) -> Result<T, Failure> {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.enter();
         self.spawn(name, async move |node| {
             // This fails if the client has disconnected. Then nobody needs the result.
-            let _ = answer.send(flow(&node).await);
+            let _ = sender.send(work(&node).await);
             node.leave();
         });
-        answered.await.unwrap_or_else(|_| Err(Failure::not_applied(Reason::Unavailable)))
+        receiver.await.unwrap_or_else(|_| Err(Failure::not_applied(Reason::Unavailable)))
     }
 
     /// Whether a write may have been queued while the event loop was frozen.
-    pub(crate) fn may_have_waited(&self, came: Came) -> bool {
+    pub(crate) fn may_have_waited(&self, arrival: Arrival) -> bool {
         self.beat();
-        self.0.pulse.borrow().refuses(came, self.0.env.now())
+        self.0.pulse.borrow().refuses(arrival, self.0.env.now())
     }
 
     /// Admits a task that continues after the client has its response; `None` if there are too many already.
-    pub(crate) fn linger(&self) -> Option<Late> {
+    pub(crate) fn linger(&self) -> Option<LingerGuard> {
         let late = &self.0.late;
         (late.get() < IN_FLIGHT_MAX).then(|| {
             late.set(late.get() + 1);
-            Late(self.clone())
+            LingerGuard(self.clone())
         })
     }
 
     /// Counts a request as in flight until the returned guard is dropped.
-    pub(crate) fn under_way(&self) -> UnderWay {
+    pub(crate) fn track_in_flight(&self) -> InFlightGuard {
         self.enter();
-        UnderWay(self.clone())
+        InFlightGuard(self.clone())
     }
 
     pub(crate) fn enter(&self) {
@@ -126,18 +126,18 @@ impl Node {
 }
 
 /// Counts a request as in flight until it is dropped.
-pub(crate) struct UnderWay(Node);
+pub(crate) struct InFlightGuard(Node);
 
-impl Drop for UnderWay {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.leave();
     }
 }
 
 /// Counts a task that continues after the client has its response, until it is dropped.
-pub(crate) struct Late(Node);
+pub(crate) struct LingerGuard(Node);
 
-impl Drop for Late {
+impl Drop for LingerGuard {
     fn drop(&mut self) {
         self.0.0.late.set(self.0.0.late.get() - 1);
     }

@@ -5,7 +5,7 @@ use super::Node;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
-use gramme_core::limits::{CLOCK_ASK_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS};
+use gramme_core::limits::{CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS};
 use gramme_core::{NodeId, Stamp};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};
 use std::time::Duration;
@@ -23,19 +23,19 @@ impl Node {
         let inner = &self.0;
         let now = inner.env.now();
         if now >= inner.ask_clocks_at.get() {
-            inner.ask_clocks_at.set(now + Duration::from_millis(CLOCK_ASK_MS));
+            inner.ask_clocks_at.set(now + Duration::from_millis(CLOCK_POLL_MS));
             self.peers().filter(|&peer| self.is_connected(peer)).for_each(|peer| self.ask_clock(peer));
         }
         self.settle_time();
         if inner.options.shard == 0 {
-            self.tell_of_clock();
+            self.report_clock();
         }
     }
 
-    fn tell_of_clock(&self) {
+    fn report_clock(&self) {
         let clock = self.clock();
         let before = self.0.clock_ahead_ms.get();
-        if clock.ahead_ms.abs_diff(before) < NEWS_MS {
+        if clock.ahead_ms.abs_diff(before) < REPORT_THRESHOLD_MS {
             return;
         }
         self.0.clock_ahead_ms.set(clock.ahead_ms);
@@ -52,7 +52,7 @@ impl Node {
         let now = self.0.env.now();
         let deadline = now + Duration::from_millis(PING_MS);
         if let Some(correlation) = self.0.routes.announce(peer, PeerRequest::Ping, deadline) {
-            self.0.env.clocks().asked(peer, correlation, now);
+            self.0.env.clocks().request_sent(peer, correlation, now);
         }
     }
 
@@ -61,21 +61,21 @@ impl Node {
         let inner = &self.0;
         let now = inner.env.now();
         if let Some(ns) = inner.transit.borrow_mut().heard(from, connection, message.sent_ns, now) {
-            inner.env.clocks().stood_still(ns);
+            inner.env.clocks().compensate_stall(ns);
             self.thaw(now);
         }
-        let Body::Reply(PeerReply::Ping { told }) = message.body else { return };
-        let Some(took_ns) = inner.env.clocks().took(from, message.correlation, now) else { return };
-        let stood_still = inner.transit.borrow_mut().answered(from, message.sent_ns, took_ns, now);
-        if stood_still {
+        let Body::Reply(PeerReply::Ping { time }) = message.body else { return };
+        let Some(took_ns) = inner.env.clocks().reply_received(from, message.correlation, now) else { return };
+        let peer_was_paused = inner.transit.borrow_mut().replied(from, message.sent_ns, took_ns, now);
+        if peer_was_paused {
             self.ask_clock(from);
         }
-        let leapt = inner.env.clocks().told(from, told, took_ns, now);
-        if leapt {
+        let jumped = inner.env.clocks().update_peer(from, time, took_ns, now);
+        if jumped {
             self.thaw(now);
         }
         self.settle_time();
-        inner.told.notify();
+        inner.clock_reported.notify();
     }
 
     fn settle_time(&self) {
@@ -83,40 +83,40 @@ impl Node {
         let me = self.id();
         let others: Vec<NodeId> =
             live.reads().members().iter().map(|member| member.id).filter(|&id| id != me).collect();
-        self.0.env.clocks().settle(&others, self.0.env.wall_ms(), self.0.env.now());
+        self.0.env.clocks().recompute(&others, self.0.env.wall_ms(), self.0.env.now());
     }
 
     /// Delays a write briefly if this node may have been paused without any of its own clocks showing a gap, or has never heard some peer's
     /// time. In the first case it waits for one peer to reply to a new request; in the second, until every peer has replied at least once.
     /// Returns immediately if no peer is reachable.
-    pub(crate) async fn be_certain_of_time(&self, deadline: Mono) {
+    pub(crate) async fn confirm_time(&self, deadline: Mono) {
         let env = &self.0.env;
-        let came = env.now();
-        let (all_quiet, all_heard) = self.heard_of_peers(came);
+        let start = env.now();
+        let (all_quiet, all_heard) = self.heard_of_peers(start);
         if all_heard && !all_quiet {
             return;
         }
-        let in_reach: Vec<NodeId> = self.peers().filter(|&peer| self.is_in_reach(peer)).collect();
-        if in_reach.is_empty() {
+        let reachable: Vec<NodeId> = self.peers().filter(|&peer| self.is_reachable(peer)).collect();
+        if reachable.is_empty() {
             return;
         }
-        in_reach.iter().for_each(|&peer| self.ask_clock(peer));
-        let since = if all_quiet { came } else { Mono(0) };
-        let until = deadline.min(came + Duration::from_millis(CLOCK_WAIT_MS));
+        reachable.iter().for_each(|&peer| self.ask_clock(peer));
+        let since = if all_quiet { start } else { Mono(0) };
+        let until = deadline.min(start + Duration::from_millis(CLOCK_WAIT_MS));
         let is_certain = || {
-            let answered = |peer: &NodeId| env.clocks().has_answered(*peer, since);
-            let mut peers = in_reach.iter().filter(|&&peer| self.is_in_reach(peer)).peekable();
-            let enough =
-                peers.peek().is_none() || if all_quiet { peers.any(answered) } else { peers.all(answered) };
+            let has_replied = |peer: &NodeId| env.clocks().has_replied(*peer, since);
+            let mut peers = reachable.iter().filter(|&&peer| self.is_reachable(peer)).peekable();
+            let enough = peers.peek().is_none()
+                || if all_quiet { peers.any(has_replied) } else { peers.all(has_replied) };
             enough.then_some(())
         };
-        self.until(until, &self.0.told, is_certain).await;
+        self.wait_until(until, &self.0.clock_reported, is_certain).await;
     }
 
     /// Whether [`Node::confirm_time`] would return immediately.
     pub(crate) fn is_certain_of_time(&self, now: Mono) -> bool {
         let (all_quiet, all_heard) = self.heard_of_peers(now);
-        all_heard && (!all_quiet || !self.peers().any(|peer| self.is_in_reach(peer)))
+        all_heard && (!all_quiet || !self.peers().any(|peer| self.is_reachable(peer)))
     }
 
     /// Returns whether all reachable peers have been quiet lately, and whether all of them have ever reported their time.
@@ -125,10 +125,10 @@ impl Node {
             |peer: NodeId| self.0.detector.borrow().quiet_for(peer, now) >= Duration::from_millis(FREEZE_MS);
         let (mut all_quiet, mut all_heard) = (true, true);
         let live = self.live();
-        let others = live.voices().iter().copied().filter(|&peer| peer != self.id());
-        for peer in others.filter(|&peer| self.is_in_reach(peer)) {
+        let others = live.participants().iter().copied().filter(|&peer| peer != self.id());
+        for peer in others.filter(|&peer| self.is_reachable(peer)) {
             all_quiet &= quiet(peer);
-            all_heard &= self.0.env.clocks().has_answered(peer, Mono(0));
+            all_heard &= self.0.env.clocks().has_replied(peer, Mono(0));
         }
         (all_quiet, all_heard)
     }
@@ -137,7 +137,7 @@ impl Node {
         self.0.detector.borrow().is_connected(peer)
     }
 
-    fn is_in_reach(&self, peer: NodeId) -> bool {
+    fn is_reachable(&self, peer: NodeId) -> bool {
         !self.is_silent(peer) && self.health(peer) != Health::Down
     }
 
@@ -150,4 +150,4 @@ impl Node {
 }
 
 /// The smallest change of this node's own clock that shard 0 reports, in milliseconds.
-const NEWS_MS: u64 = 100;
+const REPORT_THRESHOLD_MS: u64 = 100;

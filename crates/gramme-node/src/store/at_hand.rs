@@ -8,23 +8,23 @@ use std::rc::Rc;
 impl Store {
     /// Returns the latest encoded record of a row, for a caller that will change it without awaiting; empty if there is none. `None` if the
     /// row is locked, or the record is not in memory.
-    pub(crate) fn at_hand_to_change(&self, row: &Bytes) -> Option<Bytes> {
+    pub(crate) fn cached_for_write(&self, row: &Bytes) -> Option<Bytes> {
         if self.state.borrow().locks.contains_key(row) {
             return None;
         }
-        match self.at_hand(row) {
+        match self.cached(row) {
             Some(stored) => Some(stored.encoded.clone()),
-            None => self.env.engine().at_hand(row).map(Option::unwrap_or_default),
+            None => self.env.engine().get_cached(row).map(Option::unwrap_or_default),
         }
     }
 
     /// Returns the latest record of a row, with the batch that must be durable before a reader may return it. `None` if the record is not
     /// in memory, or the store is full or broken.
-    pub(crate) fn at_hand_to_show(&self, row: &Bytes) -> Option<(Rc<StoredRecord>, BatchId)> {
-        if let Some(found) = self.held_to_show(row)? {
-            return Some(found);
+    pub(crate) fn cached_for_read(&self, row: &Bytes) -> Option<(Rc<StoredRecord>, BatchId)> {
+        if let Some(hit) = self.lookup_for_read(row)? {
+            return Some(hit);
         }
-        let stored = match self.env.engine().at_hand(row)? {
+        let stored = match self.env.engine().get_cached(row)? {
             Some(bytes) if has_summary(&bytes) => return None,
             Some(bytes) => self.decode(row, bytes).ok()?,
             None => StoredRecord::default(),
@@ -33,22 +33,22 @@ impl Store {
     }
 
     /// Like [`Store::cached_for_read`], but returns only the encoded record.
-    pub(crate) fn bytes_at_hand_to_show(&self, row: &Bytes) -> Option<(Bytes, BatchId)> {
-        match self.held_to_show(row)? {
+    pub(crate) fn cached_bytes_for_read(&self, row: &Bytes) -> Option<(Bytes, BatchId)> {
+        match self.lookup_for_read(row)? {
             Some((stored, batch)) => Some((stored.encoded.clone(), batch)),
-            None => Some((self.env.engine().at_hand(row)?.unwrap_or_default(), 0)),
+            None => Some((self.env.engine().get_cached(row)?.unwrap_or_default(), 0)),
         }
     }
 
     /// Returns `None` if the store is full or broken, and `Some(None)` if only the engine has the row.
-    fn held_to_show(&self, row: &Bytes) -> Option<Option<(Rc<StoredRecord>, BatchId)>> {
+    fn lookup_for_read(&self, row: &Bytes) -> Option<Option<(Rc<StoredRecord>, BatchId)>> {
         let mut state = self.state.borrow_mut();
         if state.full || state.broken.is_some() {
             return None;
         }
         Some(match state.overlay.get(row) {
             Some(unsynced) => {
-                Some((unsynced.stored.clone(), if unsynced.shows { 0 } else { unsynced.batch }))
+                Some((unsynced.stored.clone(), if unsynced.is_visible { 0 } else { unsynced.batch }))
             }
             None => state.cache.get(row).or_else(|| state.large.latest(row)).map(|stored| (stored, 0)),
         })

@@ -31,7 +31,7 @@ impl Cache {
     }
 
     /// Whether the cache may hold anything.
-    pub(crate) fn keeps_any(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.bytes_max > 0
     }
 
@@ -77,7 +77,7 @@ impl Cache {
 
     pub(crate) fn remove(&mut self, row: &Bytes) {
         // Every change comes here, also if the engine keeps its rows in memory and needs no cache.
-        if !self.keeps_any() {
+        if !self.is_enabled() {
             return;
         }
         self.free_some();
@@ -85,10 +85,11 @@ impl Cache {
             self.young_bytes -= cost;
         }
         self.old.remove(row);
-        let (held, places) = (self.young.len() + self.old.len(), self.young.capacity() + self.old.capacity());
-        if places > PLACES_KEPT && held < places / 16 {
-            self.young.shrink_to(2 * held);
-            self.old.shrink_to(2 * held);
+        let (entries, slots) =
+            (self.young.len() + self.old.len(), self.young.capacity() + self.old.capacity());
+        if slots > SLOTS_KEPT && entries < slots / 16 {
+            self.young.shrink_to(2 * entries);
+            self.old.shrink_to(2 * entries);
         }
     }
 
@@ -96,7 +97,7 @@ impl Cache {
         if self.dropped.len() == 0 {
             return;
         }
-        self.dropped.by_ref().take(FREED).for_each(drop);
+        self.dropped.by_ref().take(FREED_PER_CALL).for_each(drop);
         if self.dropped.len() == 0 {
             // Frees the table's memory too.
             self.dropped = ByRow::default().into_iter();
@@ -112,9 +113,9 @@ impl Cache {
 }
 
 /// How many dropped records are freed whenever a record is added or removed.
-const FREED: usize = 4;
+const FREED_PER_CALL: usize = 4;
 /// How many slots the tables keep even if they are nearly empty.
-const PLACES_KEPT: usize = 1 << 12;
+const SLOTS_KEPT: usize = 1 << 12;
 
 #[cfg(test)]
 mod tests {
@@ -158,8 +159,8 @@ mod tests {
         let mut cache = Cache::new(1000, 7);
         for n in 0..1000 {
             cache.insert(row(&n.to_string()), Rc::default(), 90);
-            let held: usize = cache.young.values().chain(cache.old.values()).map(|entry| entry.1).sum();
-            assert!(held <= 1100, "{held} bytes after {n}");
+            let bytes: usize = cache.young.values().chain(cache.old.values()).map(|entry| entry.1).sum();
+            assert!(bytes <= 1100, "{bytes} bytes after {n}");
         }
     }
 

@@ -17,7 +17,7 @@ const SYNC_MIN: Duration = Duration::from_micros(100);
 
 impl Store {
     /// Commits batches in order, forever.
-    pub(crate) async fn commit_for_ever(self: Rc<Self>) {
+    pub(crate) async fn commit_loop(self: Rc<Self>) {
         let mut not_before = Mono::default();
         loop {
             self.until_due().await;
@@ -30,7 +30,7 @@ impl Store {
             let result = self.commit(&batch).await;
             let ended = self.env.now();
             self.disk.borrow_mut().end(ended);
-            self.admission.sync_took(ended.since(began));
+            self.admission.record_sync(ended.since(began));
             let is_shared = self.waiting.borrow().len() >= GATHER_FROM && ended.since(began) >= SYNC_MIN;
             not_before = if is_shared { began + Duration::from_millis(GATHER_MS) } else { ended };
             self.settle(id, &batch, result);
@@ -53,7 +53,7 @@ impl Store {
             let pause_ms = match self.env.engine().commit(batch.clone()).await {
                 Err(EngineError::Busy) => BATCH_RETRY_MS,
                 Err(EngineError::Full) => {
-                    self.no_room();
+                    self.mark_full();
                     FULL_RETRY_MS
                 }
                 settled => return settled,
@@ -88,15 +88,15 @@ impl Store {
         }
         drop(state);
         self.is_full();
-        self.tell_waiting();
+        self.notify_waiters();
     }
 
-    pub(super) fn tell_waiting(&self) {
+    pub(super) fn notify_waiters(&self) {
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        for (batch, then) in waiting {
-            match self.fate(batch) {
-                Some(fate) => then(fate),
-                None => self.waiting.borrow_mut().push((batch, then)),
+        for (batch, callback) in waiting {
+            match self.batch_result(batch) {
+                Some(result) => callback(result),
+                None => self.waiting.borrow_mut().push((batch, callback)),
             }
         }
         self.settled.notify();

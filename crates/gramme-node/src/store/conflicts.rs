@@ -25,7 +25,7 @@ impl Conflicts {
             self.values.insert(Bytes::copy_from_slice(row), values);
         }
         if !self.note_divided(row, record) {
-            self.leave_divided(row);
+            self.clear_divided(row);
         }
     }
 
@@ -45,7 +45,7 @@ impl Conflicts {
     }
 
     /// Notes that a row has nothing to unite.
-    pub(crate) fn leave_divided(&mut self, row: &Bytes) {
+    pub(crate) fn clear_divided(&mut self, row: &Bytes) {
         self.divided.remove(row);
     }
 

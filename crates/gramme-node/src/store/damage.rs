@@ -47,7 +47,7 @@ impl Store {
     }
 
     /// Notes that a home partition has no damaged pages any more, since all its rows could be read.
-    pub(crate) fn read_whole(&self, partition: PartitionId) {
+    pub(crate) fn mark_intact(&self, partition: PartitionId) {
         self.state.borrow_mut().damaged_partitions.remove(&partition);
     }
 
@@ -82,8 +82,8 @@ impl Store {
     }
 
     /// Returns up to `max` of the rows that wait to be mended.
-    pub(crate) fn damaged_rows(&self, most: usize) -> Vec<Bytes> {
-        self.state.borrow().damaged.iter().take(most).cloned().collect()
+    pub(crate) fn damaged_rows(&self, max: usize) -> Vec<Bytes> {
+        self.state.borrow().damaged.iter().take(max).cloned().collect()
     }
 
     /// Waits until there is a damaged row. Returns the first one after `last` in key order, or the first of all if

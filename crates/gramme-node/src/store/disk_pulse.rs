@@ -34,12 +34,12 @@ impl DiskPulse {
     /// Returns how long the running sync has taken, if it stalls; else how long the last stall took, if it was recent;
     /// else zero.
     pub(crate) fn stalls_for(&self, now: Mono) -> Duration {
-        let on_its_way = self.began.map_or(Duration::ZERO, |began| now.since(began));
-        if self.is_stall(on_its_way) {
-            return on_its_way;
+        let elapsed = self.began.map_or(Duration::ZERO, |began| now.since(began));
+        if self.is_stall(elapsed) {
+            return elapsed;
         }
         match self.stalled {
-            Some((at, took)) if now.since(at) < REMEMBERED => took,
+            Some((at, took)) if now.since(at) < STALL_REPORTED_FOR => took,
             _ => Duration::ZERO,
         }
     }
@@ -57,7 +57,7 @@ impl DiskPulse {
 const TIMES_SLOWER: u32 = 10;
 /// A sync that takes at most this long never counts as a stall.
 const STALL_MIN: Duration = Duration::from_millis(100);
-const REMEMBERED: Duration = Duration::from_secs(2);
+const STALL_REPORTED_FOR: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
@@ -67,7 +67,7 @@ mod tests {
         Mono(ms * 1_000_000)
     }
 
-    fn used_to(took_ms: u64) -> DiskPulse {
+    fn with_average(took_ms: u64) -> DiskPulse {
         let mut pulse = DiskPulse::default();
         for n in 0..100 {
             pulse.begin(at(n * 1_000));
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_sync_that_hangs_is_seen_while_it_hangs_and_for_a_while_after() {
-        let mut pulse = used_to(2);
+        let mut pulse = with_average(2);
         pulse.begin(at(200_000));
         assert_eq!(pulse.stalls_for(at(200_050)), Duration::ZERO);
         assert_eq!(pulse.stalls_for(at(200_150)), Duration::from_millis(150));
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_always_slow_does_not_stall() {
-        let mut pulse = used_to(50);
+        let mut pulse = with_average(50);
         pulse.begin(at(200_000));
         assert_eq!(pulse.stalls_for(at(200_400)), Duration::ZERO);
         assert_eq!(pulse.stalls_for(at(200_600)), Duration::from_millis(600));

@@ -19,11 +19,11 @@ use crate::env::Mono;
 use crate::memory::Pressure;
 use bytes::Bytes;
 use gramme_core::Record;
-use gramme_core::codec::{Glance, decode_record};
+use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::REQUEST_MS;
 use latest::Latest;
-use passing::Passing;
+use passing::Transient;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -37,7 +37,7 @@ pub(super) struct Large {
     /// The states last received from other nodes, if the local row has not changed since. They never count as this node's reply to a read.
     /// They only save peers from resending elements that this node already has.
     borrowed: Latest<Arc<Elements>>,
-    passing: Passing,
+    transient: Transient,
     /// The rows that are being read from the engine, each with whether it has changed meanwhile.
     loads: BTreeMap<Bytes, Weak<Cell<bool>>>,
 }
@@ -51,7 +51,7 @@ impl Default for Large {
 impl Large {
     pub(super) fn new(seed: u64, bytes_max: u64) -> Large {
         let (own, borrowed) = (Latest::new(seed, bytes_max), Latest::new(seed, bytes_max));
-        Large { own, borrowed, passing: Passing::default(), loads: BTreeMap::new() }
+        Large { own, borrowed, transient: Transient::default(), loads: BTreeMap::new() }
     }
 
     pub(super) fn latest(&mut self, row: &Bytes) -> Option<Rc<StoredRecord>> {
@@ -64,21 +64,24 @@ impl Large {
             has_changed.set(true);
         }
         self.borrowed.take(row);
-        let before =
-            if stored.is_large { self.note(row, stored) } else { self.own.take(row).map(|it| it.state) };
+        let before = if stored.is_large {
+            self.note(row, stored)
+        } else {
+            self.own.take(row).map(|entry| entry.state)
+        };
         if stored.is_large || before.is_some() {
             let now = now();
             self.own.count_change(row, now);
             before
                 .iter()
-                .flat_map(|it| it.large_collections())
-                .for_each(|it| self.passing.keep(row, it, now));
+                .flat_map(|record| record.large_collections())
+                .for_each(|elements| self.transient.keep(row, elements, now));
         }
     }
 
     fn note(&mut self, row: &Bytes, stored: &Rc<StoredRecord>) -> Option<Rc<StoredRecord>> {
         let bytes = stored.large_collections().map(|elements| memory_of(elements)).max();
-        self.own.note(row, stored.clone(), bytes.unwrap_or(0))
+        self.own.insert(row, stored.clone(), bytes.unwrap_or(0))
     }
 
     /// Returns a flag that the next change of a row sets.
@@ -102,13 +105,13 @@ impl Large {
     pub(super) fn evict(&mut self, kept: usize, now: Mono) {
         self.own.evict(kept);
         self.borrowed.evict(kept);
-        self.passing.expire_after(Duration::from_millis(REQUEST_MS / 4), now);
+        self.transient.expire_after(Duration::from_millis(REQUEST_MS / 4), now);
     }
 
     /// Finds a matching state for the key of a home's row: the borrowed one, or one in that row or in the key's hint.
-    fn find(&mut self, row: &Bytes, is_it: impl Fn(&&Arc<Elements>) -> bool) -> Option<Arc<Elements>> {
-        let mut own = |row: &Bytes| self.own.get(row)?.large_collections().find(&is_it).cloned();
-        let borrowed = self.borrowed.get(row).filter(&is_it).cloned();
+    fn find(&mut self, row: &Bytes, matches: impl Fn(&&Arc<Elements>) -> bool) -> Option<Arc<Elements>> {
+        let mut own = |row: &Bytes| self.own.get(row)?.large_collections().find(&matches).cloned();
+        let borrowed = self.borrowed.get(row).filter(&matches).cloned();
         borrowed.or_else(|| own(row)).or_else(|| own(&hint_row(row)))
     }
 }
@@ -128,8 +131,8 @@ impl Store {
     /// Returns the state of a large collection that has this checksum, if it is in memory.
     pub(crate) fn state(&self, row: &Bytes, checksum: u64) -> Option<Arc<Elements>> {
         let large = &mut self.state.borrow_mut().large;
-        let passing = large.passing.find(row, checksum).cloned();
-        passing.or_else(|| large.find(row, |elements| elements.checksum() == checksum))
+        let transient = large.transient.find(row, checksum).cloned();
+        transient.or_else(|| large.find(row, |elements| elements.checksum() == checksum))
     }
 
     /// Returns the latest state of a large collection that this node knows.
@@ -152,27 +155,29 @@ impl Store {
 
     /// Keeps a state for a moment, since the next changes may build on it, or another node may fetch it.
     pub(crate) fn keep_state(&self, row: &Bytes, elements: &Arc<Elements>) {
-        self.state.borrow_mut().large.passing.keep(row, elements, self.env.now());
+        self.state.borrow_mut().large.transient.keep(row, elements, self.env.now());
     }
 
     /// Caches a state received from another node, for the next read.
     pub(crate) fn borrow(&self, row: &Bytes, elements: &Arc<Elements>) {
         let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
-        let is_own =
-            large.own.peek(row).is_some_and(|own| own.state.large_collections().any(|it| it == elements));
-        if is_own || large.borrowed.peek(row).is_some_and(|held| held.state == *elements) {
+        let is_own = large
+            .own
+            .peek(row)
+            .is_some_and(|own| own.state.large_collections().any(|state| state == elements));
+        if is_own || large.borrowed.peek(row).is_some_and(|entry| entry.state == *elements) {
             return;
         }
-        if let Some(before) = large.borrowed.note(row, elements.clone(), memory_of(elements)) {
+        if let Some(before) = large.borrowed.insert(row, elements.clone(), memory_of(elements)) {
             large.borrowed.count_change(row, now);
-            large.passing.keep(row, &before, now);
+            large.transient.keep(row, &before, now);
         }
     }
 
     /// Whether a large collection has changed so recently that this change, or the next, may still be replicating.
     pub(crate) fn is_changing(&self, row: &Bytes) -> bool {
         let large = &self.state.borrow().large;
-        let own = large.own.peek(row).map(|held| held.changed_at);
+        let own = large.own.peek(row).map(|entry| entry.changed_at);
         let changed_at = own.unwrap_or_else(|| large.borrowed.peek(row)?.changed_at);
         changed_at.is_some_and(|at| self.env.now().since(at) < Duration::from_millis(REQUEST_MS))
     }
@@ -180,7 +185,7 @@ impl Store {
     /// Drops expired transient states. While memory is full, also evicts the collections that have not been used since the last call.
     pub(crate) fn expire_states(&self) {
         let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
-        large.passing.expire(now);
+        large.transient.expire(now);
         let is_in_use = large.own.take_was_used() | large.borrowed.take_was_used();
         if self.env.memory().pressure >= Pressure::Full {
             large.evict(usize::from(is_in_use), now);
@@ -197,8 +202,8 @@ impl Store {
 
 /// Whether some elements of an encoded record are in other rows.
 pub(crate) fn has_summary(encoded: &Bytes) -> bool {
-    match Glance::of(encoded) {
-        Some(one) => one.is_summary(),
+    match RecordPeek::parse(encoded) {
+        Some(peek) => peek.is_summary(),
         None => decode_record(encoded).is_ok_and(|record| record.summaries().next().is_some()),
     }
 }

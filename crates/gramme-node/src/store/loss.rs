@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gramme_storage::{EngineError, LOSS_ROW};
 
 /// Returns the row that marks the last loss as handled for a partition. `None` if it is already marked, or nothing was lost.
-pub(crate) async fn unnoted(env: &Env, partition: u16) -> Result<Option<(Bytes, Bytes)>, EngineError> {
+pub(crate) async fn unhandled(env: &Env, partition: u16) -> Result<Option<(Bytes, Bytes)>, EngineError> {
     let Some(loss) = read(env, &LOSS_ROW).await? else { return Ok(None) };
     let row = rows::row(partition, KIND_LOSS_NOTED, &[]);
     let is_noted = read(env, &row).await?.is_some_and(|noted| noted == loss);
@@ -18,6 +18,6 @@ pub(crate) async fn unnoted(env: &Env, partition: u16) -> Result<Option<(Bytes, 
 async fn read(env: &Env, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
     match env.engine().get(row).await {
         Err(EngineError::Corrupt(_)) => Ok(Some(Bytes::new())),
-        found => found,
+        result => result,
     }
 }

@@ -15,7 +15,7 @@ pub(crate) struct Pages {
 
 impl Pages {
     /// Starts a scan of all rows with this prefix. A page has at most `rows_max` rows and about `bytes_max` bytes.
-    pub(crate) fn of(prefix: Bytes, rows_max: usize, bytes_max: usize) -> Pages {
+    pub(crate) fn new(prefix: Bytes, rows_max: usize, bytes_max: usize) -> Pages {
         Pages { next: Some(Scan { prefix, after: None, rows_max, bytes_max }) }
     }
 

@@ -25,11 +25,11 @@ impl Recent {
     pub(crate) fn note(&mut self, dot: Dot, row: &Bytes) {
         let rows = self.rows.entry(dot.incarnation).or_default();
         let later = rows.iter().rev().take(LATE_MAX + 1).take_while(|(n, _)| *n >= dot.n).count();
-        let at = rows.len() - later;
-        if later > LATE_MAX || rows.get(at).is_some_and(|(n, _)| *n == dot.n) {
+        let index = rows.len() - later;
+        if later > LATE_MAX || rows.get(index).is_some_and(|(n, _)| *n == dot.n) {
             return;
         }
-        rows.insert(at, (dot.n, row.clone()));
+        rows.insert(index, (dot.n, row.clone()));
         self.order.push_back(dot.incarnation);
         if self.order.len() > RECENT_DOTS_MAX {
             self.forget_oldest();
@@ -53,7 +53,7 @@ impl Recent {
         prefix: &[u8],
         max: usize,
     ) -> Option<BTreeSet<Bytes>> {
-        let mut found = BTreeSet::new();
+        let mut result = BTreeSet::new();
         let mut dots = 0;
         for run in lacking {
             dots += run.hi - run.lo;
@@ -62,12 +62,13 @@ impl Recent {
             }
             let rows = self.rows.get(&run.incarnation)?;
             let first = rows.partition_point(|(n, _)| *n <= run.lo);
-            for (n, at) in (run.lo + 1..=run.hi).zip(first..) {
-                let (_, row) = rows.get(at).filter(|(its, row)| *its == n && row.starts_with(prefix))?;
-                found.insert(row.clone());
+            for (n, index) in (run.lo + 1..=run.hi).zip(first..) {
+                let (_, row) =
+                    rows.get(index).filter(|(stored_n, row)| *stored_n == n && row.starts_with(prefix))?;
+                result.insert(row.clone());
             }
         }
-        Some(found)
+        Some(result)
     }
 }
 

@@ -17,15 +17,15 @@ use gramme_storage::EngineError;
 impl Store {
     /// Whether the disk has no space for more data.
     pub(crate) fn is_full(&self) -> bool {
-        let is_full = self.state.borrow().full || self.env.engine().is_short_of_room();
-        if std::mem::replace(&mut self.state.borrow_mut().had_no_room, is_full) != is_full {
+        let is_full = self.state.borrow().full || self.env.engine().is_low_on_space();
+        if std::mem::replace(&mut self.state.borrow_mut().was_full, is_full) != is_full {
             self.env.probe(if is_full { Probe::DiskFull } else { Probe::DiskHasRoom });
         }
         is_full
     }
 
     /// Whether the memory pressure is at this level or above, even after cached collections were evicted.
-    pub(crate) fn is_under(&self, level: Pressure) -> bool {
+    pub(crate) fn is_under_pressure(&self, level: Pressure) -> bool {
         if self.env.memory().pressure < level {
             return false;
         }
@@ -40,7 +40,7 @@ impl Store {
             return Ok(());
         };
         let bytes_max = self.env.memory().limits.collection_bytes();
-        if bytes <= bytes_max || !takes_room(before, after) {
+        if bytes <= bytes_max || !grows(before, after) {
             return Ok(());
         }
         Err(EngineError::OutOfMemory(format!(
@@ -58,12 +58,12 @@ impl Store {
         refused_from: Pressure,
     ) -> Result<(), EngineError> {
         self.check()?;
-        let (level, sentence) = match takes_room(before, after) {
+        let (level, message) = match grows(before, after) {
             true if self.is_full() => return Err(EngineError::Full),
             true => (refused_from, MEMORY_FULL),
             false => (Pressure::Exhausted, MEMORY_EXHAUSTED),
         };
-        if self.is_under(level) { Err(EngineError::OutOfMemory(sentence.to_owned())) } else { Ok(()) }
+        if self.is_under_pressure(level) { Err(EngineError::OutOfMemory(message.to_owned())) } else { Ok(()) }
     }
 
     /// Returns an error if the store currently refuses all locally coordinated writes that need more space.
@@ -71,7 +71,7 @@ impl Store {
         if self.is_full() {
             return Err(EngineError::Full);
         }
-        if self.is_under(Pressure::Full) {
+        if self.is_under_pressure(Pressure::Full) {
             Err(EngineError::OutOfMemory(MEMORY_FULL.to_owned()))
         } else {
             Ok(())
@@ -98,14 +98,14 @@ impl Store {
     }
 
     /// Marks the disk as full, so that the store refuses appends, and fails every waiting request.
-    pub(super) fn no_room(&self) {
+    pub(super) fn mark_full(&self) {
         self.state.borrow_mut().full = true;
         self.is_full();
-        self.tell_waiting();
+        self.notify_waiters();
     }
 
     /// Whether the store can queue more appends: `false` while too many bytes or requests are waiting for the disk.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.state.borrow().unsynced_bytes < UNSYNCED_BYTES_MAX && self.waiting.borrow().len() < SERVED_MAX
     }
 
@@ -117,7 +117,7 @@ impl Store {
 }
 
 /// Whether a change grows a record. A tombstone does not count, since it will be reclaimed.
-fn takes_room(before: &Record, after: &Record) -> bool {
+fn grows(before: &Record, after: &Record) -> bool {
     if is_dead(after, 0) || before.is_empty() {
         return !is_dead(after, 0);
     }
@@ -126,7 +126,7 @@ fn takes_room(before: &Record, after: &Record) -> bool {
     let only_adds_coordinator = || {
         growth <= COORDINATOR_BYTES_MAX
             && value_bytes(after) <= value_bytes(before)
-            && (collection::has_seen(after) || counter::has_runs(after))
+            && (collection::has_history(after) || counter::has_runs(after))
     };
     growth > 0 && !only_adds_coordinator()
 }

@@ -104,7 +104,7 @@ pub fn due_row(partition: PartitionId, at_s: u32, key: &[u8]) -> Bytes {
 }
 
 /// Returns the time and key of a [`KIND_DUE`] entry, or `None` if the row is not one.
-pub fn due_of(entry: &Bytes) -> Option<(u32, Key)> {
+pub fn parse_due_row(entry: &Bytes) -> Option<(u32, Key)> {
     let rest = rest(entry);
     let at_s = rest.first_chunk::<4>()?;
     Some((u32::from_be_bytes(*at_s), Key::from_joined(rest.slice(4..)).ok()?))
@@ -138,12 +138,12 @@ pub fn encode_seen(row: &SeenRow, last_stamp: Stamp) -> Bytes {
     let mut w = Writer::with_capacity(32);
     w.u8(VERSION);
     w.u64(last_stamp.0);
-    w.varint(row.runs().len() as u64);
-    for &(lo, hi) in row.runs() {
+    w.varint(row.ranges().len() as u64);
+    for &(lo, hi) in row.ranges() {
         w.varint(lo);
         w.varint(hi - lo);
     }
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_seen`].
@@ -157,7 +157,7 @@ pub fn decode_seen(bytes: &[u8]) -> Result<(SeenRow, Stamp), BadBytes> {
         runs.push((lo, lo.checked_add(r.varint()?).ok_or(BadBytes::Malformed)?));
     }
     r.end()?;
-    Ok((SeenRow::from_runs(runs), last_stamp))
+    Ok((SeenRow::from_ranges(runs), last_stamp))
 }
 
 /// Encodes a home's incarnation and the state of its copy of the partition.
@@ -174,7 +174,7 @@ pub(crate) fn encode_replica(incarnation: Incarnation, copy: &HomeCopy) -> Bytes
     });
     w.varint(copy.pulled_from.len() as u64);
     copy.pulled_from.iter().for_each(|home| w.u64(home.0));
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_replica`]. A home takes a new incarnation after a restart.
@@ -202,7 +202,7 @@ pub(crate) fn encode_members(members: &BTreeMap<NodeId, Remembered>) -> Bytes {
         w.u64(remembered.generation);
         write_frontier(&mut w, &remembered.bases);
     }
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_members`].
@@ -221,7 +221,7 @@ pub(crate) fn encode_frontier(frontier: &Frontier) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
     write_frontier(&mut w, frontier);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_frontier`].
@@ -237,7 +237,7 @@ pub fn encode_end(end: &End) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
     write_end(&mut w, end);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_end`].
@@ -249,26 +249,26 @@ pub fn decode_end(bytes: &[u8]) -> Result<End, BadBytes> {
 }
 
 /// Encodes a gossip entry about the cluster, with its name.
-pub(crate) fn encode_known(name: &Name, entry: &Entry) -> Bytes {
+pub(crate) fn encode_gossip(name: &Name, entry: &Entry) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
     write_entry(&mut w, name, entry);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of `encode_gossip`.
-pub fn decode_known(bytes: &[u8]) -> Result<(Name, Entry), BadBytes> {
+pub fn decode_gossip(bytes: &[u8]) -> Result<(Name, Entry), BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
-    let known = read_entry(&mut r)?;
+    let named_entry = read_entry(&mut r)?;
     r.end()?;
-    Ok(known)
+    Ok(named_entry)
 }
 
 pub fn encode_incarnation(incarnation: Incarnation) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
     w.u64(incarnation.0);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Encodes the due list's bookmark: the home's incarnation up to which the list is complete.
@@ -277,7 +277,7 @@ pub fn encode_bookmark(incarnation: Incarnation) -> Bytes {
     w.u8(VERSION);
     w.u64(incarnation.0);
     w.u8(LISTS_TOMBSTONES);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_bookmark`]. Rejects the bookmark of a list that omits tombstones (`LISTS_TOMBSTONES`), so that the home
@@ -297,7 +297,7 @@ pub fn encode_since(since_ms: u64) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
     w.u64(since_ms);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_since`].
@@ -342,7 +342,7 @@ pub fn encode_tree(tree: &Tree) -> Bytes {
     w.u8(VERSION);
     w.u8(SKIPS_TOMBSTONES);
     write_tree(&mut w, tree);
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_tree`]. Rejects a tree that includes tombstones (`SKIPS_TOMBSTONES`), so that the home rebuilds it.
@@ -359,13 +359,13 @@ pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
 /// Encodes the versions of one element in each large sibling; see [`gramme_core::collection::rows`].
 pub fn encode_element(name: &[u8], entries: &[&[Version]]) -> Bytes {
     let versions = entries.iter().copied().flatten();
-    let mut w = Writer::with_capacity(8 + versions.map(|it| it.value.len() + 32).sum::<usize>());
+    let mut w = Writer::with_capacity(8 + versions.map(|version| version.value.len() + 32).sum::<usize>());
     w.u8(VERSION);
     if name.len() > ELEMENT_ROW_NAME_BYTES_MAX {
         w.slice(name);
     }
     entries.iter().for_each(|versions| write_versions(&mut w, versions));
-    close(w)
+    finish_sealed(w)
 }
 
 /// Decodes the output of [`encode_element`]. Also returns the element's name.
@@ -382,7 +382,7 @@ pub fn decode_element(row: &[u8], bytes: &Bytes) -> Result<(Bytes, Row), BadByte
     }
 }
 
-fn close(mut w: Writer) -> Bytes {
+fn finish_sealed(mut w: Writer) -> Bytes {
     seal(&mut w, 0);
     w.into_bytes()
 }

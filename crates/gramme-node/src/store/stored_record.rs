@@ -2,7 +2,7 @@
 
 use super::Store;
 use bytes::Bytes;
-use gramme_core::codec::{Glance, encode_record, reread_record};
+use gramme_core::codec::{RecordPeek, encode_record, reread_record};
 use gramme_core::collection::{Elements, elements_of};
 use gramme_core::{NodeId, Record, Sibling};
 use std::cell::OnceCell;
@@ -25,13 +25,13 @@ impl StoredRecord {
     /// Encodes a record into a new buffer, so that a cached record does not pin the socket buffer that it arrived in.
     pub(crate) fn new(record: &Record) -> StoredRecord {
         match record.large_collections().next() {
-            None => StoredRecord::sound(encode_record(record)),
+            None => StoredRecord::from_valid_bytes(encode_record(record)),
             Some(_) => StoredRecord::large(record.clone(), encode_record(&record.summarized()), Vec::new()),
         }
     }
 
     /// Wraps an encoded record. The caller must have checked that it decodes.
-    pub(crate) fn sound(encoded: Bytes) -> StoredRecord {
+    pub(crate) fn from_valid_bytes(encoded: Bytes) -> StoredRecord {
         StoredRecord { decoded: OnceCell::new(), encoded, is_large: false, hint_for: Vec::new() }
     }
 
@@ -63,18 +63,18 @@ impl StoredRecord {
 
     /// Encodes the record for a node that may not have the key at all. Includes the elements unless they exceed `bytes_max`, in which case
     /// the node fetches them.
-    pub(crate) fn whole_up_to(&self, bytes_max: usize) -> Bytes {
-        let is_whole = self.is_large && self.element_bytes() <= bytes_max;
-        if is_whole { encode_record(self.record()) } else { self.encoded.clone() }
+    pub(crate) fn encode_with_elements(&self, bytes_max: usize) -> Bytes {
+        let elements_fit = self.is_large && self.element_bytes() <= bytes_max;
+        if elements_fit { encode_record(self.record()) } else { self.encoded.clone() }
     }
 
     /// Returns the size of the rows that store this record: their keys and values.
     pub(crate) fn row_bytes(&self, row: &Bytes) -> usize {
-        row.len() + self.value_of(row).len() + self.element_bytes()
+        row.len() + self.row_value(row).len() + self.element_bytes()
     }
 
     /// Returns the value of the row that stores this record. The value of a hint also names the homes that it is for.
-    pub(super) fn value_of(&self, row: &Bytes) -> Bytes {
+    pub(super) fn row_value(&self, row: &Bytes) -> Bytes {
         if is_hint(row) {
             crate::store::rows::encode_hint(&self.hint_for, &self.encoded)
         } else {
@@ -84,14 +84,14 @@ impl StoredRecord {
 
     /// Estimates the memory that this record uses in the cache.
     pub(super) fn cost_bytes(&self, row: &Bytes) -> usize {
-        let lists = match (self.decoded.get(), Glance::of(&self.encoded)) {
-            (None, Some(one)) => one.clock_bytes_max() + size_of::<Sibling>(),
+        let lists = match (self.decoded.get(), RecordPeek::parse(&self.encoded)) {
+            (None, Some(peek)) => peek.clock_bytes_max() + size_of::<Sibling>(),
             _ => size_of_val(self.record().clock.intervals()) + size_of_val(self.record().siblings()),
         };
         let siblings = self.decoded.get().map_or(&[][..], |record| record.siblings());
         let elements: usize = siblings.iter().filter_map(elements_of).map(|elements| elements.len()).sum();
         let lists = lists + elements * ELEMENT_BYTES;
-        size_of::<StoredRecord>() + lists + self.encoded.len() + row.len() + AROUND_BYTES
+        size_of::<StoredRecord>() + lists + self.encoded.len() + row.len() + OVERHEAD_BYTES
     }
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn element_bytes(record: &Record) -> usize {
 pub(super) const ELEMENT_BYTES: usize = 265;
 
 /// Memory overhead per record: its entries in the cache's tables, buffer headers, and rounding by buffers and the allocator.
-const AROUND_BYTES: usize = 320;
+const OVERHEAD_BYTES: usize = 320;
 
 pub(super) fn is_hint(row: &Bytes) -> bool {
     row.get(2) == Some(&crate::store::rows::KIND_HINT)

@@ -3,8 +3,8 @@
 //! A change that has lost its lock, or is resent, must pass the [`fence`] first.
 
 use super::fence::fence;
-use super::{kept, pass_on, send, split_by_shard};
-use crate::coordinate::{self, Begun, Origin};
+use super::{kept, send, send_local, split_by_shard};
+use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::replica::Decided;
 use crate::shard::Node;
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A change's partition, whether its round holds the lock, and its write (`None` if it must pass the fence first).
-type Started<'n> = (PartitionId, bool, Option<Result<Begun<'n>, Failure>>);
+type Started<'n> = (PartitionId, bool, Option<Result<PendingWrite<'n>, Failure>>);
 
 pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadline: Mono) {
-    let _counted = node.under_way();
+    let _in_flight = node.track_in_flight();
     node.beat();
     node.observe(commit.stamp);
     let changes = own_changes(node, from, &mut commit, deadline);
@@ -31,29 +31,30 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     let mut started = Vec::with_capacity(changes.len());
     for change in &changes {
         let partition = node.partition_of(&change.put.key);
-        let is_held = locks.table.borrow().holds(partition, &change.put.key, owner);
-        let begun = if is_held && is_trusted {
+        let holds_lock = locks.table.borrow().holds(partition, &change.put.key, owner);
+        let begun = if holds_lock && is_trusted {
             Some(begin(node, partition, change.put.clone(), &commit, false).await)
         } else {
             None
         };
-        started.push((partition, is_held, begun));
+        started.push((partition, holds_lock, begun));
     }
-    let is_fenced_under_lock = started.iter().any(|(_, is_held, begun)| *is_held && begun.is_none());
+    let is_fenced_under_lock = started.iter().any(|(_, holds_lock, begun)| *holds_lock && begun.is_none());
     if commit.is_last && !is_fenced_under_lock {
         locks.release(owner);
     }
     if commit.batch > 0 {
-        let here = node.clone();
-        node.0.store.when_durable(commit.batch, move |fate| {
-            fate.into_iter()
-                .for_each(|()| _ = send(&here, from, Transact::Committed { owner, results: Vec::new() }));
+        let this_node = node.clone();
+        node.0.store.when_durable(commit.batch, move |synced| {
+            synced.into_iter().for_each(|()| {
+                _ = send(&this_node, from, Transact::Committed { owner, results: Vec::new() })
+            });
         });
     }
-    let finish = async |(change, (partition, is_held, begun)): (&Arc<Change>, Started<'_>)| {
+    let finish = async |(change, (partition, holds_lock, begun)): (&Arc<Change>, Started<'_>)| {
         let begun = match begun {
             Some(begun) => begun,
-            None => fence(node, partition, change, &commit, is_held, deadline).await,
+            None => fence(node, partition, change, &commit, holds_lock, deadline).await,
         };
         let result = async { begun?.finish().await.map(|done| Receipt::new(partition, &done)) }.await;
         (change.put.key.clone(), result.map_err(Box::new))
@@ -77,7 +78,7 @@ fn own_changes(node: &Node, from: Address, commit: &mut Commit, deadline: Mono) 
         for (shard, changes) in
             split_by_shard(node, &mut commit.changes, |change| node.partition_of(&change.put.key))
         {
-            pass_on(node, shard, from, Transact::Commit(Commit { changes, ..commit.clone() }), deadline);
+            send_local(node, shard, from, Transact::Commit(Commit { changes, ..commit.clone() }), deadline);
         }
     }
     std::mem::take(&mut commit.changes)
@@ -90,17 +91,17 @@ pub(super) async fn begin<'n>(
     mut put: Put,
     commit: &Commit,
     is_stored: bool,
-) -> Result<Begun<'n>, Failure> {
+) -> Result<PendingWrite<'n>, Failure> {
     let decided = Decided { stamp: commit.stamp, now_ms: commit.now_ms, is_stored };
-    let own = node.home(partition).and_then(|home| node.0.store.at_hand(&home.row(&put.key)));
+    let own = node.home(partition).and_then(|home| node.0.store.cached(&home.row(&put.key)));
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = own.iter().filter(|_| replaces).flat_map(|own| own.large_collections());
     let removal_ms: u64 = replaced.map(|elements| gramme_core::limits::elements_ms(elements.len(), 0)).sum();
-    let deadline = node.0.env.now() + time_for(put.work_ms() + removal_ms);
+    let deadline = node.0.env.now() + quorum_timeout(put.work_ms() + removal_ms);
     coordinate::begin_as_primary(node, partition, &mut put, Origin::Round(decided), deadline).await
 }
 
 /// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.
-pub(super) fn time_for(work_ms: u64) -> Duration {
+pub(super) fn quorum_timeout(work_ms: u64) -> Duration {
     Duration::from_millis((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX))
 }

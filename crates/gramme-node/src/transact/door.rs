@@ -3,11 +3,11 @@
 //! An executor needs the door's claim to commit a run, and the door grants one claim at a time. While no claim is out, the door may resend
 //! the run elsewhere, or report `not_applied`. If it loses an executor that holds the claim, the run may have been applied.
 
-use super::{announce_work, send, send_by};
+use super::{announce_work, send, send_to_partition};
 use crate::env::Mono;
-use crate::peers::Came;
+use crate::peers::Arrival;
 use crate::shard::Node;
-use crate::shard::state::{Guard, News, Submitted};
+use crate::shard::state::{Guard, RunUpdate, Submitted};
 use gramme_commands::round::{Route, route};
 use gramme_core::limits::{
     COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
@@ -25,13 +25,13 @@ use std::time::Duration;
 pub(crate) async fn submit(
     node: &Node,
     mut run: Run,
-    came: Came,
+    arrival: Arrival,
     guard: Option<Guard>,
 ) -> Result<Ran, Failure> {
-    let _counted = node.under_way();
+    let _in_flight = node.track_in_flight();
     run.seed = node.0.env.random();
     let (mut route, (words, bytes)) = (route(&run), run.size());
-    if route.writes && node.may_have_waited(came) {
+    if route.writes && node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
     let work_ms = elements_ms(words, bytes as u64);
@@ -48,10 +48,10 @@ pub(crate) async fn submit(
         sent_at: now,
         is_small: bytes <= RUN_RESENT_BYTES_MAX,
         deadline: deadline + Duration::from_millis(COMMIT_WAIT_MS),
-        came,
+        arrival,
         claim: None,
         guard,
-        news: None,
+        update: None,
         waker: None,
     };
     node.0.rounds.submitted.borrow_mut().insert(id, submitted);
@@ -73,24 +73,24 @@ impl Submission<'_> {
         let (mut avoided, mut with_scripts) = (Vec::new(), false);
         while self.node.0.env.now() < self.deadline {
             let executor = self.send(&mut avoided, with_scripts);
-            let (news, is_claimed) = self.news().await;
-            match news {
-                News::Ran(Ok(ran)) if ran.end == End::NeedsScripts => with_scripts = true,
-                News::Ran(Ok(ran)) => return Ok(ran),
-                News::Ran(Err(failure)) => match failure.reason {
+            let (event, is_claimed) = self.next_event().await;
+            match event {
+                RunUpdate::Ran(Ok(ran)) if ran.end == End::NeedsScripts => with_scripts = true,
+                RunUpdate::Ran(Ok(ran)) => return Ok(ran),
+                RunUpdate::Ran(Err(failure)) => match failure.reason {
                     _ if is_claimed => return Err(*failure),
                     Reason::Locked => {}
                     Reason::Unsuitable if executor != self.node.id() => avoided.push(executor),
                     _ => return Err(*failure),
                 },
-                News::Lost | News::TimedOut if is_claimed => {
+                RunUpdate::Lost | RunUpdate::TimedOut if is_claimed => {
                     return Err(Failure::maybe_applied(Reason::Unavailable));
                 }
-                News::Lost => avoided.push(executor),
-                News::Overdue | News::TimedOut => {}
+                RunUpdate::Lost => avoided.push(executor),
+                RunUpdate::Overdue | RunUpdate::TimedOut => {}
             }
         }
-        let is_claimed = self.with(|submitted| submitted.claim.is_some());
+        let is_claimed = self.with_state(|submitted| submitted.claim.is_some());
         Err(if is_claimed {
             Failure::maybe_applied(Reason::Unavailable)
         } else {
@@ -105,11 +105,13 @@ impl Submission<'_> {
             queue.as_ref().map_or(PartitionId(node.address().shard.into()), |name| node.partition_of(name));
         loop {
             let executor =
-                queue.as_ref().and_then(|_| node.first_in_reach(partition, avoided)).unwrap_or(node.id());
-            let has_names_only = self.route.has_scripts && !with_scripts && executor != node.id();
-            let run = if has_names_only { without_long_scripts(&self.run) } else { self.run.clone() };
-            self.with(|submitted| (submitted.executor, submitted.sent_at) = (executor, node.0.env.now()));
-            if send_by(
+                queue.as_ref().and_then(|_| node.first_reachable(partition, avoided)).unwrap_or(node.id());
+            let omits_scripts = self.route.has_scripts && !with_scripts && executor != node.id();
+            let run = if omits_scripts { without_long_scripts(&self.run) } else { self.run.clone() };
+            self.with_state(|submitted| {
+                (submitted.executor, submitted.sent_at) = (executor, node.0.env.now())
+            });
+            if send_to_partition(
                 node,
                 executor,
                 partition,
@@ -123,20 +125,20 @@ impl Submission<'_> {
     }
 
     /// Waits for the next event of the run. Also returns whether an executor holds the claim.
-    async fn news(&self) -> (News, bool) {
+    async fn next_event(&self) -> (RunUpdate, bool) {
         poll_fn(|cx| {
-            self.with(|submitted| match submitted.news.take() {
+            self.with_state(|submitted| match submitted.update.take() {
                 // An executor may have claimed the run after it became overdue.
-                Some(News::Overdue) | None if submitted.claim.is_some() => wait(submitted, cx),
-                Some(news) => Poll::Ready((news, submitted.claim.is_some())),
+                Some(RunUpdate::Overdue) | None if submitted.claim.is_some() => wait(submitted, cx),
+                Some(event) => Poll::Ready((event, submitted.claim.is_some())),
                 None => wait(submitted, cx),
             })
         })
         .await
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut Submitted) -> T) -> T {
-        look(
+    fn with_state<T>(&self, access: impl FnOnce(&mut Submitted) -> T) -> T {
+        access(
             self.node
                 .0
                 .rounds
@@ -178,19 +180,20 @@ pub(super) fn claim(node: &Node, from: Address, round: u64, claims: Vec<Claim>) 
 }
 
 fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {
-    let Some(came) = node.0.rounds.submitted.borrow().get(&id).map(|submitted| submitted.came) else {
+    let Some(arrival) = node.0.rounds.submitted.borrow().get(&id).map(|submitted| submitted.arrival) else {
         return false;
     };
     // While this node was frozen, the client may have given up and written elsewhere.
-    let is_stale = node.may_have_waited(came) && !node.0.reach.borrow().is_busy(node.0.env.now());
-    let mut all = node.0.rounds.submitted.borrow_mut();
-    let Some(submitted) = all.get_mut(&id) else { return false };
-    let is_answered = matches!(submitted.news, Some(News::Ran(_) | News::Lost | News::TimedOut));
-    if is_answered || submitted.claim.is_some_and(|claim| claim != (executor, ticket)) {
+    let is_stale = node.may_have_waited(arrival) && !node.0.reach.borrow().is_busy(node.0.env.now());
+    let mut runs = node.0.rounds.submitted.borrow_mut();
+    let Some(submitted) = runs.get_mut(&id) else { return false };
+    let has_ended =
+        matches!(submitted.update, Some(RunUpdate::Ran(_) | RunUpdate::Lost | RunUpdate::TimedOut));
+    if has_ended || submitted.claim.is_some_and(|claim| claim != (executor, ticket)) {
         return false;
     }
     if is_stale && submitted.claim.is_none() {
-        submitted.notify(News::Ran(Err(Box::new(Failure::not_applied(Reason::Frozen)))));
+        submitted.notify(RunUpdate::Ran(Err(Box::new(Failure::not_applied(Reason::Frozen)))));
         return false;
     }
     (submitted.claim, submitted.executor) = (Some((executor, ticket)), executor.node);
@@ -200,8 +203,8 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
 
 /// Handles an executor's final result for a run.
 pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
-    let mut all = node.0.rounds.submitted.borrow_mut();
-    let Some(submitted) = all.get_mut(&id) else { return };
+    let mut runs = node.0.rounds.submitted.borrow_mut();
+    let Some(submitted) = runs.get_mut(&id) else { return };
     if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {
         return;
     }
@@ -209,7 +212,7 @@ pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Resu
         submitted.claim = None;
         submitted.guard.iter().for_each(|guard| guard(None));
     }
-    submitted.notify(News::Ran(result));
+    submitted.notify(RunUpdate::Ran(result));
 }
 
 /// The name of the queue that all doors share under high contention.

@@ -3,7 +3,7 @@
 //! When a timer fires, the primary locks the key, reads a majority of its homes, and replaces the value with a tombstone unless its TTL has
 //! been extended. The tombstone stops other nodes, and later writes, from publishing the event again.
 
-use super::takeover::{self, Standing};
+use super::takeover::{self, Role};
 use crate::coordinate::{self, within};
 use crate::replica::Replica;
 use crate::shard::Node;
@@ -24,7 +24,7 @@ pub(crate) fn watch_expiry(node: &Node) {
     }
     let capacity = EXPIRY_TIMERS_MAX / node.layout().partitions();
     for (partition, home) in node.homes() {
-        let is_first = node.first_in_reach(partition, &[]) == Some(node.id()) || node.is_primary(partition);
+        let is_first = node.first_reachable(partition, &[]) == Some(node.id()) || node.is_primary(partition);
         home.keep_timers((is_wanted && is_first).then_some(capacity));
     }
     if !state.is_loading.replace(true) {
@@ -77,16 +77,16 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
         next_ms.into_iter().for_each(|at_ms| home.set_timer(key, at_ms));
         return Some(());
     }
-    if takeover::standing(node, partition, Insist::No, true, node.is_fit()) != Standing::Primary {
+    if takeover::resolve_role(node, partition, Insist::No, true, node.is_fit()) != Role::Primary {
         return None;
     }
     coordinate::can_reach_w(node, partition, settings.w).ok()?;
-    let _counted = node.under_way();
+    let _in_flight = node.track_in_flight();
     let lock =
         within(node, env.now() + LOCK_WAIT, node.lock_locally(partition, key, node.next_stamp())).await?;
     let (n, deadline) = (node.layout().n(), env.now() + Duration::from_millis(REQUEST_MS));
-    let in_reach = 1 + node.peers().filter(|&peer| node.reaches(peer)).count();
-    let need = settings.r.resolve(n).unwrap_or(n).max(in_reach.min(n / 2 + 1));
+    let reachable = 1 + node.peers().filter(|&peer| node.reaches(peer)).count();
+    let need = settings.r.resolve(n).unwrap_or(n).max(reachable.min(n / 2 + 1));
     let (record, _) = coordinate::read_into_own_copy(node, partition, key, need, deadline).await.ok()?;
     // If another home had a longer TTL, the merge has set the next timer.
     if env.notifications().owes_expired(&record, settings.mode, now_ms) {

@@ -3,9 +3,9 @@
 
 use super::apply::begin;
 use super::kept;
-use super::takeover::{self, Standing};
+use super::takeover::{self, Role};
 use super::watch::TICK;
-use crate::coordinate::{self, Begun, within};
+use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -20,22 +20,24 @@ pub(super) async fn fence<'n>(
     partition: PartitionId,
     change: &Change,
     commit: &Commit,
-    is_held: bool,
+    holds_lock: bool,
     deadline: Mono,
-) -> Result<Begun<'n>, Failure> {
+) -> Result<PendingWrite<'n>, Failure> {
     node.0.env.probe(Probe::ChangeFenced);
     let (key, refuse, fences) = (&change.put.key, Failure::not_applied, &node.0.rounds.fences);
     let too_late = || refuse(Reason::Unavailable);
-    let place = fences.line_up(key, commit.stamp);
-    if !is_held {
+    let place = fences.enqueue(key, commit.stamp);
+    if !holds_lock {
         become_primary(node, partition, commit.again.unwrap_or(Insist::No), deadline)
             .await
             .map_err(refuse)?;
-        node.until(deadline, &fences.moved, || place.is_first().then_some(())).await.ok_or_else(too_late)?;
+        node.wait_until(deadline, &fences.moved, || place.is_first().then_some(()))
+            .await
+            .ok_or_else(too_late)?;
     }
     // Two nodes may send the same kept change at once, so changes that hold the round's lock are serialized too.
-    let _turn = node.0.store.lock(&kept::turn_name(key)).await;
-    if !is_held && !place.has_lock() {
+    let _fence_lock = node.0.store.lock(&kept::fence_lock_name(key)).await;
+    if !holds_lock && !place.has_lock() {
         let locking = within(node, deadline, node.lock_locally(partition, key, Stamp(0)));
         place.keep_lock(locking.await.ok_or_else(too_late)?);
     }
@@ -80,13 +82,13 @@ async fn read_all_homes(
     deadline: Mono,
 ) -> Result<Record, Failure> {
     let homes = node.layout().homes(partition).iter().filter(|&&home| node.reaches(home)).count();
-    let soon = deadline.min(node.0.env.now() + READ_ALL);
-    let mut found = coordinate::read_into_own_copy(node, partition, key, homes.max(1), soon).await;
-    if found.is_err() && homes > 2 {
-        found = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
+    let first_deadline = deadline.min(node.0.env.now() + READ_ALL_TIMEOUT);
+    let mut result = coordinate::read_into_own_copy(node, partition, key, homes.max(1), first_deadline).await;
+    if result.is_err() && homes > 2 {
+        result = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
     }
     let (record, _) =
-        found.map_err(|failure| Failure { outcome: Outcome::NotApplied, needed: 0, ..failure })?;
+        result.map_err(|failure| Failure { outcome: Outcome::NotApplied, needed: 0, ..failure })?;
     Ok(record)
 }
 
@@ -97,15 +99,15 @@ async fn become_primary(
     deadline: Mono,
 ) -> Result<(), Reason> {
     while node.0.env.now() < deadline {
-        match takeover::standing(node, partition, insist, true, node.is_fit()) {
-            Standing::Primary => return Ok(()),
-            Standing::Moved(None) => return Err(Reason::Unsuitable),
-            Standing::Moved(Some(_)) => return Err(Reason::Locked),
-            Standing::TakingOver => takeover::await_news(node, TICK).await,
+        match takeover::resolve_role(node, partition, insist, true, node.is_fit()) {
+            Role::Primary => return Ok(()),
+            Role::Moved(None) => return Err(Reason::Unsuitable),
+            Role::Moved(Some(_)) => return Err(Reason::Locked),
+            Role::TakingOver => takeover::await_takeover(node, TICK).await,
         }
     }
     Err(Reason::Unavailable)
 }
 
 /// How long the fence waits for the slowest reachable home.
-const READ_ALL: Duration = Duration::from_millis(gramme_core::limits::SILENCE_MS);
+const READ_ALL_TIMEOUT: Duration = Duration::from_millis(gramme_core::limits::SILENCE_MS);

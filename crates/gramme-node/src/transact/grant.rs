@@ -1,9 +1,9 @@
 //! Handles `Lock` at the primary: takes over the partitions if necessary, waits for the locks, and replies with the keys' values.
 
-use super::read::{self, Reading};
-use super::takeover::{self, Standing};
+use super::read::{self, QuorumCheck};
+use super::takeover::{self, Role};
 use super::watch::TICK;
-use super::{pass_on, send, split_by_shard};
+use super::{send, send_local, split_by_shard};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::shard::Node;
@@ -21,7 +21,7 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
         lock.keys.drain(..).map(|wanted| (node.partition_of(&wanted.key), wanted)).collect();
     for (shard, others) in split_by_shard(node, &mut keys, |(partition, _)| *partition) {
         let keys = others.into_iter().map(|(_, wanted)| wanted).collect();
-        pass_on(node, shard, executor, Transact::Lock(Lock { keys, ..lock.clone() }), deadline);
+        send_local(node, shard, executor, Transact::Lock(Lock { keys, ..lock.clone() }), deadline);
     }
     loop {
         if !become_primary(node, &lock, &mut keys, deadline).await
@@ -34,10 +34,10 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
         let messages = with_heartbeat(node, lock.owner, pin!(reading)).await;
         // A member that became reachable meanwhile may have been acting as primary too.
         if node.0.locks.resignations.get() == resignations {
-            let is_held = node.0.locks.has(lock.owner);
+            let holds_locks = node.0.locks.has(lock.owner);
             return messages
                 .into_iter()
-                .filter(|_| is_held)
+                .filter(|_| holds_locks)
                 .for_each(|granted| _ = send(node, executor, Transact::Granted(granted)));
         }
     }
@@ -55,13 +55,13 @@ async fn become_primary(
         let (is_fit, mut is_taking_over) = (node.is_fit(), false);
         let mut moved: BTreeMap<Option<NodeId>, Vec<Key>> = BTreeMap::new();
         keys.retain(|(partition, wanted)| {
-            match takeover::standing(node, *partition, lock.insist, lock.exclusive, is_fit) {
-                Standing::Moved(to) => {
+            match takeover::resolve_role(node, *partition, lock.insist, lock.exclusive, is_fit) {
+                Role::Moved(to) => {
                     moved.entry(to).or_default().push(wanted.key.clone());
                     false
                 }
                 standing => {
-                    is_taking_over |= standing == Standing::TakingOver;
+                    is_taking_over |= standing == Role::TakingOver;
                     true
                 }
             }
@@ -72,7 +72,7 @@ async fn become_primary(
         if !is_taking_over {
             return !keys.is_empty();
         }
-        takeover::await_news(node, TICK).await;
+        takeover::await_takeover(node, TICK).await;
         // Let the previous primary's unfinished changes go first.
         node.0.env.yield_now().await;
     }
@@ -82,7 +82,7 @@ async fn become_primary(
 /// Waits for the locks, and wounds the younger rounds that hold them. Returns `false` if the round has released them meanwhile.
 async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadline: Mono) -> bool {
     let (locks, owner) = (&node.0.locks, lock.owner);
-    let named = || keys.iter().map(|(partition, wanted)| (*partition, &wanted.key));
+    let requested = || keys.iter().map(|(partition, wanted)| (*partition, &wanted.key));
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
         let now = node.0.env.now();
@@ -92,25 +92,25 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         }
         // The timer may have stopped during a takeover. Without it, the locks of a round that has ended would never be released.
         node.0.rounds.keep_ticking();
-        wound(node, locks.request(owner, lock.exclusive, named(), tenure));
+        wound(node, locks.request(owner, lock.exclusive, requested(), tenure));
         if !locks.table.borrow().is_waiting(owner) {
             return true;
         }
-        let is_over = within(node, now + pause, locks.granted(owner)).await.is_some();
-        if is_over || !locks.has(owner) {
+        let is_done = within(node, now + pause, locks.granted(owner)).await.is_some();
+        if is_done || !locks.has(owner) {
             return locks.has(owner);
         }
         // Report only slow holders: splitting the rounds that wait for a quick one would just add contention.
         let is_blocked = |(partition, key): &(PartitionId, &Key)| {
             locks.has_slow_holder(*partition, key, owner, node.0.env.now())
         };
-        let mut keys: Vec<Key> = named().filter(is_blocked).map(|(_, key)| key.clone()).collect();
+        let mut keys: Vec<Key> = requested().filter(is_blocked).map(|(_, key)| key.clone()).collect();
         keys.sort_unstable();
         send(node, owner.executor, Transact::Blocked { owner, keys });
         if !locks.has(owner) {
             return false;
         }
-        pause = BLOCKED_AGAIN;
+        pause = BLOCKED_INTERVAL;
     }
 }
 
@@ -137,7 +137,7 @@ async fn read_values(
     node: &Node,
     lock: &Lock,
     keys: &[(PartitionId, Wanted)],
-    reading: &Reading,
+    quorum_check: &QuorumCheck,
 ) -> Vec<Granted> {
     let (mut messages, mut grants) = (Vec::new(), Vec::with_capacity(keys.len()));
     let (mut batch, mut bytes, mut sent_bytes) = (0, 0, 0);
@@ -146,9 +146,9 @@ async fn read_values(
         let clock = node.0.hlc.borrow().last();
         Granted { owner: lock.owner, clock, now_ms, batch, is_too_large, grants }
     };
-    for first in (0..keys.len()).step_by(TOGETHER) {
+    for first in (0..keys.len()).step_by(READ_CONCURRENCY) {
         for (key, result) in
-            read::read(node, lock, keys, first..keys.len().min(first + TOGETHER), reading).await
+            read::read(node, lock, keys, first..keys.len().min(first + READ_CONCURRENCY), quorum_check).await
         {
             if let Ok((grant, unsynced)) = &result {
                 batch = batch.max(*unsynced);
@@ -171,7 +171,7 @@ async fn read_values(
 }
 
 /// How many keys are read concurrently from the disk or from other homes.
-const TOGETHER: usize = 32;
+const READ_CONCURRENCY: usize = 32;
 /// How often a primary repeats `Blocked`. It repeats its wounds too, in case one was lost.
-const BLOCKED_AGAIN: Duration = Duration::from_millis(50);
+const BLOCKED_INTERVAL: Duration = Duration::from_millis(50);
 const HEARTBEAT: Duration = Duration::from_millis(150);

@@ -4,7 +4,7 @@
 //! changes; if none received the commit, nothing was stored. So there is no commit log and no second sync. The primaries hold the lost
 //! executor's locks a moment longer, and the next primaries of its partitions wait just as long.
 
-use super::send_by;
+use super::send_to_partition;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -46,9 +46,9 @@ pub(super) fn finish(node: &Node, lost: NodeId) {
         let change = &commit.changes[0];
         let partition = node.partition_of(&change.put.key);
         let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
-        if let Some(primary) = first.or_else(|| node.first_in_reach(partition, &[lost])) {
+        if let Some(primary) = first.or_else(|| node.first_reachable(partition, &[lost])) {
             node.0.env.probe(Probe::KeptChangeSent);
-            send_by(node, primary, partition, Transact::Commit(commit), deadline);
+            send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
         }
     }
 }
@@ -60,14 +60,14 @@ pub(super) fn expire(node: &Node, now: Mono) {
         // Check the system clock too: the monotonic clock may stop while a virtual machine is paused.
         let time_ms = node.0.env.time_ms();
         kept.retain(|_, (at, commit)| {
-            now.since(*at) < KEPT && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
+            now.since(*at) < RETENTION && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
         });
     }
 }
 
 /// Returns the name of the lock that serializes a key's changes at the fence. It cannot collide with a row key.
-pub(super) fn turn_name(key: &Key) -> Bytes {
+pub(super) fn fence_lock_name(key: &Key) -> Bytes {
     [&[u8::MAX; 3], key.as_bytes()].concat().into()
 }
 
-const KEPT: Duration = Duration::from_millis(KEPT_COMMIT_MS);
+const RETENTION: Duration = Duration::from_millis(KEPT_COMMIT_MS);

@@ -24,14 +24,14 @@ pub(super) fn enqueue(
     deadline: Mono,
 ) {
     let ticket = node.0.rounds.next_number();
-    let answer = |result| _ = send(node, door, Transact::Ran { id, ticket, result });
+    let reply = |result| _ = send(node, door, Transact::Ran { id, ticket, result });
     // Runs from this node's own clients are accepted even during shutdown.
     if let Some(reason) = node.admit().err().filter(|_| door.node != node.id()) {
-        return answer(Err(Box::new(Failure::not_applied(reason))));
+        return reply(Err(Box::new(Failure::not_applied(reason))));
     }
     let name = (queue, run.r.map(Level::to_byte), run.w.map(Level::to_byte));
     let program = Program::parse(run, &mut node.0.rounds.scripts.borrow_mut());
-    let Some(program) = program else { return answer(Ok(Ran::new(Vec::new(), End::NeedsScripts))) };
+    let Some(program) = program else { return reply(Ok(Ran::new(Vec::new(), End::NeedsScripts))) };
     node.enter();
     let job = Job { door, id, ticket, program, deadline, claim: ClaimState::None, taken: None };
     let mut queues = node.0.rounds.queues.borrow_mut();
@@ -57,10 +57,10 @@ fn take_jobs(node: &Node, name: &QueueName) -> Vec<Job> {
     let waiting = queues.get_mut(name).expect("a queue stays until its round leaves it");
     let mut bytes = 0;
     let fits = |job: &&Job| {
-        let has_room = bytes < ROUND_INPUT_BYTES;
+        let is_below_limit = bytes < ROUND_INPUT_BYTES;
         let (words, length) = job.program.run().size();
         bytes += words * WORD_BYTES + length;
-        has_room
+        is_below_limit
     };
     let count = waiting.iter().take(ROUND_RUNS_MAX).take_while(fits).count();
     waiting.drain(..count).collect()
@@ -77,7 +77,7 @@ pub(super) fn leave(node: &Node, name: QueueName) {
 }
 
 /// Ends a job, and sends its result to the door.
-pub(super) fn answer(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
+pub(super) fn finish_job(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
     let Job { door, id, ticket, claim, .. } = job;
     let outcome = match &result {
         Ok(_) if claim != ClaimState::None => Outcome::MaybeApplied,
@@ -94,7 +94,7 @@ pub(super) fn answer(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
 
 /// Fails a job that has changed nothing. On [`Reason::Locked`], its door resends it.
 pub(super) fn refuse(node: &Node, job: Job, reason: Reason) {
-    answer(node, job, Err(Box::new(Failure::not_applied(reason))));
+    finish_job(node, job, Err(Box::new(Failure::not_applied(reason))));
 }
 
 /// The overhead per command word, in addition to its length.

@@ -26,22 +26,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// What the other homes have reported about the keys of one `Lock`.
-pub(super) struct Reading {
+pub(super) struct QuorumCheck {
     /// For each key, how many further homes must confirm this node's copy.
     missing: Vec<usize>,
     /// The homes' latest writes, each with the position of its key, sorted.
     dots: Vec<(usize, Dot)>,
     /// Why this node refuses writes that need more memory or disk space, if it does.
-    no_room: Option<Reason>,
+    growth_refusal: Option<Reason>,
     /// Keeps a ring change from advancing while the read uses these layouts.
     _live: Rc<crate::live::Live>,
 }
 
 /// Asks enough other homes for a quorum about their latest writes to these keys.
-pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> Reading {
+pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> QuorumCheck {
     let (live, now) = (node.live(), node.0.env.now());
     let mut missing = Vec::with_capacity(keys.len());
-    let mut questions: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+    let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     let (mut needs, mut peers, mut dots) = (None, Vec::new(), Vec::new());
     let executor = lock.owner.executor.node;
     for (position, (partition, wanted)) in keys.iter().enumerate() {
@@ -56,7 +56,7 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         // The executor read its copy before it had the lock, so an earlier primary may have written since.
         let executor_counts = others > 0
             && wanted.latest != Latest::Unknown
-            && live.plain_homes(*partition).is_some_and(|homes| homes.contains(&executor))
+            && live.fast_path_homes(*partition).is_some_and(|homes| homes.contains(&executor))
             && node.has_caught_up(*partition);
         if let (true, Latest::Write(dot)) = (executor_counts, wanted.latest) {
             dots.push((position, dot));
@@ -67,28 +67,27 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
             continue;
         }
         let detector = node.0.detector.borrow();
-        let is_well = |home: &NodeId| {
-            let has_answered = *home == node.id() || *home == executor && executor_counts;
-            !has_answered && detector.health(*home, now) == Health::Up && !live.is_lost(*home)
+        let is_candidate = |home: &NodeId| {
+            let is_counted = *home == node.id() || *home == executor && executor_counts;
+            !is_counted && detector.health(*home, now) == Health::Up && !live.is_lost(*home)
         };
         peers.clear();
-        peers.extend(live.reads().homes(*partition).iter().copied().filter(is_well));
+        peers.extend(live.reads().homes(*partition).iter().copied().filter(is_candidate));
         // Prefer nodes that get a message anyway: the executor's, and homes that are queried for another key.
-        peers.sort_by_key(|home| {
-            (*home != executor, !questions.contains_key(home), detector.cost(*home, now))
-        });
-        peers.iter().take(others).for_each(|home| questions.entry(*home).or_default().push(position));
+        peers.sort_by_key(|home| (*home != executor, !queries.contains_key(home), detector.cost(*home, now)));
+        peers.iter().take(others).for_each(|home| queries.entry(*home).or_default().push(position));
     }
-    let answers = join_all(questions.iter().map(|(home, positions)| ask(node, *home, keys, positions))).await;
+    let replies =
+        join_all(queries.iter().map(|(home, positions)| query_latest(node, *home, keys, positions))).await;
     for (position, latest) in
-        questions.values().zip(answers).flat_map(|(positions, answer)| positions.iter().zip(answer))
+        queries.values().zip(replies).flat_map(|(positions, reply)| positions.iter().zip(reply))
     {
         missing[*position] -= usize::from(latest != Latest::Unknown);
         dots.extend(if let Latest::Write(dot) = latest { Some((*position, dot)) } else { None });
     }
     dots.sort_unstable();
-    let no_room = lock.exclusive.then(|| node.0.store.check_growth().err().map(disk)).flatten();
-    Reading { missing, dots, no_room, _live: live }
+    let growth_refusal = lock.exclusive.then(|| node.0.store.check_growth().err().map(disk)).flatten();
+    QuorumCheck { missing, dots, growth_refusal, _live: live }
 }
 
 /// Returns R, and how many nodes to read. Before a write, that is at least a majority, or all reachable nodes if there are fewer.
@@ -102,7 +101,12 @@ fn quorum(node: &Node, lock: &Lock, bucket: &str) -> (usize, usize) {
 }
 
 /// Returns an empty list if the home times out. The read then takes the general path, which asks other homes.
-async fn ask(node: &Node, home: NodeId, keys: &[(PartitionId, Wanted)], positions: &[usize]) -> Vec<Latest> {
+async fn query_latest(
+    node: &Node,
+    home: NodeId,
+    keys: &[(PartitionId, Wanted)],
+    positions: &[usize],
+) -> Vec<Latest> {
     let request = PeerRequest::Check { keys: positions.iter().map(|&at| keys[at].1.key.clone()).collect() };
     let timeout =
         node.0.detector.borrow().fallback_after(home) + Duration::from_micros(20 * positions.len() as u64);
@@ -119,7 +123,7 @@ pub(crate) fn latest(node: &Node, key: &Key) -> Latest {
 
 pub(super) fn latest_in(node: &Node, partition: PartitionId, key: &Key) -> Latest {
     let home = node.home(partition).filter(|home| node.is_complete(home));
-    match home.and_then(|home| node.0.store.bytes_at_hand_to_show(&home.row(key))) {
+    match home.and_then(|home| node.0.store.cached_bytes_for_read(&home.row(key))) {
         Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
         Some((encoded, _)) => mark_of(&encoded).map_or(Latest::Unknown, |mark| Latest::Write(mark.dot)),
         None => Latest::Unknown,
@@ -127,7 +131,7 @@ pub(super) fn latest_in(node: &Node, partition: PartitionId, key: &Key) -> Lates
 }
 
 /// A key's value, with the batch that must be durable before a reply shows it.
-type Found = Result<(Grant, BatchId), Box<Failure>>;
+type ReadResult = Result<(Grant, BatchId), Box<Failure>>;
 
 /// Reads the keys at these positions.
 pub(super) async fn read(
@@ -135,42 +139,42 @@ pub(super) async fn read(
     lock: &Lock,
     keys: &[(PartitionId, Wanted)],
     positions: Range<usize>,
-    reading: &Reading,
-) -> Vec<(Key, Found)> {
+    quorum_check: &QuorumCheck,
+) -> Vec<(Key, ReadResult)> {
     let now_ms = node.reading_ms();
     let finish = |at: usize, record: &Record, batch| {
         let (partition, wanted) = &keys[at];
-        let mut grant = grant_of(record, wanted.read, now_ms);
+        let mut grant = grant_from_record(record, wanted.read, now_ms);
         if lock.exclusive {
-            grant.refusal = refusal(node, lock, *partition, &wanted.key, reading).map(Box::new);
+            grant.refusal = refusal(node, lock, *partition, &wanted.key, quorum_check).map(Box::new);
         }
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
         }
         (grant, if batch > 0 && node.settings(wanted.key.bucket()).buffered { 0 } else { batch })
     };
-    let (mut found, mut slow) = (Vec::with_capacity(positions.len()), Vec::new());
+    let (mut results, mut slow) = (Vec::with_capacity(positions.len()), Vec::new());
     for at in positions {
         let (partition, wanted) = &keys[at];
         let own = node.home(*partition).filter(|home| node.is_complete(home));
-        match own.and_then(|home| node.0.store.at_hand_to_show(&home.row(&wanted.key))) {
-            Some((stored, batch)) if reading.confirms(at, stored.record()) => {
-                found.push((wanted.key.clone(), Ok(finish(at, stored.record(), batch))));
+        match own.and_then(|home| node.0.store.cached_for_read(&home.row(&wanted.key))) {
+            Some((stored, batch)) if quorum_check.confirms(at, stored.record()) => {
+                results.push((wanted.key.clone(), Ok(finish(at, stored.record(), batch))));
             }
             _ => slow.push(at),
         }
     }
     let read_slowly = async |at: usize| {
-        let result = read_with_quorum(node, lock, at, &keys[at], reading).await;
+        let result = read_with_quorum(node, lock, at, &keys[at], quorum_check).await;
         (keys[at].1.key.clone(), result.map(|(record, batch)| finish(at, &record, batch)))
     };
     if !slow.is_empty() {
-        found.extend(join_all(slow.into_iter().map(read_slowly)).await);
+        results.extend(join_all(slow.into_iter().map(read_slowly)).await);
     }
-    found
+    results
 }
 
-impl Reading {
+impl QuorumCheck {
     /// Whether enough homes have confirmed that they have no write beyond `record` for the key at `position`.
     fn confirms(&self, position: usize, record: &Record) -> bool {
         let from = self.dots.partition_point(|(other, _)| *other < position);
@@ -187,7 +191,7 @@ async fn read_with_quorum(
     lock: &Lock,
     position: usize,
     (partition, wanted): &(PartitionId, Wanted),
-    reading: &Reading,
+    quorum_check: &QuorumCheck,
 ) -> Result<(Record, BatchId), Box<Failure>> {
     let (store, key) = (&node.0.store, &wanted.key);
     let mut own = None;
@@ -195,7 +199,7 @@ async fn read_with_quorum(
         let row = home.row(key);
         own = store.latest(&row).await.ok().map(|stored| (stored.record().clone(), store.batch_of(&row)));
         if let Some(own) = own.take_if(|(record, _)| {
-            store.check().is_ok() && node.is_complete(&home) && reading.confirms(position, record)
+            store.check().is_ok() && node.is_complete(&home) && quorum_check.confirms(position, record)
         }) {
             return Ok(own);
         }
@@ -203,23 +207,23 @@ async fn read_with_quorum(
     let (r, need) = quorum(node, lock, key.bucket());
     let read = async |need| {
         let timeout = node.0.env.now() + Duration::from_millis(REQUEST_MS);
-        let found = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
-        (found, node.0.env.now() >= timeout)
+        let result = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
+        (result, node.0.env.now() >= timeout)
     };
     loop {
-        let (mut found, mut has_timed_out) = read(need).await;
-        if found.is_err() && r < need {
-            (found, has_timed_out) = read(r).await;
+        let (mut result, mut has_timed_out) = read(need).await;
+        if result.is_err() && r < need {
+            (result, has_timed_out) = read(r).await;
         }
-        match found {
+        match result {
             // A write that replaces the whole value can do without the read.
             Err(_) if wanted.read == Read::Nothing => return Ok(own.unwrap_or_default()),
             // Homes that still reply to pings are only overloaded, so retry. The round releases its locks at its deadline.
             Err(_)
                 if has_timed_out
-                    && coordinate::answering_homes(node, *partition) >= r
+                    && coordinate::responsive_homes(node, *partition) >= r
                     && node.0.locks.has(lock.owner) => {}
-            found => return found.map_err(Box::new),
+            result => return result.map_err(Box::new),
         }
     }
 }
@@ -230,7 +234,7 @@ fn refusal(
     lock: &Lock,
     partition: PartitionId,
     key: &Key,
-    reading: &Reading,
+    quorum_check: &QuorumCheck,
 ) -> Option<(Refused, Reason)> {
     let w = lock.w.unwrap_or_else(|| node.settings(key.bucket()).w);
     if let Err(reason) =
@@ -238,9 +242,10 @@ fn refusal(
     {
         return Some((Refused::All, reason));
     }
-    let no_room = reading.no_room.clone().map(|reason| (Refused::Growth, reason));
+    let growth_refusal = quorum_check.growth_refusal.clone().map(|reason| (Refused::Growth, reason));
     // A fallback takes no additions, because its counter may be behind the homes'.
-    no_room.or_else(|| node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable)))
+    growth_refusal
+        .or_else(|| node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable)))
 }
 
 /// Makes a large collection's elements available to a remote executor. Returns their delta from the executor's cached state.
@@ -259,14 +264,14 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 }
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
-pub(super) fn grant_of(record: &Record, read: Read, now_ms: u64) -> Grant {
-    let shown = |record: &Record| Current::from_record(record, Mode::Lww, now_ms).sibling().cloned();
+pub(super) fn grant_from_record(record: &Record, read: Read, now_ms: u64) -> Grant {
+    let visible = |record: &Record| Current::from_record(record, Mode::Lww, now_ms).sibling().cloned();
     let mut value = if record.siblings().len() > 1 {
         let mut merged = record.clone();
-        merged.show(now_ms);
-        shown(&merged)
+        merged.resolve(now_ms);
+        visible(&merged)
     } else {
-        shown(record)
+        visible(record)
     };
     if let Some(value) = &mut value {
         // Hide the internal metadata of counters and collections.
@@ -280,5 +285,5 @@ pub(super) fn grant_of(record: &Record, read: Read, now_ms: u64) -> Grant {
 }
 
 pub(super) fn empty_grant() -> Grant {
-    grant_of(&Record::new(), Read::Value, 0)
+    grant_from_record(&Record::new(), Read::Value, 0)
 }

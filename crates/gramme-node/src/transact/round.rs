@@ -33,7 +33,7 @@ pub(super) struct Round {
     jobs: Vec<Job>,
     /// The queue that waits for this round.
     queue: Option<QueueName>,
-    place: Place,
+    placement: Placement,
     began: Mono,
     /// The nodes that cannot take this attempt's writes.
     avoided: Vec<NodeId>,
@@ -42,7 +42,7 @@ pub(super) struct Round {
 
 /// Where the commands run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Placement {
     Shard,
     /// On a dedicated thread, which guesses the values of unlocked keys.
     Thread,
@@ -67,7 +67,7 @@ struct Attempt {
 }
 
 /// Why an attempt has ended without a commit.
-enum Setback {
+enum Abort {
     /// It was wounded, has lost a primary, or has lost some of its jobs.
     Retry,
     /// The values are too large to read at once.
@@ -82,16 +82,19 @@ impl Round {
         let mailbox = Rc::<Mailbox>::default();
         node.0.rounds.mailboxes.borrow_mut().insert(owner.round, mailbox.clone());
         node.0.rounds.keep_ticking();
-        let (place, avoided, attempt) = (Place::Shard, Vec::new(), Attempt::default());
+        let (placement, avoided, attempt) = (Placement::Shard, Vec::new(), Attempt::default());
         let began = node.0.env.now();
-        Round { node: node.clone(), owner, mailbox, jobs, queue, place, began, avoided, attempt }
+        Round { node: node.clone(), owner, mailbox, jobs, queue, placement, began, avoided, attempt }
     }
 
     pub(super) async fn run(mut self) {
         let node = self.node.clone();
         // Get the thread before any lock. Otherwise this round could deadlock with a thread that waits for one of its locks.
-        let _thread =
-            if self.place == Place::Shard { None } else { node.0.rounds.threads.acquire().await.ok() };
+        let _thread = if self.placement == Placement::Shard {
+            None
+        } else {
+            node.0.rounds.threads.acquire().await.ok()
+        };
         while self.drop_overdue_jobs() {
             match self.prepare().await {
                 Ok((executed, now_ms)) => {
@@ -100,13 +103,13 @@ impl Round {
                     }
                     return self.commit(executed, now_ms).await;
                 }
-                Err(Setback::Retry) => self.begin_again(),
-                Err(Setback::TooLarge) => {
-                    self.begin_again();
+                Err(Abort::Retry) => self.restart(),
+                Err(Abort::TooLarge) => {
+                    self.restart();
                     self.divide();
                 }
-                Err(Setback::Unavailable) => {
-                    self.begin_again();
+                Err(Abort::Unavailable) => {
+                    self.restart();
                     node.0.env.sleep_until(node.0.env.now() + UNAVAILABLE_PAUSE).await;
                 }
             }
@@ -114,16 +117,16 @@ impl Round {
     }
 
     /// Returns a result that depends only on locked values, and the time at which it is valid.
-    async fn prepare(&mut self) -> Result<(Executed, u64), Setback> {
+    async fn prepare(&mut self) -> Result<(Executed, u64), Abort> {
         self.attempt.is_exclusive = self.jobs.iter().any(|job| job.program.writes());
-        self.ask_for_claims();
+        self.request_claims();
         self.lock(self.declared_keys()).await?;
         self.await_claims().await?;
-        self.node.be_certain_of_time(self.deadline()).await;
-        for runs in 1.. {
+        self.node.confirm_time(self.deadline()).await;
+        for executions in 1.. {
             let now_ms = self.now_ms();
-            let mut executed = self.execute(now_ms, runs).await?;
-            self.set_aside(&mut executed);
+            let mut executed = self.execute(now_ms, executions).await?;
+            self.split_off_unfinished(&mut executed);
             let used = executed.looked_up.keys().chain(executed.changes.keys());
             let new: BTreeSet<Key> =
                 used.filter(|key| !self.attempt.locks.contains_key(*key)).cloned().collect();
@@ -133,11 +136,11 @@ impl Round {
                 if new.is_empty() && executed.looked_up.is_empty() { now_ms } else { self.now_ms() };
             if !self.is_current(&executed, &new, now_ms..later_ms) {
                 self.node.0.env.probe(Probe::RoundRanAgain);
-                if runs >= GUESSING_RUNS_MAX && self.place == Place::Shard {
+                if executions >= GUESSING_EXECUTIONS_MAX && self.placement == Placement::Shard {
                     self.move_searching_scripts(&executed);
                 }
             } else if self.is_briefly_unavailable(&executed) {
-                return Err(Setback::Unavailable);
+                return Err(Abort::Unavailable);
             } else if self.confirm_claims(&executed).await? {
                 return Ok((executed, later_ms));
             }
@@ -145,16 +148,16 @@ impl Round {
                 break;
             }
         }
-        Err(Setback::Retry)
+        Err(Abort::Retry)
     }
 
     /// Returns the keys that the jobs declare, each with how much of it the round must read.
     fn declared_keys(&self) -> Vec<(Key, Read)> {
         // A script may read any key that another command only overwrites.
         let has_scripts = self.jobs.iter().any(|job| job.program.may_use_any_key());
-        let named = self.jobs.iter().flat_map(|job| job.program.keys());
+        let declared = self.jobs.iter().flat_map(|job| job.program.keys());
         let mut keys: Vec<(&Key, Read)> =
-            named.map(|(key, read)| (key, if has_scripts { Read::Value } else { read })).collect();
+            declared.map(|(key, read)| (key, if has_scripts { Read::Value } else { read })).collect();
         keys.sort_unstable_by(|one, other| one.0.cmp(other.0).then(other.1.cmp(&one.1)));
         keys.dedup_by_key(|(key, _)| *key);
         keys.into_iter().map(|(key, read)| (key.clone(), read)).collect()
@@ -169,13 +172,14 @@ impl Round {
             };
             executed.looked_up.get(key).is_none_or(|guess| match (&guess.value, &grant.value) {
                 (Some(_), Some(value)) => {
-                    guess.tag == grant.tag && (value.stamp.ms() <= time.start || self.place != Place::Shard)
+                    guess.tag == grant.tag
+                        && (value.stamp.ms() <= time.start || self.placement != Placement::Shard)
                 }
                 (guessed, value) => guessed.is_none() && value.is_none(),
             })
         };
         // Expiry is ignored on a thread: many keys expire during a slow script, and others would during a rerun.
-        let expires = |at: u64| time.start < at && at <= time.end && self.place == Place::Shard;
+        let expires = |at: u64| time.start < at && at <= time.end && self.placement == Placement::Shard;
         let values = locks.values().filter_map(|locked| locked.grant.as_ref().ok()?.value.as_ref());
         new.iter().all(is_as_guessed)
             && (time.is_empty() || !values.filter_map(|value| value.expires_ms()).any(expires))
@@ -200,7 +204,7 @@ impl Round {
     }
 
     /// Moves the jobs that did not finish in this round into new rounds.
-    fn set_aside(&mut self, executed: &mut Executed) {
+    fn split_off_unfinished(&mut self, executed: &mut Executed) {
         if executed.outcomes.iter().all(|outcome| matches!(outcome, Outcome::Finished(_))) {
             return;
         }
@@ -209,10 +213,10 @@ impl Round {
             match outcome {
                 Outcome::Finished(_) => self.jobs.push(job),
                 Outcome::Deferred => deferred.push(job),
-                Outcome::Slow => self.split_off(vec![job], Place::Thread),
+                Outcome::Slow => self.split_off(vec![job], Placement::Thread),
             }
         }
-        self.split_off(deferred, Place::Shard);
+        self.split_off(deferred, Placement::Shard);
         executed.outcomes.retain(|outcome| matches!(outcome, Outcome::Finished(_)));
     }
 
@@ -221,7 +225,7 @@ impl Round {
         for (job, outcome) in std::mem::take(&mut self.jobs).into_iter().zip(&executed.outcomes) {
             match outcome {
                 Outcome::Finished(finished) if finished.has_new_keys => {
-                    self.split_off(vec![job], Place::WaitingThread)
+                    self.split_off(vec![job], Placement::WaitingThread)
                 }
                 _ => self.jobs.push(job),
             }
@@ -229,14 +233,18 @@ impl Round {
     }
 
     /// Starts another round for some of this one's jobs. It has the same age, and no queue waits for it.
-    fn split_off(&self, mut jobs: Vec<Job>, place: Place) {
+    fn split_off(&self, mut jobs: Vec<Job>, placement: Placement) {
         if jobs.is_empty() {
             return;
         }
-        self.node.0.env.probe(if place == Place::Shard { Probe::RoundSplit } else { Probe::RoundOnThread });
+        self.node.0.env.probe(if placement == Placement::Shard {
+            Probe::RoundSplit
+        } else {
+            Probe::RoundOnThread
+        });
         claim::forget_requests(&mut jobs);
         let mut round = Round::new(&self.node, jobs, None, self.owner.age);
-        round.place = place;
+        round.placement = placement;
         self.node.0.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
     }
 
@@ -244,7 +252,7 @@ impl Round {
     fn divide(&mut self) {
         if self.jobs.len() > 1 {
             let half = self.jobs.split_off(self.jobs.len() / 2);
-            return self.split_off(half, self.place);
+            return self.split_off(half, self.placement);
         }
         let Some(mut job) = self.jobs.pop() else { return };
         match job.program.first_half() {
@@ -254,8 +262,9 @@ impl Round {
             }
             None => {
                 let max = lock::value_bytes_max(job.program.run());
-                let why = format!("the values have more than {max} bytes together: take fewer keys at once");
-                queue::refuse(&self.node, job, Reason::Invalid(why));
+                let message =
+                    format!("the values have more than {max} bytes together: take fewer keys at once");
+                queue::refuse(&self.node, job, Reason::Invalid(message));
             }
         }
     }
@@ -273,7 +282,7 @@ impl Round {
     }
 
     /// Releases all locks, and begins the next attempt with the same age and claims.
-    fn begin_again(&mut self) {
+    fn restart(&mut self) {
         self.note_late_grants();
         self.release();
         // Otherwise this round would keep forcing takeovers by the next homes, while other rounds force them back to the first.
@@ -323,7 +332,7 @@ impl Round {
 }
 
 /// After this many executions with wrong guesses, a script waits for the lock of each new key.
-const GUESSING_RUNS_MAX: usize = 3;
+const GUESSING_EXECUTIONS_MAX: usize = 3;
 /// How long a round retries while a command is briefly unavailable, and the pause between retries.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(3);
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);

@@ -7,7 +7,7 @@ use super::door::submit;
 use super::watch::unless_lost;
 use crate::coordinate::{self, Origin};
 use crate::env::Mono;
-use crate::peers::{Answer, Came, Step};
+use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::request::Get;
 use crate::shard::Node;
 use bytes::Bytes;
@@ -31,16 +31,16 @@ pub(crate) async fn get(
     let count = |level: Level| level.resolve(n).unwrap_or(n);
     // A client whose quorums do not overlap has chosen speed over consistency.
     let is_strict = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
-    let primary = node.first_in_reach(partition, &[]).filter(|_| is_strict);
-    let is_open = primary.is_none_or(|primary| match primary == node.id() {
+    let primary = node.first_reachable(partition, &[]).filter(|_| is_strict);
+    let skips_round = primary.is_none_or(|primary| match primary == node.id() {
         true => node.may_read_unlocked(partition, &key),
         false => !node.is_silent(primary),
     });
-    if is_open {
-        let _counted = node.under_way();
+    if skips_round {
+        let _in_flight = node.track_in_flight();
         match coordinate::get_with(node, partition, get, primary, deadline).await {
             Ok(mut got) => {
-                got.record.show(got.now_ms);
+                got.record.resolve(got.now_ms);
                 return Ok(get_reply(Current::from_record(&got.record, got.mode, got.now_ms)));
             }
             // This node may have just started, and not have contacted enough homes yet. The primary reads for it.
@@ -49,23 +49,23 @@ pub(crate) async fn get(
             Err(_) => {}
         }
     }
-    let run = Run { r, ..run_of(&key, "GET", [])? };
-    Ok(Box::pin(run_alone(node, run, Came::from_here(node.0.env.now()))).await?.0)
+    let run = Run { r, ..single_command_run(&key, "GET", [])? };
+    Ok(Box::pin(run_alone(node, run, Arrival::from_here(node.0.env.now()))).await?.0)
 }
 
 pub(crate) async fn set(
     node: &Node,
     partition: PartitionId,
     mut put: Put,
-    came: Came,
+    arrival: Arrival,
     deadline: Mono,
 ) -> Result<Option<Receipt>, Failure> {
-    let counted = node.under_way();
-    let result = match node.first_in_reach(partition, &[]).filter(|&primary| primary != node.id()) {
-        None => set_here(node, partition, &mut put, came, deadline).await,
-        Some(primary) => Box::pin(forward(node, partition, primary, &put, came, deadline)).await,
+    let in_flight = node.track_in_flight();
+    let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
+        None => set_as_primary(node, partition, &mut put, arrival, deadline).await,
+        Some(primary) => Box::pin(forward(node, partition, primary, &put, arrival, deadline)).await,
     };
-    drop(counted);
+    drop(in_flight);
     let outcome = match result {
         Ok(done) => return Ok(Some(Receipt::new(partition, &done))),
         // The key is locked, or the primary is lost or cannot store anything.
@@ -81,8 +81,8 @@ pub(crate) async fn set(
         (None, ttl_ms) => ttl_ms.filter(|&ms| ms > 0).map(|ms| ("PX", ms)),
     };
     let options = expiry.into_iter().flat_map(|(name, ms)| [Bytes::from(name), ms.to_string().into()]);
-    let run = Run { w: put.w, ..run_of(&put.key, "SET", [value].into_iter().chain(options))? };
-    let result = Box::pin(run_alone(node, run, came)).await.and_then(|(reply, receipt)| match reply {
+    let run = Run { w: put.w, ..single_command_run(&put.key, "SET", [value].into_iter().chain(options))? };
+    let result = Box::pin(run_alone(node, run, arrival)).await.and_then(|(reply, receipt)| match reply {
         Reply::Error(text) | Reply::Unsupported(text) => {
             Err(Failure::invalid(text.trim_start_matches("ERR ")))
         }
@@ -92,23 +92,33 @@ pub(crate) async fn set(
 }
 
 /// Coordinates a SET that another node has forwarded to this primary.
-pub(crate) async fn set_for_peer(node: &Node, partition: PartitionId, mut put: Put, came: Came) -> PeerReply {
-    let _counted = node.under_way();
-    let result = set_here(node, partition, &mut put, came, came.at + Duration::from_millis(REQUEST_MS)).await;
+pub(crate) async fn set_for_peer(
+    node: &Node,
+    partition: PartitionId,
+    mut put: Put,
+    arrival: Arrival,
+) -> PeerReply {
+    let _in_flight = node.track_in_flight();
+    let result =
+        set_as_primary(node, partition, &mut put, arrival, arrival.at + Duration::from_millis(REQUEST_MS))
+            .await;
     PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) }
 }
 
-async fn set_here(
+async fn set_as_primary(
     node: &Node,
     partition: PartitionId,
     put: &mut Put,
-    came: Came,
+    arrival: Arrival,
     deadline: Mono,
 ) -> Result<Done, Failure> {
     if !node.may_overwrite(partition, &put.key) || !node.is_fit() {
         return Err(Failure::not_applied(Reason::Locked));
     }
-    coordinate::begin_as_primary(node, partition, put, Origin::Client(came), deadline).await?.finish().await
+    coordinate::begin_as_primary(node, partition, put, Origin::Client(arrival), deadline)
+        .await?
+        .finish()
+        .await
 }
 
 async fn forward(
@@ -116,37 +126,41 @@ async fn forward(
     partition: PartitionId,
     primary: NodeId,
     put: &Put,
-    came: Came,
+    arrival: Arrival,
     deadline: Mono,
 ) -> Result<Done, Failure> {
-    if node.may_have_waited(came) {
+    if node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
     // The primary must not start the write after this node has given up on it, or it would hide later writes.
     let begin_by = node.0.env.now() + Duration::from_millis(SILENCE_MS);
     let mut gather = node.0.routes.open(partition, begin_by);
     gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
-    let answer = std::future::poll_fn(|cx| gather.poll_answer(cx));
-    match unless_lost(node, primary, deadline + Duration::from_millis(SILENCE_MS), answer).await {
-        Some(Step::Answer(_, Answer::Said(PeerReply::Forward { result }))) => {
+    let reply = std::future::poll_fn(|cx| gather.poll_reply(cx));
+    match unless_lost(node, primary, deadline + Duration::from_millis(SILENCE_MS), reply).await {
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result }))) => {
             result.map(|done| *done).map_err(|failure| *failure)
         }
-        Some(Step::Answer(_, Answer::Said(PeerReply::Refused { failure }))) => Err(*failure),
-        Some(Step::Answer(_, Answer::Unsent)) => Err(Failure::not_applied(Reason::Locked)),
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))) => Err(*failure),
+        Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Failure::not_applied(Reason::Locked)),
         _ => Err(Failure::maybe_applied(Reason::Locked)),
     }
 }
 
 /// Builds a run with a single command on one key.
-fn run_of(key: &Key, name: &'static str, rest: impl IntoIterator<Item = Bytes>) -> Result<Run, Failure> {
+fn single_command_run(
+    key: &Key,
+    name: &'static str,
+    args: impl IntoIterator<Item = Bytes>,
+) -> Result<Run, Failure> {
     let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
     let database = database.ok_or_else(|| Failure::invalid("the bucket is no database of Redis clients"))?;
-    let words = [Bytes::from(name), Bytes::copy_from_slice(key.key())].into_iter().chain(rest).collect();
+    let words = [Bytes::from(name), Bytes::copy_from_slice(key.key())].into_iter().chain(args).collect();
     Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
 }
 
-async fn run_alone(node: &Node, run: Run, came: Came) -> Result<(Reply, Option<Receipt>), Failure> {
-    let mut ran = submit(node, run, came, None).await?;
+async fn run_alone(node: &Node, run: Run, arrival: Arrival) -> Result<(Reply, Option<Receipt>), Failure> {
+    let mut ran = submit(node, run, arrival, None).await?;
     match ran.replies.pop() {
         Some(Reply::Failed(failure)) => Err(*failure),
         Some(reply) => Ok((reply, ran.receipts.pop())),

@@ -5,7 +5,7 @@
 //! not ready does not reply, and the candidate asks again.
 
 use super::grant::wound;
-use super::{pass_on, send, send_by, split_by_shard};
+use super::{send, send_local, send_to_partition, split_by_shard};
 use crate::probe::Probe;
 use crate::shard::Node;
 use gramme_core::limits::SILENCE_MS;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// This node's role in a partition, which decides how it handles a lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Role {
     Primary,
     TakingOver,
     /// Redirect the executor to the given node. `None` means that this node cannot take writes, so it must try the next one.
@@ -26,43 +26,43 @@ pub(super) enum Standing {
 }
 
 /// Decides whether this node serves a partition. Starts a term if it should be the primary and is not.
-pub(super) fn standing(
+pub(super) fn resolve_role(
     node: &Node,
     partition: PartitionId,
     insist: Insist,
     writes: bool,
     is_fit: bool,
-) -> Standing {
+) -> Role {
     let is_primary = node.is_primary(partition);
     let declines = !is_fit && insist != Insist::Always && !node.is_last_resort(partition);
     if declines && (writes || !is_primary || node.is_leaving()) {
-        return Standing::Moved(None);
+        return Role::Moved(None);
     }
     if is_primary {
-        return Standing::Primary;
+        return Role::Primary;
     }
     if let Some(other) = better_primary(node, partition).filter(|_| insist == Insist::No) {
-        return Standing::Moved(Some(other));
+        return Role::Moved(Some(other));
     }
     if may_start_term(node, partition) {
         start_terms(node, partition, is_fit);
     }
-    if node.is_primary(partition) { Standing::Primary } else { Standing::TakingOver }
+    if node.is_primary(partition) { Role::Primary } else { Role::TakingOver }
 }
 
 /// Returns another node that should be the primary: one that has started a term under a newer layout, or the first reachable home.
 fn better_primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
-    let term = node.0.locks.office(partition).primacy.term();
+    let term = node.0.locks.primary_state(partition).primacy.term();
     let is_ahead = term.layout > node.layout_number() && node.reaches(term.node);
-    (if is_ahead { Some(term.node) } else { node.first_in_reach(partition, &[]) })
+    (if is_ahead { Some(term.node) } else { node.first_reachable(partition, &[]) })
         .filter(|&first| first != node.id())
 }
 
 fn may_start_term(node: &Node, partition: PartitionId) -> bool {
-    let (now, office) = (node.0.env.now(), node.0.locks.office(partition));
+    let (now, office) = (node.0.env.now(), node.0.locks.primary_state(partition));
     // After yielding to another node, give it time to serve its waiting requests.
-    let has_just_yielded =
-        office.primacy.term().node != node.id() && office.changed_at.is_some_and(|at| now.since(at) < TURN);
+    let has_just_yielded = office.primacy.term().node != node.id()
+        && office.changed_at.is_some_and(|at| now.since(at) < YIELD_BACKOFF);
     !office.primacy.is_candidate() && !has_just_yielded
 }
 
@@ -76,47 +76,50 @@ fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
     };
     let partitions: BTreeSet<PartitionId> = node.own_partitions().filter(is_due).chain([wanted]).collect();
     for &partition in &partitions {
-        let (layout, mut office) = (node.layout_number(), node.0.locks.office(partition));
+        let (layout, mut office) = (node.layout_number(), node.0.locks.primary_state(partition));
         office.primacy.start_term(node.id(), layout);
         office.changed_at = Some(node.0.env.now());
     }
     node.0.rounds.candidacies.borrow_mut().extend(&partitions);
     node.0.rounds.keep_ticking();
-    ask_members(node, &partitions);
+    propose_terms(node, &partitions);
     serve_accepted(node);
 }
 
 /// Resends this node's terms to the members that have not accepted them.
-pub(super) fn repeat(node: &Node) {
+pub(super) fn resend_terms(node: &Node) {
     serve_accepted(node);
     let partitions = node.0.rounds.candidacies.borrow().clone();
     if !partitions.is_empty() {
-        ask_members(node, &partitions);
+        propose_terms(node, &partitions);
     }
 }
 
-fn ask_members(node: &Node, partitions: &BTreeSet<PartitionId>) {
+fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
     let (now, locks) = (node.0.env.now(), &node.0.locks);
     let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
     for member in members {
-        let awaited =
-            partitions.iter().copied().filter(|&partition| locks.office(partition).primacy.awaits(member));
+        let awaited = partitions
+            .iter()
+            .copied()
+            .filter(|&partition| locks.primary_state(partition).primacy.awaits(member));
         let terms: Vec<(PartitionId, Term)> =
-            awaited.map(|partition| (partition, locks.office(partition).primacy.term())).collect();
-        let Some(began) = terms.iter().filter_map(|(partition, _)| locks.office(*partition).changed_at).min()
+            awaited.map(|partition| (partition, locks.primary_state(partition).primacy.term())).collect();
+        let Some(began) =
+            terms.iter().filter_map(|(partition, _)| locks.primary_state(*partition).changed_at).min()
         else {
             continue;
         };
         let waits_for_lost = now.since(began) < SILENCE;
         let recover = Recover { terms: terms.clone(), lost: lost.clone(), waits_for_lost };
-        if send_by(node, member, terms[0].0, Transact::Recover(recover), now + SILENCE) {
+        if send_to_partition(node, member, terms[0].0, Transact::Recover(recover), now + SILENCE) {
             if now > began {
                 node.probe(member);
             }
         } else if !waits_for_lost {
             // The member runs a release without rounds, so it cannot be a primary.
             terms.into_iter().for_each(|(partition, term)| {
-                locks.office(partition).primacy.accepted_by(member, term, None)
+                locks.primary_state(partition).primacy.accepted_by(member, term, None)
             });
         }
     }
@@ -132,7 +135,7 @@ fn serve_accepted(node: &Node) {
     let has_settled = lost.iter().all(|&peer| node.0.reach.borrow().has_settled(peer, node.0.env.now()));
     let mut took_over = false;
     candidacies.retain(|&partition| {
-        let primacy = &mut node.0.locks.office(partition).primacy;
+        let primacy = &mut node.0.locks.primary_state(partition).primacy;
         took_over |= has_settled && primacy.try_to_serve(&members);
         primacy.is_candidate()
     });
@@ -144,34 +147,41 @@ fn serve_accepted(node: &Node) {
 }
 
 /// Waits until this node has taken over some partitions, or until the timeout.
-pub(super) async fn await_news(node: &Node, longest: Duration) {
-    let (env, mut looks) = (&node.0.env, 0..);
+pub(super) async fn await_takeover(node: &Node, timeout: Duration) {
+    let (env, mut polls) = (&node.0.env, 0..);
     // The second poll is caused by a notification or by the timer.
-    node.until(env.now() + longest, &node.0.locks.took_over, || looks.next().filter(|&nth| nth > 0)).await;
+    node.wait_until(env.now() + timeout, &node.0.locks.took_over, || polls.next().filter(|&nth| nth > 0))
+        .await;
 }
 
 /// Handles `Recover` from a node that has started terms.
-pub(super) fn answer(node: &Node, from: Address, mut recover: Recover) {
+pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     recover.terms.retain(|(partition, _)| usize::from(partition.0) < node.live().partitions());
     for (shard, terms) in split_by_shard(node, &mut recover.terms, |(partition, _)| *partition) {
-        pass_on(node, shard, from, Transact::Recover(Recover { terms, ..recover.clone() }), node.0.env.now());
+        send_local(
+            node,
+            shard,
+            from,
+            Transact::Recover(Recover { terms, ..recover.clone() }),
+            node.0.env.now(),
+        );
     }
     let (locks, was_left_out) = (&node.0.locks, recover.lost.contains(&node.id()));
-    let (mut answers, mut owners) = (Vec::new(), BTreeSet::<Owner>::new());
-    let has_lost_them =
+    let (mut replies, mut owners) = (Vec::new(), BTreeSet::<Owner>::new());
+    let agrees_on_lost =
         !recover.waits_for_lost || recover.lost.iter().filter(|&&lost| !has_lost(node, lost)).count() == 0;
     for (partition, term) in recover.terms {
-        let mut office = locks.office(partition);
+        let mut office = locks.primary_state(partition);
         let known = office.primacy.term();
         if !office.primacy.follow(term) {
-            answers.push((partition, known, None));
+            replies.push((partition, known, None));
             continue;
         }
         office.changed_at = Some(node.0.env.now());
         drop(office);
         owners.extend(locks.table.borrow().owners_in(partition));
-        if has_lost_them && locks.is_drained(partition) {
-            answers.push((partition, term, node.home(partition).map(|home| home.seen().clone())));
+        if agrees_on_lost && locks.is_drained(partition) {
+            replies.push((partition, term, node.home(partition).map(|home| home.seen().clone())));
         }
     }
     owners.retain(|owner| {
@@ -181,8 +191,8 @@ pub(super) fn answer(node: &Node, from: Address, mut recover: Recover) {
         !tenure.is_local
     });
     wound(node, owners);
-    if !answers.is_empty() && !was_left_out {
-        send(node, from, Transact::Recovered { clock: node.0.hlc.borrow().last(), terms: answers });
+    if !replies.is_empty() && !was_left_out {
+        send(node, from, Transact::Recovered { clock: node.0.hlc.borrow().last(), terms: replies });
     }
 }
 
@@ -197,7 +207,7 @@ fn has_lost(node: &Node, member: NodeId) -> bool {
 }
 
 /// Handles a member's reply to `Recover`.
-pub(super) fn answered(
+pub(super) fn handle_recovered(
     node: &Node,
     from: NodeId,
     clock: Stamp,
@@ -207,7 +217,7 @@ pub(super) fn answered(
     for (partition, term, seen) in
         terms.into_iter().filter(|(partition, ..)| usize::from(partition.0) < node.live().partitions())
     {
-        let mut office = node.0.locks.office(partition);
+        let mut office = node.0.locks.primary_state(partition);
         if term > office.primacy.term() {
             // Requests that wait for the partition may start a higher term immediately.
             office.primacy.follow(term);
@@ -221,16 +231,16 @@ pub(super) fn answered(
 }
 
 /// Resigns when a member becomes reachable, since it may have been a primary too. Notifies it of the terms that started without it.
-pub(super) fn resign_before(node: &Node, member: NodeId) {
+pub(super) fn resign_on_return(node: &Node, member: NodeId) {
     let served = node.0.locks.resign().into_iter();
     let terms: Vec<(PartitionId, Term)> =
-        served.map(|partition| (partition, node.0.locks.office(partition).primacy.term())).collect();
+        served.map(|partition| (partition, node.0.locks.primary_state(partition).primacy.term())).collect();
     if let Some(&(first, _)) = terms.first() {
         let recover = Recover { terms, lost: vec![member], waits_for_lost: false };
-        send_by(node, member, first, Transact::Recover(recover), node.0.env.now() + SILENCE);
+        send_to_partition(node, member, first, Transact::Recover(recover), node.0.env.now() + SILENCE);
     }
 }
 
 const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
 /// How long a node that has yielded waits before it starts a term. This is longer than a candidate's resend interval.
-const TURN: Duration = Duration::from_millis(25);
+const YIELD_BACKOFF: Duration = Duration::from_millis(25);

@@ -7,7 +7,7 @@ use crate::env::Mono;
 use crate::peers::REDIAL;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::shard::state::{Mail, News};
+use crate::shard::state::{Mail, RunUpdate};
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::locks::Owner;
@@ -15,7 +15,7 @@ use gramme_wire::transact::Transact;
 use std::pin::pin;
 use std::time::Duration;
 
-pub(crate) async fn tick_forever(node: Node) {
+pub(crate) async fn tick_loop(node: Node) {
     let (env, rounds) = (&node.0.env, &node.0.rounds);
     for ticks in 0_u64.. {
         rounds.has_work.wait_for(|| rounds.is_ticking.get().then_some(())).await;
@@ -23,17 +23,17 @@ pub(crate) async fn tick_forever(node: Node) {
         env.sleep_until(before + TICK).await;
         let now = env.now();
         // Count at most two ticks: if this shard itself stalled, the replies may be waiting in its sockets.
-        let silent = node.0.reach.borrow_mut().count(now.since(before).min(2 * TICK), now);
-        silent.into_iter().for_each(|peer| give_up(&node, peer));
+        let silent = node.0.reach.borrow_mut().add_silence(now.since(before).min(2 * TICK), now);
+        silent.into_iter().for_each(|peer| give_up_on(&node, peer));
         if ticks.is_multiple_of(TICKS_PER_PING) {
             let probed: Vec<NodeId> = node.0.reach.borrow().probed().collect();
             probed.into_iter().for_each(|peer| node.ping_own_shard(peer));
         }
         watch_runs(&node, now);
         watch_locks(&node, now);
-        takeover::repeat(&node);
+        takeover::resend_terms(&node);
         kept::expire(&node, now);
-        tell_rounds(&node, || Mail::Tick);
+        notify_rounds(&node, || Mail::Tick);
         rounds.is_ticking.set(!is_idle(&node));
     }
 }
@@ -55,11 +55,11 @@ fn watch_runs(node: &Node, now: Mono) {
             node.probe(submitted.executor);
         }
         if now >= submitted.deadline {
-            submitted.notify(News::TimedOut);
+            submitted.notify(RunUpdate::TimedOut);
         } else if !node.reaches(submitted.executor) {
-            submitted.notify(News::Lost);
+            submitted.notify(RunUpdate::Lost);
         } else if waited >= RESEND_AFTER && is_remote && submitted.is_small && submitted.claim.is_none() {
-            submitted.notify(News::Overdue);
+            submitted.notify(RunUpdate::Overdue);
         }
     }
 }
@@ -73,11 +73,11 @@ fn watch_locks(node: &Node, now: Mono) {
             node.probe(owner.executor.node);
         }
         if !node.reaches(owner.executor.node) {
-            tenure.ends_at = tenure.ends_at.min(now + ORPHANED);
+            tenure.ends_at = tenure.ends_at.min(now + ORPHAN_GRACE);
         }
         if now >= tenure.ends_at {
             ended.push(*owner);
-        } else if now.since(tenure.heard_at) >= INQUIRE_AFTER && tenure.ends_at > now + ORPHANED {
+        } else if now.since(tenure.heard_at) >= INQUIRE_AFTER && tenure.ends_at > now + ORPHAN_GRACE {
             tenure.heard_at = now;
             old.push(*owner);
         }
@@ -86,39 +86,39 @@ fn watch_locks(node: &Node, now: Mono) {
     old.into_iter().for_each(|owner| _ = send(node, owner.executor, Transact::Inquire { owner }));
 }
 
-fn tell_rounds(node: &Node, mail: impl Fn() -> Mail) {
+fn notify_rounds(node: &Node, mail: impl Fn() -> Mail) {
     node.0.rounds.mailboxes.borrow().values().for_each(|mailbox| mailbox.push(mail()));
 }
 
 /// Marks connected peers as lost if the detector considers them down, so that the first command after an idle period need not wait for
 /// them.
-pub(crate) fn give_up_the_quiet(node: &Node) {
+pub(crate) fn give_up_on_down_peers(node: &Node) {
     let is_busy = node.0.reach.borrow().is_busy(node.0.env.now());
-    let is_quiet = |&peer: &NodeId| !is_busy && node.reaches(peer) && node.health(peer) == Health::Down;
-    node.peers().filter(is_quiet).for_each(|peer| give_up(node, peer));
+    let is_down = |&peer: &NodeId| !is_busy && node.reaches(peer) && node.health(peer) == Health::Down;
+    node.peers().filter(is_down).for_each(|peer| give_up_on(node, peer));
 }
 
-fn give_up(node: &Node, peer: NodeId) {
+fn give_up_on(node: &Node, peer: NodeId) {
     node.0.reach.borrow_mut().went_silent(peer, node.0.env.now());
-    lost(node, peer);
+    handle_lost_peer(node, peer);
 }
 
 pub(crate) fn disconnected(node: &Node, peer: NodeId) {
     node.0.reach.borrow_mut().disconnected(peer, node.0.env.now());
-    lost(node, peer);
+    handle_lost_peer(node, peer);
 }
 
-fn lost(node: &Node, peer: NodeId) {
+fn handle_lost_peer(node: &Node, peer: NodeId) {
     let mut submitted = node.0.rounds.submitted.borrow_mut();
-    submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| run.notify(News::Lost));
+    submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| run.notify(RunUpdate::Lost));
     drop(submitted);
-    let ends_at = node.0.env.now() + ORPHANED;
+    let ends_at = node.0.env.now() + ORPHAN_GRACE;
     for (_, tenure) in
         node.0.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == peer)
     {
         tenure.ends_at = tenure.ends_at.min(ends_at);
     }
-    tell_rounds(node, || Mail::Lost(peer));
+    notify_rounds(node, || Mail::Lost(peer));
     kept::finish(node, peer);
 }
 
@@ -126,21 +126,21 @@ fn lost(node: &Node, peer: NodeId) {
 pub(crate) fn stopped(node: &Node, peer: NodeId) {
     let is_connected = node.0.detector.borrow().is_connected(peer);
     if !is_connected && node.0.reach.borrow_mut().stopped(peer, node.0.env.now()) {
-        tell_rounds(node, || Mail::Tick);
+        notify_rounds(node, || Mail::Tick);
         kept::finish(node, peer);
     }
 }
 
 pub(crate) fn connected(node: &Node, peer: NodeId) {
     node.0.reach.borrow_mut().connected(peer);
-    takeover::resign_before(node, peer);
+    takeover::resign_on_return(node, peer);
 }
 
 /// Called for every reply from a peer.
 pub(crate) fn replied(node: &Node, peer: NodeId) {
     let has_returned = node.0.reach.borrow_mut().replied(peer);
     if has_returned {
-        takeover::resign_before(node, peer);
+        takeover::resign_on_return(node, peer);
     }
 }
 
@@ -180,4 +180,4 @@ const TICKS_PER_PING: u64 = 5;
 const RESEND_AFTER: Duration = Duration::from_millis(REQUEST_MS);
 const INQUIRE_AFTER: Duration = Duration::from_millis(250);
 /// How long a lost executor's locks stay, so that the nodes that keep its commits can complete them.
-const ORPHANED: Duration = REDIAL;
+const ORPHAN_GRACE: Duration = REDIAL;

@@ -37,16 +37,16 @@ pub(crate) fn imported_modules(text: &str) -> impl Iterator<Item = String> {
 
 /// Returns `a` and `c` for `a::b, c::{d, e}}`.
 fn top_of_group(group: &str) -> Vec<String> {
-    let (mut names, mut depth, mut begins) = (Vec::new(), 0, true);
-    for (at, letter) in group.char_indices() {
-        match letter {
+    let (mut names, mut depth, mut at_path_start) = (Vec::new(), 0, true);
+    for (at, c) in group.char_indices() {
+        match c {
             '{' => depth += 1,
             '}' if depth == 0 => break,
             '}' => depth -= 1,
-            ',' if depth == 0 => begins = true,
-            letter if begins && !letter.is_whitespace() => {
+            ',' if depth == 0 => at_path_start = true,
+            ch if at_path_start && !ch.is_whitespace() => {
                 names.push(first_name(&group[at..]));
-                begins = false;
+                at_path_start = false;
             }
             _ => {}
         }
@@ -55,18 +55,18 @@ fn top_of_group(group: &str) -> Vec<String> {
 }
 
 fn first_name(path: &str) -> String {
-    path.chars().take_while(|letter| letter.is_alphanumeric() || *letter == '_').collect()
+    path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
 }
 
 fn sources(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for entry in fs::read_dir(folder).expect("a folder can be listed") {
         let path = entry.expect("an entry can be read").path();
         if path.is_dir() {
-            found.extend(sources(&path));
+            files.extend(sources(&path));
         } else if path.extension().is_some_and(|kind| kind == "rs") {
-            found.push(path);
+            files.push(path);
         }
     }
-    found
+    files
 }

@@ -10,18 +10,18 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Regression test: a node whose clock was a day ahead stamped its writes so that they hid newer ones from other nodes.
 #[test]
 fn a_node_whose_clock_is_a_day_ahead_stamps_by_what_the_others_say_also_once_it_is_set_right() {
-    let story = Story::at_home();
+    let harness = Harness::at_home();
     for (name, ahead_ms) in [("while ahead", DAY_MS), ("set right", 0)] {
-        story.world.wall_ahead_ms.set(ahead_ms);
-        story.pass_ms(1_500);
-        story.heard();
-        story.asks(write(put(name, "v", 1)));
-        let merge = story
-            .heard()
+        harness.world.wall_ahead_ms.set(ahead_ms);
+        harness.pass_ms(1_500);
+        harness.take_sent();
+        harness.request(write(put(name, "v", 1)));
+        let merge = harness
+            .take_sent()
             .into_iter()
-            .find(|said| matches!(said.body, Body::Request(PeerRequest::Merge { .. })));
+            .find(|message| matches!(message.body, Body::Request(PeerRequest::Merge { .. })));
         let stamp = record_in(&merge.expect("the other homes are told")).siblings()[0].stamp;
-        let now_ms = WALL_MS + story.world.peers_now() / 1_000_000;
+        let now_ms = WALL_MS + harness.world.peers_now() / 1_000_000;
         assert!(stamp.ms().abs_diff(now_ms) < 1_000, "{name}: stamped {stamp:?} at {now_ms}");
     }
 }
@@ -29,26 +29,29 @@ fn a_node_whose_clock_is_a_day_ahead_stamps_by_what_the_others_say_also_once_it_
 /// Regression test: a paused virtual machine sees no gap in its own clocks, and let old writes replace newer ones.
 #[test]
 fn a_node_that_hears_from_a_peer_that_its_clocks_stood_still_refuses_what_waited() {
-    let story = Story::at_home();
-    story.pass_ms(1_500);
-    story.world.peers_ahead_ms.set(4_000);
-    story.peer_says(story.list[1], 5, 500_000, PeerRequest::Ping);
-    let late = story.asks(write(put("price", "110", 1)));
+    let harness = Harness::at_home();
+    harness.pass_ms(1_500);
+    harness.world.peers_ahead_ms.set(4_000);
+    harness.receive(harness.list[1], 5, 500_000, PeerRequest::Ping);
+    let late = harness.request(write(put("price", "110", 1)));
     let Response::Failed(failure) = late.response() else { panic!("it must not be taken") };
     assert_eq!((failure.reason, failure.outcome), (Reason::Frozen, Outcome::NotApplied));
-    story.pass_ms(1_000);
-    assert!(story.asks(write(put("price", "130", 2))).is_open(), "it goes on to the other homes");
+    harness.pass_ms(1_000);
+    assert!(harness.request(write(put("price", "130", 2))).is_pending(), "it goes on to the other homes");
 }
 
 /// Regression test: when a time service slewed the clock by a twelfth, the node refused its peers' reads for an hour.
 #[test]
 fn a_clock_that_is_corrected_slowly_makes_no_request_late() {
-    let story = Story::at_home();
-    story.world.peers_lose.set(83_333);
+    let harness = Harness::at_home();
+    harness.world.peers_slow_ppm.set(83_333);
     for second in 0..60 {
-        story.pass_ms(1_000);
-        story.heard();
-        story.peer_says(story.list[1], second, 300_000, PeerRequest::read(key("k")));
-        assert!(story.heard().iter().all(|said| word(&said.body) != "refused"), "after {second} s");
+        harness.pass_ms(1_000);
+        harness.take_sent();
+        harness.receive(harness.list[1], second, 300_000, PeerRequest::read(key("k")));
+        assert!(
+            harness.take_sent().iter().all(|message| kind_of(&message.body) != "refused"),
+            "after {second} s"
+        );
     }
 }

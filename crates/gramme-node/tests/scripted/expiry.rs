@@ -14,56 +14,56 @@ fn short_lived(name: &str, ttl_ms: u64) -> Put {
 }
 
 /// Acknowledges every merge for `ms`, and returns the records that were sent.
-fn merges_within(story: &Story, ms: u64) -> Vec<Record> {
-    let mut sent = Vec::new();
+fn merges_within(harness: &Harness, ms: u64) -> Vec<Record> {
+    let mut records = Vec::new();
     for _ in 0..ms / 500 {
-        story.pass_ms(500);
-        for said in story.heard() {
-            if matches!(said.body, Body::Request(PeerRequest::Merge { .. })) {
-                sent.push(record_in(&said));
-                story.answers(&said, PeerReply::Merge);
+        harness.pass_ms(500);
+        for sent in harness.take_sent() {
+            if matches!(sent.body, Body::Request(PeerRequest::Merge { .. })) {
+                records.push(record_in(&sent));
+                harness.reply(&sent, PeerReply::Merge);
             }
         }
     }
-    sent
+    records
 }
 
 #[test]
 fn an_expired_value_that_every_home_has_seen_goes_without_another_write() {
-    let story = Story::at_home();
-    story.asks(write(short_lived("k", 5_000)));
-    merges_within(&story, 2_000);
+    let harness = Harness::at_home();
+    harness.request(write(short_lived("k", 5_000)));
+    merges_within(&harness, 2_000);
     let agree = |ms: u64| {
         for _ in 0..ms / RECLAIM_MS {
-            story.pass_ms(RECLAIM_MS);
-            story.agree();
+            harness.pass_ms(RECLAIM_MS);
+            harness.agree();
             assert!(
-                !story
-                    .heard()
+                !harness
+                    .take_sent()
                     .iter()
-                    .any(|said| matches!(said.body, Body::Request(PeerRequest::Merge { .. })))
+                    .any(|sent| matches!(sent.body, Body::Request(PeerRequest::Merge { .. })))
             );
         }
     };
     agree(60_000);
-    assert_eq!(story.world.probed(Probe::Reclaimed), 0, "nodes may differ a little in the time");
+    assert_eq!(harness.world.probed(Probe::Reclaimed), 0, "nodes may differ a little in the time");
     agree(20_000);
-    assert_eq!((story.world.probed(Probe::Reclaimed), story.world.probed(Probe::Buried)), (1, 0));
+    assert_eq!((harness.world.probed(Probe::Reclaimed), harness.world.probed(Probe::Buried)), (1, 0));
 }
 
 #[test]
 fn an_expired_value_that_a_silent_home_holds_up_is_replaced_by_a_tombstone() {
-    let story = Story::at_home();
-    story.asks(write(short_lived("k", 5_000)));
-    let written = merges_within(&story, 2_000).remove(0);
-    assert!(merges_within(&story, 60_000).is_empty(), "nothing happens at the instant");
-    let sent = merges_within(&story, EXPIRY_HELD_BACK_MS + 360_000);
+    let harness = Harness::at_home();
+    harness.request(write(short_lived("k", 5_000)));
+    let written = merges_within(&harness, 2_000).remove(0);
+    assert!(merges_within(&harness, 60_000).is_empty(), "nothing happens at the instant");
+    let sent = merges_within(&harness, EXPIRY_HELD_BACK_MS + 360_000);
     let buried = sent.last().expect("it was buried");
     let [tombstone] = buried.siblings() else { panic!("one tombstone: {buried:?}") };
     assert_eq!(tombstone.content, Content::Tombstone);
     assert_eq!(tombstone.stamp, written.siblings()[0].stamp, "it stands where the value stood");
     assert!(buried.clock.contains(&written.clock));
-    assert_eq!(merges_within(&story, 500_000).len(), 0, "and that is all");
+    assert_eq!(merges_within(&harness, 500_000).len(), 0, "and that is all");
     let again = written.join(buried);
     assert_eq!(again.siblings(), buried.siblings(), "the value does not come back");
 }
@@ -71,19 +71,19 @@ fn an_expired_value_that_a_silent_home_holds_up_is_replaced_by_a_tombstone() {
 /// An EXPIRE that is concurrent with a SET at a second node, or with the value's expiry at a third.
 #[test]
 fn a_value_that_is_to_live_longer_hides_no_newer_one_and_no_burial_hides_it() {
-    let story = Story::at_home();
-    story.asks(write(short_lived("k", 5_000)));
-    let old = merges_within(&story, 1_000).remove(0);
-    story.asks(write(put("k", "newer", 2)));
-    merges_within(&story, 1_000);
-    let context = Some(gramme_core::Context::of(&old, None));
+    let harness = Harness::at_home();
+    harness.request(write(short_lived("k", 5_000)));
+    let old = merges_within(&harness, 1_000).remove(0);
+    harness.request(write(put("k", "newer", 2)));
+    merges_within(&harness, 1_000);
+    let context = Some(gramme_core::Context::from_record(&old, None));
     let op = Op::SetTtl { stamp: old.siblings()[0].stamp, value: "v".into() };
-    story.asks(write(Put { context, op, ttl_ms: Some(60_000), ..put("k", "v", 3) }));
-    let both = merges_within(&story, 1_000).remove(0);
-    let extended = both.siblings().iter().find(|it| it.request.0 == 3).expect("it is there");
+    harness.request(write(Put { context, op, ttl_ms: Some(60_000), ..put("k", "v", 3) }));
+    let both = merges_within(&harness, 1_000).remove(0);
+    let extended = both.siblings().iter().find(|sibling| sibling.request.0 == 3).expect("it is there");
     assert_eq!(extended.stamp, old.siblings()[0].stamp, "it keeps its place in time");
     assert_eq!(both.siblings().len(), 2, "the old value is replaced, and the newer one is not");
-    assert_eq!(both.last_written().map(|it| it.request.0), Some(2), "the newer one shows");
+    assert_eq!(both.last_written().map(|sibling| sibling.request.0), Some(2), "the newer one shows");
     // Another home has replaced the old value with a tombstone, whose dot is greater.
     let (expired, stamp) = old.expired(u64::MAX).expect("it expires some day");
     let dot = gramme_core::Dot::new(gramme_core::Incarnation(u64::MAX), 1);
@@ -92,7 +92,7 @@ fn a_value_that_is_to_live_longer_hides_no_newer_one_and_no_burial_hides_it() {
     let joined = only.join(&old.put(&expired, tombstone));
     assert_eq!(joined.siblings().len(), 2);
     assert_eq!(
-        joined.last_written().map(|it| it.request.0),
+        joined.last_written().map(|sibling| sibling.request.0),
         Some(3),
         "no home takes the extended value away"
     );
@@ -100,41 +100,41 @@ fn a_value_that_is_to_live_longer_hides_no_newer_one_and_no_burial_hides_it() {
 
 #[test]
 fn another_home_gives_the_first_one_a_minute_although_that_may_not_know_of_it() {
-    let story = Story::open(1, MemoryEngine::new(), DataState::Complete);
-    story.asks(write(short_lived("k", 1_000)));
-    merges_within(&story, 2_000);
-    assert!(merges_within(&story, EXPIRY_HELD_BACK_MS + 120_000).is_empty());
-    assert!(!story.world.probes.borrow().contains(&Probe::Buried));
-    merges_within(&story, 360_000);
-    assert!(story.world.probes.borrow().contains(&Probe::Buried));
+    let harness = Harness::open(1, MemoryEngine::new(), DataState::Complete);
+    harness.request(write(short_lived("k", 1_000)));
+    merges_within(&harness, 2_000);
+    assert!(merges_within(&harness, EXPIRY_HELD_BACK_MS + 120_000).is_empty());
+    assert!(!harness.world.probes.borrow().contains(&Probe::Buried));
+    merges_within(&harness, 360_000);
+    assert!(harness.world.probes.borrow().contains(&Probe::Buried));
 }
 
 #[test]
 fn a_value_that_expired_while_a_full_disk_held_it_back_is_buried_once_there_is_room() {
-    let story = Story::at_home();
-    story.world.disk.fill(true);
-    story.asks(write(short_lived("k", 1_000)));
-    merges_within(&story, EXPIRY_HELD_BACK_MS + 500_000);
-    assert!(!story.world.probes.borrow().contains(&Probe::Buried), "there is nothing on the disk yet");
-    story.world.disk.fill(false);
-    merges_within(&story, 400_000);
-    assert!(story.world.probes.borrow().contains(&Probe::Buried));
+    let harness = Harness::at_home();
+    harness.world.disk.fill(true);
+    harness.request(write(short_lived("k", 1_000)));
+    merges_within(&harness, EXPIRY_HELD_BACK_MS + 500_000);
+    assert!(!harness.world.probes.borrow().contains(&Probe::Buried), "there is nothing on the disk yet");
+    harness.world.disk.fill(false);
+    merges_within(&harness, 400_000);
+    assert!(harness.world.probes.borrow().contains(&Probe::Buried));
 }
 
 #[test]
 fn a_key_that_was_written_again_meanwhile_keeps_what_was_written() {
-    let story = Story::at_home();
-    let first = story.asks(write(short_lived("k", 5_000)));
-    merges_within(&story, 1_000);
+    let harness = Harness::at_home();
+    let first = harness.request(write(short_lived("k", 5_000)));
+    merges_within(&harness, 1_000);
     let context = first.done().context;
-    story.asks(write(Put {
+    harness.request(write(Put {
         context: Some(context),
         w: Some(gramme_core::bucket::Level::One),
         ..put("k", "new", 2)
     }));
-    let sent = merges_within(&story, EXPIRY_HELD_BACK_MS + 500_000);
+    let sent = merges_within(&harness, EXPIRY_HELD_BACK_MS + 500_000);
     assert!(sent.iter().all(|record| values_of(record) == ["new"]), "{sent:?}");
-    assert!(!story.world.probes.borrow().contains(&Probe::Buried));
+    assert!(!harness.world.probes.borrow().contains(&Probe::Buried));
 }
 
 #[test]
@@ -173,10 +173,10 @@ fn a_tombstone_over_one_expired_sibling_hides_no_other_whatever_the_mode() {
 
 #[test]
 fn expired_values_are_left_out_by_reads_before_they_are_buried() {
-    let story = Story::at_home();
-    story.asks(write(short_lived("k", 1_000)));
-    merges_within(&story, 3_000);
-    let read = story.asks(gramme_node::request::Request::Get(gramme_node::request::Get {
+    let harness = Harness::at_home();
+    harness.request(write(short_lived("k", 1_000)));
+    merges_within(&harness, 3_000);
+    let read = harness.request(gramme_node::request::Request::Get(gramme_node::request::Get {
         r: Some(gramme_core::bucket::Level::One),
         ..get("k")
     }));

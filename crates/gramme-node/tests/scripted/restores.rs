@@ -18,26 +18,27 @@ fn restored(pending: &Pending) -> Acks {
 
 #[test]
 fn a_record_of_a_backup_goes_to_all_homes_at_once() {
-    let story = Story::at_home();
-    let pending = story.asks(restore());
-    let said = story.heard();
-    let to: Vec<_> = said.iter().map(|said| (said.to, word(&said.body))).collect();
-    assert_eq!(to, [(story.list[1], "merge"), (story.list[2], "merge")]);
-    assert!(pending.is_open(), "this home alone is not enough");
-    story.answers(&said[0], PeerReply::Merge);
+    let harness = Harness::at_home();
+    let pending = harness.request(restore());
+    let sent = harness.take_sent();
+    let to: Vec<_> = sent.iter().map(|sent| (sent.to, kind_of(&sent.body))).collect();
+    assert_eq!(to, [(harness.list[1], "merge"), (harness.list[2], "merge")]);
+    assert!(pending.is_pending(), "this home alone is not enough");
+    harness.reply(&sent[0], PeerReply::Merge);
     assert_eq!(restored(&pending), Acks { homes: 2, fallbacks: 0 });
-    assert_eq!(values_of(&story.shows("k").1), ["old"]);
+    assert_eq!(values_of(&harness.peer_read("k").1), ["old"]);
 }
 
 #[test]
 fn a_silent_home_is_replaced_as_in_a_put() {
-    let story = Story::at_home();
-    let pending = story.asks(restore());
-    story.heard();
-    story.pass_ms(500);
-    let hints: Vec<Said> = story.heard().into_iter().filter(|said| word(&said.body) == "hint").collect();
+    let harness = Harness::at_home();
+    let pending = harness.request(restore());
+    harness.take_sent();
+    harness.pass_ms(500);
+    let hints: Vec<Sent> =
+        harness.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == "hint").collect();
     assert!(hints.len() >= 2, "both homes are silent: {hints:?}");
-    assert!(pending.is_open());
-    story.answers(&hints[0], PeerReply::Merge);
+    assert!(pending.is_pending());
+    harness.reply(&hints[0], PeerReply::Merge);
     assert_eq!(restored(&pending), Acks { homes: 1, fallbacks: 1 });
 }

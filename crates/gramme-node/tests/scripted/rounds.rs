@@ -15,46 +15,46 @@ use gramme_wire::{Body, PeerRequest};
 use std::sync::Arc;
 
 /// Delivers a peer's message, and lets a millisecond pass. Returns everything that the node has sent since the last check.
-fn exchange(story: &Story, from: NodeId, message: Transact) -> Vec<Said> {
+fn exchange(harness: &Harness, from: NodeId, message: Transact) -> Vec<Sent> {
     let request = PeerRequest::Transact { shard: 0, message: Box::new(message) };
-    story.peer_says(from, story.world.now_ms(), 500_000, request);
-    story.pass_ms(1);
-    story.heard()
+    harness.receive(from, harness.world.now_ms(), 500_000, request);
+    harness.pass_ms(1);
+    harness.take_sent()
 }
 
 /// Returns the first message about rounds that `pick` accepts, with its receiver.
-fn find<T>(sent: &[Said], pick: impl Fn(Transact) -> Option<T>) -> Option<(NodeId, T)> {
-    sent.iter().find_map(|said| match &said.body {
-        Body::Request(PeerRequest::Transact { message, .. }) => Some((said.to, pick((**message).clone())?)),
+fn find<T>(sent: &[Sent], pick: impl Fn(Transact) -> Option<T>) -> Option<(NodeId, T)> {
+    sent.iter().find_map(|one| match &one.body {
+        Body::Request(PeerRequest::Transact { message, .. }) => Some((one.to, pick((**message).clone())?)),
         _ => None,
     })
 }
 
-fn lock_in(sent: &[Said]) -> Lock {
+fn lock_in(sent: &[Sent]) -> Lock {
     find(sent, |message| if let Transact::Lock(lock) = message { Some(lock) } else { None }).unwrap().1
 }
 
-fn recover_in(sent: &[Said]) -> Option<(NodeId, Recover)> {
+fn recover_in(sent: &[Sent]) -> Option<(NodeId, Recover)> {
     find(sent, |message| if let Transact::Recover(recover) = message { Some(recover) } else { None })
 }
 
-fn wall_ms(story: &Story) -> u64 {
-    WALL_MS + story.world.now_ms()
+fn wall_ms(harness: &Harness) -> u64 {
+    WALL_MS + harness.world.now_ms()
 }
 
 /// A round whose executor is not a home.
-fn round(story: &Story) -> Owner {
+fn round(harness: &Harness) -> Owner {
     Owner {
         age: Stamp::from_ms(WALL_MS),
-        executor: Address { node: story.list[3], shard: 0 },
+        executor: Address { node: harness.list[3], shard: 0 },
         round: 1,
         attempt: 0,
     }
 }
 
 /// Makes that round lock `k`, for which the node must become the primary. The members accept its term with `clock`.
-fn lock_at_new_primary(story: &Story, clock: Stamp) -> Granted {
-    granted_in(&request_lock(story, round(story), wanted(Read::Nothing, Latest::Unknown), clock)).unwrap()
+fn lock_at_new_primary(harness: &Harness, clock: Stamp) -> Granted {
+    granted_in(&request_lock(harness, round(harness), wanted(Read::Nothing, Latest::Unknown), clock)).unwrap()
 }
 
 fn wanted(read: Read, latest: Latest) -> Vec<Wanted> {
@@ -62,7 +62,7 @@ fn wanted(read: Read, latest: Latest) -> Vec<Wanted> {
 }
 
 /// Returns what the node has sent once it is the primary.
-fn request_lock(story: &Story, owner: Owner, keys: Vec<Wanted>, clock: Stamp) -> Vec<Said> {
+fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, clock: Stamp) -> Vec<Sent> {
     let lock = Lock {
         owner,
         exclusive: true,
@@ -74,23 +74,23 @@ fn request_lock(story: &Story, owner: Owner, keys: Vec<Wanted>, clock: Stamp) ->
         keys,
     };
     let request = PeerRequest::Transact { shard: 0, message: Box::new(Transact::Lock(lock)) };
-    story.peer_says(owner.executor.node, story.world.now_ms(), 10_000_000, request);
-    story.pass_ms(1);
-    let (_, recover) = recover_in(&story.heard()).unwrap();
+    harness.receive(owner.executor.node, harness.world.now_ms(), 10_000_000, request);
+    harness.pass_ms(1);
+    let (_, recover) = recover_in(&harness.take_sent()).unwrap();
     let accepted = Transact::Recovered { clock, terms: vec![(PARTITION, recover.terms[0].1, None)] };
-    story.others().into_iter().flat_map(|member| exchange(story, member, accepted.clone())).collect()
+    harness.others().into_iter().flat_map(|member| exchange(harness, member, accepted.clone())).collect()
 }
 
-fn granted_in(sent: &[Said]) -> Option<Granted> {
+fn granted_in(sent: &[Sent]) -> Option<Granted> {
     find(sent, |message| if let Transact::Granted(granted) = message { Some(granted) } else { None })
         .map(|(_, granted)| granted)
 }
 
 /// That round's commit of a transaction that sets `k` at this primary.
-fn commit(story: &Story, primary: NodeId, stamp: Stamp) -> Transact {
+fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transact {
     let change =
         Change { put: put("k", "v", 1), primary: Address { node: primary, shard: 0 }, is_kept: true };
-    let (owner, changes) = (round(story), vec![Arc::new(change)]);
+    let (owner, changes) = (round(harness), vec![Arc::new(change)]);
     Transact::Commit(Commit {
         owner,
         stamp,
@@ -109,55 +109,55 @@ fn run(words: &[&'static str]) -> Run {
 
 #[test]
 fn a_new_primary_stamps_later_than_the_members_that_accept_its_term() {
-    let story = Story::at_home();
-    let ahead = Stamp::from_ms(wall_ms(&story) + 300);
-    assert!(lock_at_new_primary(&story, ahead).clock >= ahead);
+    let harness = Harness::at_home();
+    let ahead = Stamp::from_ms(wall_ms(&harness) + 300);
+    assert!(lock_at_new_primary(&harness, ahead).clock >= ahead);
 }
 
 #[test]
 fn a_primary_accepts_the_next_term_only_once_its_locks_have_ended() {
-    let story = Story::at_home();
-    let (owner, candidate) = (lock_at_new_primary(&story, Stamp(0)).owner, story.list[1]);
+    let harness = Harness::at_home();
+    let (owner, candidate) = (lock_at_new_primary(&harness, Stamp(0)).owner, harness.list[1]);
     let terms = vec![(PARTITION, Term { number: 9, node: candidate, layout: 0 })];
     let recover = Transact::Recover(Recover { terms, lost: Vec::new(), waits_for_lost: false });
-    let accepts = |sent: &[Said]| {
+    let accepts = |sent: &[Sent]| {
         find(sent, |message| matches!(message, Transact::Recovered { .. }).then_some(())).is_some()
     };
-    let sent = exchange(&story, candidate, recover.clone());
+    let sent = exchange(&harness, candidate, recover.clone());
     assert!(!accepts(&sent));
     assert!(find(&sent, |message| (message == Transact::Wound { owner }).then_some(())).is_some());
-    exchange(&story, owner.executor.node, Transact::Release { owner });
-    assert!(accepts(&exchange(&story, candidate, recover)));
+    exchange(&harness, owner.executor.node, Transact::Release { owner });
+    assert!(accepts(&exchange(&harness, candidate, recover)));
 }
 
 #[test]
 fn a_member_that_returns_hears_of_the_terms_that_were_served_without_it() {
-    let story = Story::at_home();
-    lock_at_new_primary(&story, Stamp(0));
-    let member = story.list[1];
-    story.happens(Event::PeerDown(member));
-    story.happens(Event::PeerUp(member));
-    let (to, recover) = recover_in(&story.heard()).unwrap();
+    let harness = Harness::at_home();
+    lock_at_new_primary(&harness, Stamp(0));
+    let member = harness.list[1];
+    harness.post(Event::PeerDown(member));
+    harness.post(Event::PeerUp(member));
+    let (to, recover) = recover_in(&harness.take_sent()).unwrap();
     assert_eq!((to, recover.lost), (member, vec![member]));
 }
 
 #[test]
 fn a_change_has_the_stamp_of_its_round_however_late_it_is_stored() {
-    let story = Story::at_home();
-    let granted = lock_at_new_primary(&story, Stamp(0));
-    let stamp = Stamp::from_ms(wall_ms(&story));
-    story.pass_ms(15);
-    let sent = exchange(&story, granted.owner.executor.node, commit(&story, story.list[0], stamp));
-    let merge = sent.iter().find(|said| matches!(said.body, Body::Request(PeerRequest::Merge { .. })));
+    let harness = Harness::at_home();
+    let granted = lock_at_new_primary(&harness, Stamp(0));
+    let stamp = Stamp::from_ms(wall_ms(&harness));
+    harness.pass_ms(15);
+    let sent = exchange(&harness, granted.owner.executor.node, commit(&harness, harness.list[0], stamp));
+    let merge = sent.iter().find(|one| matches!(one.body, Body::Request(PeerRequest::Merge { .. })));
     assert_eq!(record_in(merge.unwrap()).siblings()[0].stamp, stamp);
 }
 
 #[test]
 fn a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost() {
-    let story = Story::at_second_home();
-    let (primary, executor) = (story.list[0], round(&story).executor.node);
-    exchange(&story, executor, commit(&story, primary, Stamp::from_ms(wall_ms(&story))));
-    story.lose(&[executor]);
+    let harness = Harness::at_second_home();
+    let (primary, executor) = (harness.list[0], round(&harness).executor.node);
+    exchange(&harness, executor, commit(&harness, primary, Stamp::from_ms(wall_ms(&harness))));
+    harness.lose(&[executor]);
     let resent = |message| {
         if let Transact::Commit(commit) = message {
             commit.again.and(Some(commit.changes[0].put.key.clone()))
@@ -165,22 +165,22 @@ fn a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost() {
             None
         }
     };
-    assert_eq!(find(&story.heard(), resent), Some((primary, key("k"))));
+    assert_eq!(find(&harness.take_sent(), resent), Some((primary, key("k"))));
 }
 
 #[test]
 fn a_wounded_round_begins_again_with_its_old_age() {
-    let story = Story::at_second_home();
-    let _reply = story.asks(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
-    let first = lock_in(&story.heard()).owner;
-    let second = lock_in(&exchange(&story, story.list[0], Transact::Wound { owner: first })).owner;
+    let harness = Harness::at_second_home();
+    let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
+    let first = lock_in(&harness.take_sent()).owner;
+    let second = lock_in(&exchange(&harness, harness.list[0], Transact::Wound { owner: first })).owner;
     assert_eq!(second, Owner { attempt: 1, ..first });
 }
 
 #[test]
 fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
-    let story = Story::at_second_home();
-    let (primary, door) = (story.list[0], story.list[3]);
+    let harness = Harness::at_second_home();
+    let (primary, door) = (harness.list[0], harness.list[3]);
     let grant = |lock: Lock, value: Option<Sibling>| {
         let tag = value.as_ref().map(|_| 1);
         let grant = Grant {
@@ -191,21 +191,21 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
             clock: Clock::default(),
             refusal: None,
         };
-        let (now_ms, grants) = (wall_ms(&story), vec![(lock.keys[0].key.clone(), Ok(grant))]);
+        let (now_ms, grants) = (wall_ms(&harness), vec![(lock.keys[0].key.clone(), Ok(grant))]);
         let granted =
             Granted { owner: lock.owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
-        exchange(&story, primary, Transact::Granted(granted))
+        exchange(&harness, primary, Transact::Granted(granted))
     };
     let script = "return redis.call('EXISTS', KEYS[1]) + redis.call('EXISTS', 'undeclared')";
     let run = Arc::new(run(&["EVAL_RO", script, "1", "lease"]));
-    let lease_lock = lock_in(&exchange(&story, door, Transact::Run { id: 1, queue: None, run }));
+    let lease_lock = lock_in(&exchange(&harness, door, Transact::Run { id: 1, queue: None, run }));
     let lease = Sibling {
-        stamp: Stamp::from_ms(wall_ms(&story)),
+        stamp: Stamp::from_ms(wall_ms(&harness)),
         ttl_ms: 10,
         ..foreign(7, 1, "held").siblings()[0].clone()
     };
     let other_lock = lock_in(&grant(lease_lock, Some(lease)));
-    story.pass_ms(15);
+    harness.pass_ms(15);
     let replies = |message| {
         if let Transact::Ran { result, .. } = message { Some(result.unwrap().replies) } else { None }
     };
@@ -214,30 +214,31 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
 
 #[test]
 fn a_primary_keeps_reading_while_overloaded_homes_answer_only_pings() {
-    let story = Story::at_home();
-    request_lock(&story, round(&story), wanted(Read::Value, Latest::Unknown), Stamp(0));
-    story.pass_ms(1_400);
-    let sent = story.heard();
+    let harness = Harness::at_home();
+    request_lock(&harness, round(&harness), wanted(Read::Value, Latest::Unknown), Stamp(0));
+    harness.pass_ms(1_400);
+    let sent = harness.take_sent();
     assert!(granted_in(&sent).is_none(), "a failed grant would fail all commands of the round");
     let is_heartbeat = |message| matches!(message, Transact::Blocked { .. }).then_some(());
     assert!(find(&sent, is_heartbeat).is_some(), "the executor need not repeat its request");
     let record = foreign(7, 1, "value");
-    for read in sent.iter().filter(|said| word(&said.body) == "read" && story.list[1..3].contains(&said.to)) {
-        story.answers(read, holds(&record));
+    for read in sent.iter().filter(|one| kind_of(&one.body) == "read" && harness.list[1..3].contains(&one.to))
+    {
+        harness.reply(read, read_reply(&record));
     }
-    story.pass_ms(1);
-    let (_, grant) = granted_in(&story.heard()).unwrap().grants.remove(0);
+    harness.pass_ms(1);
+    let (_, grant) = granted_in(&harness.take_sent()).unwrap().grants.remove(0);
     assert_eq!(grant.unwrap().value.unwrap().dot, record.siblings()[0].dot);
 }
 
 #[test]
 fn a_node_of_an_older_release_gets_no_lock_request() {
-    let story = Story::at_second_home();
-    let outdated = story.list[0];
-    story.world.outdated.borrow_mut().insert(outdated);
-    let _reply = story.asks(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
-    story.pass_ms(50);
-    let words = story.heard_words();
+    let harness = Harness::at_second_home();
+    let outdated = harness.list[0];
+    harness.world.outdated.borrow_mut().insert(outdated);
+    let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
+    harness.pass_ms(50);
+    let words = harness.take_kinds();
     assert!(words.iter().any(|(_, word)| *word == "transact"), "the round goes on with other nodes");
     assert!(!words.contains(&(outdated, "transact")));
 }
@@ -245,10 +246,10 @@ fn a_node_of_an_older_release_gets_no_lock_request() {
 #[test]
 fn an_executor_that_is_a_home_spares_the_primary_its_check() {
     let sent_for = |executor: usize, latest| {
-        let story = Story::at_home();
-        let owner = Owner { executor: Address { node: story.list[executor], shard: 0 }, ..round(&story) };
-        let sent = request_lock(&story, owner, wanted(Read::Value, latest), Stamp(0));
-        let has_sent = |kind| sent.iter().any(|said| word(&said.body) == kind);
+        let harness = Harness::at_home();
+        let owner = Owner { executor: Address { node: harness.list[executor], shard: 0 }, ..round(&harness) };
+        let sent = request_lock(&harness, owner, wanted(Read::Value, latest), Stamp(0));
+        let has_sent = |kind| sent.iter().any(|one| kind_of(&one.body) == kind);
         (has_sent("check"), has_sent("read"), granted_in(&sent).is_some())
     };
     let unseen = Latest::Write(foreign(7, 1, "put over HTTP").siblings()[0].dot);

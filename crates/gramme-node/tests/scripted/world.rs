@@ -19,7 +19,7 @@ use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Prob
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{
-    Body, Compared, Digest, Done, Failure, Generation, Message, PeerReply, PeerRequest, Reconcile, Told,
+    Body, Compared, Digest, Done, Failure, Generation, Message, PeerReply, PeerRequest, Reconcile, TimeReport,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,7 +35,7 @@ pub const PARTITION: PartitionId = PartitionId(0);
 pub const WALL_MS: u64 = 1_000_000;
 
 /// A node under test, and its scripted environment.
-pub struct Story {
+pub struct Harness {
     pub world: Rc<World>,
     pub node: Node,
     /// The preference list: the homes, then the fallbacks.
@@ -46,7 +46,7 @@ pub struct Story {
 
 /// A message that the node has sent to a peer.
 #[derive(Clone, Debug)]
-pub struct Said {
+pub struct Sent {
     pub to: NodeId,
     pub correlation: u64,
     pub body: Body,
@@ -55,72 +55,79 @@ pub struct Said {
 /// The eventual response to a call.
 pub struct Pending(Rc<RefCell<Option<Response>>>);
 
-impl Story {
+impl Harness {
     /// The node is the key's first home, and every peer is connected.
-    pub fn at_home() -> Story {
-        Story::open(0, MemoryEngine::new(), DataState::Complete)
+    pub fn at_home() -> Harness {
+        Harness::open(0, MemoryEngine::new(), DataState::Complete)
     }
 
     /// The node is the key's second home. Its random seed differs from the first's, so that their incarnations differ.
-    pub fn at_second_home() -> Story {
-        Story::live(1, MemoryEngine::new(), DataState::Complete, 1 << 40)
+    pub fn at_second_home() -> Harness {
+        Harness::start_seeded(1, MemoryEngine::new(), DataState::Complete, 1 << 40)
     }
 
     /// The node is the key's first fallback, and every peer is connected.
-    pub fn at_fallback() -> Story {
-        Story::open(3, MemoryEngine::new(), DataState::Complete)
+    pub fn at_fallback() -> Harness {
+        Harness::open(3, MemoryEngine::new(), DataState::Complete)
     }
 
     /// The node is the key's only home: N is 1.
-    pub fn at_only_home() -> Story {
-        Story::live_on(1, 0, MemoryEngine::new(), DataState::Complete, 1, false)
+    pub fn at_only_home() -> Harness {
+        Harness::start_verified(1, 0, MemoryEngine::new(), DataState::Complete, 1, false)
     }
 
     /// Opens the node at this position in the preference list, with this disk and this state of its data directory.
-    pub fn open(place: usize, memory: MemoryEngine, directory: DataState) -> Story {
-        Story::live(place, memory, directory, 1)
+    pub fn open(place: usize, memory: MemoryEngine, directory: DataState) -> Harness {
+        Harness::start_seeded(place, memory, directory, 1)
     }
 
     /// Restarts another harness's node on the same disk, with a new random seed.
-    pub fn reopened(before: &Story, memory: MemoryEngine) -> Story {
+    pub fn reopened(before: &Harness, memory: MemoryEngine) -> Harness {
         let me = before.node.status().node;
         let place = before.list.iter().position(|&id| id == me).expect("it is a member");
-        Story::live_on(before.copies, place, memory, DataState::Complete, before.world.dice.get(), false)
+        Harness::start_verified(
+            before.copies,
+            place,
+            memory,
+            DataState::Complete,
+            before.world.seed.get(),
+            false,
+        )
     }
 
     /// Like [`Self::reopened`], on a full disk.
-    pub fn reopened_full(before: &Story, memory: MemoryEngine) -> Story {
-        Story::live_on(3, 0, memory, DataState::Complete, before.world.dice.get(), true)
+    pub fn reopened_full(before: &Harness, memory: MemoryEngine) -> Harness {
+        Harness::start_verified(3, 0, memory, DataState::Complete, before.world.seed.get(), true)
     }
 
     /// Restarts the node, which empties its cache.
-    pub fn with_a_cold_cache(self) -> Story {
-        Story::reopened(&self, self.world.disk.memory.clone())
+    pub fn restarted(self) -> Harness {
+        Harness::reopened(&self, self.world.disk.memory.clone())
     }
 
-    fn live(place: usize, memory: MemoryEngine, directory: DataState, dice: u64) -> Story {
-        Story::live_on(3, place, memory, directory, dice, false)
+    fn start_seeded(place: usize, memory: MemoryEngine, directory: DataState, seed: u64) -> Harness {
+        Harness::start_verified(3, place, memory, directory, seed, false)
     }
 
     /// Opens the first home before any peer has reported what it remembers of the node.
-    pub fn unasked(memory: MemoryEngine) -> Story {
-        let story = Story::starting(3, 0, memory, DataState::Complete, 1, false);
-        story.heard();
-        story
+    pub fn unverified(memory: MemoryEngine) -> Harness {
+        let harness = Harness::start(3, 0, memory, DataState::Complete, 1, false);
+        harness.take_sent();
+        harness
     }
 
-    fn live_on(
+    fn start_verified(
         copies: usize,
         place: usize,
         memory: MemoryEngine,
         directory: DataState,
-        dice: u64,
+        seed: u64,
         full: bool,
-    ) -> Story {
-        let story = Story::starting(copies, place, memory, directory, dice, full);
-        story.agree();
-        story.heard();
-        story
+    ) -> Harness {
+        let harness = Harness::start(copies, place, memory, directory, seed, full);
+        harness.agree();
+        harness.take_sent();
+        harness
     }
 
     /// Five members, and one partition with `copies` replicas.
@@ -136,19 +143,19 @@ impl Story {
         Layout::first(members.collect(), copies, 1).expect("five members are enough")
     }
 
-    fn starting(
+    fn start(
         copies: usize,
         place: usize,
         memory: MemoryEngine,
         directory: DataState,
-        dice: u64,
+        seed: u64,
         full: bool,
-    ) -> Story {
+    ) -> Harness {
         #[cfg(planted)]
         crate::planted::plant_what_is_asked_for();
-        let layout = Story::layout(copies);
+        let layout = Harness::layout(copies);
         let list = layout.preference_list(PARTITION).to_vec();
-        let world = World::new(memory, dice);
+        let world = World::new(memory, seed);
         world.disk.fill(full);
         let options = Options {
             fact: NodeFact { name: format!("n{}", list[place].0), ..NodeFact::default() },
@@ -163,7 +170,7 @@ impl Story {
             request_ms: 1000,
             upkeep: Upkeep::default(),
             exchange: true,
-            mixes_ways: false,
+            mixes_paths: false,
         };
         let env = Env::new(ScriptEnv(world.clone()));
         let opened = Rc::new(RefCell::new(None));
@@ -172,24 +179,24 @@ impl Story {
         world.run();
         let node = opened.borrow_mut().take().expect("it opens at once").expect("the disk is healthy");
         world.spawn(Box::pin(node.clone().run()));
-        let story = Story { world, node, list, copies };
-        for peer in story.others() {
-            story.happens(Event::PeerUp(peer));
+        let harness = Harness { world, node, list, copies };
+        for peer in harness.others() {
+            harness.post(Event::PeerUp(peer));
         }
-        story
+        harness
     }
 
     /// Replies to all digests that the node has sent, reporting no difference.
     pub fn agree(&self) {
-        let said: Vec<Said> = self.world.said.borrow().clone();
-        for said in said {
-            let Body::Request(PeerRequest::Digests { digests }) = &said.body else { continue };
+        let sent: Vec<Sent> = self.world.sent.borrow().clone();
+        for sent in sent {
+            let Body::Request(PeerRequest::Digests { digests }) = &sent.body else { continue };
             let equal = |digest: &Digest| Compared {
                 partition: digest.partition,
                 generation: Generation { number: 5, complete: true },
                 difference: None,
             };
-            self.answers(&said, PeerReply::Digests { compared: digests.iter().map(equal).collect() });
+            self.reply(&sent, PeerReply::Digests { compared: digests.iter().map(equal).collect() });
         }
     }
 
@@ -200,21 +207,21 @@ impl Story {
     }
 
     /// Sends a client request.
-    pub fn asks(&self, request: Request) -> Pending {
-        self.calls(Call::new(1000, request))
+    pub fn request(&self, request: Request) -> Pending {
+        self.call(Call::new(1000, request))
     }
 
     /// Sends a client request on a connection that was just found empty.
-    pub fn asks_anew(&self, request: Request) -> Pending {
-        self.calls(Call { emptied: Some(Mono(self.world.now.get())), ..Call::new(1000, request) })
+    pub fn request_fresh(&self, request: Request) -> Pending {
+        self.call(Call { emptied: Some(Mono(self.world.now.get())), ..Call::new(1000, request) })
     }
 
-    pub fn calls(&self, call: Call) -> Pending {
+    pub fn call(&self, call: Call) -> Pending {
         let slot = Rc::new(RefCell::new(None));
-        let (node, answer) = (self.node.clone(), slot.clone());
+        let (node, result) = (self.node.clone(), slot.clone());
         self.world.spawn(Box::pin(async move {
             let response = node.call(call).await;
-            *answer.borrow_mut() = Some(response);
+            *result.borrow_mut() = Some(response);
         }));
         self.world.run();
         Pending(slot)
@@ -224,14 +231,14 @@ impl Story {
     pub fn lose(&self, lost: &[NodeId]) {
         for &peer in lost {
             self.world.unreachable.borrow_mut().insert(peer);
-            self.happens(Event::PeerDown(peer));
+            self.post(Event::PeerDown(peer));
         }
     }
 
     /// Takes the messages that the node has sent, without pings, gossip and digests.
-    pub fn heard(&self) -> Vec<Said> {
-        let mut said = std::mem::take(&mut *self.world.said.borrow_mut());
-        said.retain(|s| {
+    pub fn take_sent(&self) -> Vec<Sent> {
+        let mut sent = std::mem::take(&mut *self.world.sent.borrow_mut());
+        sent.retain(|s| {
             !matches!(
                 s.body,
                 Body::Request(PeerRequest::Ping)
@@ -241,33 +248,33 @@ impl Story {
                     | Body::Request(PeerRequest::Digests { .. })
             )
         });
-        said
+        sent
     }
 
     /// Takes the gossip that the node has sent, with its recipients. Discards all other messages.
-    pub fn reconciled(&self) -> Vec<(NodeId, Reconcile)> {
-        let said = std::mem::take(&mut *self.world.said.borrow_mut());
-        let step = |said: Said| match said.body {
-            Body::Request(PeerRequest::Reconcile(step)) => Some((said.to, step)),
+    pub fn take_gossip(&self) -> Vec<(NodeId, Reconcile)> {
+        let sent = std::mem::take(&mut *self.world.sent.borrow_mut());
+        let step = |sent: Sent| match sent.body {
+            Body::Request(PeerRequest::Reconcile(step)) => Some((sent.to, step)),
             _ => None,
         };
-        said.into_iter().filter_map(step).collect()
+        sent.into_iter().filter_map(step).collect()
     }
 
     /// Takes the last digests that the node has sent to `peer`. Discards all other messages.
-    pub fn digests_to(&self, peer: NodeId) -> Option<Said> {
-        let said = std::mem::take(&mut *self.world.said.borrow_mut());
-        said.into_iter()
-            .rfind(|said| said.to == peer && matches!(said.body, Body::Request(PeerRequest::Digests { .. })))
+    pub fn digests_to(&self, peer: NodeId) -> Option<Sent> {
+        let sent = std::mem::take(&mut *self.world.sent.borrow_mut());
+        sent.into_iter()
+            .rfind(|sent| sent.to == peer && matches!(sent.body, Body::Request(PeerRequest::Digests { .. })))
     }
 
     /// The generation and durable seen clock that the node reports to its peers.
     pub fn seen(&self) -> (Generation, Seen) {
         let nobody = Generation { number: 0, complete: true };
         let digest = Digest { partition: PARTITION, generation: nobody, seen: u64::MAX };
-        self.peer_says(self.list[1], 77, 500_000, PeerRequest::Digests { digests: vec![digest] });
-        let said = self.heard().into_iter().rfind(|said| said.correlation == 77);
-        let Some(Body::Reply(PeerReply::Digests { mut compared })) = said.map(|said| said.body) else {
+        self.receive(self.list[1], 77, 500_000, PeerRequest::Digests { digests: vec![digest] });
+        let sent = self.take_sent().into_iter().rfind(|sent| sent.correlation == 77);
+        let Some(Body::Reply(PeerReply::Digests { mut compared })) = sent.map(|sent| sent.body) else {
             panic!("it should say what it has seen");
         };
         let Compared { generation, difference, .. } = compared.remove(0);
@@ -275,10 +282,10 @@ impl Story {
     }
 
     /// Reads a key as a peer would. Returns whether the node's copy is complete, and the record.
-    pub fn shows(&self, name: &str) -> (bool, Record) {
-        self.peer_says(self.list[1], 78, 500_000, PeerRequest::read(key(name)));
-        let said = self.heard().into_iter().rfind(|said| said.correlation == 78);
-        match said.map(|said| said.body) {
+    pub fn peer_read(&self, name: &str) -> (bool, Record) {
+        self.receive(self.list[1], 78, 500_000, PeerRequest::read(key(name)));
+        let sent = self.take_sent().into_iter().rfind(|sent| sent.correlation == 78);
+        match sent.map(|sent| sent.body) {
             Some(Body::Reply(PeerReply::Read { complete, record, .. })) => {
                 (complete, record.map(|record| decode_record(&record).expect("sound")).unwrap_or_default())
             }
@@ -287,25 +294,25 @@ impl Story {
     }
 
     /// Like [`Self::take_sent`], but returns only each message's recipient and kind.
-    pub fn heard_words(&self) -> Vec<(NodeId, &'static str)> {
-        self.heard().iter().map(|said| (said.to, word(&said.body))).collect()
+    pub fn take_kinds(&self) -> Vec<(NodeId, &'static str)> {
+        self.take_sent().iter().map(|sent| (sent.to, kind_of(&sent.body))).collect()
     }
 
     /// Delivers a peer's reply to a sent message.
-    pub fn answers(&self, said: &Said, reply: PeerReply) {
-        self.peer_says(said.to, said.correlation, 0, reply);
+    pub fn reply(&self, sent: &Sent, reply: PeerReply) {
+        self.receive(sent.to, sent.correlation, 0, reply);
     }
 
     /// Delivers a message from a peer, with `remaining_us` until its deadline.
-    pub fn peer_says(&self, from: NodeId, correlation: u64, remaining_us: u32, body: impl Into<Body>) {
+    pub fn receive(&self, from: NodeId, correlation: u64, remaining_us: u32, body: impl Into<Body>) {
         let sent_ns = self.world.peers_now();
         let body = body.into();
         let message = Message { correlation, partition: PARTITION, remaining_us, sent_ns, body };
-        self.happens(Event::Message { from, connection: 1, message });
+        self.post(Event::Message { from, connection: 1, message });
     }
 
     /// Delivers an event, and runs the node until it is idle.
-    pub fn happens(&self, event: Event) {
+    pub fn post(&self, event: Event) {
         self.world.post(event);
         self.world.run();
     }
@@ -319,7 +326,7 @@ impl Story {
         let end = self.world.now.get() + us * 1000;
         while let Some(at) = self.world.next_timer().filter(|&at| at <= end) {
             self.world.now.set(self.world.now.get().max(at));
-            self.world.ring_timers();
+            self.world.fire_timers();
             self.world.run();
         }
         self.world.now.set(end);
@@ -337,7 +344,7 @@ impl Pending {
         self.0.borrow_mut().take().expect("the call has been answered")
     }
 
-    pub fn is_open(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         self.0.borrow().is_none()
     }
 
@@ -373,20 +380,20 @@ impl Pending {
 /// The node's scripted environment.
 pub struct World {
     /// How slow the peers' clocks run, in parts per million.
-    pub peers_lose: Cell<u64>,
+    pub peers_slow_ppm: Cell<u64>,
     /// How far the peers' clocks are ahead because this node's were paused.
     pub peers_ahead_ms: Cell<u64>,
     /// By how much the node's wall clock is ahead.
     pub wall_ahead_ms: Cell<u64>,
     now: Cell<u64>,
-    dice: Cell<u64>,
+    seed: Cell<u64>,
     timers: RefCell<Vec<(u64, Waker)>>,
     tasks: RefCell<BTreeMap<u64, Task>>,
     spawned: Cell<u64>,
     ready: Arc<Mutex<Vec<u64>>>,
     inbox: RefCell<VecDeque<Event>>,
     reader: RefCell<Option<Waker>>,
-    said: RefCell<Vec<Said>>,
+    sent: RefCell<Vec<Sent>>,
     pub unreachable: RefCell<BTreeSet<NodeId>>,
     /// Peers that run release 5ab0ddf3. Their connections refuse messages that need a later feature.
     pub outdated: RefCell<BTreeSet<NodeId>>,
@@ -399,33 +406,33 @@ pub struct World {
     pub memory: Cell<Memory>,
 }
 
-struct Alarm {
+struct TaskWaker {
     id: u64,
     ready: Arc<Mutex<Vec<u64>>>,
 }
 
-impl Wake for Alarm {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.ready.lock().unwrap().push(self.id);
     }
 }
 
 impl World {
-    fn new(memory: MemoryEngine, dice: u64) -> Rc<World> {
+    fn new(memory: MemoryEngine, seed: u64) -> Rc<World> {
         Rc::new(World {
             outdated: RefCell::default(),
-            peers_lose: Cell::new(0),
+            peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),
             wall_ahead_ms: Cell::new(0),
             now: Cell::new(1_000_000_000),
-            dice: Cell::new(dice),
+            seed: Cell::new(seed),
             timers: RefCell::default(),
             tasks: RefCell::default(),
             spawned: Cell::new(0),
             ready: Arc::default(),
             inbox: RefCell::default(),
             reader: RefCell::default(),
-            said: RefCell::default(),
+            sent: RefCell::default(),
             unreachable: RefCell::default(),
             frozen: RefCell::default(),
             probes: RefCell::default(),
@@ -443,13 +450,13 @@ impl World {
     /// The monotonic clock of the peers.
     pub fn peers_now(&self) -> u64 {
         let now = self.now.get();
-        now - now / 1_000_000 * self.peers_lose.get() + self.peers_ahead_ms.get() * 1_000_000
+        now - now / 1_000_000 * self.peers_slow_ppm.get() + self.peers_ahead_ms.get() * 1_000_000
     }
 
     /// Sets the clock, and wakes the timers that are due without running their tasks.
     pub fn set_now_ms(&self, ms: u64) {
         self.now.set(ms * 1_000_000);
-        self.ring_timers();
+        self.fire_timers();
     }
 
     /// Adds a task.
@@ -476,7 +483,7 @@ impl World {
             }
             for id in ready {
                 let Some(mut work) = self.tasks.borrow_mut().remove(&id) else { continue };
-                let waker = Waker::from(Arc::new(Alarm { id, ready: self.ready.clone() }));
+                let waker = Waker::from(Arc::new(TaskWaker { id, ready: self.ready.clone() }));
                 if work.as_mut().poll(&mut Cx::from_waker(&waker)).is_pending() {
                     self.tasks.borrow_mut().insert(id, work);
                 }
@@ -502,7 +509,7 @@ impl World {
         self.timers.borrow().iter().map(|timer| timer.0).min()
     }
 
-    fn ring_timers(&self) {
+    fn fire_timers(&self) {
         let now = self.now.get();
         let (due, later) = self.timers.take().into_iter().partition(|timer| timer.0 <= now);
         *self.timers.borrow_mut() = later;

@@ -56,14 +56,14 @@ impl fmt::Display for ClusterFileError {
                 "{} exists already: a cluster is made once, so remove the file yourself if you mean a new cluster",
                 path.display()
             ),
-            ClusterFileError::Garbled(path, why) => write!(
+            ClusterFileError::Garbled(path, cause) => write!(
                 f,
-                "the cluster file {} is garbled ({why}): copy it again from another node of the cluster",
+                "the cluster file {} is garbled ({cause}): copy it again from another node of the cluster",
                 path.display()
             ),
-            ClusterFileError::Newer(path, found) => write!(
+            ClusterFileError::Newer(path, version) => write!(
                 f,
-                "the cluster file {} has format version {found}, and this release knows {VERSION}: start the newer release",
+                "the cluster file {} has format version {version}, and this release knows {VERSION}: start the newer release",
                 path.display()
             ),
             ClusterFileError::Io(path, e) => {
@@ -91,9 +91,9 @@ impl ClusterFile {
             io::ErrorKind::NotFound => ClusterFileError::Missing(path.to_owned()),
             _ => ClusterFileError::Io(path.to_owned(), e),
         })?;
-        ClusterFile::decode(&bytes).map_err(|why| match why {
-            BadBytes::Version(found) => ClusterFileError::Newer(path.to_owned(), found),
-            why => ClusterFileError::Garbled(path.to_owned(), why),
+        ClusterFile::decode(&bytes).map_err(|cause| match cause {
+            BadBytes::Version(version) => ClusterFileError::Newer(path.to_owned(), version),
+            cause => ClusterFileError::Garbled(path.to_owned(), cause),
         })
     }
 
@@ -105,8 +105,10 @@ impl ClusterFile {
         };
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(refused)?;
-        let written =
-            file.write_all(&self.encode()).and_then(|()| file.sync_all()).and_then(|()| sync_name(path));
+        let written = file
+            .write_all(&self.encode())
+            .and_then(|()| file.sync_all())
+            .and_then(|()| sync_parent_dir(path));
         written.map_err(|e| {
             // Remove the half-written file, since the next attempt would refuse to replace it.
             let _ = std::fs::remove_file(path);
@@ -151,7 +153,7 @@ impl ClusterFile {
 }
 
 /// Syncs the directory that contains a file. Otherwise even a synced file may be missing after a power failure.
-pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_parent_dir(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
@@ -193,8 +195,8 @@ mod tests {
 
     #[test]
     fn a_written_file_reads_back_and_is_its_owners_alone() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("cluster.gramme");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.gramme");
         let made = ClusterFile::create(sample().layout).unwrap();
         made.write(&path).unwrap();
         assert_eq!(ClusterFile::read(&path).unwrap(), made);
@@ -206,10 +208,10 @@ mod tests {
 
     #[test]
     fn the_name_of_a_file_can_be_synced_wherever_it_lies() {
-        let place = tempfile::tempdir().unwrap();
-        sync_name(&place.path().join("cluster.gramme")).unwrap();
-        sync_name(Path::new("cluster.gramme")).unwrap();
-        assert!(sync_name(&place.path().join("nowhere/cluster.gramme")).is_err());
+        let dir = tempfile::tempdir().unwrap();
+        sync_parent_dir(&dir.path().join("cluster.gramme")).unwrap();
+        sync_parent_dir(Path::new("cluster.gramme")).unwrap();
+        assert!(sync_parent_dir(&dir.path().join("nowhere/cluster.gramme")).is_err());
     }
 
     #[test]
@@ -257,8 +259,8 @@ mod tests {
 
     #[test]
     fn each_way_to_fail_says_what_to_do() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("cluster.gramme");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.gramme");
         let missing = ClusterFile::read(&path).unwrap_err().to_string();
         assert!(missing.contains("gramme cluster init"), "{missing}");
 

@@ -70,7 +70,7 @@ impl Identity {
     ) -> Result<Identity, IdentityError> {
         let others: BTreeSet<NodeId> = members.into_iter().filter(|&member| member != node).collect();
         let peers = read_peers(&engine).await?;
-        let found = match engine.get(&node_row(KIND_IDENTITY, &[])).await {
+        let stored = match engine.get(&node_row(KIND_IDENTITY, &[])).await {
             Ok(Some(bytes)) => Some(decode_identity(&bytes)),
             Ok(None) => None,
             Err(EngineError::Corrupt(_)) => Some(Err(BadBytes::Checksum)),
@@ -78,7 +78,7 @@ impl Identity {
         };
         let fresh = StoreId(crate::os::random::word());
         let mut elsewhere = Vec::new();
-        let (store, state, is_new) = match found {
+        let (store, state, is_new) = match stored {
             Some(Ok((found, ..))) if found != node => {
                 return Err(IdentityError::OtherMember { found, expected: node });
             }
@@ -135,30 +135,30 @@ impl Identity {
     pub(crate) async fn meet(
         &mut self,
         peer: NodeId,
-        shown: StoreId,
+        presented: StoreId,
     ) -> Result<Option<StoreId>, EngineError> {
         let before = self.directory.stores_of(peer);
-        let (known, answer) = self.directory.meet(peer, shown);
+        let (known, previous) = self.directory.meet(peer, presented);
         if before != Some(known) {
             if before.is_some() {
-                tracing::error!(%peer, store = %shown, "a member came back with another store: its disk was lost, emptied or swapped; reads do not count its \"not found\" until it is refilled");
+                tracing::error!(%peer, store = %presented, "a member came back with another store: its disk was lost, emptied or swapped; reads do not count its \"not found\" until it is refilled");
             }
             let mut batch = Batch::new();
             batch.set(node_row(KIND_PEER, &peer.0.to_be_bytes()), encode_peer(known));
             self.engine.commit(batch).await?;
             self.directory.remember(peer, known);
         }
-        Ok(answer)
+        Ok(previous)
     }
 
     /// Records the store id that an authenticated peer remembers for this node. Returns the data directory's new state if it changed. The
     /// change is durable when this resolves.
-    pub(crate) async fn told(
+    pub(crate) async fn record_peer_report(
         &mut self,
         peer: NodeId,
         remembered: Option<StoreId>,
     ) -> Result<Option<DataState>, EngineError> {
-        let changed = self.change(|directory| directory.told(peer, remembered)).await?;
+        let changed = self.change(|directory| directory.on_peer_report(peer, remembered)).await?;
         if changed == Some(DataState::Refilling) {
             tracing::error!(node = %self.node, %peer, "a peer knows this node with another store: this node's disk was lost, emptied or swapped; it takes writes, but reads do not count its \"not found\" until it is refilled");
         }
@@ -167,13 +167,13 @@ impl Identity {
 
     /// Records the ring's current members, and what is known about members that may never have started. Returns the same as
     /// [`Identity::record_peer_report`]. If the write fails, the next ring update or handshake retries it.
-    pub(crate) async fn members_are(
+    pub(crate) async fn update_members(
         &mut self,
         members: impl IntoIterator<Item = NodeId>,
         hearsay: Hearsay,
     ) -> Result<Option<DataState>, EngineError> {
         let others = members.into_iter().filter(|&member| member != self.node).collect();
-        self.change(|directory| directory.members_are(others, hearsay)).await
+        self.change(|directory| directory.set_members(others, hearsay)).await
     }
 
     /// Records that a shard has refilled all its partitions after data loss. Returns the same as [`Identity::record_peer_report`].
@@ -182,7 +182,7 @@ impl Identity {
         shard: usize,
         shards: usize,
     ) -> Result<Option<DataState>, EngineError> {
-        self.change(|directory| directory.shard_is_refilled(shard, shards)).await
+        self.change(|directory| directory.mark_shard_refilled(shard, shards)).await
     }
 
     /// Applies `change` to the directory, and persists the result if `change` returns true.
@@ -195,7 +195,7 @@ impl Identity {
             return Ok(None);
         }
         if let Err(cause) = self.save().await {
-            self.directory.was_not_stored(before);
+            self.directory.roll_back(before);
             return Err(cause);
         }
         let missing = self.directory.missing().join(", ");
@@ -218,7 +218,7 @@ impl Identity {
         let mut batch = Batch::new();
         batch.set(
             node_row(KIND_IDENTITY, &[]),
-            encode_identity(self.node, self.store(), self.state(), self.directory.elsewhere()),
+            encode_identity(self.node, self.store(), self.state(), self.directory.former_stores()),
         );
         self.engine.commit(batch).await
     }
@@ -260,7 +260,7 @@ fn encode_identity(node: NodeId, store: StoreId, state: DataState, elsewhere: &[
     });
     w.u8(elsewhere.len() as u8);
     elsewhere.iter().for_each(|store| w.u64(store.0));
-    close(w)
+    into_sealed(w)
 }
 
 fn decode_identity(bytes: &[u8]) -> Result<(NodeId, StoreId, DataState, Vec<StoreId>), BadBytes> {
@@ -284,7 +284,7 @@ fn encode_peer(known: KnownStores) -> Vec<u8> {
     w.u64(known.first.0);
     w.u8(known.other.is_some().into());
     w.u64(known.other.map_or(0, |store| store.0));
-    close(w)
+    into_sealed(w)
 }
 
 fn decode_peer(bytes: &[u8]) -> Result<KnownStores, BadBytes> {
@@ -299,7 +299,7 @@ fn decode_peer(bytes: &[u8]) -> Result<KnownStores, BadBytes> {
     Ok(KnownStores { first, other })
 }
 
-fn close(mut w: Writer) -> Vec<u8> {
+fn into_sealed(mut w: Writer) -> Vec<u8> {
     seal(&mut w, 0);
     w.into_vec()
 }

@@ -42,7 +42,7 @@ pub struct Settings {
     /// The most disk space that hints for other nodes may take, in MiB.
     pub hints_mb: u32,
     /// The warning to log if an obsolete setting from an earlier release was given.
-    pub without_effect: Option<&'static str>,
+    pub obsolete_warning: Option<&'static str>,
     /// The time between two audits of a partition with another home, in seconds.
     pub audit_seconds: u32,
     /// How long a full scrub of the stored data takes, in hours.
@@ -207,9 +207,9 @@ impl Settings {
             return finish(draft, problems).map(|settings| (settings, None));
         }
         let id = NodeId(crate::os::random::word());
-        draft.name(id);
+        draft.set_id(id);
         let settings = finish(draft, problems)?;
-        birth::write_id(file, id).map_err(|wrong| SettingsError(vec![wrong]))?;
+        birth::write_id(file, id).map_err(|error| SettingsError(vec![error]))?;
         Ok((settings, Some(id)))
     }
 
@@ -237,8 +237,8 @@ impl Settings {
         if let Some(tls) = &self.tls {
             let own = [("tls.cert", &tls.cert), ("tls.key", &tls.key), ("tls.ca", &tls.ca)];
             let clients = tls.clients.iter();
-            let clients =
-                clients.flat_map(|it| [("tls.clients_cert", &it.cert), ("tls.clients_key", &it.key)]);
+            let clients = clients
+                .flat_map(|files| [("tls.clients_cert", &files.cert), ("tls.clients_key", &files.key)]);
             for (key, path) in own.into_iter().chain(clients) {
                 if let Err(e) = std::fs::File::open(path) {
                     problems.push(format!("{key} names {}, which cannot be read: {e}", path.display()));
@@ -252,18 +252,18 @@ impl Settings {
     fn shared_ports(&self) -> Vec<String> {
         let doors = [("listen.http", &self.http), ("listen.resp", &self.resp), ("listen.peer", &self.peer)];
         let pairs = [(0, 1), (0, 2), (1, 2)].map(|(one, other)| (doors[one], doors[other]));
-        let shared = pairs.into_iter().filter(|((_, one), (_, other))| is_same_place(one, other));
-        let told = shared.map(|((one, address), (other, _))| {
+        let shared = pairs.into_iter().filter(|((_, one), (_, other))| addresses_conflict(one, other));
+        let problems = shared.map(|((one, address), (other, _))| {
             let port = address.rsplit_once(':').map_or("", |(_, port)| port);
             format!("{one} and {other} both name port {port}: give each a port of its own")
         });
-        told.collect()
+        problems.collect()
     }
 
     /// Checks the `[tls]` files. Returns a warning if peers already reject the certificate or soon will, and an error if a node cannot
     /// start with these files.
     pub fn check_tls(&self) -> Result<Option<String>, SettingsError> {
-        let tls = self.tls.as_ref().map(Tls::load).transpose().map_err(|wrong| SettingsError(vec![wrong]))?;
+        let tls = self.tls.as_ref().map(Tls::load).transpose().map_err(|error| SettingsError(vec![error]))?;
         Ok(tls.and_then(|tls| tls.warning()))
     }
 }
@@ -289,12 +289,12 @@ fn draft(
     }
     entries.extend(read::env(env, problems));
     entries.extend(read::flags(flags, problems));
-    let home = file.and_then(Path::parent).unwrap_or(Path::new("")).to_owned();
-    let mut draft = keys::Draft::new(home.clone());
+    let settings_dir = file.and_then(Path::parent).unwrap_or(Path::new("")).to_owned();
+    let mut draft = keys::Draft::new(settings_dir.clone());
     for entry in entries {
-        draft.base = if entry.in_file { home.clone() } else { PathBuf::new() };
-        if let Err(what) = (entry.key.take)(&mut draft, &entry.text) {
-            problems.push(format!("{}: {} {what}", entry.place, entry.key.name));
+        draft.base = if entry.in_file { settings_dir.clone() } else { PathBuf::new() };
+        if let Err(problem) = (entry.key.parse)(&mut draft, &entry.text) {
+            problems.push(format!("{}: {} {problem}", entry.location, entry.key.name));
         }
     }
     Ok(draft)
@@ -308,13 +308,13 @@ fn finish(draft: keys::Draft, mut problems: Vec<String>) -> Result<Settings, Set
 }
 
 /// Returns whether two listen addresses (`host:port`) conflict. Port 0 never conflicts, since the OS picks a different port each time.
-fn is_same_place(one: &str, other: &str) -> bool {
-    let place = |address: &str| {
+fn addresses_conflict(one: &str, other: &str) -> bool {
+    let parse = |address: &str| {
         let (host, port) = address.rsplit_once(':')?;
         let host = if is_localhost(host) { "127.0.0.1" } else { host };
         Some((host.to_owned(), port.parse::<u16>().ok().filter(|port| *port != 0)?))
     };
-    let (Some((one, port)), Some((other, other_port))) = (place(one), place(other)) else { return false };
+    let (Some((one, port)), Some((other, other_port))) = (parse(one), parse(other)) else { return false };
     // `[::]` also binds the IPv4 port.
     let covers = |one: &str, other: &str| one == "[::]" || one == "0.0.0.0" && !other.starts_with('[');
     port == other_port && (one == other || covers(&one, &other) || covers(&other, &one))

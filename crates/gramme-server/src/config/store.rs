@@ -36,7 +36,7 @@ impl Store {
             EngineKind::Log => Kind::Log,
         };
         let directory = settings.data_dir.display();
-        let kind = Kind::of(&settings.data_dir).unwrap_or(wanted);
+        let kind = Kind::detect(&settings.data_dir).unwrap_or(wanted);
         if kind != wanted {
             tracing::warn!(%directory, "the store in this directory was written by the engine {kind}, which goes on; storage.engine counts for new directories");
         }
@@ -116,11 +116,11 @@ impl Engine for Store {
         }
     }
 
-    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self {
-            Store::Fjall(engine) => engine.at_hand(key),
-            Store::Log(engine) => engine.at_hand(key),
-            Store::Memory(engine) => engine.at_hand(key),
+            Store::Fjall(engine) => engine.get_cached(key),
+            Store::Log(engine) => engine.get_cached(key),
+            Store::Memory(engine) => engine.get_cached(key),
         }
     }
 
@@ -140,11 +140,11 @@ impl Engine for Store {
         }
     }
 
-    fn is_short_of_room(&self) -> bool {
+    fn is_low_on_space(&self) -> bool {
         match self {
-            Store::Fjall(engine) => engine.is_short_of_room(),
-            Store::Log(engine) => engine.is_short_of_room(),
-            Store::Memory(engine) => engine.is_short_of_room(),
+            Store::Fjall(engine) => engine.is_low_on_space(),
+            Store::Log(engine) => engine.is_low_on_space(),
+            Store::Memory(engine) => engine.is_low_on_space(),
         }
     }
 

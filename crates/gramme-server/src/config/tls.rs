@@ -10,7 +10,7 @@ mod clients;
 mod credentials;
 mod secured;
 
-pub(crate) use clients::{Begun, ClientStream, HANDSHAKE};
+pub(crate) use clients::{ClientStream, HANDSHAKE, Negotiated};
 pub(crate) use secured::Secured;
 
 use crate::config::settings::TlsFiles;
@@ -47,11 +47,11 @@ impl fmt::Debug for Tls {
 
 /// A certificate's validity period, in seconds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Term {
+pub(crate) struct Validity {
     /// The expiry, as Unix time.
-    pub(crate) ends: u64,
+    pub(crate) expires_at: u64,
     /// The length of the whole period.
-    pub(crate) life: u64,
+    pub(crate) lifetime: u64,
 }
 
 /// What earlier checks of the files found, and what has been logged.
@@ -60,14 +60,14 @@ struct Watch {
     /// Why the files could not be used at the last check.
     unusable: Option<String>,
     /// The last such reason that was logged.
-    told: Option<String>,
+    logged: Option<String>,
     /// The severity of the last concern logged for the certificate in use.
-    weight: u8,
+    severity: u8,
 }
 
 /// A result of checking the files that should be logged.
 #[derive(Debug, PartialEq, Eq)]
-enum News {
+enum TlsEvent {
     /// New files are in use. Holds their certificate's expiry, as Unix time in seconds.
     Renewed(u64),
     /// The files have changed and cannot be used, for this reason.
@@ -79,11 +79,11 @@ enum News {
 impl Tls {
     /// Loads the files. The error is a sentence that names the invalid file.
     pub(crate) fn load(files: &TlsFiles) -> Result<Tls, String> {
-        let second = Files::of_clients(files).map(|files| Tls::of(files, None)).transpose()?;
-        Tls::of(Files::of_node(files), second.map(Arc::new))
+        let second = Files::for_clients(files).map(|files| Tls::from_files(files, None)).transpose()?;
+        Tls::from_files(Files::for_node(files), second.map(Arc::new))
     }
 
-    fn of(files: Files, second: Option<Arc<Tls>>) -> Result<Tls, String> {
+    fn from_files(files: Files, second: Option<Arc<Tls>>) -> Result<Tls, String> {
         let credentials = Credentials::new(&files, Contents::read(&files)?)?;
         let in_use = Arc::new(Mutex::new(Arc::new(credentials)));
         Ok(Tls { files, in_use, unusable: Arc::default(), is_required: Arc::default(), second })
@@ -103,26 +103,26 @@ impl Tls {
     }
 
     /// Polls the files every few seconds, forever, and reloads them when they change.
-    pub(crate) async fn follow_files(&self) {
+    pub(crate) async fn reload_loop(&self) {
         match &self.second {
-            None => self.follow_own().await,
-            Some(second) => _ = tokio::join!(self.follow_own(), second.follow_own()),
+            None => self.reload_own_loop().await,
+            Some(second) => _ = tokio::join!(self.reload_own_loop(), second.reload_own_loop()),
         }
     }
 
-    async fn follow_own(&self) {
+    async fn reload_own_loop(&self) {
         let mut watch = Watch::default();
         loop {
             let tls = self.clone();
             // Runs on another thread, so that a hung file system does not block the event loop.
-            let looked = tokio::task::spawn_blocking(move || {
-                let news = tls.look(&mut watch, now());
-                (watch, news)
+            let checked = tokio::task::spawn_blocking(move || {
+                let events = tls.check_files(&mut watch, now());
+                (watch, events)
             });
-            let Ok((watched, news)) = looked.await else { return };
+            let Ok((watched, event)) = checked.await else { return };
             watch = watched;
-            news.iter().for_each(|news| self.say(news));
-            tokio::time::sleep(LOOK_EVERY).await;
+            event.iter().for_each(|event| self.log_event(event));
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -133,18 +133,18 @@ impl Tls {
         json!({
             "ends_ms": self.in_use().until.saturating_mul(1000),
             "problem": concerns
-                .max_by_key(|concern| concern.weight)
-                .map(|concern| json!({ "what": concern.what, "remedy": concern.remedy })),
+                .max_by_key(|concern| concern.severity)
+                .map(|concern| json!({ "what": concern.message, "remedy": concern.remedy })),
         })
     }
 
     /// Returns the validity of each certificate in use: the node's, then the one for clients, if any.
-    pub(crate) fn terms(&self) -> Vec<Term> {
-        let term = |tls: &Tls| {
+    pub(crate) fn validities(&self) -> Vec<Validity> {
+        let validity = |tls: &Tls| {
             let credentials = tls.in_use();
-            Term { ends: credentials.until, life: credentials.life() }
+            Validity { expires_at: credentials.until, lifetime: credentials.lifetime() }
         };
-        self.all().map(term).collect()
+        self.all().map(validity).collect()
     }
 
     /// Describes current or imminent problems with the certificates.
@@ -169,8 +169,8 @@ impl Tls {
         let concern = credentials.concern(now);
         let unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match unusable {
-            Some(why) if !concern.as_ref().is_some_and(Concern::is_over) => {
-                Some(Concern::unusable(&why, credentials.until))
+            Some(reason) if !concern.as_ref().is_some_and(Concern::is_rejected) => {
+                Some(Concern::unusable(&reason, credentials.until))
             }
             _ => concern,
         }
@@ -178,29 +178,29 @@ impl Tls {
 
     /// Reloads the files if they have changed and are valid. An error is logged only after two consecutive checks find it, since renewal
     /// tools replace the files one at a time.
-    fn look(&self, watch: &mut Watch, now: u64) -> Vec<News> {
-        let mut news = Vec::new();
+    fn check_files(&self, watch: &mut Watch, now: u64) -> Vec<TlsEvent> {
+        let mut events = Vec::new();
         match self.renewed(now) {
-            Ok(None) => (watch.unusable, watch.told) = (None, None),
+            Ok(None) => (watch.unusable, watch.logged) = (None, None),
             Ok(Some(credentials)) => {
-                news.push(News::Renewed(credentials.until));
+                events.push(TlsEvent::Renewed(credentials.until));
                 *self.in_use.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(credentials);
                 *watch = Watch::default();
             }
-            Err(why) => {
-                if watch.unusable.as_ref() == Some(&why) && watch.told.as_ref() != Some(&why) {
-                    watch.told = Some(why.clone());
-                    news.push(News::Unusable(why.clone()));
+            Err(reason) => {
+                if watch.unusable.as_ref() == Some(&reason) && watch.logged.as_ref() != Some(&reason) {
+                    watch.logged = Some(reason.clone());
+                    events.push(TlsEvent::Unusable(reason.clone()));
                 }
-                watch.unusable = Some(why);
+                watch.unusable = Some(reason);
             }
         }
-        self.unusable.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&watch.told);
+        self.unusable.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&watch.logged);
         let concern = self.in_use().concern(now);
-        let weight = concern.as_ref().map_or(0, |concern| concern.weight);
-        news.extend(concern.filter(|_| weight > watch.weight).map(News::Concern));
-        watch.weight = weight;
-        news
+        let severity = concern.as_ref().map_or(0, |concern| concern.severity);
+        events.extend(concern.filter(|_| severity > watch.severity).map(TlsEvent::Concern));
+        watch.severity = severity;
+        events
     }
 
     /// Returns new credentials if the files have changed. Fails if peers would reject them, unless they reject the old ones too.
@@ -217,17 +217,17 @@ impl Tls {
         }
     }
 
-    fn say(&self, news: &News) {
-        match news {
-            News::Renewed(until) => {
+    fn log_event(&self, event: &TlsEvent) {
+        match event {
+            TlsEvent::Renewed(until) => {
                 let until = time::iso(until.saturating_mul(1000));
                 tracing::info!(cert = %self.files.cert.display(), until, "the TLS files have changed: new connections use the new ones");
             }
-            News::Unusable(why) => {
-                tracing::warn!("{}", Concern::unusable(why, self.in_use().until));
+            TlsEvent::Unusable(reason) => {
+                tracing::warn!("{}", Concern::unusable(reason, self.in_use().until));
             }
-            News::Concern(concern) if concern.is_over() => tracing::error!("{concern}"),
-            News::Concern(concern) => tracing::warn!("{concern}"),
+            TlsEvent::Concern(concern) if concern.is_rejected() => tracing::error!("{concern}"),
+            TlsEvent::Concern(concern) => tracing::warn!("{concern}"),
         }
     }
 }
@@ -237,7 +237,7 @@ fn now() -> u64 {
 }
 
 /// The time between two checks of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests;

@@ -13,12 +13,12 @@ mod methods;
 mod problem;
 mod routes;
 
-use crate::config::tls::Begun;
+use crate::config::tls::Negotiated;
 use crate::net::ConnectionPermit;
 use crate::net::Door;
 use crate::net::Phase;
 use crate::net::connection_limit;
-use crate::net::memory_limit::PATIENCE;
+use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;
@@ -47,7 +47,7 @@ use tokio::net::TcpStream;
 
 /// The result of a request, for metrics that need more than the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answered {
+enum ResponseKind {
     Ok,
     NotFound,
     Siblings,
@@ -77,7 +77,7 @@ impl FromRef<RouterState> for Arc<Overview> {
 pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>) -> Router {
     let add = |router: Router<RouterState>, route: &'static routes::Route| {
         let handler = (route.handler)();
-        let handler = match route.order {
+        let handler = match route.audit {
             Some(_) => handler.route_layer(from_fn_with_state((service.clone(), route), admit::audited)),
             None => handler,
         };
@@ -101,16 +101,16 @@ pub(crate) async fn serve(
     permit: ConnectionPermit,
 ) {
     let mut phase = service.phase.clone();
-    let (mut socket, must_use_tls) = match permit.begin(socket, &phase).await {
-        Some(Begun::Stream(socket)) => (socket, false),
-        Some(Begun::Forbidden(socket)) => (socket.into(), true),
+    let (mut socket, must_use_tls) = match permit.negotiate(socket, &phase).await {
+        Some(Negotiated::Stream(socket)) => (socket, false),
+        Some(Negotiated::Forbidden(socket)) => (socket.into(), true),
         None => return,
     };
     let tower = TowerToHyperService::new(router);
-    let answer = service_fn(move |request: Request<Incoming>| {
+    let handler = service_fn(move |request: Request<Incoming>| {
         let started = Instant::now();
         let op = op_of(request.method(), request.uri());
-        let in_browser = browsers::asks(request.headers());
+        let in_browser = browsers::is_navigation(request.headers());
         let admitted = match must_use_tls && !is_health_check(request.uri().path()) {
             true => Err(Problem::tls_required()),
             false => admit(&service, &request),
@@ -119,7 +119,7 @@ pub(crate) async fn serve(
         let metrics = metrics.clone();
         async move {
             let mut response = match admitted {
-                Ok(answered) => answered.await.unwrap_or_else(|never: Infallible| match never {}),
+                Ok(pending) => pending.await.unwrap_or_else(|never: Infallible| match never {}),
                 Err(problem) => problem.into_response(),
             };
             // Forbid caching by default. A cache would return a stale value with its stale context, even for a request with different
@@ -129,15 +129,20 @@ pub(crate) async fn serve(
                 browsers::show(&mut response);
             }
             let waited = response.extensions().get::<Waited>().map(|waited| waited.0).unwrap_or_default();
-            metrics.request(Door::Http, op, answer_of(&response), started.elapsed().saturating_sub(waited));
+            metrics.request(
+                Door::Http,
+                op,
+                request_result(&response),
+                started.elapsed().saturating_sub(waited),
+            );
             Ok::<_, Infallible>(response)
         }
     });
-    let (heard, timer) = head::heard(&mut socket);
+    let (stream, timer) = head::with_timer(&mut socket);
     let ended = {
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(timer)
-            .serve_connection(TokioIo::new(heard), answer);
+            .serve_connection(TokioIo::new(stream), handler);
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => ended,
@@ -145,7 +150,7 @@ pub(crate) async fn serve(
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
-            () = permit.must_go() => {
+            () = permit.evicted() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
@@ -156,14 +161,14 @@ pub(crate) async fn serve(
     }
     if must_use_tls {
         // The client may still be sending the body of a request that was refused.
-        connection_limit::hear_out(&mut socket).await;
+        connection_limit::drain_input(&mut socket).await;
     }
     drop(permit);
 }
 
 /// Returns the response for a client that exceeds the connection limit.
 pub(crate) fn too_many_clients() -> Vec<u8> {
-    Problem::too_many_clients().farewell()
+    Problem::too_many_clients().to_raw_response()
 }
 
 /// Returns the raw response for a client that connects while the store is opening. Liveness checks succeed, and everything else gets an
@@ -172,7 +177,7 @@ pub(crate) fn while_opening(request: &[u8]) -> Vec<u8> {
     if request.starts_with(b"GET /livez") || request.starts_with(b"HEAD /livez") {
         return b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\ncontent-length: 3\r\n\r\nok\n".to_vec();
     }
-    Problem::opening().farewell()
+    Problem::opening().to_raw_response()
 }
 
 /// Returns whether a path is a health check. Load balancers and supervisors may request these without a token or TLS, as the responses
@@ -191,13 +196,13 @@ fn op_of(method: &Method, uri: &Uri) -> Op {
     }
 }
 
-fn answer_of(response: &Response<Body>) -> RequestResult {
+fn request_result(response: &Response<Body>) -> RequestResult {
     let status = response.status();
-    match response.extensions().get::<Answered>() {
-        Some(Answered::Ok) => RequestResult::Ok,
-        Some(Answered::NotFound) => RequestResult::NotFound,
-        Some(Answered::Siblings) => RequestResult::Siblings,
-        Some(Answered::Failed(Outcome::MaybeApplied | Outcome::Applied)) => RequestResult::MaybeApplied,
+    match response.extensions().get::<ResponseKind>() {
+        Some(ResponseKind::Ok) => RequestResult::Ok,
+        Some(ResponseKind::NotFound) => RequestResult::NotFound,
+        Some(ResponseKind::Siblings) => RequestResult::Siblings,
+        Some(ResponseKind::Failed(Outcome::MaybeApplied | Outcome::Applied)) => RequestResult::MaybeApplied,
         _ if status.is_server_error() => RequestResult::NotApplied,
         _ if status.is_client_error() => RequestResult::Refused,
         _ => RequestResult::Ok,
@@ -207,7 +212,7 @@ fn answer_of(response: &Response<Body>) -> RequestResult {
 /// Converts an unexpected response from a shard into a problem.
 fn failed(response: request::Response) -> Problem {
     match response {
-        request::Response::Declined(why) => Problem::refused(StatusCode::CONFLICT, "declined", why),
+        request::Response::Declined(reason) => Problem::refused(StatusCode::CONFLICT, "declined", reason),
         other => (*failure_of(other)).into(),
     }
 }
@@ -215,7 +220,7 @@ fn failed(response: request::Response) -> Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response<Body> {
         let mut response = self.response();
-        response.extensions_mut().insert(Answered::Failed(self.outcome()));
+        response.extensions_mut().insert(ResponseKind::Failed(self.outcome()));
         response
     }
 }

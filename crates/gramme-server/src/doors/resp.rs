@@ -9,13 +9,13 @@ pub(crate) mod dispatch;
 mod session;
 mod state;
 
-use crate::config::tls::{Begun, HANDSHAKE};
+use crate::config::tls::{HANDSHAKE, Negotiated};
 use crate::keys::ShardHandle;
 use crate::net::ConnectionPermit;
 use crate::net::Phase;
-use crate::net::memory_limit::{MemoryPermit, Silent};
+use crate::net::memory_limit::{ClientStalled, MemoryPermit};
 use bytes::BytesMut;
-use conn::connection::{Connection, Moved};
+use conn::connection::{Connection, Progress};
 use conn::pipeline::{Batch, Taken, take_commands};
 use conn::unread;
 use gramme_commands::{glob, table, word};
@@ -37,54 +37,54 @@ pub(crate) async fn serve(
 ) {
     let shard = RespShard { shard: shard.for_connection(), redis };
     let mut phase = shard.service.phase.clone();
-    let socket = match permit.begin(socket, &phase).await {
-        Some(Begun::Stream(socket)) => socket,
-        Some(Begun::Forbidden(socket)) => return permit.dismiss(socket, TLS_REQUIRED).await,
+    let socket = match permit.negotiate(socket, &phase).await {
+        Some(Negotiated::Stream(socket)) => socket,
+        Some(Negotiated::Forbidden(socket)) => return permit.dismiss(socket, TLS_REQUIRED).await,
         None => return,
     };
     shard.service.await_first_level().await;
     let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
-    let mut must_go = std::pin::pin!(permit.must_go());
+    let mut evicted = std::pin::pin!(permit.evicted());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };
     let mut session = Session::new(&shard, address, door);
-    let mut sent_away = std::pin::pin!(clients::sent_away(session.listed.client().clone()));
+    let mut killed = std::pin::pin!(clients::wait_for_kill(session.client_entry.client().clone()));
     let mut parser = Parser::new();
     let command_bytes = shard.service.memory.budget.command_bytes();
-    parser.set_affordable_bytes(command_bytes);
+    parser.set_command_bytes_max(command_bytes);
     let mut buf = BytesMut::new();
-    let mut room = shard.service.rooms.room();
+    let mut memory = shard.service.request_memory.permit();
     let mut connection = Connection::new(socket);
     let mut batch = Batch::default();
     let (mut taken, mut has_ended) = (Taken::All, false);
     let subscriber = session.subscriber().clone();
     // How many of the unread bytes are pub/sub messages. They do not count as replies, since all subscribers of a channel share them.
-    let mut told = 0;
+    let mut message_bytes = 0;
     loop {
-        if connection.confirm_deliveries().await.is_err() || !session.may_hear_on(&shard.service) {
+        if connection.confirm_deliveries().await.is_err() || !session.may_keep_subscriptions(&shard.service) {
             return connection.end().await;
         }
         let before = connection.unread();
-        if !session.take_messages(&mut connection.answers) {
-            unread::is_behind(&shard, &session);
+        if !session.take_messages(&mut connection.replies) {
+            unread::report_slow_subscriber(&shard, &session);
             return connection.end().await;
         }
-        told = if before == 0 { 0 } else { told } + connection.unread() - before;
+        message_bytes = if before == 0 { 0 } else { message_bytes } + connection.unread() - before;
         let is_paused = connection.unread() > UNREAD_PAUSE_BYTES;
         if taken == Taken::Some && !is_paused && session.waiting.is_none() {
             if parser.missing(&buf) == 0 {
-                room.begin(buf.len()).await;
+                memory.begin(buf.len()).await;
             }
-            let out = &mut connection.answers;
+            let out = &mut connection.replies;
             taken = take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await;
             connection.deliver(&mut session.deliveries);
-            room.end();
-            if room.is_taken() && wanted(&session, &parser, &buf) <= ARRIVING_SMALL_BYTES {
+            memory.end();
+            if memory.is_taken() && bytes_needed(&session, &parser, &buf) <= ARRIVING_SMALL_BYTES {
                 // The large command is done. Free its buffer along with its permit, whether or not the client reads the reply.
-                (buf, room) = (BytesMut::from(&buf[..]), shard.service.rooms.room());
+                (buf, memory) = (BytesMut::from(&buf[..]), shard.service.request_memory.permit());
             }
-            if session.is_over() {
-                drop((session, buf, room));
-                return connection.part().await;
+            if session.should_close() {
+                drop((session, buf, memory));
+                return connection.close_gracefully().await;
             }
             if connection.send_now().is_err() {
                 return connection.end().await;
@@ -92,78 +92,78 @@ pub(crate) async fn serve(
             if taken == Taken::Some {
                 tokio::task::yield_now().await;
             }
-            unread::note(&shard, &mut session, connection.unread().saturating_sub(told));
+            unread::note(&shard, &mut session, connection.unread().saturating_sub(message_bytes));
             continue;
         }
         if has_ended && (taken == Taken::All || session.waiting.is_some()) && !connection.is_sending() {
             break;
         }
-        unread::note(&shard, &mut session, connection.unread().saturating_sub(told));
+        unread::note(&shard, &mut session, connection.unread().saturating_sub(message_bytes));
         let is_full =
             (is_paused || session.waiting.is_some()) && buf.len() >= PIPELINE_BYTES_MAX.min(command_bytes);
         let may_read = !has_ended && !is_full;
-        let (missing, wanted) = (parser.missing(&buf), wanted(&session, &parser, &buf));
-        if may_read && !room.holds(wanted) {
+        let (missing, needed) = (parser.missing(&buf), bytes_needed(&session, &parser, &buf));
+        if may_read && !memory.holds(needed) {
             tokio::select! {
-                () = room.grow(wanted) => {}
+                () = memory.grow(needed) => {}
                 sent = connection.exchange(&mut buf, 0) => if sent.is_err() { break } else { continue },
                 _ = &mut draining => break,
-                () = &mut sent_away => return connection.end().await,
+                () = &mut killed => return connection.end().await,
             }
         }
         if may_read && buf.capacity() - buf.len() < READ_BYTES_MIN.max(missing) {
             buf.reserve(READ_BYTES.max(missing));
         }
         let waits = session.waiting.is_some();
-        let is_idle = buf.is_empty() && !room.is_taken() && !connection.is_sending() && !waits;
-        let may_be_silent = !room.is_taken() && (buf.is_empty() || is_paused || waits);
+        let is_idle = buf.is_empty() && !memory.is_taken() && !connection.is_sending() && !waits;
+        let may_be_silent = !memory.is_taken() && (buf.is_empty() || is_paused || waits);
         let moved = connection.exchange(&mut buf, if may_read { READ_BYTES.max(missing) } else { 0 });
         let moved = tokio::select! {
-            moved = in_time(&room, may_be_silent, moved) => moved,
+            moved = await_io(&memory, may_be_silent, moved) => moved,
             _ = &mut draining => break,
-            () = subscriber.told(), if session.hears() => continue,
+            () = subscriber.notified(), if session.has_subscriptions() => continue,
             () = session.is_due(), if waits => {
-                session.try_again(&shard, &mut connection.answers).await;
+                session.try_again(&shard, &mut connection.replies).await;
                 connection.deliver(&mut session.deliveries);
                 taken = Taken::Some;
                 continue;
             }
-            () = &mut must_go, if is_idle => break,
-            () = &mut sent_away => return connection.end().await,
+            () = &mut evicted, if is_idle => break,
+            () = &mut killed => return connection.end().await,
         };
         match moved {
-            Ok(Ok(Moved::Sent)) => {}
+            Ok(Ok(Progress::Sent)) => {}
             // The client has stopped sending, but may still read the replies.
-            Ok(Ok(Moved::Read(0))) => has_ended = true,
+            Ok(Ok(Progress::Read(0))) => has_ended = true,
             // The client wants TLS, but this door accepts only plaintext.
-            Ok(Ok(Moved::Read(_))) if is_idle && buf.first() == Some(&HANDSHAKE) => break,
-            Ok(Ok(Moved::Read(_))) => taken = Taken::Some,
+            Ok(Ok(Progress::Read(_))) if is_idle && buf.first() == Some(&HANDSHAKE) => break,
+            Ok(Ok(Progress::Read(_))) => taken = Taken::Some,
             Ok(Err(_)) => break,
-            Err(Silent) => {
-                connection.answers.put_slice(if is_paused { UNREAD } else { SILENT });
-                drop((session, buf, room));
-                return connection.part().await;
+            Err(ClientStalled) => {
+                connection.replies.put_slice(if is_paused { UNREAD } else { SILENT });
+                drop((session, buf, memory));
+                return connection.close_gracefully().await;
             }
         }
     }
     match connection.is_sending() {
-        true => connection.part().await,
+        true => connection.close_gracefully().await,
         false => connection.end().await,
     }
 }
 
 /// Returns the memory needed for a client's incoming commands, including those queued since MULTI.
-fn wanted(session: &Session, parser: &Parser, buf: &BytesMut) -> usize {
+fn bytes_needed(session: &Session, parser: &Parser, buf: &BytesMut) -> usize {
     session.queued_bytes() + buf.len() + READ_BYTES.max(parser.missing(buf))
 }
 
 /// Waits for I/O on a connection, with a timeout unless `may_be_silent`. Between commands, a client may stay idle indefinitely.
-async fn in_time<T>(
-    room: &MemoryPermit,
+async fn await_io<T>(
+    memory: &MemoryPermit,
     may_be_silent: bool,
     moved: impl Future<Output = T>,
-) -> Result<T, Silent> {
-    if may_be_silent { Ok(moved.await) } else { room.more(moved).await }
+) -> Result<T, ClientStalled> {
+    if may_be_silent { Ok(moved.await) } else { memory.await_input(moved).await }
 }
 
 const TLS_REQUIRED: &[u8] =

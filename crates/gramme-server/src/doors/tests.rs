@@ -68,21 +68,21 @@ pub(super) fn node() -> Node {
     let file = ClusterFile::create(Layout::first(vec![member], 1, 4).unwrap()).unwrap();
     file.write(&directory.path().join("cluster.gramme")).unwrap();
     let server = Server::start(settings, sockets).unwrap();
-    let add = |(name, rights): (&'static str, &[&str])| {
-        let body = serde_json::json!({ "add": true, "grant": rights, "token": true }).to_string();
+    let add = |(name, permissions): (&'static str, &[&str])| {
+        let body = serde_json::json!({ "add": true, "grant": permissions, "token": true }).to_string();
         let path = format!("/v1/users/{name}");
         // A new cluster takes a moment to establish that it has never had an older release.
-        let (status, answer) = loop {
-            let (status, answer) = http(addresses.http, "POST", &path, Some(ADMIN), &body);
+        let (status, response) = loop {
+            let (status, response) = http(addresses.http, "POST", &path, Some(ADMIN), &body);
             if status != 409 {
-                break (status, answer);
+                break (status, response);
             }
             std::thread::yield_now();
         };
-        assert_eq!(status, 200, "{answer}");
-        let (_, body) = answer.split_once("\r\n\r\n").unwrap();
-        let answer: Value = serde_json::from_str(body).unwrap();
-        (name, answer["token"].as_str().unwrap().to_owned())
+        assert_eq!(status, 200, "{response}");
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        let json: Value = serde_json::from_str(body).unwrap();
+        (name, json["token"].as_str().unwrap().to_owned())
     };
     let tokens = USERS.into_iter().map(add).collect();
     Node { _directory: directory, addresses, tokens, _server: server }
@@ -103,10 +103,10 @@ pub(super) fn http(
     );
     let mut socket = TcpStream::connect(at).unwrap();
     socket.write_all((head + body).as_bytes()).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    (status, answer)
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+    (status, response)
 }
 
 /// Sends these commands together on one connection, and returns the first line of the last reply. Each earlier command must have a one-line
@@ -115,8 +115,8 @@ pub(super) fn redis(at: SocketAddr, commands: &[&str]) -> String {
     let mut socket = TcpStream::connect(at).unwrap();
     let sent: String = commands.iter().map(|command| format!("{command}\r\n")).collect();
     socket.write_all(format!("{sent}QUIT\r\n").as_bytes()).unwrap();
-    let mut answers = String::new();
-    socket.read_to_string(&mut answers).unwrap();
-    let mut lines = answers.lines().skip(commands.len() - 1);
+    let mut replies = String::new();
+    socket.read_to_string(&mut replies).unwrap();
+    let mut lines = replies.lines().skip(commands.len() - 1);
     lines.next().unwrap_or_default().to_owned()
 }

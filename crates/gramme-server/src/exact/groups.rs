@@ -60,8 +60,8 @@ impl Serialize for Groups<'_> {
             seen_ms,
             active_ms,
         };
-        let pending = move |(id, it): (Id, Pending)| {
-            (id.to_string(), view.string(&it.consumer), it.delivered_ms, it.deliveries)
+        let pending = move |(id, entry): (Id, Pending)| {
+            (id.to_string(), view.string(&entry.consumer), entry.delivered_ms, entry.deliveries)
         };
         out.collect_seq(Group::all(stream).map(|group| {
             let [for_consumers, for_pending, for_late] = [(); 3].map(|()| group.clone());

@@ -5,7 +5,7 @@ use super::{ExactValue, from_base64, groups};
 use bytes::Bytes;
 use gramme_core::codec::Writer;
 use gramme_core::collection::entries::{Header, Id};
-use gramme_core::collection::{Edit, Kind, To, items};
+use gramme_core::collection::{Edit, EditOp, Kind, items};
 use gramme_core::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -34,7 +34,7 @@ impl Reader {
             edits.push(edit);
             Ok(())
         };
-        let mut add = |name: Bytes, value: Bytes| add_edit(Edit { name, to: To::Value(value) });
+        let mut add = |name: Bytes, value: Bytes| add_edit(Edit { name, to: EditOp::Value(value) });
         match self.kind {
             Kind::Hash => each_member(json, |field, value| add(self.bytes(field)?, self.bytes(value)?))?,
             Kind::Sorted => each_member(json, |member, score| add(self.bytes(member)?, score_text(score)?))?,
@@ -64,7 +64,7 @@ impl Reader {
                 return Err(format!("the id {id} is not greater than the one before"));
             }
             (newest, count) = (Some(id), count + 1);
-            add(Edit { name: id.name(), to: To::Value(self.stream_fields(fields)?) })
+            add(Edit { name: id.name(), to: EditOp::Value(self.stream_fields(fields)?) })
         })?;
         let optional_id = |text: &Option<String>| text.as_deref().map(stream_id).transpose();
         let removed = value.entries_added.unwrap_or(count).checked_sub(count);

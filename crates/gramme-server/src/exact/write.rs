@@ -92,7 +92,7 @@ impl Serialize for Score {
 
 fn stream_entries(stream: &Elements) -> impl Iterator<Item = (entries::Id, Vec<Bytes>)> {
     let entry = |(name, value): (&Bytes, Bytes)| {
-        Some((entries::Id::of(name)?, entries::fields_of(&value).unwrap_or_default()))
+        Some((entries::Id::from_name(name)?, entries::fields_of(&value).unwrap_or_default()))
     };
     stream.iter_from(entries::position(stream, Some(entries::Id::ZERO))).filter_map(entry)
 }

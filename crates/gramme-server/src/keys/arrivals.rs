@@ -36,12 +36,12 @@ pub(crate) struct Arrivals(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     /// A key is here exactly as long as a task watches it.
-    keys: BTreeMap<Key, BTreeMap<AwaitedType, Line>>,
+    keys: BTreeMap<Key, BTreeMap<AwaitedType, WaitQueue>>,
     next_ticket: u64,
 }
 
 /// Clients by ticket. Tickets increase in the order in which the clients blocked.
-type Line = BTreeMap<u64, Arc<Waiter>>;
+type WaitQueue = BTreeMap<u64, Arc<Waiter>>;
 
 #[derive(Default)]
 struct Waiter {
@@ -61,7 +61,7 @@ impl Waiter {
 }
 
 /// A client's position in the queues of its keys. Dropping it lets the next clients try.
-pub(crate) struct Place {
+pub(crate) struct QueueEntry {
     arrivals: Arrivals,
     keys: Vec<Key>,
     awaited: AwaitedType,
@@ -71,7 +71,7 @@ pub(crate) struct Place {
 
 impl Arrivals {
     /// Adds a client to the back of its keys' queues.
-    pub(crate) fn join(&self, shard: &ShardHandle, keys: Vec<Key>, awaited: AwaitedType) -> Place {
+    pub(crate) fn join(&self, shard: &ShardHandle, keys: Vec<Key>, awaited: AwaitedType) -> QueueEntry {
         let mut state = self.lock();
         let (ticket, waiter) = (state.next_ticket, Arc::new(Waiter::default()));
         state.next_ticket += 1;
@@ -80,9 +80,9 @@ impl Arrivals {
             if !state.keys.contains_key(key) {
                 unwatched.push(key.clone());
             }
-            let line = state.keys.entry(key.clone()).or_default().entry(awaited.clone()).or_default();
-            is_first |= line.is_empty();
-            line.insert(ticket, waiter.clone());
+            let queue = state.keys.entry(key.clone()).or_default().entry(awaited.clone()).or_default();
+            is_first |= queue.is_empty();
+            queue.insert(ticket, waiter.clone());
         }
         drop(state);
         for key in unwatched {
@@ -92,7 +92,7 @@ impl Arrivals {
         if is_first || awaited == AwaitedType::Stream {
             waiter.wake();
         }
-        Place { arrivals: self.clone(), keys, awaited, ticket, waiter }
+        QueueEntry { arrivals: self.clone(), keys, awaited, ticket, waiter }
     }
 
     /// Lets the clients that are already blocked on these keys try, before a new client does.
@@ -130,16 +130,16 @@ impl Arrivals {
                 Response::Watched(now) => tag = now,
                 _ => tokio::time::sleep(RETRY_PAUSE).await,
             }
-            for (awaited, line) in self.lock().keys.get(&key).into_iter().flatten() {
-                let count = if *awaited == AwaitedType::Stream { line.len() } else { 1 };
-                line.values().take(count).for_each(|waiter| _ = waiter.wake());
+            for (awaited, queue) in self.lock().keys.get(&key).into_iter().flatten() {
+                let count = if *awaited == AwaitedType::Stream { queue.len() } else { 1 };
+                queue.values().take(count).for_each(|waiter| _ = waiter.wake());
             }
         }
     }
 
     fn forget_if_unused(&self, key: &Key) -> bool {
         let mut state = self.lock();
-        let is_unused = state.keys.get(key).is_none_or(|lines| lines.values().all(Line::is_empty));
+        let is_unused = state.keys.get(key).is_none_or(|queues| queues.values().all(WaitQueue::is_empty));
         if is_unused {
             state.keys.remove(key);
         }
@@ -151,7 +151,7 @@ impl Arrivals {
     }
 }
 
-impl Place {
+impl QueueEntry {
     pub(crate) fn keys(&self) -> &[Key] {
         &self.keys
     }
@@ -179,15 +179,15 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         let mut state = self.arrivals.lock();
         for key in &self.keys {
-            let Some(line) = state.keys.get_mut(key).and_then(|lines| lines.get_mut(&self.awaited)) else {
+            let Some(queue) = state.keys.get_mut(key).and_then(|queues| queues.get_mut(&self.awaited)) else {
                 continue;
             };
-            line.remove(&self.ticket);
-            if let Some((_, next)) = line.first_key_value().filter(|(next, _)| **next > self.ticket) {
+            queue.remove(&self.ticket);
+            if let Some((_, next)) = queue.first_key_value().filter(|(next, _)| **next > self.ticket) {
                 next.wake();
             }
         }

@@ -3,7 +3,7 @@
 use super::Listing;
 use super::cursor::Cursor;
 use super::databases;
-use crate::service::{Service, failure_of, of_several};
+use crate::service::{Service, failure_of, multi_write_failure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use gramme_core::limits::{KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS};
@@ -20,16 +20,17 @@ pub(crate) async fn buckets(service: &Service) -> Result<Vec<String>, Box<Failur
     let found = Names(Mutex::new(with_settings(service).await?));
     let partitions = (0..service.partitions()).map(|number| Ok(PartitionId(number as u16)));
     stream::iter(partitions)
-        .try_for_each_concurrent(PARTITIONS_AT_ONCE, |partition| found.look_into(service, partition))
+        .try_for_each_concurrent(CONCURRENT_PARTITIONS, |partition| found.scan_partition(service, partition))
         .await?;
     Ok(found.lock().iter().cloned().collect())
 }
 
 /// Returns the buckets that have non-default settings.
 async fn with_settings(service: &Service) -> Result<BTreeSet<String>, Box<Failure>> {
-    match service.ask(REQUEST_MS, Request::Buckets).await {
+    match service.call(REQUEST_MS, Request::Buckets).await {
         Response::Buckets(all) => {
-            let own = all.into_iter().filter(|(name, settings)| *settings != databases::usual(name));
+            let own =
+                all.into_iter().filter(|(name, settings)| *settings != databases::default_settings(name));
             Ok(own.map(|(name, _)| name).collect())
         }
         other => Err(failure_of(other)),
@@ -46,7 +47,7 @@ impl Names {
 
     /// Finds the buckets that have a value in a partition. It reads the first key of each bucket and then skips to the
     /// next bucket.
-    async fn look_into(&self, service: &Service, partition: PartitionId) -> Result<(), Box<Failure>> {
+    async fn scan_partition(&self, service: &Service, partition: PartitionId) -> Result<(), Box<Failure>> {
         let mut after = None;
         loop {
             let page = CopyPage { partition, after: after.take(), keys_max: 0 };
@@ -82,7 +83,7 @@ async fn has_value(
     }
     let mut after = None;
     loop {
-        let listed = Listing::of(bucket).page(service, partition, after).await?;
+        let listed = Listing::new(bucket).page(service, partition, after).await?;
         match listed.next_after {
             _ if !listed.entries.is_empty() => return Ok(true),
             None => return Ok(false),
@@ -104,18 +105,19 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
     let mut removed = Removed { keys: 0, next: Some(from) };
     while let Some(at) = removed.next.take() {
         let cleared = clear_page(service, bucket, at.partition, at.after.clone()).await;
-        let (receipts, next_after) = cleared.map_err(|failure| of_several(failure, removed.keys > 0))?;
+        let (receipts, next_after) =
+            cleared.map_err(|failure| multi_write_failure(failure, removed.keys > 0))?;
         removed.keys += receipts.len();
-        removed.next = at.behind(next_after, service.partitions());
+        removed.next = at.advance(next_after, service.partitions());
         if removed.keys >= REMOVED_KEYS_MAX {
             break;
         }
     }
     if removed.next.is_none() && with_settings(service).await?.contains(bucket) {
-        let request = Request::SetBucket(bucket.to_owned(), databases::usual(bucket));
-        match service.ask(REQUEST_MS, request).await {
+        let request = Request::SetBucket(bucket.to_owned(), databases::default_settings(bucket));
+        match service.call(REQUEST_MS, request).await {
             Response::Bucket(_) => {}
-            other => return Err(of_several(failure_of(other), removed.keys > 0)),
+            other => return Err(multi_write_failure(failure_of(other), removed.keys > 0)),
         }
     }
     Ok(removed)
@@ -129,7 +131,7 @@ pub(crate) async fn clear(
 ) -> Result<(), Box<Failure>> {
     let partitions = (0..service.partitions()).map(|number| Ok(PartitionId(number as u16)));
     stream::iter(partitions)
-        .try_for_each_concurrent(PARTITIONS_AT_ONCE, async |partition| {
+        .try_for_each_concurrent(CONCURRENT_PARTITIONS, async |partition| {
             let mut after = None;
             loop {
                 let (receipts, next) = clear_page(service, bucket, partition, after).await?;
@@ -150,12 +152,12 @@ async fn clear_page(
     partition: PartitionId,
     after: Option<Bytes>,
 ) -> Result<(Vec<Receipt>, Option<Bytes>), Box<Failure>> {
-    let listed = Listing::of(bucket).page(service, partition, after).await?;
+    let listed = Listing::new(bucket).page(service, partition, after).await?;
     let deletions = listed.entries.iter().map(|(key, record)| delete(service, bucket, key, record));
-    let deleted = stream::iter(deletions.collect::<Vec<_>>()).buffer_unordered(KEYS_AT_ONCE);
+    let deleted = stream::iter(deletions.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_KEYS);
     match deleted.map_ok(|done| Receipt::new(partition, &done)).try_collect().await {
         Ok(receipts) => Ok((receipts, listed.next_after)),
-        Err(failure) => Err(of_several(failure, listed.entries.len() > 1)),
+        Err(failure) => Err(multi_write_failure(failure, listed.entries.len() > 1)),
     }
 }
 
@@ -168,16 +170,16 @@ pub(crate) async fn is_used(service: &Service, bucket: &str) -> Result<bool, Box
     let has_value = stream::iter(partitions).map(async |partition| {
         let mut after = None;
         loop {
-            let listed = Listing::of(bucket).page(service, partition, after).await?;
+            let listed = Listing::new(bucket).page(service, partition, after).await?;
             match listed.next_after {
                 next @ Some(_) if listed.entries.is_empty() => after = next,
                 _ => return Ok::<_, Box<Failure>>(!listed.entries.is_empty()),
             }
         }
     });
-    let mut has_value = std::pin::pin!(has_value.buffer_unordered(PARTITIONS_AT_ONCE));
-    while let Some(one) = has_value.next().await {
-        if one? {
+    let mut has_value = std::pin::pin!(has_value.buffer_unordered(CONCURRENT_PARTITIONS));
+    while let Some(result) = has_value.next().await {
+        if result? {
             return Ok(true);
         }
     }
@@ -189,7 +191,7 @@ async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) ->
         Failure::not_applied(gramme_wire::Reason::Invalid(format!("a home sent an invalid key: {bad}")))
     })?;
     let put = Put {
-        context: Some(Context::of(record, None)),
+        context: Some(Context::from_record(record, None)),
         // In Redis, FLUSHDB sends no keyspace notifications.
         events: service.cluster.channels.notifications().flags.is_on().then(Box::default),
         ..Put::new(key, Content::Tombstone, crate::os::random::request_id())
@@ -205,5 +207,5 @@ fn end_of(bucket: &str) -> Bytes {
     end.into()
 }
 
-const PARTITIONS_AT_ONCE: usize = 8;
-const KEYS_AT_ONCE: usize = 32;
+const CONCURRENT_PARTITIONS: usize = 8;
+const CONCURRENT_KEYS: usize = 32;

@@ -6,7 +6,7 @@ use crate::peers::Relay;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::ShardMetrics;
 use gramme_core::bucket::Mode;
-use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
@@ -97,7 +97,7 @@ impl ShardHandle {
 pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result<Got, Box<Failure>> {
     match route.send(Call::new(timeout_ms, Request::Get(get))).await {
         Response::Got(mut got) => {
-            got.record.show(got.now_ms);
+            got.record.resolve(got.now_ms);
             Ok(*got)
         }
         other => Err(failure_of(other)),
@@ -108,7 +108,7 @@ pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result
 /// milliseconds later.
 pub(crate) fn expiring_at(service: &Service, put: Put, expires_ms: Option<u64>) -> Put {
     let ttl_ms = expires_ms.map_or(0, |at| at.saturating_sub(service.cluster.time_ms()).max(1));
-    let expires_ms = expires_ms.filter(|_| service.cluster.users.level() >= NUMBERS_FROM);
+    let expires_ms = expires_ms.filter(|_| service.cluster.users.level() >= COUNTERS_FROM);
     Put { ttl_ms: Some(ttl_ms), expires_ms: expires_ms.map(|at| at.max(1)), ..put }
 }
 

@@ -7,7 +7,7 @@ use crate::service::Service;
 use gramme_commands::Expiry;
 use gramme_core::Key;
 use gramme_core::bucket::{Level, Mode};
-use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
@@ -91,7 +91,7 @@ impl KeyClient<'_> {
         let cluster = &self.shard.service.cluster;
         let expires_ms = match expiry {
             // Older releases count from the moment of the write, which is some milliseconds later.
-            Expiry::At(at) if cluster.users.level() >= NUMBERS_FROM => Some(at),
+            Expiry::At(at) if cluster.users.level() >= COUNTERS_FROM => Some(at),
             _ => None,
         };
         Put { ttl_ms: expiry.ttl_ms(cluster.time_ms()), expires_ms, ..self.put(key, content) }
@@ -112,8 +112,8 @@ impl KeyClient<'_> {
 }
 
 /// Fails while the cluster may have nodes that cannot read counters and collections.
-pub(crate) async fn needs_numbers(service: &Service) -> Result<(), Box<Failure>> {
-    if service.reaches_level(NUMBERS_FROM).await {
+pub(crate) async fn require_format_2(service: &Service) -> Result<(), Box<Failure>> {
+    if service.reaches_level(COUNTERS_FROM).await {
         return Ok(());
     }
     Err(Box::new(Failure::invalid(

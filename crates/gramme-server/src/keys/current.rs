@@ -35,7 +35,7 @@ mod tests {
     fn read(content: Content) -> Got {
         let sibling = Sibling { dot: Dot::new(Incarnation(1), 1), ..new_sibling(content, 1000, 0) };
         let record = Record::new().put(&Context::blind(), sibling);
-        let context = Context::of(&record, None);
+        let context = Context::from_record(&record, None);
         Got { record, mode: Mode::Lww, now_ms: 2000, context, acks: Default::default(), explain: Vec::new() }
     }
 

@@ -11,7 +11,7 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// Parses the output of [`Cursor::text`]. `0` is the beginning.
-    pub(crate) fn read(text: &[u8], partitions: usize) -> Option<Cursor> {
+    pub(crate) fn parse(text: &[u8], partitions: usize) -> Option<Cursor> {
         let text = std::str::from_utf8(text).ok()?;
         let (partition, after) = match text.split_once('-') {
             None => (text, None),
@@ -35,7 +35,7 @@ impl Cursor {
 
     /// Returns the cursor for the page after the one that started at this cursor. `next_after` is where the next page
     /// of the partition starts, if there is one. Returns `None` at the end of the bucket.
-    pub(crate) fn behind(&self, next_after: Option<Bytes>, partitions: usize) -> Option<Cursor> {
+    pub(crate) fn advance(&self, next_after: Option<Bytes>, partitions: usize) -> Option<Cursor> {
         match next_after {
             Some(after) => Some(Cursor { partition: self.partition, after: Some(after) }),
             None => Some(PartitionId(self.partition.0 + 1))
@@ -59,16 +59,16 @@ mod tests {
 
     #[test]
     fn a_cursor_is_read_as_it_was_written() {
-        let start = Cursor::read(b"0", 2).unwrap();
-        let inside = start.behind(Some(Bytes::from_static(b"a\xff")), 2).unwrap();
+        let start = Cursor::parse(b"0", 2).unwrap();
+        let inside = start.advance(Some(Bytes::from_static(b"a\xff")), 2).unwrap();
         assert_eq!(inside.text(), "0-61ff");
-        let second = inside.behind(None, 2).unwrap();
+        let second = inside.advance(None, 2).unwrap();
         for cursor in [&start, &inside, &second] {
-            assert_eq!(Cursor::read(cursor.text().as_bytes(), 2).as_ref(), Some(cursor));
+            assert_eq!(Cursor::parse(cursor.text().as_bytes(), 2).as_ref(), Some(cursor));
         }
-        assert_eq!(second.behind(None, 2), None);
-        for wrong in ["", "2", "0-6", "0-zz", "-1", "x"] {
-            assert_eq!(Cursor::read(wrong.as_bytes(), 2), None, "{wrong}");
+        assert_eq!(second.advance(None, 2), None);
+        for invalid in ["", "2", "0-6", "0-zz", "-1", "x"] {
+            assert_eq!(Cursor::parse(invalid.as_bytes(), 2), None, "{invalid}");
         }
     }
 }

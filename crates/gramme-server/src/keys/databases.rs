@@ -27,7 +27,7 @@ pub(crate) struct Openings([Opening; DATABASES]);
 
 #[derive(Default)]
 struct Opening {
-    ended: AtomicUsize,
+    attempts: AtomicUsize,
     /// The error of the last attempt. Locked during an attempt.
     last: Mutex<Option<Closed>>,
 }
@@ -40,24 +40,24 @@ pub(crate) async fn open(shard: &ShardHandle, number: usize) -> Result<(), Close
         return Ok(());
     }
     let opening = &shard.keys.openings.0[number];
-    let ended = opening.ended.load(Relaxed);
+    let attempts = opening.attempts.load(Relaxed);
     let mut last = opening.last.lock().await;
-    if opening.ended.load(Relaxed) == ended {
+    if opening.attempts.load(Relaxed) == attempts {
         *last = prepare(service, number).await.err();
-        opening.ended.fetch_add(1, Relaxed);
+        opening.attempts.fetch_add(1, Relaxed);
     }
     last.clone().map_or(Ok(()), Err)
 }
 
 async fn prepare(service: &Service, number: usize) -> Result<(), Closed> {
     let bucket = BUCKETS[number];
-    for _ in 0..LOOKS {
+    for _ in 0..CHECKS_MAX {
         if is_open(service, number).await.map_err(Closed::Failed)? {
             return Ok(());
         }
         if !buckets::is_used(service, bucket).await.map_err(Closed::Failed)? {
-            let request = Request::SetBucket(bucket.to_owned(), usual(bucket));
-            return match service.ask(REQUEST_MS, request).await {
+            let request = Request::SetBucket(bucket.to_owned(), default_settings(bucket));
+            return match service.call(REQUEST_MS, request).await {
                 Response::Bucket(_) => Ok(()),
                 other => Err(Closed::Failed(failure_of(other))),
             };
@@ -70,13 +70,13 @@ async fn prepare(service: &Service, number: usize) -> Result<(), Closed> {
 
 /// Returns whether a client has selected this database before.
 pub(crate) async fn is_open(service: &Service, number: usize) -> Result<bool, Box<Failure>> {
-    Ok(service.settings_of(BUCKETS[number]).await?.mode == Mode::Lww)
+    Ok(service.bucket_settings(BUCKETS[number]).await?.mode == Mode::Lww)
 }
 
-pub(crate) fn usual(bucket: &str) -> BucketSettings {
-    let settings = BucketSettings::default_of(bucket);
+pub(crate) fn default_settings(bucket: &str) -> BucketSettings {
+    let settings = BucketSettings::default_for(bucket);
     if BUCKETS.contains(&bucket) { BucketSettings { mode: Mode::Lww, ..settings } } else { settings }
 }
 
 /// How many times a node checks a bucket before concluding that it is in use for something else.
-const LOOKS: usize = 3;
+const CHECKS_MAX: usize = 3;

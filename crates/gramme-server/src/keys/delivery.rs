@@ -4,7 +4,7 @@ use super::call::ShardHandle;
 use super::client::KeyClient;
 use crate::peers::Delivery;
 use gramme_commands::Change;
-use gramme_core::collection::{Edit, Edits, To, elements_of};
+use gramme_core::collection::{Edit, EditOp, Edits, elements_of};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
 use gramme_core::{Key, Outcome};
@@ -22,8 +22,8 @@ impl KeyClient<'_> {
         let (_, Some((edits, _))) = (self.deliveries.as_ref()?, &change.edits) else { return None };
         let before = found?.record.siblings().iter().find_map(elements_of)?;
         let taken = |edit: &Edit| match edit.to {
-            To::Gone => Some((edit.name.clone(), before.get(&edit.name)?)),
-            To::Value(_) | To::Sum(_) => None,
+            EditOp::Remove => Some((edit.name.clone(), before.get(&edit.name)?)),
+            EditOp::Value(_) | EditOp::Sum(_) => None,
         };
         let elements = edits.list.iter().map(taken).collect::<Option<Vec<_>>>()?;
         self.shard.relay.deliver(Taken { key: key.clone(), kind: edits.kind, elements })
@@ -41,7 +41,7 @@ impl KeyClient<'_> {
 }
 
 /// Puts back the elements that other nodes popped but did not deliver in time. Runs until the channel closes.
-pub(crate) async fn put_back_for_ever(shard: ShardHandle, mut overdue: UnboundedReceiver<Taken>) {
+pub(crate) async fn put_back_loop(shard: ShardHandle, mut overdue: UnboundedReceiver<Taken>) {
     while let Some(taken) = overdue.recv().await {
         let (shard, key) = (shard.clone(), taken.key.clone());
         tokio::task::spawn_local(async move {
@@ -56,7 +56,7 @@ pub(crate) async fn put_back_for_ever(shard: ShardHandle, mut overdue: Unbounded
                     Err(failure) if matches!(failure.reason, Reason::Invalid(_) | Reason::WrongType) => {
                         return tracing::warn!("elements of {key:?} cannot be put back: {failure}");
                     }
-                    Err(_) => sleep(BETWEEN).await,
+                    Err(_) => sleep(RETRY_PAUSE).await,
                 }
             }
             tracing::error!("elements of {key:?} are lost: no node could put them back");
@@ -68,11 +68,11 @@ pub(crate) async fn put_back_for_ever(shard: ShardHandle, mut overdue: Unbounded
 async fn put_back(shard: &ShardHandle, taken: &Taken) -> Result<usize, Box<Failure>> {
     let client = KeyClient::new(shard, None, None, false);
     let got = client.read(&taken.key).await?;
-    let held = got.record.siblings().iter().find_map(elements_of);
-    let is_gone = |name: &[u8]| held.is_none_or(|held| !held.contains(name));
+    let stored = got.record.siblings().iter().find_map(elements_of);
+    let is_gone = |name: &[u8]| stored.is_none_or(|stored| !stored.contains(name));
     let gone = taken.elements.iter().filter(|(name, _)| is_gone(name));
     let list: Vec<Edit> =
-        gone.map(|(name, value)| Edit { name: name.clone(), to: To::Value(value.clone()) }).collect();
+        gone.map(|(name, value)| Edit { name: name.clone(), to: EditOp::Value(value.clone()) }).collect();
     let count = list.len();
     if count > 0 {
         let op = Op::edit(Edits { kind: taken.kind, clears: false, list });
@@ -84,4 +84,4 @@ async fn put_back(shard: &ShardHandle, taken: &Taken) -> Result<usize, Box<Failu
 
 /// How many times a node tries to put elements back.
 const ATTEMPTS_MAX: usize = 60;
-const BETWEEN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);

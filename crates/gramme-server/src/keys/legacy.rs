@@ -9,15 +9,16 @@ mod write;
 
 use super::client::KeyClient;
 use super::current::current;
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::os::script_timer;
-use crate::service::of_several;
+use crate::service::multi_write_failure;
 pub(crate) use busy::BusyKeys;
 use busy::Part;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::{
-    Budget, Change, Current, Draft, Interrupt, KeyCommand, Looks, Over, Source, new_sibling, script, seed_of,
+    Budget, Change, Current, Draft, Interrupt, KeyCommand, Precondition, ReadMode, Source, command_seed,
+    new_sibling, script,
 };
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::{LEGACY_SCRIPT_MS, LEGACY_SCRIPT_VISITS_MAX, UNREAD_PAUSE_BYTES};
@@ -38,12 +39,12 @@ pub(crate) enum Refusal {
 }
 
 /// The keys that were read, with their contents.
-pub(crate) type Found = BTreeMap<Key, Got>;
+pub(crate) type KeyReads = BTreeMap<Key, Got>;
 
 /// The result of committing commands.
 pub(crate) struct Committed {
     /// The reply of each command, or the reason why one of its keys could not be written.
-    pub(crate) answers: Vec<Result<Reply, Box<Failure>>>,
+    pub(crate) replies: Vec<Result<Reply, Box<Failure>>>,
     /// The keys that may have changed.
     pub(crate) changed: Vec<Key>,
     /// A query that the door must run for a script.
@@ -51,7 +52,7 @@ pub(crate) struct Committed {
 }
 
 /// The keys that were read, evaluated at one point in time.
-struct Snapshot<'f>(&'f Found, u64);
+struct Snapshot<'f>(&'f KeyReads, u64);
 
 impl Source for Snapshot<'_> {
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>> {
@@ -66,10 +67,10 @@ pub(crate) async fn commit_one(
     command: &KeyCommand,
     query_replies: &[(Bytes, Reply)],
 ) -> Result<Result<Reply, Bytes>, Box<Failure>> {
-    match commit(client, &[command], Found::new(), &|_| false, 0, Some(query_replies)).await {
+    match commit(client, &[command], KeyReads::new(), &|_| false, 0, Some(query_replies)).await {
         Ok(Committed { wanted_query: Some(query), .. }) => Ok(Err(query)),
         Ok(mut committed) => {
-            committed.answers.pop().unwrap_or_else(|| Err(busy(Outcome::NotApplied))).map(Ok)
+            committed.replies.pop().unwrap_or_else(|| Err(busy(Outcome::NotApplied))).map(Ok)
         }
         Err(Refusal::Failed(failure)) => Err(failure),
         Err(Refusal::Changed) => Err(busy(Outcome::NotApplied)),
@@ -81,7 +82,7 @@ pub(crate) async fn commit_one(
 pub(crate) async fn commit(
     client: &KeyClient<'_>,
     commands: &[&KeyCommand],
-    found: Found,
+    found: KeyReads,
     is_watched: &dyn Fn(&Key) -> bool,
     replied: usize,
     query_replies: Option<&[(Bytes, Reply)]>,
@@ -97,15 +98,14 @@ pub(crate) async fn commit(
         found,
         written: BTreeMap::new(),
         failed: BTreeMap::new(),
-        turn: None,
+        permit: None,
     };
     let mut unread = unread(commands, &work.found);
     // With several commands, another one may need the values.
-    let only_presence =
-        matches!(commands, [one] if matches!(one.looks(), Looks::Nothing | Looks::Hopes | Looks::Presence));
+    let only_presence = matches!(commands, [command] if matches!(command.read_mode(), ReadMode::Nothing | ReadMode::AssumeAbsent | ReadMode::Presence));
     let queues = &client.shard.keys.busy;
-    let written = || commands.iter().filter(|it| it.writes()).flat_map(|it| it.keys());
-    let mut alone = queues.wait(written().cloned()).await;
+    let written = || commands.iter().filter(|command| command.writes()).flat_map(|command| command.keys());
+    let mut guard = queues.wait(written().cloned()).await;
     let mut has_queued = false;
     let mut discoveries = 0;
     for _ in 0..ATTEMPTS_MAX {
@@ -118,19 +118,19 @@ pub(crate) async fn commit(
         work.found.keys().for_each(|key| _ = draft.load(key));
         (draft.ttl_ms, draft.query_replies) = (ttl_ms, query_replies.unwrap_or_default().to_vec());
         draft.budget = Budget::new(client.shard.service.memory.budget.buffer_bytes(usize::MAX), replied);
-        let mut answers = Vec::with_capacity(commands.len());
-        let mut turn = (commands.len() > 1).then(Turn::begin);
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut time_slice = (commands.len() > 1).then(TimeSlice::begin);
         for (position, command) in commands.iter().enumerate() {
-            answers.push(draft.run(command, seed_of(seed, position)));
+            replies.push(draft.run(command, command_seed(seed, position)));
             if let Some(limit) = draft.budget.exceeded() {
                 return Err(work.refusal(Reason::Invalid(limit.to_string())));
             }
-            if let Some(turn) = &mut turn {
+            if let Some(time_slice) = &mut time_slice {
                 // Only a few transactions at a time may hold large replies across a yield.
-                if draft.budget.replied() > UNREAD_PAUSE_BYTES && work.turn.is_none() {
-                    work.turn = client.shard.keys.unread.turn(&client.shard.metrics).await;
+                if draft.budget.replied() > UNREAD_PAUSE_BYTES && work.permit.is_none() {
+                    work.permit = client.shard.keys.unread.acquire(&client.shard.metrics).await;
                 }
-                turn.step().await;
+                time_slice.step().await;
             }
         }
         let wanted_query = match draft.take_interrupt() {
@@ -145,13 +145,13 @@ pub(crate) async fn commit(
                     _ => work.write(changes).await?,
                 };
                 if !stale.is_empty() {
-                    drop(alone);
+                    drop(guard);
                     // The command ahead in the queue may be waiting for this permit.
-                    work.turn = None;
-                    let whole = written().cloned().chain(stale.clone()).map(|key| (key, Part::Whole));
-                    alone = match part {
+                    work.permit = None;
+                    let whole_keys = written().cloned().chain(stale.clone()).map(|key| (key, Part::Whole));
+                    guard = match part {
                         Some(part) => queues.queue([part].into_iter()).await,
-                        None => queues.queue(whole).await,
+                        None => queues.queue(whole_keys).await,
                     };
                     has_queued = true;
                 }
@@ -164,13 +164,13 @@ pub(crate) async fn commit(
             }
         };
         if unread.is_empty() {
-            let answers = answers
+            let replies = replies
                 .into_iter()
                 .zip(commands)
                 .map(|(reply, command)| work.outcome(command, reply))
                 .collect();
             let changed = work.written.into_keys().chain(work.failed.into_keys()).collect();
-            return Ok(Committed { answers, changed, wanted_query });
+            return Ok(Committed { replies, changed, wanted_query });
         }
     }
     if discoveries == ATTEMPTS_MAX {
@@ -192,13 +192,13 @@ fn bucket_of<'c>(commands: &[&'c KeyCommand]) -> Option<&'c str> {
 
 /// Returns the keys that must be read first: those that a command reads before an earlier command has set them. Keys in `found` are
 /// omitted.
-fn unread(commands: &[&KeyCommand], found: &Found) -> Vec<Key> {
+fn unread(commands: &[&KeyCommand], found: &KeyReads) -> Vec<Key> {
     let (mut unread, mut set) = (BTreeSet::new(), BTreeSet::new());
     for command in commands {
         let keys = command.keys();
-        match command.looks() {
-            Looks::Nothing => set.extend(keys),
-            Looks::Hopes if commands.len() == 1 => {}
+        match command.read_mode() {
+            ReadMode::Nothing => set.extend(keys),
+            ReadMode::AssumeAbsent if commands.len() == 1 => {}
             _ => unread.extend(keys.filter(|key| !set.contains(key) && !found.contains_key(key))),
         }
     }
@@ -207,9 +207,11 @@ fn unread(commands: &[&KeyCommand], found: &Found) -> Vec<Key> {
 
 /// Returns the part of a key that a change depends on, unless it is the whole key.
 fn part_of(change: &Change) -> Option<Part> {
-    match (change.over, &change.edits) {
-        (Over::Elements(Some(index)), _) => Some(Part::Index(index)),
-        (Over::Elements(None), Some((edits, _))) => Some(Part::Element(edits.list.first()?.name.clone())),
+    match (change.precondition, &change.edits) {
+        (Precondition::Elements(Some(index)), _) => Some(Part::Index(index)),
+        (Precondition::Elements(None), Some((edits, _))) => {
+            Some(Part::Element(edits.list.first()?.name.clone()))
+        }
         _ => None,
     }
 }
@@ -219,26 +221,27 @@ struct Work<'e, 'c> {
     is_watched: &'e dyn Fn(&Key) -> bool,
     settings: Option<BucketSettings>,
     /// The keys' contents before the commands.
-    found: Found,
+    found: KeyReads,
     /// The changes that were written, and the contexts of those writes.
     written: BTreeMap<Key, (Change, Context)>,
     failed: BTreeMap<Key, Failure>,
     /// Held while a large amount of value data is being collected.
-    turn: Option<SemaphorePermit<'e>>,
+    permit: Option<SemaphorePermit<'e>>,
 }
 
 impl Work<'_, '_> {
     async fn read(&mut self, keys: Vec<Key>, only_presence: bool) -> Result<(), Refusal> {
         let mut bytes: usize = self.found.values().map(bytes_of).sum();
-        let (unread, mut left) = (&self.client.shard.keys.unread, &keys[..]);
-        while !left.is_empty() {
-            if bytes > UNREAD_PAUSE_BYTES && self.turn.is_none() {
-                self.turn = unread.turn(&self.client.shard.metrics).await;
+        let (unread, mut remaining) = (&self.client.shard.keys.unread, &keys[..]);
+        while !remaining.is_empty() {
+            if bytes > UNREAD_PAUSE_BYTES && self.permit.is_none() {
+                self.permit = unread.acquire(&self.client.shard.metrics).await;
             }
-            let together = unread.together(keys.len() - left.len(), bytes).min(left.len());
-            let (some, rest) = left.split_at(together);
-            left = rest;
-            for (key, got) in some.iter().zip(join_all(some.iter().map(|key| self.client.read(key))).await) {
+            let batch_len = unread.read_concurrency(keys.len() - remaining.len(), bytes).min(remaining.len());
+            let (batch, rest) = remaining.split_at(batch_len);
+            remaining = rest;
+            for (key, got) in batch.iter().zip(join_all(batch.iter().map(|key| self.client.read(key))).await)
+            {
                 match got {
                     // A large collection takes no extra memory here, and its size determines the timeout of a delete.
                     Ok(got) if only_presence && got.record.large_collections().next().is_none() => {
@@ -266,33 +269,33 @@ impl Work<'_, '_> {
     /// Writes the changes. Returns the keys that other clients have changed meanwhile.
     async fn write(&mut self, mut wanted: BTreeMap<Key, Change>) -> Result<Vec<Key>, Refusal> {
         for key in self.written.keys().filter(|key| !wanted.contains_key(key)).cloned().collect::<Vec<_>>() {
-            let before = self.before(&key);
+            let before = self.undo(&key);
             wanted.insert(key, before);
         }
         wanted.retain(|key, change| {
             let is_done = self.written.get(key).is_some_and(|(written, _)| written == change);
             !is_done && !self.failed.contains_key(key)
         });
-        if wanted.values().any(Change::needs_numbers) {
-            super::needs_numbers(&self.client.shard.service).await.map_err(Refusal::Failed)?;
+        if wanted.values().any(Change::requires_format_2) {
+            super::require_format_2(&self.client.shard.service).await.map_err(Refusal::Failed)?;
         }
         if self.written.is_empty() {
             self.check_sizes(&wanted)?;
         }
         let mut stale = Vec::new();
-        for turn in self.turns(wanted) {
+        for phase in self.phases(wanted) {
             if let Some(failure) = self.failed.values().next() {
                 // Stop writing after a failure. A later phase might delete a value that could not be copied to another key, and other
                 // writes would probably wait in vain for the same nodes.
                 let failure = Failure { outcome: Outcome::NotApplied, ..failure.clone() };
-                self.failed.extend(turn.into_iter().map(|(key, _)| (key, failure.clone())));
+                self.failed.extend(phase.into_iter().map(|(key, _)| (key, failure.clone())));
                 continue;
             }
-            if !stale.is_empty() && turn[0].1.takes_away() {
+            if !stale.is_empty() && phase[0].1.removes_data() {
                 break;
             }
-            let done = join_all(turn.iter().map(|(key, change)| self.write_one(key, change))).await;
-            for ((key, change), done) in turn.into_iter().zip(done) {
+            let done = join_all(phase.iter().map(|(key, change)| self.write_one(key, change))).await;
+            for ((key, change), done) in phase.into_iter().zip(done) {
                 match done {
                     Ok(done) => _ = self.written.insert(key, (change, done.context)),
                     Err(failure)
@@ -316,32 +319,34 @@ impl Work<'_, '_> {
 
     /// Returns the change that restores a key's original contents. It is needed when an earlier attempt wrote the key, and this attempt
     /// does not.
-    fn before(&self, key: &Key) -> Change {
-        let held = self.found.get(key).and_then(|got| current(got).sibling());
-        let (sibling, over) = match held {
-            Some(held) => (held.clone(), Over::Same(held.stamp)),
-            None => (new_sibling(Content::Tombstone, 0, 0), Over::Unchanged),
+    fn undo(&self, key: &Key) -> Change {
+        let original = self.found.get(key).and_then(|got| current(got).sibling());
+        let (sibling, over) = match original {
+            Some(original) => (original.clone(), Precondition::TtlOnly(original.stamp)),
+            None => (new_sibling(Content::Tombstone, 0, 0), Precondition::Unchanged),
         };
-        Change { sibling, by_bucket: false, over, sum: None, edits: None }
+        Change { sibling, uses_bucket_ttl: false, precondition: over, sum: None, edits: None }
     }
 
     /// Divides the writes into phases, each of which is sent concurrently. Values come before deletions, so that an item moving between
     /// lists is always in at least one. Watched keys come first, one at a time, since a change to one can still abort the whole
     /// transaction.
-    fn turns(&self, wanted: BTreeMap<Key, Change>) -> Vec<Vec<(Key, Change)>> {
-        let mut turns: Vec<Vec<(Key, Change)>> = Vec::new();
-        let rank = |(key, change): &(Key, Change)| (change.takes_away(), !(self.is_watched)(key));
+    fn phases(&self, wanted: BTreeMap<Key, Change>) -> Vec<Vec<(Key, Change)>> {
+        let mut phases: Vec<Vec<(Key, Change)>> = Vec::new();
+        let rank = |(key, change): &(Key, Change)| (change.removes_data(), !(self.is_watched)(key));
         let mut wanted: Vec<(Key, Change)> = wanted.into_iter().collect();
         wanted.sort_by_cached_key(rank);
-        for one in wanted {
-            match turns.last_mut() {
-                Some(turn) if rank(&one).1 && rank(&turn[0]) == rank(&one) && turn.len() < TOGETHER => {
-                    turn.push(one)
+        for write in wanted {
+            match phases.last_mut() {
+                Some(phase)
+                    if rank(&write).1 && rank(&phase[0]) == rank(&write) && phase.len() < CONCURRENT_KEYS =>
+                {
+                    phase.push(write)
                 }
-                _ => turns.push(vec![one]),
+                _ => phases.push(vec![write]),
             }
         }
-        turns
+        phases
     }
 
     /// Returns the current time, but no earlier than the reads, so that what had expired then is still expired.
@@ -370,23 +375,23 @@ impl Work<'_, '_> {
     }
 
     /// Returns a command's reply, or the failure of one of its keys.
-    fn outcome(&self, command: &KeyCommand, answer: Reply) -> Result<Reply, Box<Failure>> {
+    fn outcome(&self, command: &KeyCommand, reply: Reply) -> Result<Reply, Box<Failure>> {
         let mut keys = command.keys();
-        let failure = match command.looks() {
+        let failure = match command.read_mode() {
             _ if self.failed.is_empty() => None,
-            Looks::Anything => self.failed.values().next(),
+            ReadMode::Anything => self.failed.values().next(),
             _ => keys.find_map(|key| self.failed.get(key)),
         };
-        let Some(failure) = failure else { return Ok(answer) };
+        let Some(failure) = failure else { return Ok(reply) };
         let may_be_there = |key: &Key| {
             self.written.contains_key(key)
                 || self.failed.get(key).is_some_and(|failure| failure.outcome != Outcome::NotApplied)
         };
-        let has_written = match command.looks() {
-            Looks::Anything => self.written.keys().chain(self.failed.keys()).any(may_be_there),
+        let has_written = match command.read_mode() {
+            ReadMode::Anything => self.written.keys().chain(self.failed.keys()).any(may_be_there),
             _ => command.keys().any(may_be_there),
         };
-        Err(of_several(Box::new(failure.clone()), has_written))
+        Err(multi_write_failure(Box::new(failure.clone()), has_written))
     }
 }
 
@@ -406,7 +411,7 @@ fn busy(outcome: Outcome) -> Box<Failure> {
 }
 
 /// How many keys of one command are read or written concurrently.
-pub(crate) const TOGETHER: usize = 64;
+pub(crate) const CONCURRENT_KEYS: usize = 64;
 /// The maximum number of attempts while other clients change the same keys.
 const ATTEMPTS_MAX: usize = 128;
 const SCRIPT_LIMITS: script::Limits = script::Limits {

@@ -1,6 +1,6 @@
 //! Lists the keys of a bucket, partition by partition and page by page.
 
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
@@ -24,7 +24,7 @@ pub(crate) struct Listing<'b> {
 
 impl<'b> Listing<'b> {
     /// Lists all keys of a bucket, without their values.
-    pub(crate) fn of(bucket: &'b str) -> Listing<'b> {
+    pub(crate) fn new(bucket: &'b str) -> Listing<'b> {
         let keys_max = LIST_PAGE_KEYS_MAX;
         Listing { bucket, prefix: b"", keys_max, values: false, r: None, timeout_ms: REQUEST_MS }
     }
@@ -45,9 +45,9 @@ impl<'b> Listing<'b> {
             values: self.values,
             r: self.r,
         };
-        match service.ask(self.timeout_ms, Request::List(page)).await {
+        match service.call(self.timeout_ms, Request::List(page)).await {
             Response::Listed(mut listed) => {
-                listed.entries.iter_mut().for_each(|(_, record)| record.show(listed.now_ms));
+                listed.entries.iter_mut().for_each(|(_, record)| record.resolve(listed.now_ms));
                 Ok(listed)
             }
             other => Err(failure_of(other)),
@@ -61,12 +61,12 @@ impl<'b> Listing<'b> {
         partition: PartitionId,
         mut take: impl FnMut(Bytes, &Record),
     ) -> Result<(), Box<Failure>> {
-        let (mut after, mut turn) = (None, Turn::begin());
+        let (mut after, mut time_slice) = (None, TimeSlice::begin());
         loop {
             let listed = self.page(service, partition, after).await?;
             for (key, record) in listed.entries {
                 take(key, &record);
-                turn.step().await;
+                time_slice.step().await;
             }
             match listed.next_after {
                 Some(next) => after = Some(next),

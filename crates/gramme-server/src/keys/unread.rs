@@ -2,7 +2,7 @@
 //! shared limit, the client with the most is disconnected. A large reply that is still being built reserves its share of that total, and
 //! only a few are built at a time.
 
-use super::TOGETHER;
+use super::CONCURRENT_KEYS;
 use crate::telemetry::memory::Budget;
 use crate::telemetry::metrics::ShardMetrics;
 use gramme_core::limits::{
@@ -25,9 +25,9 @@ pub(crate) trait SlowReader: Send + Sync {
 pub(crate) struct Unread {
     /// The clients with a large backlog of replies, by id.
     waiting: Mutex<BTreeMap<i64, (Arc<dyn SlowReader>, usize)>>,
-    turns: Semaphore,
+    permits: Semaphore,
     /// The average value size of the last multi-key command.
-    each: AtomicUsize,
+    mean_value_bytes: AtomicUsize,
     /// The limit on unread bytes for all clients together.
     bytes_max: usize,
     /// The maximum size of one reply that is being built.
@@ -38,8 +38,8 @@ impl Default for Unread {
     fn default() -> Unread {
         Unread {
             waiting: Mutex::default(),
-            turns: Semaphore::new(GATHERING_MAX),
-            each: AtomicUsize::new(0),
+            permits: Semaphore::new(GATHERING_MAX),
+            mean_value_bytes: AtomicUsize::new(0),
             bytes_max: UNREAD_BYTES_MAX,
             reply_bytes_max: RESP_COMMAND_BYTES_MAX,
         }
@@ -57,27 +57,27 @@ impl Unread {
     }
 
     /// Returns how many values a command should read concurrently, given that its first `count` values had `bytes` bytes.
-    pub(crate) fn together(&self, count: usize, bytes: usize) -> usize {
+    pub(crate) fn read_concurrency(&self, count: usize, bytes: usize) -> usize {
         if bytes > 0 && count > 0 {
-            self.each.store(bytes / count, Relaxed);
+            self.mean_value_bytes.store(bytes / count, Relaxed);
         }
-        (UNREAD_PAUSE_BYTES / self.each.load(Relaxed).max(1)).clamp(1, TOGETHER)
+        (UNREAD_PAUSE_BYTES / self.mean_value_bytes.load(Relaxed).max(1)).clamp(1, CONCURRENT_KEYS)
     }
 
     /// Waits until a command may build a large reply, and frees memory for it. The caller holds the permit until it is done.
-    pub(crate) async fn turn(&self, metrics: &ShardMetrics) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn acquire(&self, metrics: &ShardMetrics) -> Option<SemaphorePermit<'_>> {
         // Nobody closes the semaphore.
-        let turn = self.turns.acquire().await.ok();
-        let crowded = self.crowded(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some((client, bytes)) = crowded {
+        let permit = self.permits.acquire().await.ok();
+        let evicted = self.evict(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some((client, bytes)) = evicted {
             client.disconnect(metrics, bytes, self.bytes_max);
         }
-        turn
+        permit
     }
 
     /// Returns how many bytes are reserved for replies that are being built.
     fn reserved(&self) -> usize {
-        (GATHERING_MAX - self.turns.available_permits()) * self.reply_bytes_max
+        (GATHERING_MAX - self.permits.available_permits()) * self.reply_bytes_max
     }
 
     /// Records how many bytes of replies are waiting for a client. Disconnects a client if a limit is exceeded.
@@ -88,20 +88,20 @@ impl Unread {
             return;
         }
         waiting.insert(client.id(), (client, bytes));
-        let crowded = self.crowded(&mut waiting);
+        let evicted = self.evict(&mut waiting);
         drop(waiting);
-        if let Some((client, bytes)) = crowded {
+        if let Some((client, bytes)) = evicted {
             client.disconnect(metrics, bytes, self.bytes_max);
         }
     }
 
-    fn crowded(
+    fn evict(
         &self,
         waiting: &mut BTreeMap<i64, (Arc<dyn SlowReader>, usize)>,
     ) -> Option<(Arc<dyn SlowReader>, usize)> {
         let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
-        let too_many = too_many(all, self.bytes_max.saturating_sub(self.reserved()))?;
-        waiting.remove(&too_many)
+        let victim = pick_victim(all, self.bytes_max.saturating_sub(self.reserved()))?;
+        waiting.remove(&victim)
     }
 
     pub(crate) fn forget(&self, client: &dyn SlowReader) {
@@ -110,7 +110,7 @@ impl Unread {
 }
 
 /// If a limit is exceeded, returns the client to disconnect: the one with the most unread bytes.
-fn too_many(waiting: impl Iterator<Item = (i64, usize)> + Clone, all_max: usize) -> Option<i64> {
+fn pick_victim(waiting: impl Iterator<Item = (i64, usize)> + Clone, all_max: usize) -> Option<i64> {
     let all: usize = waiting.clone().map(|(_, bytes)| bytes).sum();
     let (id, most) = waiting.max_by_key(|(_, bytes)| *bytes)?;
     (most > UNREAD_CLIENT_BYTES_MAX || all > all_max).then_some(id)
@@ -122,29 +122,29 @@ mod tests {
 
     #[test]
     fn the_client_with_the_most_unread_answers_goes_when_there_are_too_many() {
-        let goes = |waiting: &[(i64, usize)]| too_many(waiting.iter().copied(), UNREAD_BYTES_MAX);
-        assert_eq!(goes(&[]), None);
-        assert_eq!(goes(&[(1, UNREAD_CLIENT_BYTES_MAX), (2, 1)]), None);
+        let victim = |waiting: &[(i64, usize)]| pick_victim(waiting.iter().copied(), UNREAD_BYTES_MAX);
+        assert_eq!(victim(&[]), None);
+        assert_eq!(victim(&[(1, UNREAD_CLIENT_BYTES_MAX), (2, 1)]), None);
         assert_eq!(
-            goes(&[(1, 7), (2, UNREAD_CLIENT_BYTES_MAX + 1)]),
+            victim(&[(1, 7), (2, UNREAD_CLIENT_BYTES_MAX + 1)]),
             Some(2),
             "more than one client may have"
         );
         let third = UNREAD_BYTES_MAX / 3;
-        assert_eq!(goes(&[(1, third), (2, third), (3, third)]), None);
-        assert_eq!(goes(&[(1, third), (2, third + 2), (3, third)]), Some(2), "more than all may have");
+        assert_eq!(victim(&[(1, third), (2, third), (3, third)]), None);
+        assert_eq!(victim(&[(1, third), (2, third + 2), (3, third)]), Some(2), "more than all may have");
         let beside =
-            |reserved| too_many([(1, third), (2, third + 2)].into_iter(), UNREAD_BYTES_MAX - reserved);
+            |reserved| pick_victim([(1, third), (2, third + 2)].into_iter(), UNREAD_BYTES_MAX - reserved);
         assert_eq!((beside(0), beside(third)), (None, Some(2)), "another answer is being gathered");
     }
 
     #[test]
     fn large_values_are_read_a_few_at_a_time_and_small_ones_together() {
         let unread = Unread::default();
-        assert_eq!(unread.together(0, 0), TOGETHER);
-        assert_eq!(unread.together(10, 10 << 20), UNREAD_PAUSE_BYTES >> 20);
-        assert_eq!(unread.together(0, 0), UNREAD_PAUSE_BYTES >> 20, "the next command begins so");
-        assert_eq!(unread.together(1, 16 << 20), 1);
-        assert_eq!(unread.together(64, 640), TOGETHER);
+        assert_eq!(unread.read_concurrency(0, 0), CONCURRENT_KEYS);
+        assert_eq!(unread.read_concurrency(10, 10 << 20), UNREAD_PAUSE_BYTES >> 20);
+        assert_eq!(unread.read_concurrency(0, 0), UNREAD_PAUSE_BYTES >> 20, "the next command begins so");
+        assert_eq!(unread.read_concurrency(1, 16 << 20), 1);
+        assert_eq!(unread.read_concurrency(64, 640), CONCURRENT_KEYS);
     }
 }

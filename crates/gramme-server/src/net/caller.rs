@@ -1,6 +1,6 @@
 //! The address of the current HTTP client, for the logs. It is task-local, since a connection and all its requests run in one task.
 
-use crate::text::plain_address;
+use crate::text::canonical_address;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ tokio::task_local! {
 }
 
 pub(crate) fn serve<F: Future>(address: SocketAddr, connection: F) -> impl Future<Output = F::Output> {
-    ADDRESS.scope(plain_address(address), connection)
+    ADDRESS.scope(canonical_address(address), connection)
 }
 
 /// The client's address, as logs show it.

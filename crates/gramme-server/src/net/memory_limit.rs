@@ -8,7 +8,7 @@
 //! Once a larger request has arrived, it waits for a processing permit. If hundreds were written at once, no disk could store them within
 //! the request deadline.
 
-use gramme_core::limits::{ARRIVING_SMALL_BYTES, SILENT_MS, SILENT_WANTED_MS, VALUE_BYTES_DEFAULT_MAX};
+use gramme_core::limits::{ARRIVING_SMALL_BYTES, SILENT_CONTENDED_MS, SILENT_MS, VALUE_BYTES_DEFAULT_MAX};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -20,9 +20,9 @@ pub(crate) struct MemoryLimit {
     large: Share,
     /// Lets one request at a time grow beyond its reservation. Otherwise requests that hold memory and need more could deadlock.
     growth: Arc<Semaphore>,
-    turns: Arc<Semaphore>,
+    processing: Arc<Semaphore>,
     share_bytes: usize,
-    turn_bytes: usize,
+    processing_bytes: usize,
 }
 
 struct Share {
@@ -35,38 +35,38 @@ impl Share {
         Share { free: Arc::new(Semaphore::new(bytes)), waiting: AtomicUsize::new(0) }
     }
 
-    async fn take(&self, of: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
+    async fn take(&self, semaphore: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
         self.waiting.fetch_add(1, Relaxed);
         let _waiting = Waiting(&self.waiting);
-        take(of, count).await
+        take(semaphore, count).await
     }
 }
 
 impl MemoryLimit {
     /// Creates a limit of `arriving_bytes` for requests that are arriving, and `processing_bytes` for those being processed.
-    pub(crate) fn new(arriving_bytes: usize, turn_bytes: usize) -> Arc<MemoryLimit> {
+    pub(crate) fn new(arriving_bytes: usize, processing_bytes: usize) -> Arc<MemoryLimit> {
         let semaphore = |count| Arc::new(Semaphore::new(count));
-        let (growth, turns) = (semaphore(1), semaphore(turn_bytes));
+        let (growth, processing) = (semaphore(1), semaphore(processing_bytes));
         let share_bytes = arriving_bytes / 2;
         let (usual, large) = (Share::new(share_bytes), Share::new(share_bytes));
-        Arc::new(MemoryLimit { usual, large, growth, turns, share_bytes, turn_bytes })
+        Arc::new(MemoryLimit { usual, large, growth, processing, share_bytes, processing_bytes })
     }
 
     /// Returns the permit for a new request, with nothing reserved yet.
-    pub(crate) fn room(self: &Arc<Self>) -> MemoryPermit {
+    pub(crate) fn permit(self: &Arc<Self>) -> MemoryPermit {
         MemoryPermit {
-            rooms: self.clone(),
+            limit: self.clone(),
             is_large: false,
             bytes: ARRIVING_SMALL_BYTES,
             taken: Vec::new(),
-            turn: None,
+            processing: None,
         }
     }
 }
 
 /// Waits for permits of a semaphore. Nobody closes these semaphores, so the result is never `None`.
-async fn take(of: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
-    of.clone().acquire_many_owned(u32::try_from(count).unwrap_or(u32::MAX)).await.ok()
+async fn take(semaphore: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
+    semaphore.clone().acquire_many_owned(u32::try_from(count).unwrap_or(u32::MAX)).await.ok()
 }
 
 struct Waiting<'r>(&'r AtomicUsize);
@@ -79,17 +79,17 @@ impl Drop for Waiting<'_> {
 
 /// One request's memory reservation, which is released on drop.
 pub(crate) struct MemoryPermit {
-    rooms: Arc<MemoryLimit>,
+    limit: Arc<MemoryLimit>,
     is_large: bool,
     /// How many bytes the request may have.
     bytes: usize,
     taken: Vec<OwnedSemaphorePermit>,
-    turn: Option<OwnedSemaphorePermit>,
+    processing: Option<OwnedSemaphorePermit>,
 }
 
 /// The error for a client that has stalled in the middle of a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Silent;
+pub(crate) struct ClientStalled;
 
 impl MemoryPermit {
     /// Returns whether the request may have `bytes` bytes.
@@ -111,7 +111,7 @@ impl MemoryPermit {
         if !self.is_taken() {
             self.is_large = bytes > VALUE_BYTES_DEFAULT_MAX + ARRIVING_SMALL_BYTES;
             let share = self.share();
-            let taken = share.take(&share.free, more.min(self.rooms.share_bytes)).await;
+            let taken = share.take(&share.free, more.min(self.limit.share_bytes)).await;
             self.taken.extend(taken);
             self.bytes = more;
             return;
@@ -122,7 +122,7 @@ impl MemoryPermit {
             self.taken.push(taken);
             self.bytes += more;
         } else {
-            let taken = self.share().take(&self.rooms.growth, 1).await;
+            let taken = self.share().take(&self.limit.growth, 1).await;
             self.taken.extend(taken);
             // The request may now grow without further reservations, since a command's size is limited anyway.
             self.bytes = usize::MAX;
@@ -130,108 +130,112 @@ impl MemoryPermit {
     }
 
     fn share(&self) -> &Share {
-        if self.is_large { &self.rooms.large } else { &self.rooms.usual }
+        if self.is_large { &self.limit.large } else { &self.limit.usual }
     }
 
     /// Waits until the node may start processing a complete request of `bytes` bytes.
     pub(crate) async fn begin(&mut self, bytes: usize) {
         if self.is_taken() {
-            self.turn = take(&self.rooms.turns, bytes.min(self.rooms.turn_bytes)).await;
+            self.processing = take(&self.limit.processing, bytes.min(self.limit.processing_bytes)).await;
         }
     }
 
     /// Releases the processing permit, so that another request may start.
     pub(crate) fn end(&mut self) {
-        self.turn = None;
+        self.processing = None;
     }
 
     /// Waits for more of a request. Fails if the client sends nothing for too long.
-    pub(crate) async fn more<T>(&self, read: impl Future<Output = T>) -> Result<T, Silent> {
+    pub(crate) async fn await_input<T>(&self, read: impl Future<Output = T>) -> Result<T, ClientStalled> {
         let mut read = std::pin::pin!(read);
         let mut silent = Duration::ZERO;
         loop {
-            if let Ok(read) = tokio::time::timeout(PATIENCE_WANTED, read.as_mut()).await {
+            if let Ok(read) = tokio::time::timeout(CONTENDED_STALL_TIMEOUT, read.as_mut()).await {
                 return Ok(read);
             }
-            silent += PATIENCE_WANTED;
-            let is_wanted = self.is_taken() && self.share().waiting.load(Relaxed) > 0;
-            if is_wanted || silent >= PATIENCE {
-                return Err(Silent);
+            silent += CONTENDED_STALL_TIMEOUT;
+            let is_contended = self.is_taken() && self.share().waiting.load(Relaxed) > 0;
+            if is_contended || silent >= STALL_TIMEOUT {
+                return Err(ClientStalled);
             }
         }
     }
 }
 
 /// How long a client may stall in the middle of a request.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(SILENT_MS);
-const PATIENCE_WANTED: Duration = Duration::from_millis(SILENT_WANTED_MS);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_millis(SILENT_MS);
+const CONTENDED_STALL_TIMEOUT: Duration = Duration::from_millis(SILENT_CONTENDED_MS);
 const GROWTH_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use gramme_core::limits::{ARRIVING_BYTES_MAX, TURN_BYTES_MAX};
+    use gramme_core::limits::{ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX};
     use std::future::pending;
 
     const LARGE: usize = 16 << 20;
 
     /// Returns permits that together use up the memory for large requests.
-    fn fill(rooms: &Arc<MemoryLimit>) -> Vec<MemoryPermit> {
+    fn fill(limit: &Arc<MemoryLimit>) -> Vec<MemoryPermit> {
         let take = || {
-            let mut room = rooms.room();
-            room.grow(LARGE).now_or_never().map(|()| room)
+            let mut permit = limit.permit();
+            permit.grow(LARGE).now_or_never().map(|()| permit)
         };
         std::iter::from_fn(take).collect()
     }
 
     #[test]
     fn the_largest_record_of_a_backup_takes_all_room_for_large_requests() {
-        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
-        let mut room = rooms.room();
-        assert!(room.grow(gramme_core::limits::RESTORE_BYTES_MAX).now_or_never().is_some());
-        assert!(fill(&rooms).is_empty());
+        let limit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX);
+        let mut permit = limit.permit();
+        assert!(permit.grow(gramme_core::limits::RESTORE_BYTES_MAX).now_or_never().is_some());
+        assert!(fill(&limit).is_empty());
     }
 
     #[test]
     fn small_requests_go_on_while_large_ones_wait_for_room() {
-        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
-        let mut held = fill(&rooms);
-        assert!(held.len() * LARGE <= ARRIVING_BYTES_MAX && held.len() > 4);
-        assert!(rooms.room().grow(ARRIVING_SMALL_BYTES).now_or_never().is_some());
-        let mut late = rooms.room();
+        let limit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX);
+        let mut permits = fill(&limit);
+        assert!(permits.len() * LARGE <= ARRIVING_BYTES_MAX && permits.len() > 4);
+        assert!(limit.permit().grow(ARRIVING_SMALL_BYTES).now_or_never().is_some());
+        let mut late = limit.permit();
         let mut waits = Box::pin(late.grow(LARGE));
         assert!(waits.as_mut().now_or_never().is_none());
-        held.pop();
+        permits.pop();
         assert!(waits.now_or_never().is_some());
     }
 
     #[test]
     fn slow_requests_of_unusual_size_leave_room_for_the_usual_ones() {
-        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
-        let _held = fill(&rooms);
-        let mut usual: Vec<MemoryPermit> = (0..100).map(|_| rooms.room()).collect();
-        let all = usual.iter_mut().all(|room| room.grow(VALUE_BYTES_DEFAULT_MAX).now_or_never().is_some());
+        let limit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX);
+        let _permits = fill(&limit);
+        let mut usual: Vec<MemoryPermit> = (0..100).map(|_| limit.permit()).collect();
+        let all =
+            usual.iter_mut().all(|permit| permit.grow(VALUE_BYTES_DEFAULT_MAX).now_or_never().is_some());
         assert!(all);
     }
 
     #[test]
     fn large_requests_are_worked_on_in_turn_and_small_ones_at_once() {
-        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
-        let (mut held, mut small) = (fill(&rooms), rooms.room());
-        let begun =
-            held.iter_mut().map(|room| room.begin(LARGE).now_or_never()).take_while(Option::is_some).count();
-        assert_eq!(begun, TURN_BYTES_MAX / LARGE);
+        let limit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX);
+        let (mut permits, mut small) = (fill(&limit), limit.permit());
+        let begun = permits
+            .iter_mut()
+            .map(|permit| permit.begin(LARGE).now_or_never())
+            .take_while(Option::is_some)
+            .count();
+        assert_eq!(begun, LARGE_REQUESTS_BYTES_MAX / LARGE);
         assert!(small.begin(1).now_or_never().is_some());
-        held[0].end();
-        assert!(held[begun].begin(LARGE).now_or_never().is_some());
+        permits[0].end();
+        assert!(permits[begun].begin(LARGE).now_or_never().is_some());
     }
 
     #[test]
     fn requests_that_hold_room_and_need_more_do_not_wait_for_each_other() {
-        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
-        let mut held = fill(&rooms);
-        let (first, others) = held.split_first_mut().unwrap();
+        let limit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX);
+        let mut permits = fill(&limit);
+        let (first, others) = permits.split_first_mut().unwrap();
         assert!(first.grow(3 * LARGE).now_or_never().is_some(), "one may always go on");
         assert!(first.grow(4 * LARGE).now_or_never().is_some(), "to its end");
         let mut second = Box::pin(others[0].grow(3 * LARGE));
@@ -242,25 +246,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_has_half_a_minute_and_less_if_others_want_its_room() {
-        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
+        let limit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX);
         let start = tokio::time::Instant::now();
-        assert_eq!(rooms.room().more(pending::<()>()).await, Err(Silent));
-        assert_eq!(start.elapsed(), PATIENCE);
-        let held = fill(&rooms);
-        let (mut late, start) = (rooms.room(), tokio::time::Instant::now());
+        assert_eq!(limit.permit().await_input(pending::<()>()).await, Err(ClientStalled));
+        assert_eq!(start.elapsed(), STALL_TIMEOUT);
+        let permits = fill(&limit);
+        let (mut late, start) = (limit.permit(), tokio::time::Instant::now());
         tokio::select! {
             () = late.grow(LARGE) => panic!("there is no room"),
-            silent = held[0].more(pending::<()>()) => assert_eq!(silent, Err(Silent)),
+            silent = permits[0].await_input(pending::<()>()) => assert_eq!(silent, Err(ClientStalled)),
         }
-        assert_eq!(start.elapsed(), PATIENCE_WANTED);
+        assert_eq!(start.elapsed(), CONTENDED_STALL_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_client_that_goes_on_is_never_too_slow() {
-        let room = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX).room();
+        let permit = MemoryLimit::new(ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX).permit();
         for _ in 0..100 {
-            let piece = tokio::time::sleep(PATIENCE - PATIENCE_WANTED);
-            assert_eq!(room.more(piece).await, Ok(()));
+            let piece = tokio::time::sleep(STALL_TIMEOUT - CONTENDED_STALL_TIMEOUT);
+            assert_eq!(permit.await_input(piece).await, Ok(()));
         }
     }
 }

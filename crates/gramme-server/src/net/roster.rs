@@ -17,12 +17,12 @@ pub(crate) struct Roster {
     /// The addresses at which clients reach the members that are, or were, connected.
     doors: Mutex<BTreeMap<NodeId, Doors>>,
     at_seeds: Mutex<BTreeMap<String, NodeId>>,
-    left: Notify,
+    disconnected: Notify,
 }
 
 struct Present {
     boot: u64,
-    seats: usize,
+    connections: usize,
 }
 
 /// The addresses (`host:port`) at which clients reach a member. An address is empty if the member has no such door.
@@ -33,33 +33,33 @@ pub(crate) struct Doors {
 }
 
 /// One connection's registration in the roster. It is dropped when the connection ends.
-pub(crate) struct Seat {
+pub(crate) struct Registration {
     roster: Arc<Roster>,
     node: NodeId,
 }
 
-impl std::fmt::Debug for Seat {
+impl std::fmt::Debug for Registration {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Seat({})", self.node)
+        write!(f, "Registration({})", self.node)
     }
 }
 
 impl Roster {
     /// Registers a connection to the process that sent `peer`. Returns `None` if another process with the same id stays connected. In case
     /// that process has just died, waits briefly for its connections to close.
-    pub(crate) async fn sit(self: &Arc<Self>, peer: &Hello) -> Option<Seat> {
-        let patience = tokio::time::sleep(PATIENCE);
-        tokio::pin!(patience);
+    pub(crate) async fn register(self: &Arc<Self>, peer: &Hello) -> Option<Registration> {
+        let deadline = tokio::time::sleep(DISCONNECT_TIMEOUT);
+        tokio::pin!(deadline);
         loop {
-            let left = self.left.notified();
-            tokio::pin!(left);
-            left.as_mut().enable();
-            if let Some(seat) = self.try_sit(peer) {
-                return Some(seat);
+            let disconnected = self.disconnected.notified();
+            tokio::pin!(disconnected);
+            disconnected.as_mut().enable();
+            if let Some(registration) = self.try_register(peer) {
+                return Some(registration);
             }
             tokio::select! {
-                () = left => {}
-                () = &mut patience => return None,
+                () = disconnected => {}
+                () = &mut deadline => return None,
             }
         }
     }
@@ -85,18 +85,18 @@ impl Roster {
         at_seeds.iter().find(|(_, met)| **met == node).map(|(seed, _)| seed.clone())
     }
 
-    fn try_sit(self: &Arc<Self>, peer: &Hello) -> Option<Seat> {
+    fn try_register(self: &Arc<Self>, peer: &Hello) -> Option<Registration> {
         {
             let mut present = self.present();
-            let entry = present.entry(peer.node).or_insert(Present { boot: peer.boot, seats: 0 });
+            let entry = present.entry(peer.node).or_insert(Present { boot: peer.boot, connections: 0 });
             if entry.boot != peer.boot {
                 return None;
             }
-            entry.seats += 1;
+            entry.connections += 1;
         }
         let doors = Doors { http: peer.http.clone(), resp: peer.resp.clone() };
         self.doors.lock().unwrap_or_else(PoisonError::into_inner).insert(peer.node, doors);
-        Some(Seat { roster: self.clone(), node: peer.node })
+        Some(Registration { roster: self.clone(), node: peer.node })
     }
 
     fn present(&self) -> MutexGuard<'_, BTreeMap<NodeId, Present>> {
@@ -104,18 +104,18 @@ impl Roster {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut present = self.roster.present();
         if let Some(entry) = present.get_mut(&self.node) {
-            entry.seats -= 1;
-            if entry.seats == 0 {
+            entry.connections -= 1;
+            if entry.connections == 0 {
                 present.remove(&self.node);
-                self.roster.left.notify_waiters();
+                self.roster.disconnected.notify_waiters();
             }
         }
     }
 }
 
 /// How long this machine may take to notice that a dead process's connections have closed.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -35,13 +35,13 @@ pub(crate) fn open() -> Option<usize> {
 
 /// Returns how many files clients may use while the node itself has `own` open. Some are reserved for the node: its store opens more as it
 /// grows, and several at once during compaction.
-pub(crate) fn left(max: usize, own: usize) -> usize {
-    max.saturating_sub(own + kept(max))
+pub(crate) fn for_clients(max: usize, own: usize) -> usize {
+    max.saturating_sub(own + reserved(max))
 }
 
 /// Returns how many clients must be disconnected. This is 0 while at least half of the node's reserve is still free.
-pub(crate) fn crowd(max: usize, own: usize, clients: usize) -> usize {
-    (own + clients + kept(max) / 2).saturating_sub(max).min(clients)
+pub(crate) fn excess_clients(max: usize, own: usize, clients: usize) -> usize {
+    (own + clients + reserved(max) / 2).saturating_sub(max).min(clients)
 }
 
 /// Returns how many tables the store may keep open.
@@ -49,7 +49,7 @@ pub(crate) fn for_tables(max: usize) -> usize {
     max / 4
 }
 
-fn kept(max: usize) -> usize {
+fn reserved(max: usize) -> usize {
     (max / 4).clamp(FILES_KEPT_MIN, FILES_KEPT_MAX)
 }
 
@@ -59,20 +59,20 @@ mod tests {
 
     #[test]
     fn clients_get_what_the_node_does_not_need() {
-        assert_eq!(left(FILES_MIN, 50), 78);
-        assert_eq!(left(1024, 50), 718);
-        assert_eq!(left(1 << 20, 1000), (1 << 20) - 2024);
-        assert_eq!(left(1024, 900), 0, "a store that has grown leaves no room");
-        assert!(left(usize::MAX, 50) > 1 << 30);
+        assert_eq!(for_clients(FILES_MIN, 50), 78);
+        assert_eq!(for_clients(1024, 50), 718);
+        assert_eq!(for_clients(1 << 20, 1000), (1 << 20) - 2024);
+        assert_eq!(for_clients(1024, 900), 0, "a store that has grown leaves no room");
+        assert!(for_clients(usize::MAX, 50) > 1 << 30);
     }
 
     #[test]
     fn clients_stay_until_the_node_needs_what_was_kept_for_it() {
-        let clients = left(1024, 50);
-        assert_eq!(crowd(1024, 51, clients), 0, "one table more");
-        assert_eq!(crowd(1024, 50 + 128, clients), 0);
-        assert_eq!(crowd(1024, 50 + 130, clients), 2);
-        assert_eq!(crowd(1024, 1024, clients), clients);
+        let clients = for_clients(1024, 50);
+        assert_eq!(excess_clients(1024, 51, clients), 0, "one table more");
+        assert_eq!(excess_clients(1024, 50 + 128, clients), 0);
+        assert_eq!(excess_clients(1024, 50 + 130, clients), 2);
+        assert_eq!(excess_clients(1024, 1024, clients), clients);
     }
 
     #[test]

@@ -35,17 +35,17 @@ impl Random {
 }
 
 thread_local! {
-    static OF_THREAD: Random = Random::default();
+    static THREAD_RANDOM: Random = Random::default();
 }
 
 /// Returns 64 random bits, for callers that have no [`Random`] of their own.
 pub(crate) fn word() -> u64 {
-    OF_THREAD.with(Random::word)
+    THREAD_RANDOM.with(Random::word)
 }
 
 /// Returns a request id, for callers that have no [`Random`] of their own.
 pub(crate) fn request_id() -> RequestId {
-    OF_THREAD.with(Random::request_id)
+    THREAD_RANDOM.with(Random::request_id)
 }
 
 const WORDS: usize = 64;

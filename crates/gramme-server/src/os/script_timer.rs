@@ -17,9 +17,9 @@ pub(crate) fn start(time_ms: u64) -> Timer {
             return false;
         }
         let used = processor_time();
-        let left = end.get_or_insert(used + allowed.saturating_sub(UNMEASURED)).checked_sub(used);
-        earliest = now + left.unwrap_or_default();
-        left.is_none()
+        let remaining = end.get_or_insert(used + allowed.saturating_sub(UNMEASURED)).checked_sub(used);
+        earliest = now + remaining.unwrap_or_default();
+        remaining.is_none()
     })
 }
 

@@ -4,7 +4,7 @@
 //! is disconnected, so it knows that it has missed messages.
 
 use super::sentinel_events;
-use crate::users::Who;
+use crate::users::Principal;
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_core::gossip::user::Right;
@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 pub(crate) struct Channels {
     subscriptions: Mutex<Subscriptions>,
     /// The total size of the messages that are queued for subscribers.
-    held: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
     /// The node's memory allowance for subscriptions. The same amount applies to messages.
     affordable_bytes: OnceLock<usize>,
     /// The bits of the setting for keyspace notifications.
@@ -77,7 +77,7 @@ impl Channels {
             )));
         }
         let pattern = match subject {
-            Subject::Pattern => Some(Pattern::read(name)?),
+            Subject::Pattern => Some(Pattern::parse(name)?),
             _ => None,
         };
         let mut all = self.lock();
@@ -127,16 +127,16 @@ impl Channels {
         for (pattern, subscribed) in exact.into_iter().chain(matching) {
             let message = published.get_or_insert_with(|| {
                 let (channel, body) = (detached(channel), detached(message));
-                let held = Held::new(&self.held, channel.len() + body.len());
-                Arc::new(Message { subject, channel, body, _held: held })
+                let charge = MemoryCharge::new(&self.queued_bytes, channel.len() + body.len());
+                Arc::new(Message { subject, channel, body, _charge: charge })
             });
             for client in subscribed.clients.values() {
-                let _held = Held::new(&self.held, MESSAGE_OVERHEAD_BYTES);
-                client.tell(Heard { pattern: pattern.clone(), message: message.clone(), _held });
+                let _charge = MemoryCharge::new(&self.queued_bytes, MESSAGE_OVERHEAD_BYTES);
+                client.push(QueuedMessage { pattern: pattern.clone(), message: message.clone(), _charge });
             }
             clients += subscribed.clients.len() as u64;
         }
-        self.make_room(&all);
+        self.evict_slow_subscribers(&all);
         clients
     }
 
@@ -157,12 +157,16 @@ impl Channels {
     }
 
     /// Evicts the subscribers with the largest backlog until the queued messages fit in the memory limit.
-    fn make_room(&self, all: &Subscriptions) {
-        while self.held.load(Relaxed) > self.affordable(SUBSCRIBERS_BYTES_MAX) {
-            let clients = all.names.iter().flat_map(BTreeMap::values).flat_map(|it| it.clients.values());
+    fn evict_slow_subscribers(&self, all: &Subscriptions) {
+        while self.queued_bytes.load(Relaxed) > self.affordable(SUBSCRIBERS_BYTES_MAX) {
+            let clients = all
+                .names
+                .iter()
+                .flat_map(BTreeMap::values)
+                .flat_map(|subscribed| subscribed.clients.values());
             let waiting = clients.map(|client| (client.waiting_bytes().unwrap_or(0), client));
             match waiting.max_by_key(|(bytes, _)| *bytes) {
-                Some((1.., client)) => client.give_up(),
+                Some((1.., client)) => client.evict(),
                 _ => return,
             }
         }
@@ -171,13 +175,15 @@ impl Channels {
     /// Returns how many clients of this node have subscribed to each of these names.
     pub(crate) fn count(&self, subject: Subject, names: &[Bytes]) -> Vec<(Bytes, u64)> {
         let all = self.lock();
-        let count = |name| all.names[subject as usize].get(name).map_or(0, |it| it.clients.len() as u64);
+        let count = |name| {
+            all.names[subject as usize].get(name).map_or(0, |subscribed| subscribed.clients.len() as u64)
+        };
         names.iter().map(|name| (name.clone(), count(name))).collect()
     }
 
     /// Returns the names that match a pattern, with their numbers of subscribers.
     pub(crate) fn list(&self, subject: Subject, pattern: &[u8]) -> Vec<(Bytes, u64)> {
-        let Ok(pattern) = Pattern::read(pattern) else { return Vec::new() };
+        let Ok(pattern) = Pattern::parse(pattern) else { return Vec::new() };
         let all = self.lock();
         let matching = all.names[subject as usize].iter().filter(|(name, _)| pattern.matches(name));
         matching.map(|(name, subscribed)| (name.clone(), subscribed.clients.len() as u64)).collect()
@@ -192,12 +198,12 @@ impl Channels {
 pub(crate) struct Subscriber {
     id: i64,
     waiting: Mutex<Waiting>,
-    bell: Notify,
+    wakeup: Notify,
 }
 
 #[derive(Default)]
 struct Waiting {
-    messages: VecDeque<Heard>,
+    messages: VecDeque<QueuedMessage>,
     bytes: usize,
     /// Whether the queue has overflowed. The client gets no more messages, and must be disconnected.
     is_behind: bool,
@@ -208,18 +214,18 @@ struct Message {
     subject: Subject,
     channel: Bytes,
     body: Bytes,
-    _held: Held,
+    _charge: MemoryCharge,
 }
 
 /// A message in one subscriber's queue.
-struct Heard {
+struct QueuedMessage {
     /// The pattern that the channel matches; `None` if the client has subscribed to the channel itself.
     pattern: Option<Bytes>,
     message: Arc<Message>,
-    _held: Held,
+    _charge: MemoryCharge,
 }
 
-impl Heard {
+impl QueuedMessage {
     fn bytes(&self) -> usize {
         self.message.channel.len() + self.message.body.len() + MESSAGE_OVERHEAD_BYTES
     }
@@ -237,19 +243,19 @@ impl Heard {
 }
 
 /// Bytes that count against the memory limit until this is dropped.
-struct Held {
+struct MemoryCharge {
     all: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Held {
-    fn new(all: &Arc<AtomicUsize>, bytes: usize) -> Held {
+impl MemoryCharge {
+    fn new(all: &Arc<AtomicUsize>, bytes: usize) -> MemoryCharge {
         all.fetch_add(bytes, Relaxed);
-        Held { all: all.clone(), bytes }
+        MemoryCharge { all: all.clone(), bytes }
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.all.fetch_sub(self.bytes, Relaxed);
     }
@@ -257,42 +263,42 @@ impl Drop for Held {
 
 impl Subscriber {
     pub(crate) fn new(id: i64) -> Arc<Subscriber> {
-        Arc::new(Subscriber { id, waiting: Mutex::default(), bell: Notify::new() })
+        Arc::new(Subscriber { id, waiting: Mutex::default(), wakeup: Notify::new() })
     }
 
-    fn tell(&self, heard: Heard) {
+    fn push(&self, message: QueuedMessage) {
         let mut waiting = self.lock();
         if waiting.is_behind {
             return;
         }
-        let bytes = waiting.bytes + heard.bytes();
+        let bytes = waiting.bytes + message.bytes();
         // A single message may be of any size.
         if bytes > SUBSCRIBER_BYTES_MAX && !waiting.messages.is_empty() {
             drop(waiting);
-            return self.give_up();
+            return self.evict();
         }
         waiting.bytes = bytes;
-        waiting.messages.push_back(heard);
+        waiting.messages.push_back(message);
         drop(waiting);
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Drops all queued messages. The connection then closes.
-    fn give_up(&self) {
+    fn evict(&self) {
         *self.lock() = Waiting { is_behind: true, ..Waiting::default() };
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Takes the next message. Skips keyspace notifications about keys that the user may not read.
-    pub(crate) fn next(&self, who: &Who) -> Option<Reply> {
+    pub(crate) fn next(&self, who: &Principal) -> Option<Reply> {
         loop {
             let mut waiting = self.lock();
-            let heard = waiting.messages.pop_front()?;
-            waiting.bytes -= heard.bytes();
+            let queued = waiting.messages.pop_front()?;
+            waiting.bytes -= queued.bytes();
             drop(waiting);
-            let key = revealed_key(&heard.message.channel, &heard.message.body);
+            let key = revealed_key(&queued.message.channel, &queued.message.body);
             if key.is_none_or(|(bucket, key)| who.may_with(Right::Read, bucket, key)) {
-                return Some(heard.reply());
+                return Some(queued.reply());
             }
         }
     }
@@ -304,8 +310,8 @@ impl Subscriber {
     }
 
     /// Resolves when a message has arrived.
-    pub(crate) async fn told(&self) {
-        self.bell.notified().await;
+    pub(crate) async fn notified(&self) {
+        self.wakeup.notified().await;
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -340,12 +346,12 @@ mod tests {
         assert!(client.waiting_bytes().is_some_and(|bytes| bytes > half.len()));
         channels.publish(Subject::Channel, &name("news"), &half);
         assert_eq!(client.waiting_bytes(), None);
-        assert!(client.next(&Who::Anyone).is_none());
-        let whole = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX + 1]);
+        assert!(client.next(&Principal::Anyone).is_none());
+        let oversized = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX + 1]);
         let other = Subscriber::new(2);
         channels.subscribe(Subject::Channel, &name("news"), &other).unwrap();
-        channels.publish(Subject::Channel, &name("news"), &whole);
-        assert!(other.next(&Who::Anyone).is_some(), "a single message may be larger");
+        channels.publish(Subject::Channel, &name("news"), &oversized);
+        assert!(other.next(&Principal::Anyone).is_some(), "a single message may be larger");
         assert_eq!(other.waiting_bytes(), Some(0));
     }
 
@@ -353,22 +359,22 @@ mod tests {
     fn a_message_counts_once_however_many_wait_for_it() {
         let channels = Channels::default();
         let clients: Vec<Arc<Subscriber>> = (0..100).map(Subscriber::new).collect();
-        clients.iter().for_each(|it| channels.subscribe(Subject::Channel, &name("all"), it).unwrap());
+        clients.iter().for_each(|client| channels.subscribe(Subject::Channel, &name("all"), client).unwrap());
         let body = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX / 2]);
         assert_eq!(channels.publish(Subject::Channel, &name("all"), &body), 100);
         assert!(clients.iter().all(|client| client.waiting_bytes().is_some()));
-        assert!(channels.held.load(Relaxed) < 2 * body.len());
+        assert!(channels.queued_bytes.load(Relaxed) < 2 * body.len());
 
         // Each of these has a message of its own.
         for (own, client) in clients.iter().enumerate() {
             channels.subscribe(Subject::Channel, &name(&own.to_string()), client).unwrap();
             channels.publish(Subject::Channel, &name(&own.to_string()), &body.slice(..body.len() / 2));
-            assert!(channels.held.load(Relaxed) <= SUBSCRIBERS_BYTES_MAX);
+            assert!(channels.queued_bytes.load(Relaxed) <= SUBSCRIBERS_BYTES_MAX);
         }
         assert!(clients.iter().any(|client| client.waiting_bytes().is_none()), "some had to go");
         assert!(clients.iter().any(|client| client.waiting_bytes().is_some()), "and others stay");
-        clients.iter().for_each(|client| while client.next(&Who::Anyone).is_some() {});
-        assert_eq!(channels.held.load(Relaxed), 0);
+        clients.iter().for_each(|client| while client.next(&Principal::Anyone).is_some() {});
+        assert_eq!(channels.queued_bytes.load(Relaxed), 0);
     }
 
     #[test]

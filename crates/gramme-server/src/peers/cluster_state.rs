@@ -9,7 +9,7 @@ use crate::config::tls::Tls;
 use crate::os::clock::wall_ms;
 use crate::users::Users;
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_node::{Peer, Ring};
 use gramme_wire::hello::Hello;
@@ -88,14 +88,14 @@ impl ClusterState {
         rings
     }
 
-    pub(crate) fn ring_is(&self, ring: Arc<Ring>) {
+    pub(crate) fn set_ring(&self, ring: Arc<Ring>) {
         self.has_older_member.store(!ring.without_rounds.is_empty(), Ordering::Relaxed);
         self.ring.send_replace(ring);
     }
 
     /// Whether Redis commands run in rounds: all members support them, and the cluster's format level includes collections.
     pub(crate) fn has_rounds(&self) -> bool {
-        self.users.level() >= NUMBERS_FROM && !self.has_older_member.load(Ordering::Relaxed)
+        self.users.level() >= COUNTERS_FROM && !self.has_older_member.load(Ordering::Relaxed)
     }
 
     /// Returns the members of the read layout and of the newest layout, sorted by id. A node that is in both appears once, as the newest
@@ -117,10 +117,10 @@ impl ClusterState {
     }
 
     /// Returns the name of a node and the address at which this node reaches it, as far as they are known.
-    pub(super) fn who_is(&self, node: NodeId) -> String {
+    pub(super) fn describe(&self, node: NodeId) -> String {
         let ring = self.ring();
-        let told = ring.peers.get(&node).map(|peer| peer.address.clone());
-        match self.roster.seed_of(node).or(told) {
+        let advertised = ring.peers.get(&node).map(|peer| peer.address.clone());
+        match self.roster.seed_of(node).or(advertised) {
             Some(address) => format!("{} at {address}", self.name_of(node)),
             None => self.name_of(node),
         }

@@ -2,7 +2,7 @@
 //! task runs, are sent in one write.
 
 use super::Peers;
-use super::meet::MeetError;
+use super::meet::PeerError;
 use crate::net::sending::write_all;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
@@ -62,7 +62,7 @@ impl Connection {
 
     /// Queues a message. Returns `false` if the queue is full, the connection has closed, or the peer would misread the message.
     pub(super) fn queue(&self, message: &Message) -> bool {
-        if message.body.wants() & !self.features != 0 {
+        if message.body.required_features() & !self.features != 0 {
             return false;
         }
         self.is_urgent.set(self.is_urgent.get() || is_urgent(&message.body));
@@ -70,9 +70,9 @@ impl Connection {
     }
 
     /// Queues a pub/sub frame. Returns `false` if the queue is too long, the connection has closed, or the peer would skip the frame.
-    pub(super) fn tell(&self, frame: &PubSub) -> bool {
+    pub(super) fn queue_pubsub(&self, frame: &PubSub) -> bool {
         let bytes_max = PUBSUB_QUEUE_BYTES_MAX.min(self.queue_bytes_max / 2);
-        self.features & frame.wants() == frame.wants()
+        self.features & frame.required_features() == frame.required_features()
             && self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
     }
 
@@ -185,13 +185,13 @@ impl Connection {
 
     /// Yields to the ready tasks a few times, as long as they queue more messages.
     async fn run_ready_tasks(&self) {
-        let (mut turns, mut seen) = (0, 0);
+        let (mut yields, mut seen) = (0, 0);
         poll_fn(|cx| {
             let messages = self.queued_messages.get();
-            if turns == TURNS_MAX || messages == seen {
+            if yields == YIELDS_MAX || messages == seen {
                 return Poll::Ready(());
             }
-            (turns, seen) = (turns + 1, messages);
+            (yields, seen) = (yields + 1, messages);
             cx.waker().wake_by_ref();
             Poll::Pending
         })
@@ -211,7 +211,7 @@ fn is_urgent(body: &Body) -> bool {
 
 /// Writes the queued messages until the connection ends. If a write fails, the reader stops too, since both use the
 /// same socket.
-pub(super) async fn write_for_ever(connection: Rc<Connection>, mut writer: impl AsyncWrite + Unpin) {
+pub(super) async fn write_loop(connection: Rc<Connection>, mut writer: impl AsyncWrite + Unpin) {
     let mut taken = Outgoing::new();
     while connection.take(&mut taken).await {
         let written = async {
@@ -235,28 +235,32 @@ pub(super) async fn read_to_end(
     connection: &Connection,
     mut reader: impl AsyncRead + Unpin,
     mut buf: BytesMut,
-) -> Result<(), MeetError> {
+) -> Result<(), PeerError> {
     let mut frames = FrameReader::new();
-    let mut elsewhere: Vec<Vec<Event>> = vec![Vec::new(); peers.shards.count()];
+    let mut for_other_shards: Vec<Vec<Event>> = vec![Vec::new(); peers.shards.count()];
     loop {
         while let Some(frame) = frames.next(&mut buf)? {
-            let taken = match frame.kind {
+            let result = match frame.kind {
                 Kind::Message => peer::decode(frame.body)
-                    .map(|message| hand_on(peers, connection, message, &mut elsewhere)),
-                Kind::PubSub => PubSub::decode(&frame.body).map(|heard| peers.relay.hear(connection, heard)),
+                    .map(|message| route(peers, connection, message, &mut for_other_shards)),
+                Kind::PubSub => {
+                    PubSub::decode(&frame.body).map(|frame| peers.relay.receive(connection, frame))
+                }
                 other => Err(WireError::Unexpected(other)),
             };
-            match taken {
+            match result {
                 Ok(()) => {}
                 Err(e) if e.is_skippable() => tracing::debug!(peer = %connection.peer, "{e}"),
                 Err(e) => return Err(e.into()),
             }
         }
-        for (shard, events) in elsewhere.iter_mut().enumerate().filter(|(_, events)| !events.is_empty()) {
+        for (shard, events) in
+            for_other_shards.iter_mut().enumerate().filter(|(_, events)| !events.is_empty())
+        {
             let dropped = peers.shards.post_events(shard, events);
             peers.metrics.dropped.inc_by(dropped as u64);
         }
-        peers.inbox.room().await;
+        peers.inbox.wait_for_capacity().await;
         let missing = frames.missing(&buf);
         if buf.capacity() - buf.len() < READ_BYTES_MIN.max(missing) {
             buf.reserve(READ_BYTES.max(missing));
@@ -267,18 +271,18 @@ pub(super) async fn read_to_end(
     }
 }
 
-fn hand_on(peers: &Peers, connection: &Connection, message: Message, elsewhere: &mut [Vec<Event>]) {
-    let shard = message.shard(elsewhere.len());
+fn route(peers: &Peers, connection: &Connection, message: Message, for_other_shards: &mut [Vec<Event>]) {
+    let shard = message.shard(for_other_shards.len());
     let event = Event::Message { from: connection.peer, connection: connection.number, message };
     if shard == peers.shard {
         peers.inbox.push(event);
     } else {
-        elsewhere[shard].push(event);
+        for_other_shards[shard].push(event);
     }
 }
 
 /// How many times a writer yields to ready tasks.
-const TURNS_MAX: usize = 3;
+const YIELDS_MAX: usize = 3;
 /// How many times a writer lets the runtime poll the sockets for more requests.
 const POLLS_MAX: usize = 2;
 const READ_BYTES: usize = 16 << 10;
@@ -304,9 +308,9 @@ mod tests {
     }
 
     /// Polls as many times as a writer can yield, plus once more.
-    fn after_all_turns<T>(work: impl Future<Output = T>) -> Option<T> {
+    fn after_all_yields<T>(work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
-        (0..(POLLS_MAX + 1) * (TURNS_MAX + 1)).find_map(|_| work.as_mut().now_or_never())
+        (0..(POLLS_MAX + 1) * (YIELDS_MAX + 1)).find_map(|_| work.as_mut().now_or_never())
     }
 
     #[test]
@@ -317,7 +321,7 @@ mod tests {
         for _ in 0..10 {
             assert!(connection.queue(&ping()));
         }
-        assert_eq!(after_all_turns(connection.take(&mut taken)), Some(true));
+        assert_eq!(after_all_yields(connection.take(&mut taken)), Some(true));
         let mut bytes = BytesMut::from(taken.copy_to_bytes(taken.remaining()));
         let mut frames = FrameReader::new();
         let count = std::iter::from_fn(|| frames.next(&mut bytes).unwrap()).count();
@@ -349,24 +353,24 @@ mod tests {
         let queued = (0..).take_while(|_| connection.queue(&large)).count();
         assert_eq!(queued, PEER_QUEUE_BYTES_MAX.div_ceil(16 << 20));
         let mut taken = Outgoing::new();
-        assert_eq!(after_all_turns(connection.take(&mut taken)), Some(true));
+        assert_eq!(after_all_yields(connection.take(&mut taken)), Some(true));
         assert!(!connection.queue(&large), "what is being written still counts");
     }
 
     #[test]
     fn what_clients_publish_leaves_room_for_writes_and_goes_only_to_peers_that_know_it() {
         let frame = PubSub::Received { number: 1, clients: 1 };
-        assert!(!Connection::new(1, NodeId(1), !PUBSUB, true).tell(&frame), "the peer would skip it");
+        assert!(!Connection::new(1, NodeId(1), !PUBSUB, true).queue_pubsub(&frame), "the peer would skip it");
         let flush = PubSub::FlushScripts { number: 1 };
-        let is_told = |features| Connection::new(1, NodeId(1), features, true).tell(&flush);
+        let is_queued = |features| Connection::new(1, NodeId(1), features, true).queue_pubsub(&flush);
         assert_eq!(
-            [PUBSUB, PUBSUB | COMMANDS].map(is_told),
+            [PUBSUB, PUBSUB | COMMANDS].map(is_queued),
             [false, true],
             "earlier releases share no scripts"
         );
         let connection = Connection::new(2, NodeId(1), PUBSUB, true);
-        let told = (0..).take_while(|_| connection.tell(&frame)).count();
-        assert_eq!(told, PUBSUB_QUEUE_FRAMES_MAX);
+        let queued = (0..).take_while(|_| connection.queue_pubsub(&frame)).count();
+        assert_eq!(queued, PUBSUB_QUEUE_FRAMES_MAX);
         assert!(connection.queue(&ping()));
     }
 

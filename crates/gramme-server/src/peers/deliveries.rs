@@ -43,7 +43,7 @@ pub(super) struct Deliveries {
 /// Elements of another node's delivery.
 struct Kept {
     bytes: usize,
-    waits: AbortHandle,
+    timer: AbortHandle,
 }
 
 /// One of this node's deliveries. If it is dropped before [`Delivery::end`], the elements are put back.
@@ -58,7 +58,7 @@ pub(crate) struct Delivery {
 impl Delivery {
     /// Confirms that the client has the elements, or that they are still in their collection.
     pub(crate) fn end(self) {
-        self.links.tell(self.keeper, &PubSub::Delivered { number: self.number });
+        self.links.send_pubsub(self.keeper, &PubSub::Delivered { number: self.number });
     }
 }
 
@@ -74,7 +74,7 @@ impl Deliveries {
         let number = self.last.get().wrapping_add(1);
         self.last.set(number);
         let Taken { key, kind, elements } = taken;
-        let keeper = self.links.tell_one(number, &PubSub::Taken { number, key, kind, elements })?;
+        let keeper = self.links.send_to_any(number, &PubSub::Taken { number, key, kind, elements })?;
         Some(Delivery { links: self.links.clone(), keeper, number })
     }
 
@@ -85,28 +85,28 @@ impl Deliveries {
             return;
         }
         let (deliveries, taken) = (self.clone(), detached(taken));
-        let waits = spawn_local(async move {
+        let timer = spawn_local(async move {
             sleep(Duration::from_millis(DELIVERY_MS)).await;
             deliveries.forget(from, number);
             // An error means that the node is stopping.
             let _ = deliveries.overdue.send(taken);
         });
         self.kept_bytes.set(self.kept_bytes.get() + bytes);
-        let kept = Kept { bytes, waits: waits.abort_handle() };
+        let kept = Kept { bytes, timer: timer.abort_handle() };
         self.kept.borrow_mut().insert((from, number), kept);
     }
 
     /// Records that a delivery has been confirmed.
     pub(super) fn end(&self, from: NodeId, number: u64) {
-        if let Some(waits) = self.forget(from, number) {
-            waits.abort();
+        if let Some(timer) = self.forget(from, number) {
+            timer.abort();
         }
     }
 
     fn forget(&self, from: NodeId, number: u64) -> Option<AbortHandle> {
         let kept = self.kept.borrow_mut().remove(&(from, number))?;
         self.kept_bytes.set(self.kept_bytes.get() - kept.bytes);
-        Some(kept.waits)
+        Some(kept.timer)
     }
 }
 

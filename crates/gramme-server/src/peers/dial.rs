@@ -4,8 +4,8 @@
 //!
 //! Only shard 0 dials seeds, since they serve only to discover the peers and their addresses.
 
-use super::meet::{self, MeetError};
-use super::{Absence, MEET_TIME, Peers, prepare};
+use super::meet::{self, PeerError};
+use super::{Absence, HANDSHAKE_TIMEOUT, Peers, prepare};
 use gramme_core::NodeId;
 use gramme_node::{Event, Fact, Ring};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 /// The node that is expected at a dialled address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Whom {
+pub(super) enum ExpectedPeer {
     /// Only this node is accepted.
     Node(NodeId),
     /// Any node of the cluster is accepted.
@@ -28,10 +28,10 @@ pub(super) enum Whom {
 
 impl Peers {
     /// Maintains a connection to every peer, following changes to the ring. Runs forever.
-    pub(crate) async fn dial_for_ever(self: Rc<Self>) {
+    pub(crate) async fn dial_loop(self: Rc<Self>) {
         if self.shard == 0 {
             for seed in self.cluster.seeds.clone() {
-                tokio::task::spawn_local(self.clone().call_seed_for_ever(seed));
+                tokio::task::spawn_local(self.clone().seed_loop(seed));
             }
         }
         let mut rings = self.cluster.rings();
@@ -43,75 +43,78 @@ impl Peers {
 
     /// Dials new peers, and disconnects nodes that are no longer peers.
     fn follow(self: &Rc<Self>, ring: &Ring) {
-        let before = self.bells.take();
-        let mut bells = BTreeMap::new();
+        let before = self.dial_wakeups.take();
+        let mut wakeups = BTreeMap::new();
         for &node in ring.peers.keys() {
-            let bell = before.get(&node).cloned().unwrap_or_else(|| {
-                let bell = Rc::new(Notify::new());
-                tokio::task::spawn_local(self.clone().keep_in_touch(node, bell.clone()));
-                bell
+            let wakeup = before.get(&node).cloned().unwrap_or_else(|| {
+                let wakeup = Rc::new(Notify::new());
+                tokio::task::spawn_local(self.clone().peer_loop(node, wakeup.clone()));
+                wakeup
             });
-            bells.insert(node, bell);
+            wakeups.insert(node, wakeup);
         }
-        for (node, bell) in before.iter().filter(|(node, _)| !bells.contains_key(node)) {
-            bell.notify_one();
+        for (node, wakeup) in before.iter().filter(|(node, _)| !wakeups.contains_key(node)) {
+            wakeup.notify_one();
             self.links.sever(*node);
         }
         ring.decommissioned.iter().for_each(|node| self.links.sever(*node));
-        self.bells.replace(bells);
+        self.dial_wakeups.replace(wakeups);
     }
 
     /// Maintains a connection to a node for as long as it is a peer. If it later becomes a peer again, it gets a new `wakeup` and a new
     /// task. This task then exits, because its own `wakeup` is no longer registered.
-    async fn keep_in_touch(self: Rc<Self>, node: NodeId, bell: Rc<Notify>) {
+    async fn peer_loop(self: Rc<Self>, node: NodeId, wakeup: Rc<Notify>) {
         let mut pause = PAUSE_MIN;
         loop {
-            let is_peer = self.bells.borrow().get(&node).is_some_and(|latest| Rc::ptr_eq(latest, &bell));
+            let is_peer =
+                self.dial_wakeups.borrow().get(&node).is_some_and(|latest| Rc::ptr_eq(latest, &wakeup));
             let peer = self.cluster.ring().peers.get(&node).cloned();
             let Some(peer) = peer.filter(|_| is_peer) else { return };
-            let dialed = self.call(node, &peer.address).await;
-            let absence = dialed.as_ref().err().and_then(MeetError::absence);
+            let dialed = self.dial_peer(node, &peer.address).await;
+            let absence = dialed.as_ref().err().and_then(PeerError::absence);
             if absence == Some(Absence::Unstarted) {
                 self.inbox.push(Event::Fact(Fact::Stopped(node)));
             }
             if self.shard == 0 {
-                self.cluster.presence.called(node, absence);
+                self.cluster.presence.record_dial(node, absence);
             }
             match dialed {
                 Ok(()) => pause = PAUSE_MIN,
                 Err(e) => {
-                    self.was_refused(&format!("{} at {}", peer.name, peer.address), &e);
+                    self.handle_dial_error(&format!("{} at {}", peer.name, peer.address), &e);
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
             }
             sleep(PAUSE_MIN).await;
             tokio::select! {
                 () = sleep(pause.saturating_sub(PAUSE_MIN) + jitter()) => {}
-                () = bell.notified() => {}
+                () = wakeup.notified() => {}
             }
         }
     }
 
     /// Dials the peer's advertised address. If that fails, tries the seed address at which it was last reached: it may have moved without
     /// advertising the new address.
-    async fn call(self: &Rc<Self>, node: NodeId, told: &str) -> Result<(), MeetError> {
-        let dialed = self.dial(told, Whom::Node(node)).await;
+    async fn dial_peer(self: &Rc<Self>, node: NodeId, advertised: &str) -> Result<(), PeerError> {
+        let dialed = self.dial(advertised, ExpectedPeer::Node(node)).await;
         match self.cluster.roster.seed_of(node) {
-            Some(seed) if seed != told && dialed.is_err() => self.dial(&seed, Whom::Node(node)).await,
+            Some(seed) if seed != advertised && dialed.is_err() => {
+                self.dial(&seed, ExpectedPeer::Node(node)).await
+            }
             _ => dialed,
         }
     }
 
     /// Dials a seed while some peer is not connected. Stops if the seed turns out to be this node.
-    async fn call_seed_for_ever(self: Rc<Self>, seed: String) {
+    async fn seed_loop(self: Rc<Self>, seed: String) {
         let mut pause = PAUSE_MIN;
         loop {
-            if self.may_help(&seed) {
-                match self.dial(&seed, Whom::Anyone).await {
+            if self.should_dial_seed(&seed) {
+                match self.dial(&seed, ExpectedPeer::Anyone).await {
                     Ok(()) => pause = PAUSE_MIN,
-                    Err(e) if e.is_yourself() => return,
+                    Err(e) if e.is_self_connection() => return,
                     Err(e) => {
-                        self.was_refused(&format!("the seed {seed}"), &e);
+                        self.handle_dial_error(&format!("the seed {seed}"), &e);
                         pause = (pause * 2).min(PAUSE_MAX);
                     }
                 }
@@ -121,40 +124,44 @@ impl Peers {
     }
 
     /// Returns whether a peer is missing, and the seed may be that peer or know where it is.
-    fn may_help(&self, seed: &str) -> bool {
-        let is_there = |node: NodeId| self.links.is_connected(node);
+    fn should_dial_seed(&self, seed: &str) -> bool {
+        let is_connected = |node: NodeId| self.links.is_connected(node);
         let ring = self.cluster.ring();
-        let is_missing = ring.peers.is_empty() || !ring.peers.keys().all(|&node| is_there(node));
-        is_missing && !self.cluster.roster.at_seed(seed).is_some_and(is_there)
+        let is_missing = ring.peers.is_empty() || !ring.peers.keys().all(|&node| is_connected(node));
+        is_missing && !self.cluster.roster.at_seed(seed).is_some_and(is_connected)
     }
 
     /// Opens a connection to a node and uses it until it ends. Returns `Ok` if the handshake succeeded.
-    pub(super) async fn dial(self: &Rc<Self>, address: &str, whom: Whom) -> Result<(), MeetError> {
+    pub(super) async fn dial(
+        self: &Rc<Self>,
+        address: &str,
+        expected: ExpectedPeer,
+    ) -> Result<(), PeerError> {
         let socket = connect(address).await?;
         prepare(&socket);
         match &self.cluster.tls {
             None => {
                 let mut socket = socket;
-                let met = timeout(MEET_TIME, meet::dial(self, &mut socket, whom)).await;
-                let met = met.map_err(|_| MeetError::Late)??;
-                if !self.still_wants(whom, address, met.peer.node) {
+                let met = timeout(HANDSHAKE_TIMEOUT, meet::dial(self, &mut socket, expected)).await;
+                let met = met.map_err(|_| PeerError::Timeout)??;
+                if !self.still_wants(expected, address, met.peer.node) {
                     return Ok(());
                 }
                 let (reader, writer) = socket.into_split();
-                self.run(&met.peer, true, reader, writer, met.read, met.seat).await;
+                self.run(&met.peer, true, reader, writer, met.read, met.registration).await;
             }
             Some(tls) => {
-                let met = timeout(MEET_TIME, async {
+                let met = timeout(HANDSHAKE_TIMEOUT, async {
                     let mut socket = tls.connect(address, socket).await?;
-                    let met = meet::dial(self, &mut socket, whom).await?;
-                    Ok::<_, MeetError>((socket, met))
+                    let met = meet::dial(self, &mut socket, expected).await?;
+                    Ok::<_, PeerError>((socket, met))
                 });
-                let (socket, met) = met.await.map_err(|_| MeetError::Late)??;
-                if !self.still_wants(whom, address, met.peer.node) {
+                let (socket, met) = met.await.map_err(|_| PeerError::Timeout)??;
+                if !self.still_wants(expected, address, met.peer.node) {
                     return Ok(());
                 }
                 let (reader, writer) = tokio::io::split(socket);
-                self.run(&met.peer, true, reader, writer, met.read, met.seat).await;
+                self.run(&met.peer, true, reader, writer, met.read, met.registration).await;
             }
         }
         Ok(())
@@ -162,10 +169,10 @@ impl Peers {
 
     /// Returns whether this node still wants the connection, since the ring may have changed during the handshake. A connection to a seed
     /// is kept even if there is another by now, because the seed may already have sent on it.
-    fn still_wants(&self, whom: Whom, address: &str, met: NodeId) -> bool {
-        match whom {
-            Whom::Node(node) => self.bells.borrow().contains_key(&node),
-            Whom::Anyone => {
+    fn still_wants(&self, expected: ExpectedPeer, address: &str, met: NodeId) -> bool {
+        match expected {
+            ExpectedPeer::Node(node) => self.dial_wakeups.borrow().contains_key(&node),
+            ExpectedPeer::Anyone => {
                 self.cluster.roster.met_at(address, met);
                 true
             }
@@ -175,11 +182,14 @@ impl Peers {
 
 /// Opens a connection to `host:port`. The lookup is a separate step so that the error distinguishes a DNS failure from an unreachable
 /// address: resolvers report failures in many ways, and some never respond.
-async fn connect(address: &str) -> Result<TcpStream, MeetError> {
-    let found = timeout(LOOKUP_TIME, lookup_host(address)).await;
-    let found = found.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no resolver answers")));
-    let found: Vec<SocketAddr> = found.map_err(MeetError::Nameless)?.collect();
-    Ok(timeout(CONNECT_TIME, TcpStream::connect(&found[..])).await.map_err(|_| MeetError::Late)??)
+async fn connect(address: &str) -> Result<TcpStream, PeerError> {
+    let resolved = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await;
+    let resolved =
+        resolved.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no resolver answers")));
+    let resolved: Vec<SocketAddr> = resolved.map_err(PeerError::Unresolved)?.collect();
+    Ok(timeout(CONNECT_TIMEOUT, TcpStream::connect(&resolved[..]))
+        .await
+        .map_err(|_| PeerError::Timeout)??)
 }
 
 /// Returns a random delay, so that shards that lost a peer at the same time do not all redial at once.
@@ -190,5 +200,5 @@ fn jitter() -> Duration {
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Resolvers try a second server after five seconds.
-const LOOKUP_TIME: Duration = Duration::from_secs(6);
-const CONNECT_TIME: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

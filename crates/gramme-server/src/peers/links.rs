@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct Links {
     inbox: Rc<Inbox>,
     /// The connections of each peer, the best first. No list is empty.
-    standing: RefCell<BTreeMap<NodeId, Vec<Rc<Connection>>>>,
+    by_peer: RefCell<BTreeMap<NodeId, Vec<Rc<Connection>>>>,
     /// Provides the node names for logging connects and disconnects. Only one shard per process has it.
     names: Option<Arc<ClusterState>>,
     queue_bytes_max: Cell<usize>,
@@ -29,7 +29,7 @@ impl Links {
     pub(crate) fn new(inbox: Rc<Inbox>, names: Option<Arc<ClusterState>>) -> Rc<Links> {
         Rc::new(Links {
             inbox,
-            standing: RefCell::default(),
+            by_peer: RefCell::default(),
             names,
             queue_bytes_max: Cell::new(PEER_QUEUE_BYTES_MAX),
         })
@@ -43,30 +43,33 @@ impl Links {
     /// Queues a message. Returns `false` if there is no connection, its queue is full, or the peer runs a release that would misread the
     /// message.
     pub(crate) fn send(&self, to: NodeId, message: &Message) -> bool {
-        match self.standing.borrow().get(&to).and_then(|connections| connections.first()) {
+        match self.by_peer.borrow().get(&to).and_then(|connections| connections.first()) {
             Some(connection) => connection.queue(message),
             None => false,
         }
     }
 
     /// Queues a pub/sub frame for all peers. Returns those for which it was queued.
-    pub(super) fn tell_all(&self, frame: &PubSub) -> BTreeSet<NodeId> {
-        let standing = self.standing.borrow();
-        let best = standing.iter().filter_map(|(peer, connections)| Some((*peer, connections.first()?)));
-        best.filter(|(_, connection)| connection.tell(frame)).map(|(peer, _)| peer).collect()
+    pub(super) fn broadcast(&self, frame: &PubSub) -> BTreeSet<NodeId> {
+        let by_peer = self.by_peer.borrow();
+        let best = by_peer.iter().filter_map(|(peer, connections)| Some((*peer, connections.first()?)));
+        best.filter(|(_, connection)| connection.queue_pubsub(frame)).map(|(peer, _)| peer).collect()
     }
 
     /// Queues a pub/sub frame for one peer. Returns whether it was queued.
-    pub(super) fn tell(&self, peer: NodeId, frame: &PubSub) -> bool {
-        let standing = self.standing.borrow();
-        standing.get(&peer).and_then(|of_peer| of_peer.first()).is_some_and(|best| best.tell(frame))
+    pub(super) fn send_pubsub(&self, peer: NodeId, frame: &PubSub) -> bool {
+        let by_peer = self.by_peer.borrow();
+        by_peer
+            .get(&peer)
+            .and_then(|connections| connections.first())
+            .is_some_and(|best| best.queue_pubsub(frame))
     }
 
     /// Queues a pub/sub frame for one peer, chosen round-robin. Returns that peer, or `None` if no queue accepted the frame.
-    pub(super) fn tell_one(&self, turn: u64, frame: &PubSub) -> Option<NodeId> {
-        let peers: Vec<NodeId> = self.standing.borrow().keys().copied().collect();
-        let first = (turn % peers.len().max(1) as u64) as usize;
-        peers[first..].iter().chain(&peers[..first]).copied().find(|&peer| self.tell(peer, frame))
+    pub(super) fn send_to_any(&self, round_robin: u64, frame: &PubSub) -> Option<NodeId> {
+        let peers: Vec<NodeId> = self.by_peer.borrow().keys().copied().collect();
+        let first = (round_robin % peers.len().max(1) as u64) as usize;
+        peers[first..].iter().chain(&peers[..first]).copied().find(|&peer| self.send_pubsub(peer, frame))
     }
 
     /// Adds a connection after its handshake. Of two connections that the same node has opened, the newer is preferred,
@@ -77,11 +80,11 @@ impl Links {
         let mut connection = Connection::new(number, peer, features, is_preferred);
         connection.queue_bytes_max = self.queue_bytes_max.get();
         let connection = Rc::new(connection);
-        let mut standing = self.standing.borrow_mut();
-        let of_peer = standing.entry(peer).or_default();
-        let at = if is_preferred { 0 } else { of_peer.iter().take_while(|c| c.is_preferred).count() };
-        of_peer.insert(at, connection.clone());
-        if of_peer.len() == 1 {
+        let mut by_peer = self.by_peer.borrow_mut();
+        let connections = by_peer.entry(peer).or_default();
+        let at = if is_preferred { 0 } else { connections.iter().take_while(|c| c.is_preferred).count() };
+        connections.insert(at, connection.clone());
+        if connections.len() == 1 {
             if let Some(names) = &self.names {
                 // A node that has moved may connect before it advertises its new address.
                 tracing::info!(%peer, "{} is connected", names.name_of(peer));
@@ -94,13 +97,13 @@ impl Links {
     pub(super) fn remove(&self, connection: &Rc<Connection>) {
         connection.close();
         let peer = connection.peer;
-        let mut standing = self.standing.borrow_mut();
-        let Some(of_peer) = standing.get_mut(&peer) else { return };
-        of_peer.retain(|c| !Rc::ptr_eq(c, connection));
-        if of_peer.is_empty() {
-            standing.remove(&peer);
+        let mut by_peer = self.by_peer.borrow_mut();
+        let Some(connections) = by_peer.get_mut(&peer) else { return };
+        connections.retain(|c| !Rc::ptr_eq(c, connection));
+        if connections.is_empty() {
+            by_peer.remove(&peer);
             if let Some(names) = &self.names {
-                tracing::warn!(%peer, "{} is gone: no connection to it stands", names.who_is(peer));
+                tracing::warn!(%peer, "{} is gone: no connection to it stands", names.describe(peer));
             }
             self.inbox.push(Event::PeerDown(peer));
         }
@@ -108,23 +111,23 @@ impl Links {
 
     /// Closes all connections to a node that is no longer a peer.
     pub(super) fn sever(&self, peer: NodeId) {
-        for connection in self.standing.borrow().get(&peer).into_iter().flatten() {
+        for connection in self.by_peer.borrow().get(&peer).into_iter().flatten() {
             connection.sever();
         }
     }
 
     /// Returns whether there is a connection to this node.
     pub(super) fn is_connected(&self, peer: NodeId) -> bool {
-        self.standing.borrow().contains_key(&peer)
+        self.by_peer.borrow().contains_key(&peer)
     }
 
     /// Returns how many peers are connected.
     pub(crate) fn connected(&self) -> usize {
-        self.standing.borrow().len()
+        self.by_peer.borrow().len()
     }
 
     pub(crate) fn waiting_bytes(&self) -> usize {
-        self.standing.borrow().values().flatten().map(|connection| connection.waiting_bytes()).sum()
+        self.by_peer.borrow().values().flatten().map(|connection| connection.waiting_bytes()).sum()
     }
 }
 
@@ -162,7 +165,7 @@ mod tests {
         let spare = links.add(peer, 0, false);
         let best = links.add(peer, 0, true);
         let newer = links.add(peer, 0, false);
-        let first = |links: &Links| links.standing.borrow()[&peer][0].number;
+        let first = |links: &Links| links.by_peer.borrow()[&peer][0].number;
         assert_eq!(first(&links), best.number, "the one that the smaller id dialled carries everything");
         links.remove(&best);
         assert_eq!(first(&links), newer.number, "then the newest of the others");

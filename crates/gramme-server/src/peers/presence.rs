@@ -11,7 +11,7 @@ pub(crate) enum Absence {
     /// No process listens at its address.
     Unstarted,
     /// Its host name could not be resolved. In Kubernetes a pod gets its name only when it starts, but the fault may also be this node's.
-    Nameless,
+    Unresolved,
 }
 
 /// One per process. Nothing in it survives a restart.
@@ -21,12 +21,12 @@ pub(crate) struct Presence {
     absent: Mutex<BTreeMap<NodeId, Absence>>,
     has_had_quorum: AtomicBool,
     is_leaving: AtomicBool,
-    gives_last_answers: AtomicBool,
+    is_keep_alive_disabled: AtomicBool,
 }
 
 impl Presence {
     /// Records the result of dialling a peer. `None` means that a process is, or may be, listening there.
-    pub(super) fn called(&self, peer: NodeId, absence: Option<Absence>) {
+    pub(super) fn record_dial(&self, peer: NodeId, absence: Option<Absence>) {
         let mut absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
         match absence {
             Some(absence) => _ = absent.insert(peer, absence),
@@ -40,7 +40,7 @@ impl Presence {
     }
 
     /// Records that this node has found a quorum.
-    pub(crate) fn has_quorum(&self) {
+    pub(crate) fn record_quorum(&self) {
         self.has_had_quorum.store(true, Relaxed);
     }
 
@@ -60,12 +60,12 @@ impl Presence {
     }
 
     /// Makes every further HTTP response close its connection.
-    pub(crate) fn give_last_answers(&self) {
-        self.gives_last_answers.store(true, Relaxed);
+    pub(crate) fn disable_keep_alive(&self) {
+        self.is_keep_alive_disabled.store(true, Relaxed);
     }
 
     /// Returns whether every HTTP response should close its connection.
-    pub(crate) fn gives_last_answers(&self) -> bool {
-        self.gives_last_answers.load(Relaxed)
+    pub(crate) fn is_keep_alive_disabled(&self) -> bool {
+        self.is_keep_alive_disabled.load(Relaxed)
     }
 }

@@ -9,7 +9,7 @@ use super::{ClusterState, Links};
 use bytes::Bytes;
 use gramme_commands::script::Text;
 use gramme_core::NodeId;
-use gramme_core::limits::{PUBSUB_ANSWER_MS, REQUEST_MS};
+use gramme_core::limits::{PUBSUB_REPLY_MS, REQUEST_MS};
 use gramme_wire::pubsub::{PubSub, Subject};
 use gramme_wire::transact::Taken;
 use std::cell::{Cell, RefCell};
@@ -26,16 +26,16 @@ pub(crate) struct Relay {
     links: Rc<Links>,
     /// The number of the last query.
     last: Cell<u64>,
-    open: RefCell<BTreeMap<u64, Question>>,
+    open: RefCell<BTreeMap<u64, PendingQuery>>,
     /// Nodes that did not reply in time. Queries do not wait for them until they reply again.
     silent: RefCell<BTreeSet<NodeId>>,
     deliveries: Rc<Deliveries>,
 }
 
 /// A query to other nodes that is still collecting replies.
-struct Question {
+struct PendingQuery {
     missing: BTreeSet<NodeId>,
-    answers: Vec<PubSub>,
+    replies: Vec<PubSub>,
     done: Option<oneshot::Sender<()>>,
 }
 
@@ -60,9 +60,9 @@ impl Relay {
     pub(crate) async fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
         let own = self.cluster.channels.publish(subject, channel, message);
         let (channel, message) = (channel.clone(), message.clone());
-        let answers = self.ask(|number| PubSub::Publish { number, subject, channel, message }).await;
-        let clients = |answer| if let PubSub::Received { clients, .. } = answer { clients } else { 0 };
-        answers.into_iter().map(clients).fold(own, u64::saturating_add)
+        let replies = self.query(|number| PubSub::Publish { number, subject, channel, message }).await;
+        let clients = |reply| if let PubSub::Received { clients, .. } = reply { clients } else { 0 };
+        replies.into_iter().map(clients).fold(own, u64::saturating_add)
     }
 
     /// Sends a script's message or a keyspace notification to all nodes, without waiting for replies.
@@ -70,39 +70,39 @@ impl Relay {
         let (channel, message) = (channel.clone(), message.clone());
         self.cluster.channels.publish_relayed(subject, &channel, &message);
         // Number 0 means that no reply is expected.
-        self.links.tell_all(&PubSub::Publish { number: 0, subject, channel, message });
+        self.links.broadcast(&PubSub::Publish { number: 0, subject, channel, message });
     }
 
     /// Returns how many clients have subscribed to these names.
     pub(crate) async fn count(&self, subject: Subject, names: &[Bytes]) -> BTreeMap<Bytes, u64> {
         let own = self.cluster.channels.count(subject, names);
         let names = names.to_vec();
-        joined(own, self.ask(|number| PubSub::Count { number, subject, names }).await)
+        joined(own, self.query(|number| PubSub::Count { number, subject, names }).await)
     }
 
     /// Returns the names that match a pattern and have subscribers.
     pub(crate) async fn list(&self, subject: Subject, pattern: Bytes) -> BTreeMap<Bytes, u64> {
         let own = self.cluster.channels.list(subject, &pattern);
-        joined(own, self.ask(|number| PubSub::List { number, subject, pattern }).await)
+        joined(own, self.query(|number| PubSub::List { number, subject, pattern }).await)
     }
 
     /// Loads a script on all nodes.
     pub(crate) async fn load_script(&self, text: &Text) {
         self.cluster.scripts.load(text);
-        self.ask(|number| PubSub::LoadScript { number, source: text.source.clone() }).await;
+        self.query(|number| PubSub::LoadScript { number, source: text.source.clone() }).await;
     }
 
     pub(crate) async fn flush_scripts(&self) {
         self.cluster.scripts.flush();
-        self.ask(|number| PubSub::FlushScripts { number }).await;
+        self.query(|number| PubSub::FlushScripts { number }).await;
     }
 
     /// Fetches these scripts from the nodes that have them. The timeout is longer than for other queries, since a client may be unable to
     /// resend a script.
     pub(crate) async fn fetch_scripts(&self, names: Vec<Bytes>) {
-        let question = |number| PubSub::FindScripts { number, names };
-        for answer in self.ask_within(Duration::from_millis(REQUEST_MS), question).await {
-            if let PubSub::Scripts { sources, .. } = answer {
+        let request = |number| PubSub::FindScripts { number, names };
+        for reply in self.query_within(Duration::from_millis(REQUEST_MS), request).await {
+            if let PubSub::Scripts { sources, .. } = reply {
                 sources.into_iter().for_each(|source| self.cluster.scripts.keep(&Text::new(source)));
             }
         }
@@ -110,36 +110,36 @@ impl Relay {
 
     /// Asks a node that has just connected for its loaded scripts, unless they match this node's.
     pub(super) fn compare_scripts(&self, connection: &Connection) {
-        connection.tell(&PubSub::CompareScripts { number: 0, digest: self.cluster.scripts.digest() });
+        connection.queue_pubsub(&PubSub::CompareScripts { number: 0, digest: self.cluster.scripts.digest() });
     }
 
     /// Sends a query to all nodes that support it, and collects the replies that arrive in time.
-    async fn ask(&self, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
-        self.ask_within(PATIENCE, question).await
+    async fn query(&self, request: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
+        self.query_within(REPLY_TIMEOUT, request).await
     }
 
-    async fn ask_within(&self, limit: Duration, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
+    async fn query_within(&self, limit: Duration, request: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
         let number = self.last.get() + 1;
         self.last.set(number);
-        let mut missing = self.links.tell_all(&question(number));
+        let mut missing = self.links.broadcast(&request(number));
         missing.retain(|node| !self.silent.borrow().contains(node));
         if missing.is_empty() {
             return Vec::new();
         }
-        let (done, all_answered) = oneshot::channel();
-        let asked = Question { missing, answers: Vec::new(), done: Some(done) };
-        self.open.borrow_mut().insert(number, asked);
+        let (done, all_replied) = oneshot::channel();
+        let pending = PendingQuery { missing, replies: Vec::new(), done: Some(done) };
+        self.open.borrow_mut().insert(number, pending);
         // On timeout, use the replies that have arrived so far.
-        let _ = timeout(limit, all_answered).await;
-        let Some(asked) = self.open.borrow_mut().remove(&number) else { return Vec::new() };
-        self.silent.borrow_mut().extend(asked.missing);
-        asked.answers
+        let _ = timeout(limit, all_replied).await;
+        let Some(pending) = self.open.borrow_mut().remove(&number) else { return Vec::new() };
+        self.silent.borrow_mut().extend(pending.missing);
+        pending.replies
     }
 
     /// Handles a frame from another node.
-    pub(super) fn hear(&self, connection: &Connection, heard: PubSub) {
+    pub(super) fn receive(&self, connection: &Connection, frame: PubSub) {
         let (channels, scripts) = (&self.cluster.channels, &self.cluster.scripts);
-        let answer = match heard {
+        let reply = match frame {
             PubSub::Publish { number: 0, subject, channel, message } => {
                 channels.publish_relayed(subject, &channel, &message);
                 return;
@@ -167,12 +167,13 @@ impl Relay {
             PubSub::CompareScripts { digest, .. } if digest == scripts.digest() => return,
             PubSub::CompareScripts { number, .. } => {
                 let all = scripts.loaded_sources().into_iter();
-                return all.for_each(|source| _ = connection.tell(&PubSub::LoadScript { number, source }));
+                return all
+                    .for_each(|source| _ = connection.queue_pubsub(&PubSub::LoadScript { number, source }));
             }
             PubSub::Received { number, .. }
             | PubSub::Subscribed { number, .. }
             | PubSub::Scripts { number, .. } => {
-                return self.answered(connection.peer, number, heard);
+                return self.record_reply(connection.peer, number, frame);
             }
             PubSub::Taken { number, key, kind, elements } => {
                 return self.deliveries.keep(connection.peer, number, Taken { key, kind, elements });
@@ -180,18 +181,18 @@ impl Relay {
             PubSub::Delivered { number } => return self.deliveries.end(connection.peer, number),
         };
         // If the queue is full the reply is dropped, and the requester soon times out.
-        connection.tell(&answer);
+        connection.queue_pubsub(&reply);
     }
 
-    fn answered(&self, node: NodeId, number: u64, answer: PubSub) {
+    fn record_reply(&self, node: NodeId, number: u64, reply: PubSub) {
         self.silent.borrow_mut().remove(&node);
         let mut open = self.open.borrow_mut();
-        let Some(asked) = open.get_mut(&number) else { return };
-        if asked.missing.remove(&node) {
-            asked.answers.push(answer);
+        let Some(pending) = open.get_mut(&number) else { return };
+        if pending.missing.remove(&node) {
+            pending.replies.push(reply);
         }
-        if asked.missing.is_empty()
-            && let Some(done) = asked.done.take()
+        if pending.missing.is_empty()
+            && let Some(done) = pending.done.take()
         {
             // Ignores an error: the client may have disconnected.
             let _ = done.send(());
@@ -200,8 +201,8 @@ impl Relay {
 }
 
 /// Sums the subscribers of each name over all nodes.
-fn joined(own: Vec<(Bytes, u64)>, answers: Vec<PubSub>) -> BTreeMap<Bytes, u64> {
-    let others = answers.into_iter().flat_map(|answer| match answer {
+fn joined(own: Vec<(Bytes, u64)>, replies: Vec<PubSub>) -> BTreeMap<Bytes, u64> {
+    let others = replies.into_iter().flat_map(|reply| match reply {
         PubSub::Subscribed { names, .. } => names,
         _ => Vec::new(),
     });
@@ -212,4 +213,4 @@ fn joined(own: Vec<(Bytes, u64)>, answers: Vec<PubSub>) -> BTreeMap<Bytes, u64> 
     })
 }
 
-const PATIENCE: Duration = Duration::from_millis(PUBSUB_ANSWER_MS);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(PUBSUB_REPLY_MS);

@@ -30,11 +30,11 @@ impl Scripts {
 
     /// Caches a script from EVAL, or one fetched from another node.
     pub(crate) fn keep(&self, text: &Text) {
-        self.lock().evaluated.keep(text);
+        self.lock().evaluated.insert(text);
     }
 
     pub(super) fn load(&self, text: &Text) {
-        self.lock().loaded.keep(text);
+        self.lock().loaded.insert(text);
     }
 
     pub(super) fn flush(&self) {
@@ -46,11 +46,11 @@ impl Scripts {
         let found =
             names.iter().filter_map(|name| self.find(str::from_utf8(name).ok()?)).map(|text| text.source);
         let mut bytes = 0;
-        let has_room = |source: &Bytes| {
+        let fits = |source: &Bytes| {
             bytes += source.len();
-            bytes - source.len() < ANSWER_BYTES
+            bytes - source.len() < REPLY_BYTES
         };
-        found.take_while(has_room).collect()
+        found.take_while(fits).collect()
     }
 
     /// Returns a digest that is equal on nodes that have loaded the same scripts.
@@ -65,7 +65,7 @@ impl Scripts {
 }
 
 /// The total source size at which a reply to another node is cut off.
-const ANSWER_BYTES: usize = 1 << 20;
+const REPLY_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {

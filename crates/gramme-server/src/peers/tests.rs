@@ -64,7 +64,7 @@ async fn host(id: u64, seeds: &[&str]) -> Host {
         Peers::new(cluster, 0, Shards::new(1, 4), links, relay, inbox.clone(), metrics)
     };
     tokio::task::spawn_local(listen(listener, peers.clone()));
-    tokio::task::spawn_local(peers.clone().dial_for_ever());
+    tokio::task::spawn_local(peers.clone().dial_loop());
     Host { id: NodeId(id), address, peers, inbox }
 }
 
@@ -80,7 +80,7 @@ impl Host {
         let peer =
             |host: &&Host| (host.id, Peer { name: host.id.to_string(), address: host.address.clone() });
         let before = self.peers.cluster.ring();
-        self.peers.cluster.ring_is(Arc::new(Ring {
+        self.peers.cluster.set_ring(Arc::new(Ring {
             without_rounds: Default::default(),
             peers: peers.iter().map(peer).collect(),
             decommissioned: decommissioned.iter().map(|host| host.id).collect(),
@@ -94,35 +94,35 @@ impl Host {
 
     /// Returns why the last connections, in either direction, failed.
     fn complaints(&self) -> BTreeSet<String> {
-        self.peers.complaints.borrow().values().map(|(text, _)| text.clone()).collect()
+        self.peers.logged_errors.borrow().values().map(|(text, _)| text.clone()).collect()
     }
 
     /// Returns the peers that connected (`true`) and disconnected (`false`), in order.
-    fn news(&self) -> Vec<(NodeId, bool)> {
+    fn peer_events(&self) -> Vec<(NodeId, bool)> {
         let mut events = Vec::new();
         self.inbox.take(&mut events, 100);
-        let news = events.into_iter().filter_map(|event| match event {
+        let changes = events.into_iter().filter_map(|event| match event {
             Event::PeerUp(node) => Some((node, true)),
             Event::PeerDown(node) => Some((node, false)),
             _ => None,
         });
-        news.collect()
+        changes.collect()
     }
 }
 
-fn run(story: impl Future<Output = ()>) {
+fn run(test: impl Future<Output = ()>) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build_local(Default::default()).unwrap();
-    runtime.block_on(story);
+    runtime.block_on(test);
 }
 
-async fn until(mut holds: impl FnMut() -> bool) {
-    let look = async {
-        while !holds() {
+async fn until(mut condition: impl FnMut() -> bool) {
+    let poll = async {
+        while !condition() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(Duration::from_secs(60), look).await.expect("it comes to that");
+    timeout(Duration::from_secs(60), poll).await.expect("it comes to that");
 }
 
 #[test]
@@ -133,10 +133,10 @@ fn a_peer_that_appears_is_called_and_one_that_leaves_is_let_go_of() {
         until(|| a.sees(&b) && b.sees(&a)).await;
         a.ring(&[], &[]);
         until(|| !a.sees(&b) && !b.sees(&a)).await;
-        assert_eq!(a.news(), [(b.id, true), (b.id, false)]);
+        assert_eq!(a.peer_events(), [(b.id, true), (b.id, false)]);
         a.ring(&[&b], &[]);
         until(|| a.sees(&b) && b.sees(&a)).await;
-        assert_eq!(a.peers.bells.borrow().len(), 1);
+        assert_eq!(a.peers.dial_wakeups.borrow().len(), 1);
     });
 }
 
@@ -148,7 +148,7 @@ fn a_node_that_is_no_peer_calls_and_is_heard() {
         joiner.ring(&[&member], &[]);
         until(|| member.sees(&joiner) && joiner.sees(&member)).await;
         member.ring(&[&joiner], &[]);
-        until(|| !member.peers.bells.borrow().is_empty()).await;
+        until(|| !member.peers.dial_wakeups.borrow().is_empty()).await;
         assert!(member.sees(&joiner), "it is let in, and keeps what it has");
     });
 }
@@ -159,7 +159,7 @@ fn a_peer_is_found_at_its_latest_address() {
         let (a, nobody, b) = (host(1, &[]).await, host(9, &[]).await, host(4, &[]).await);
         let moved = Host { address: nobody.address.clone(), ..host(4, &[]).await };
         a.ring(&[&moved], &[]);
-        until(|| a.complaints().iter().any(|why| why.contains("answers at the address of node"))).await;
+        until(|| a.complaints().iter().any(|error| error.contains("answers at the address of node"))).await;
         assert!(!a.sees(&b));
         a.ring(&[&b], &[]);
         until(|| a.sees(&b)).await;
@@ -174,17 +174,18 @@ fn peers_disconnect_a_removed_node_and_refuse_it_whichever_side_calls() {
         removed.ring(&[&a], &[]);
         until(|| a.sees(&removed) && removed.sees(&a)).await;
         a.ring(&[], &[&removed]);
-        let why = "the peer refuses this node: node 0000000000000002 was removed from this cluster and cannot come back: give it an empty data directory and a new node.id, and have it ask to join";
-        until(|| !a.sees(&removed) && removed.complaints().contains(why)).await;
-        let mut letters = Vec::new();
-        removed.peers.shards.collect(0, &mut letters).await;
-        let says_so = |letter: &Letter| matches!(letter, Letter::Event(Event::Fact(Fact::Removed)));
-        assert!(letters.iter().any(says_so), "its own directory may know nothing of it");
+        let expected = "the peer refuses this node: node 0000000000000002 was removed from this cluster and cannot come back: give it an empty data directory and a new node.id, and have it ask to join";
+        until(|| !a.sees(&removed) && removed.complaints().contains(expected)).await;
+        let mut envelopes = Vec::new();
+        removed.peers.shards.collect(0, &mut envelopes).await;
+        let is_removal =
+            |envelope: &Envelope| matches!(envelope, Envelope::Event(Event::Fact(Fact::Removed)));
+        assert!(envelopes.iter().any(is_removal), "its own directory may know nothing of it");
 
         let seeded = host(3, &[&removed.address]).await;
         seeded.ring(&[], &[&removed]);
-        let why = "the peer was refused: node 0000000000000002 was removed";
-        until(|| seeded.complaints().iter().any(|said| said.starts_with(why))).await;
+        let expected = "the peer was refused: node 0000000000000002 was removed";
+        until(|| seeded.complaints().iter().any(|error| error.starts_with(expected))).await;
         assert!(!seeded.sees(&removed));
     });
 }
@@ -196,7 +197,10 @@ fn seeds_are_called_while_somebody_of_the_ring_is_missing() {
         let a = host(1, &["SELF", &seed.address]).await;
         seed.ring(&[], &[]);
         until(|| a.sees(&seed) && seed.sees(&a)).await;
-        assert!(!a.complaints().iter().any(|why| why.contains("called itself")), "it may be a seed itself");
+        assert!(
+            !a.complaints().iter().any(|error| error.contains("called itself")),
+            "it may be a seed itself"
+        );
 
         let b = host(2, &[&seed.address]).await;
         b.ring(&[&a], &[]);
@@ -210,7 +214,7 @@ fn seeds_are_called_while_somebody_of_the_ring_is_missing() {
 #[tokio::test]
 async fn a_connection_of_the_wrong_kind_is_told_in_plain_words() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    for (is_secured, sent, told) in [
+    for (is_secured, sent, expected) in [
         (
             true,
             &b"GET / HTTP/1.1"[..],
@@ -225,9 +229,9 @@ async fn a_connection_of_the_wrong_kind_is_told_in_plain_words() {
         tokio::io::AsyncWriteExt::write_all(&mut client, sent).await.unwrap();
         drop(client);
         let socket = listener.accept().await.unwrap().0;
-        let found = check_kind(&socket, is_secured).await;
-        let found = found.err().map(|why| why.to_string()).unwrap_or_default();
-        assert!(found.starts_with(told) && found.is_empty() == told.is_empty(), "{found}");
+        let message = check_tls_matches(&socket, is_secured).await;
+        let message = message.err().map(|error| error.to_string()).unwrap_or_default();
+        assert!(message.starts_with(expected) && message.is_empty() == expected.is_empty(), "{message}");
     }
 }
 
@@ -239,7 +243,7 @@ fn peers_are_called_at_the_seeds_where_they_were_met_if_they_are_not_where_they_
         // No node is at the address that the cluster file gives.
         let a = host(1, &[&b.address, &c.address]).await;
         until(|| a.sees(&b) && a.sees(&c)).await;
-        assert!(a.peers.cluster.who_is(b.id).ends_with(&b.address), "the log names where it is");
+        assert!(a.peers.cluster.describe(b.id).ends_with(&b.address), "the log names where it is");
         // Only the first shard dials seeds. The others use what it has found.
         let other_shard = host(1, &[]).await;
         let b = host(2, &[]).await;
@@ -257,7 +261,7 @@ fn a_call_to_a_seed_stands_though_the_two_have_connected_meanwhile() {
         until(|| a.sees(&seed)).await;
         tokio::select! {
             biased;
-            _ = a.peers.dial(&seed.address, dial::Whom::Anyone) => panic!("the node has hung up"),
+            _ = a.peers.dial(&seed.address, dial::ExpectedPeer::Anyone) => panic!("the node has hung up"),
             () = until(|| a.peers.cluster.roster.at_seed(&seed.address).is_some()) => {}
         }
     });

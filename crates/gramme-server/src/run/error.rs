@@ -19,7 +19,7 @@ pub enum RunError {
     /// This node is not among the cluster's members, and does not ask to join them.
     NotAMember { node: NodeId, file: PathBuf },
     /// The peer door listens on all interfaces, and neither the settings nor the cluster file give an address to advertise.
-    Nowhere(String),
+    NoAdvertisedAddress(String),
     /// The server cannot listen on an address.
     Listen {
         key: &'static str,
@@ -50,7 +50,7 @@ impl fmt::Display for RunError {
                 "node {node} is not a member of the cluster in {}, and never asked to be: start it with the id that `gramme cluster init` gave it, or add --join HOST:PORT with the peer address of any member to ask to join",
                 file.display()
             ),
-            RunError::Nowhere(address) => write!(
+            RunError::NoAdvertisedAddress(address) => write!(
                 f,
                 "listen.peer = {address:?} says nothing of where peers reach this node, and the cluster file does not either: set listen.advertise to host:port as other machines reach it"
             ),

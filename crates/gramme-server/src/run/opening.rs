@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 /// Replies to clients until it is dropped.
 pub(super) struct Opening {
-    over: Option<oneshot::Sender<()>>,
+    stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -25,45 +25,39 @@ impl Opening {
         let doors = sockets.for_clients().map_err(failed)?;
         let tls = tls.and_then(|tls| tls.for_clients(sockets.client_tls()));
         let runtime = runtime()?;
-        let (over, is_over) = oneshot::channel();
-        let answer = async move {
-            let places = ConnectionLimit::new(files_max);
-            let [http, resp] =
-                doors.map(|(door, listener)| refuse_all(&places, door, listener, tls.as_ref()));
+        let (stop, stopped) = oneshot::channel();
+        let serve = async move {
+            let limit = ConnectionLimit::new(files_max);
+            let [http, resp] = doors.map(|(door, listener)| refuse_all(&limit, door, listener, tls.as_ref()));
             tokio::select! {
                 _ = async { tokio::join!(http, resp) } => {}
-                _ = is_over => {}
+                _ = stopped => {}
             }
         };
         let thread = std::thread::Builder::new()
             .name("gramme-opening".into())
-            .spawn(move || runtime.block_on(answer))
+            .spawn(move || runtime.block_on(serve))
             .map_err(failed)?;
-        Ok(Opening { over: Some(over), thread: Some(thread) })
+        Ok(Opening { stop: Some(stop), thread: Some(thread) })
     }
 }
 
 impl Drop for Opening {
     fn drop(&mut self) {
         // The receiver is gone only if the thread has already exited.
-        let _ = self.over.take().map(|over| over.send(()));
+        let _ = self.stop.take().map(|stop| stop.send(()));
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-async fn refuse_all(
-    places: &Arc<ConnectionLimit>,
-    door: Door,
-    listener: TcpListener,
-    tls: Option<&Arc<Tls>>,
-) {
+async fn refuse_all(limit: &Arc<ConnectionLimit>, door: Door, listener: TcpListener, tls: Option<&Arc<Tls>>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(e) => return tracing::warn!("clients get no answer while the store opens: {e}"),
     };
     loop {
         match listener.accept().await {
-            Ok((socket, _)) => places.dismiss(door, tls, socket, move |request| match door {
+            Ok((socket, _)) => limit.dismiss(door, tls, socket, move |request| match door {
                 Door::Http => while_opening(request),
                 Door::Resp => LOADING.to_vec(),
             }),
@@ -90,18 +84,18 @@ mod tests {
         let sockets = Sockets::bind(&Settings::load(None, [], &flags).unwrap()).unwrap();
         let at = sockets.addresses();
         let opening = Opening::begin(&sockets, None, 1024).unwrap();
-        let ask = |at, request: &str| {
+        let send = |at, request: &str| {
             let mut socket = TcpStream::connect(at).unwrap();
             socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
             socket.write_all(request.as_bytes()).unwrap();
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer).unwrap();
-            answer
+            let mut reply = String::new();
+            socket.read_to_string(&mut reply).unwrap();
+            reply
         };
-        assert!(ask(at.resp, "PING\r\n").starts_with("-LOADING this node has just started"));
-        let ready = ask(at.http, "GET /readyz HTTP/1.1\r\nhost: x\r\n\r\n");
+        assert!(send(at.resp, "PING\r\n").starts_with("-LOADING this node has just started"));
+        let ready = send(at.http, "GET /readyz HTTP/1.1\r\nhost: x\r\n\r\n");
         assert!(ready.starts_with("HTTP/1.1 503 ") && ready.contains("opens its store"), "{ready}");
-        assert!(ask(at.http, "GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").starts_with("HTTP/1.1 200 "));
+        assert!(send(at.http, "GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").starts_with("HTTP/1.1 200 "));
         drop(opening);
         let waits = TcpStream::connect(at.resp).unwrap();
         waits.set_nonblocking(true).unwrap();

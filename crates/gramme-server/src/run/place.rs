@@ -2,7 +2,7 @@
 
 use super::RunError;
 use crate::config::settings::Settings;
-use crate::service::Place;
+use crate::service::Location;
 use gramme_core::Member;
 use std::net::{IpAddr, SocketAddr};
 
@@ -20,18 +20,20 @@ pub(super) fn place(
     settings: &Settings,
     member: Option<&Member>,
     door: SocketAddr,
-) -> Result<Place, RunError> {
+) -> Result<Location, RunError> {
     let zone = settings.node_zone.clone().or_else(|| member.map(|member| member.zone.clone()));
     let address = match (&settings.advertise, member) {
         (Some(address), _) => address.clone(),
         (None, Some(member)) if !has_moved(&member.address, door) => member.address.clone(),
-        (None, None) if door.ip().is_unspecified() => return Err(RunError::Nowhere(settings.peer.clone())),
+        (None, None) if door.ip().is_unspecified() => {
+            return Err(RunError::NoAdvertisedAddress(settings.peer.clone()));
+        }
         _ => {
             let host = settings.peer.rsplit_once(':').map_or("", |(host, _)| host);
             format!("{host}:{}", door.port())
         }
     };
-    Ok(Place { address, zone: zone.unwrap_or_else(|| "default".to_owned()) })
+    Ok(Location { address, zone: zone.unwrap_or_else(|| "default".to_owned()) })
 }
 
 /// Returns whether a node has moved since the cluster file was written: it listens on one specific address, and the file has a different
@@ -61,32 +63,32 @@ fn reach(ip: IpAddr) -> Reach {
 
 /// Returns a warning if the advertised address differs from the one in the cluster file, or may not belong to this machine. `is_local` says
 /// whether this machine has an address.
-pub(super) fn remark(
+pub(super) fn address_warning(
     settings: &Settings,
     member: Option<&Member>,
-    told: &str,
+    advertised: &str,
     door: SocketAddr,
-    is_here: impl Fn(IpAddr) -> bool,
+    is_local: impl Fn(IpAddr) -> bool,
 ) -> Option<String> {
     let member = member.filter(|_| settings.advertise.is_none())?;
-    if told != member.address {
+    if advertised != member.address {
         return Some(format!(
-            "this node has moved: it tells the others that it is at {told}, where it listens, and no longer at {}, as the cluster file says; if they reach it elsewhere, set listen.advertise",
+            "this node has moved: it tells the others that it is at {advertised}, where it listens, and no longer at {}, as the cluster file says; if they reach it elsewhere, set listen.advertise",
             member.address
         ));
     }
-    let ip = told.parse::<SocketAddr>().ok()?.ip();
-    let is_there = if door.ip().is_unspecified() { is_here(ip) } else { ip == door.ip() };
-    (!is_there).then(|| {
+    let ip = advertised.parse::<SocketAddr>().ok()?.ip();
+    let is_listening = if door.ip().is_unspecified() { is_local(ip) } else { ip == door.ip() };
+    (!is_listening).then(|| {
         format!(
-            "this node tells the others that it is at {told}, as the cluster file says, and that is no address at which it listens: if no router or container leads from there to here, set listen.advertise to the address at which they reach it"
+            "this node tells the others that it is at {advertised}, as the cluster file says, and that is no address at which it listens: if no router or container leads from there to here, set listen.advertise to the address at which they reach it"
         )
     })
 }
 
 /// Returns the address at which clients reach the HTTP door: the one in the cluster file, unless the node has moved
 /// since.
-pub(super) fn http(member: Option<&Member>, place: &Place, door: SocketAddr) -> String {
+pub(super) fn http(member: Option<&Member>, place: &Location, door: SocketAddr) -> String {
     match member.filter(|member| !member.http.is_empty() && member.address == place.address) {
         Some(member) => member.http.clone(),
         None => advertised(door, &place.address),
@@ -129,46 +131,46 @@ mod tests {
 
     #[test]
     fn a_node_is_where_it_says_or_the_cluster_file_does_or_where_it_listens() {
-        let told = |flags: &[(&str, &str)], member: Option<&Member>, peer: &str| {
+        let actual = |flags: &[(&str, &str)], member: Option<&Member>, peer: &str| {
             let place = place(&settings(flags), member, door(peer)).unwrap();
             (place.address, place.zone)
         };
-        let said = |address: &str, zone: &str| (address.to_owned(), zone.to_owned());
+        let expected = |address: &str, zone: &str| (address.to_owned(), zone.to_owned());
         let member = member();
-        assert_eq!(told(&[], Some(&member), "0.0.0.0:7402"), said("n1:7402", "east"));
+        assert_eq!(actual(&[], Some(&member), "0.0.0.0:7402"), expected("n1:7402", "east"));
         let moved = [("listen.advertise", "n9:7402"), ("node.zone", "west")];
-        assert_eq!(told(&moved, Some(&member), "0.0.0.0:7402"), said("n9:7402", "west"));
+        assert_eq!(actual(&moved, Some(&member), "0.0.0.0:7402"), expected("n9:7402", "west"));
         let host = [("listen.peer", "localhost:0")];
-        assert_eq!(told(&host, None, "127.0.0.1:4242"), said("localhost:4242", "default"));
+        assert_eq!(actual(&host, None, "127.0.0.1:4242"), expected("localhost:4242", "default"));
         let nowhere = place(&settings(&[]), None, door("[::]:7402"));
-        assert!(matches!(nowhere, Err(RunError::Nowhere(_))));
+        assert!(matches!(nowhere, Err(RunError::NoAdvertisedAddress(_))));
     }
 
     /// All machines of a cluster may get new addresses at once, as cloud machines do after a stop and a start.
     #[test]
     fn a_node_that_listens_at_another_certain_address_than_in_the_cluster_file_tells_that_one() {
-        let told = |file: &str, peer: &str| {
+        let actual = |file: &str, peer: &str| {
             let member = Member { address: file.into(), ..member() };
             let settings = settings(&[("listen.peer", peer)]);
-            let is_here = |ip: IpAddr| ip.to_string() == "10.0.0.9";
+            let is_local = |ip: IpAddr| ip.to_string() == "10.0.0.9";
             let address = place(&settings, Some(&member), door(peer)).unwrap().address;
-            let remark = remark(&settings, Some(&member), &address, door(peer), is_here);
-            (address, remark.map(|remark| remark.contains("has moved")))
+            let warning = address_warning(&settings, Some(&member), &address, door(peer), is_local);
+            (address, warning.map(|warning| warning.contains("has moved")))
         };
-        let said = |address: &str, remark: Option<bool>| (address.to_owned(), remark);
-        assert_eq!(told("10.0.0.4:7402", "10.0.0.4:7402"), said("10.0.0.4:7402", None));
-        assert_eq!(told("10.0.0.4:7402", "10.0.0.9:7402"), said("10.0.0.9:7402", Some(true)));
-        assert_eq!(told("[fd00::4]:7402", "[fd00::9]:7402"), said("[fd00::9]:7402", Some(true)));
-        assert_eq!(told("10.0.0.4:7402", "0.0.0.0:7402"), said("10.0.0.4:7402", Some(false)));
-        assert_eq!(told("10.0.0.9:7402", "0.0.0.0:7402"), said("10.0.0.9:7402", None));
-        let translated = told("203.0.113.4:7402", "10.0.0.9:7402");
-        assert_eq!(translated, said("203.0.113.4:7402", Some(false)), "a router stands between");
-        assert_eq!(told("n1:7402", "10.0.0.9:7402"), said("n1:7402", None), "its name follows it");
+        let expected = |address: &str, warning: Option<bool>| (address.to_owned(), warning);
+        assert_eq!(actual("10.0.0.4:7402", "10.0.0.4:7402"), expected("10.0.0.4:7402", None));
+        assert_eq!(actual("10.0.0.4:7402", "10.0.0.9:7402"), expected("10.0.0.9:7402", Some(true)));
+        assert_eq!(actual("[fd00::4]:7402", "[fd00::9]:7402"), expected("[fd00::9]:7402", Some(true)));
+        assert_eq!(actual("10.0.0.4:7402", "0.0.0.0:7402"), expected("10.0.0.4:7402", Some(false)));
+        assert_eq!(actual("10.0.0.9:7402", "0.0.0.0:7402"), expected("10.0.0.9:7402", None));
+        let translated = actual("203.0.113.4:7402", "10.0.0.9:7402");
+        assert_eq!(translated, expected("203.0.113.4:7402", Some(false)), "a router stands between");
+        assert_eq!(actual("n1:7402", "10.0.0.9:7402"), expected("n1:7402", None), "its name follows it");
     }
 
     #[test]
     fn the_http_door_of_a_node_that_moved_is_where_the_node_is() {
-        let at = |address: &str| Place { address: address.to_owned(), zone: String::new() };
+        let at = |address: &str| Location { address: address.to_owned(), zone: String::new() };
         let everywhere = door("0.0.0.0:7400");
         assert_eq!(http(Some(&member()), &at("n1:7402"), everywhere), "n1.example:80");
         assert_eq!(http(Some(&member()), &at("n9:7402"), everywhere), "n9:7400");

@@ -6,7 +6,7 @@ use crate::config::tls::Tls;
 use crate::doors::{self, Doors};
 use crate::net::Addresses;
 use crate::net::Door;
-use crate::runtime::mailbox::Letter;
+use crate::runtime::mailbox::Envelope;
 use crate::service::Service;
 use gramme_core::limits::CLIENTS_MAX;
 use gramme_storage::Engine;
@@ -53,26 +53,29 @@ impl Sockets {
 }
 
 /// Accepts connections and distributes them to the shards until the doors close. Also updates the metrics of the store and of open files.
-pub(super) async fn deal(service: Arc<Service>, doors: Doors, sockets: Sockets) {
+pub(super) async fn accept_loop(service: Arc<Service>, doors: Doors, sockets: Sockets) {
     let mut phase = service.phase.clone();
     let tls = service.cluster.tls.as_ref().and_then(|tls| tls.for_clients(sockets.client_tls));
     let serving = async {
         tokio::join!(
-            deal_door(&service, sockets.http, Some(Door::Http), tls.as_ref()),
-            deal_door(&service, sockets.resp, Some(Door::Resp), tls.as_ref()),
-            deal_door(&service, sockets.peer, None, None),
+            accept_at_door(&service, sockets.http, Some(Door::Http), tls.as_ref()),
+            accept_at_door(&service, sockets.resp, Some(Door::Resp), tls.as_ref()),
+            accept_at_door(&service, sockets.peer, None, None),
             doors.redis.watch_master(&service),
             async {
                 if let Some(tls) = &service.cluster.tls {
-                    tls.follow_files().await;
+                    tls.reload_loop().await;
                 }
             },
             async {
                 let mut reported = None;
                 loop {
                     service.metrics.observe_store(&service.store.take_sync_nanos(), service.store.stats());
-                    service.metrics.observe_files(service.places.measure(), service.places.files_max());
-                    service.places.report(&mut reported);
+                    service.metrics.observe_files(
+                        service.connection_limit.measure(),
+                        service.connection_limit.files_max(),
+                    );
+                    service.connection_limit.report(&mut reported);
                     doors.redis.sample(&service);
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
@@ -86,33 +89,38 @@ pub(super) async fn deal(service: Arc<Service>, doors: Doors, sockets: Sockets) 
 }
 
 /// Accepts the connections of one door: clients, or peers if `door` is `None`.
-async fn deal_door(service: &Service, listener: TcpListener, door: Option<Door>, tls: Option<&Arc<Tls>>) {
+async fn accept_at_door(
+    service: &Service,
+    listener: TcpListener,
+    door: Option<Door>,
+    tls: Option<&Arc<Tls>>,
+) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(e) => return tracing::error!("a door cannot be opened: {e}"),
     };
     let mut next = 0;
-    let mut complained: Option<Instant> = None;
+    let mut last_logged: Option<Instant> = None;
     loop {
-        let taken = listener.accept().await.and_then(|(socket, _)| {
-            let letter = match door {
-                None => Letter::Stranger(socket.into_std()?),
-                Some(door) => match service.places.admit(door, tls) {
-                    Some(permit) => Letter::Client(permit, socket.into_std()?),
+        let accepted = listener.accept().await.and_then(|(socket, _)| {
+            let envelope = match door {
+                None => Envelope::NewPeer(socket.into_std()?),
+                Some(door) => match service.connection_limit.admit(door, tls) {
+                    Some(permit) => Envelope::Client(permit, socket.into_std()?),
                     None => {
-                        service.places.refuse(door, tls, socket, doors::too_many_clients(door));
+                        service.connection_limit.refuse(door, tls, socket, doors::too_many_clients(door));
                         return Ok(());
                     }
                 },
             };
-            service.shards.post(next % service.shards.count(), letter);
+            service.shards.post(next % service.shards.count(), envelope);
             next += 1;
             Ok(())
         });
-        if let Err(e) = taken {
-            if complained.is_none_or(|last| last.elapsed() > COMPLAIN_EVERY) {
+        if let Err(e) = accepted {
+            if last_logged.is_none_or(|last| last.elapsed() > LOG_REPEAT_INTERVAL) {
                 tracing::warn!("a connection cannot be accepted: {e}");
-                complained = Some(Instant::now());
+                last_logged = Some(Instant::now());
             }
             // Most likely the process is out of file descriptors. Retrying immediately would only spin.
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -121,8 +129,9 @@ async fn deal_door(service: &Service, listener: TcpListener, door: Option<Door>,
 }
 
 /// Warns at startup if the open file limit lowers the maximum number of clients.
-pub(super) fn say_how_many(service: &Service) {
-    let (files_max, clients_max) = (service.places.files_max(), service.places.clients_max());
+pub(super) fn warn_about_client_limit(service: &Service) {
+    let (files_max, clients_max) =
+        (service.connection_limit.files_max(), service.connection_limit.clients_max());
     if clients_max < CLIENTS_MAX {
         tracing::warn!(
             "this process may open {files_max} files, so each door takes {clients_max} clients at most and not {CLIENTS_MAX}: raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= of its unit) if more are to come"
@@ -160,7 +169,7 @@ fn listen(key: &'static str, address: &str) -> Result<TcpListener, RunError> {
     attempt().map_err(|cause| RunError::Listen { key, address: address.to_owned(), cause })
 }
 
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// How many connections may wait until the server accepts them.
 const BACKLOG: i32 = 4096;
 

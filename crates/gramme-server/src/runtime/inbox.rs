@@ -58,7 +58,7 @@ impl Inbox {
     }
 
     /// Waits while the inbox is full.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         poll_fn(|cx| {
             if self.len() < EVENTS_MAX {
                 return Poll::Ready(());
@@ -97,11 +97,11 @@ mod tests {
     fn a_full_inbox_has_no_room_until_it_is_read() {
         let inbox = Inbox::default();
         for _ in 0..EVENTS_MAX {
-            assert!(inbox.room().now_or_never().is_some());
+            assert!(inbox.wait_for_capacity().now_or_never().is_some());
             inbox.push(Event::PeerUp(NodeId(1)));
         }
-        assert!(inbox.room().now_or_never().is_none());
+        assert!(inbox.wait_for_capacity().now_or_never().is_none());
         assert!(inbox.take(&mut Vec::new(), 1));
-        assert!(inbox.room().now_or_never().is_some());
+        assert!(inbox.wait_for_capacity().now_or_never().is_some());
     }
 }

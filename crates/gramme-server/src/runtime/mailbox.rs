@@ -20,7 +20,7 @@ use tokio::sync::{Notify, oneshot};
 
 /// A message from another thread to a shard.
 #[derive(Debug)]
-pub(crate) enum Letter {
+pub(crate) enum Envelope {
     /// A peer's message that another shard's connection has read.
     Event(Event),
     /// A client's request that another shard's connection has read. The response goes back through the channel.
@@ -28,16 +28,16 @@ pub(crate) enum Letter {
     /// A client's socket, which this shard serves.
     Client(ConnectionPermit, std::net::TcpStream),
     /// A new connection at the peer door, before its handshake.
-    Stranger(std::net::TcpStream),
+    NewPeer(std::net::TcpStream),
     /// A peer connection whose handshake another shard has completed, for this shard to take over.
-    Peer(Box<Handed>),
+    Peer(Box<MovedConnection>),
     /// A request to refuse new calls, and to report when none is in flight and everything is durable.
     Drain(oneshot::Sender<()>),
 }
 
 /// A peer connection that is moving from one shard to another.
 #[derive(Debug)]
-pub(crate) struct Handed {
+pub(crate) struct MovedConnection {
     pub(crate) socket: std::net::TcpStream,
     /// The TLS state that belongs to the socket, if the nodes use TLS.
     pub(crate) secured: Option<Secured>,
@@ -46,7 +46,7 @@ pub(crate) struct Handed {
     /// The bytes that were read from the socket and not decoded yet.
     pub(crate) read: BytesMut,
     /// This connection's registration in the roster.
-    pub(crate) seat: crate::net::roster::Seat,
+    pub(crate) registration: crate::net::roster::Registration,
 }
 
 /// Starts a call on a shard's own thread, and sends its response back.
@@ -54,39 +54,41 @@ pub(crate) type Serve = dyn Fn(Call, oneshot::Sender<Response>);
 
 thread_local! {
     /// The shard that this thread runs, with the function that serves its calls, for as long as the shard lives.
-    static HERE: RefCell<Option<(usize, Weak<Serve>)>> = const { RefCell::new(None) };
+    static LOCAL_SHARD: RefCell<Option<(usize, Weak<Serve>)>> = const { RefCell::new(None) };
 }
 
 /// Registers the current thread as the one that runs `shard`.
-pub(crate) fn live_here(shard: usize, serve: &Rc<Serve>) {
-    HERE.set(Some((shard, Rc::downgrade(serve))));
+pub(crate) fn register_local(shard: usize, serve: &Rc<Serve>) {
+    LOCAL_SHARD.set(Some((shard, Rc::downgrade(serve))));
 }
 
-fn served_here(shard: usize) -> Option<Rc<Serve>> {
-    HERE.with_borrow(|here| here.as_ref().filter(|here| here.0 == shard).and_then(|here| here.1.upgrade()))
+fn local_server(shard: usize) -> Option<Rc<Serve>> {
+    LOCAL_SHARD.with_borrow(|local| {
+        local.as_ref().filter(|local| local.0 == shard).and_then(|local| local.1.upgrade())
+    })
 }
 
 #[derive(Default)]
 struct Mailbox {
-    letters: Mutex<Vec<Letter>>,
-    bell: Notify,
+    envelopes: Mutex<Vec<Envelope>>,
+    wakeup: Notify,
     closed: AtomicBool,
 }
 
 #[derive(Clone)]
 pub(crate) struct Shards {
-    boxes: Arc<[Mailbox]>,
+    mailboxes: Arc<[Mailbox]>,
     partitions: usize,
 }
 
 impl Shards {
     /// Makes mailboxes for `shards` shards on a ring of `partitions` partitions.
     pub(crate) fn new(shards: usize, partitions: usize) -> Shards {
-        Shards { boxes: (0..shards).map(|_| Mailbox::default()).collect(), partitions }
+        Shards { mailboxes: (0..shards).map(|_| Mailbox::default()).collect(), partitions }
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.boxes.len()
+        self.mailboxes.len()
     }
 
     /// Sets a call's partition, and the time when its client's connection was last empty. Returns the shard that owns the partition, or
@@ -104,25 +106,25 @@ impl Shards {
 
     /// Sends a call to `shard`, and returns the response.
     pub(crate) async fn call_on(&self, shard: usize, call: Call) -> Response {
-        let (answer, answered) = oneshot::channel();
-        let mailbox = &self.boxes[shard];
+        let (sender, response) = oneshot::channel();
+        let mailbox = &self.mailboxes[shard];
         let refused = |reason| Response::Failed(Box::new(Failure::not_applied(reason)));
         if mailbox.closed.load(Ordering::Acquire) {
             return refused(Reason::Unsuitable);
         }
-        if let Some(serve) = served_here(shard) {
-            serve(call, answer);
+        if let Some(serve) = local_server(shard) {
+            serve(call, sender);
         } else {
-            let mut letters = mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner);
-            if letters.len() >= LETTERS_MAX {
+            let mut envelopes = mailbox.envelopes.lock().unwrap_or_else(PoisonError::into_inner);
+            if envelopes.len() >= ENVELOPES_MAX {
                 return refused(Reason::Overloaded);
             }
-            letters.push(Letter::Call(call, answer));
-            drop(letters);
-            mailbox.bell.notify_one();
+            envelopes.push(Envelope::Call(call, sender));
+            drop(envelopes);
+            mailbox.wakeup.notify_one();
         }
         // An error means that the shard stopped during the call, so the outcome is unknown.
-        answered.await.unwrap_or_else(|_| {
+        response.await.unwrap_or_else(|_| {
             let outcome = gramme_core::Outcome::MaybeApplied;
             Response::Failed(Box::new(Failure { outcome, ..Failure::not_applied(Reason::Unavailable) }))
         })
@@ -130,55 +132,55 @@ impl Shards {
 
     /// Delivers messages of peers. Returns how many were dropped because the mailbox was full.
     pub(crate) fn post_events(&self, shard: usize, events: &mut Vec<Event>) -> usize {
-        let mailbox = &self.boxes[shard];
+        let mailbox = &self.mailboxes[shard];
         let dropped = {
-            let mut letters = mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner);
-            let room = LETTERS_MAX.saturating_sub(letters.len());
-            let dropped = events.len().saturating_sub(room);
-            letters.extend(events.drain(..).take(room).map(Letter::Event));
+            let mut envelopes = mailbox.envelopes.lock().unwrap_or_else(PoisonError::into_inner);
+            let capacity = ENVELOPES_MAX.saturating_sub(envelopes.len());
+            let dropped = events.len().saturating_sub(capacity);
+            envelopes.extend(events.drain(..).take(capacity).map(Envelope::Event));
             dropped
         };
-        mailbox.bell.notify_one();
+        mailbox.wakeup.notify_one();
         dropped
     }
 
     /// Delivers a message that must not be lost.
-    pub(crate) fn post(&self, shard: usize, letter: Letter) {
-        let mailbox = &self.boxes[shard];
-        mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner).push(letter);
-        mailbox.bell.notify_one();
+    pub(crate) fn post(&self, shard: usize, envelope: Envelope) {
+        let mailbox = &self.mailboxes[shard];
+        mailbox.envelopes.lock().unwrap_or_else(PoisonError::into_inner).push(envelope);
+        mailbox.wakeup.notify_one();
     }
 
     /// Sends a fact to every shard but `except`.
-    pub(crate) fn tell(&self, fact: &Fact, except: Option<usize>) {
+    pub(crate) fn broadcast(&self, fact: &Fact, except: Option<usize>) {
         for shard in (0..self.count()).filter(|&shard| Some(shard) != except) {
-            self.post(shard, Letter::Event(Event::Fact(fact.clone())));
+            self.post(shard, Envelope::Event(Event::Fact(fact.clone())));
         }
     }
 
     /// Waits for messages in the mailbox of `shard`, and moves them all into `envelopes`.
-    pub(crate) async fn collect(&self, shard: usize, letters: &mut Vec<Letter>) {
-        let mailbox = &self.boxes[shard];
+    pub(crate) async fn collect(&self, shard: usize, envelopes: &mut Vec<Envelope>) {
+        let mailbox = &self.mailboxes[shard];
         loop {
-            std::mem::swap(letters, &mut *mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner));
-            if !letters.is_empty() {
+            std::mem::swap(envelopes, &mut *mailbox.envelopes.lock().unwrap_or_else(PoisonError::into_inner));
+            if !envelopes.is_empty() {
                 return;
             }
-            mailbox.bell.notified().await;
+            mailbox.wakeup.notified().await;
         }
     }
 
     /// Closes the mailbox of a shard that is stopping. Later calls are refused, and queued calls get an error.
     pub(crate) fn close(&self, shard: usize) {
-        let mailbox = &self.boxes[shard];
+        let mailbox = &self.mailboxes[shard];
         mailbox.closed.store(true, Ordering::Release);
-        mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        mailbox.envelopes.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
 /// The queue length at which a mailbox refuses messages and calls: the same as for one peer's queue. If a shard cannot take a message
 /// within a few milliseconds, the reply would be too late to help.
-const LETTERS_MAX: usize = gramme_core::limits::PEER_QUEUE_MESSAGES_MAX;
+const ENVELOPES_MAX: usize = gramme_core::limits::PEER_QUEUE_MESSAGES_MAX;
 
 #[cfg(test)]
 mod tests {
@@ -199,15 +201,15 @@ mod tests {
     fn a_full_mailbox_refuses_calls_drops_messages_and_takes_facts() {
         let shards = Shards::new(1, 4);
         let message = || Event::PeerUp(NodeId(1));
-        let mut events = vec![message(); LETTERS_MAX + 3];
+        let mut events = vec![message(); ENVELOPES_MAX + 3];
         assert_eq!(shards.post_events(0, &mut events), 3);
         assert!(events.is_empty());
         assert_eq!(reason(shards.call(status()).now_or_never()), Some(Reason::Overloaded));
-        shards.tell(&Fact::Directory(gramme_node::DataState::Complete), None);
-        let mut letters = Vec::new();
-        shards.collect(0, &mut letters).now_or_never().unwrap();
-        assert_eq!(letters.len(), LETTERS_MAX + 1);
-        assert!(matches!(letters.last(), Some(Letter::Event(Event::Fact(_)))));
+        shards.broadcast(&Fact::Directory(gramme_node::DataState::Complete), None);
+        let mut envelopes = Vec::new();
+        shards.collect(0, &mut envelopes).now_or_never().unwrap();
+        assert_eq!(envelopes.len(), ENVELOPES_MAX + 1);
+        assert!(matches!(envelopes.last(), Some(Envelope::Event(Event::Fact(_)))));
     }
 
     #[test]
@@ -223,10 +225,10 @@ mod tests {
     #[test]
     fn a_shard_serves_its_own_calls_without_a_letter() {
         let shards = Shards::new(2, 4);
-        let serve: Rc<Serve> = Rc::new(|_, answer| _ = answer.send(Response::Buckets(Vec::new())));
-        live_here(1, &serve);
-        let answer = shards.call_on(1, status()).now_or_never();
-        assert!(matches!(answer, Some(Response::Buckets(_))), "{answer:?}");
+        let serve: Rc<Serve> = Rc::new(|_, sender| _ = sender.send(Response::Buckets(Vec::new())));
+        register_local(1, &serve);
+        let response = shards.call_on(1, status()).now_or_never();
+        assert!(matches!(response, Some(Response::Buckets(_))), "{response:?}");
         assert!(
             shards.call_on(0, status()).now_or_never().is_none(),
             "the other one has a thread of its own"
@@ -238,7 +240,7 @@ mod tests {
     #[test]
     fn a_fact_reaches_every_shard_but_its_own() {
         let shards = Shards::new(3, 4);
-        shards.tell(&Fact::Directory(gramme_node::DataState::Complete), Some(1));
+        shards.broadcast(&Fact::Directory(gramme_node::DataState::Complete), Some(1));
         let arrived = |shard| shards.collect(shard, &mut Vec::new()).now_or_never().is_some();
         assert_eq!([0, 1, 2].map(arrived), [true, false, true]);
     }

@@ -10,24 +10,24 @@ pub(crate) const HEADER: &str = "peer-proof";
 
 /// Returns the value of the header for a request that this node sends.
 pub(crate) fn proof(cluster: &ClusterState) -> String {
-    let said = said(cluster.hello.node, cluster.time_ms() / 1000);
-    format!("{said}.{}", hex(sign(&key(cluster), said.as_bytes()).as_ref()))
+    let payload = signed_payload(cluster.hello.node, cluster.time_ms() / 1000);
+    format!("{payload}.{}", hex(sign(&key(cluster), payload.as_bytes()).as_ref()))
 }
 
 /// Returns whether this header was signed recently by a node of this cluster.
 pub(crate) fn is_valid(cluster: &ClusterState, header: &[u8]) -> bool {
-    let Some((said, mac)) = std::str::from_utf8(header).ok().and_then(|text| text.rsplit_once('.')) else {
+    let Some((payload, mac)) = std::str::from_utf8(header).ok().and_then(|text| text.rsplit_once('.')) else {
         return false;
     };
-    let Some(seconds) = said.rsplit_once('.').and_then(|(_, seconds)| seconds.parse::<u64>().ok()) else {
+    let Some(seconds) = payload.rsplit_once('.').and_then(|(_, seconds)| seconds.parse::<u64>().ok()) else {
         return false;
     };
     let age = (cluster.time_ms() / 1000).abs_diff(seconds);
     age <= SECONDS_MAX
-        && unhex(mac.as_bytes()).is_some_and(|mac| verify(&key(cluster), said.as_bytes(), &mac).is_ok())
+        && unhex(mac.as_bytes()).is_some_and(|mac| verify(&key(cluster), payload.as_bytes(), &mac).is_ok())
 }
 
-fn said(node: NodeId, seconds: u64) -> String {
+fn signed_payload(node: NodeId, seconds: u64) -> String {
     format!("{node}.{seconds}")
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Readiness {
     /// How many of them this node reaches, itself included.
     pub(crate) reachable: usize,
     /// The members that it does not reach.
-    pub(crate) away: Vec<NodeId>,
+    pub(crate) unreachable: Vec<NodeId>,
     /// Whether enough members are available for a quorum.
     pub(crate) has_quorum: bool,
     /// Each check's name, whether it passed, and an explanation.
@@ -33,23 +33,23 @@ pub(crate) struct Readiness {
 
 impl Readiness {
     pub(crate) fn is_ready(&self) -> bool {
-        self.checks.iter().all(|(_, holds, _)| *holds)
+        self.checks.iter().all(|(_, passed, _)| *passed)
     }
 
     /// Returns why this node cannot serve clients now, or `None` if it can.
-    pub(crate) fn lacking(&self) -> Option<&str> {
-        let lacks = |name: &str, holds: bool| !holds || name == "quorum" && !self.has_quorum;
-        self.checks.iter().find(|(name, holds, _)| lacks(name, *holds)).map(|(_, _, word)| &**word)
+    pub(crate) fn unavailable_reason(&self) -> Option<&str> {
+        let fails = |name: &str, passed: bool| !passed || name == "quorum" && !self.has_quorum;
+        self.checks.iter().find(|(name, passed, _)| fails(name, *passed)).map(|(_, _, detail)| &**detail)
     }
 }
 
 /// Returns each check's name, whether it passed, and an explanation.
 pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 4] {
-    look(service).await.checks
+    evaluate(service).await.checks
 }
 
 /// Checks the shards and the members.
-pub(crate) async fn look(service: &Service) -> Readiness {
+pub(crate) async fn evaluate(service: &Service) -> Readiness {
     let shards = service.statuses().await;
     let (layout, presence) = (service.layout(), &service.cluster.presence);
     let down: BTreeSet<NodeId> = shards
@@ -58,22 +58,22 @@ pub(crate) async fn look(service: &Service) -> Readiness {
         .filter(|peer| !peer.connected || peer.health == Health::Down)
         .map(|peer| peer.node)
         .collect();
-    let away: Vec<NodeId> =
+    let unreachable: Vec<NodeId> =
         layout.members().iter().map(|member| member.id).filter(|id| down.contains(id)).collect();
     let members = layout.members().len();
-    let reachable = members - away.len();
+    let reachable = members - unreachable.len();
     let needed = layout.n() / 2 + 1;
-    let (has_quorum, mut word) = quorum(&shards, reachable, needed);
+    let (has_quorum, mut detail) = quorum(&shards, reachable, needed);
     let is_new = shards.iter().any(|shard| shard.directory == DataState::Unverified);
-    let runs_for = service.started.elapsed();
+    let uptime = service.started.elapsed();
     let is_first = reachable < needed
         && layout.member(service.node()).is_some()
         && !presence.has_had_quorum()
-        && away.iter().all(|&member| {
-            presence.absence(member).is_some_and(|absence| runs_for >= patience(absence, is_new))
+        && unreachable.iter().all(|&member| {
+            presence.absence(member).is_some_and(|absence| uptime >= absence_timeout(absence, is_new))
         });
     if is_first {
-        word.push_str("; the others have not been started yet");
+        detail.push_str("; the others have not been started yet");
     }
     let broken = shards.iter().find_map(|shard| shard.broken.clone());
     let checks = [
@@ -85,20 +85,20 @@ pub(crate) async fn look(service: &Service) -> Readiness {
         (
             "store",
             broken.is_none(),
-            broken.unwrap_or_else(|| store_word(&shards, service.memory.read().pressure).into()),
+            broken.unwrap_or_else(|| store_detail(&shards, service.memory.read().pressure).into()),
         ),
-        ("quorum", has_quorum || is_first, word),
+        ("quorum", has_quorum || is_first, detail),
         ("serving", !service.is_draining() && !presence.is_leaving(), "not shutting down".into()),
     ];
-    Readiness { members, reachable, away, has_quorum, checks }
+    Readiness { members, reachable, unreachable, has_quorum, checks }
 }
 
 /// Returns how long a node waits before it assumes that a member has not been started. `is_new` means that the node has never been part of
 /// a cluster.
-fn patience(absence: Absence, is_new: bool) -> Duration {
+fn absence_timeout(absence: Absence, is_new: bool) -> Duration {
     match absence {
-        Absence::Nameless if !is_new => NAMES_PATIENCE,
-        _ => PATIENCE,
+        Absence::Unresolved if !is_new => DNS_TIMEOUT,
+        _ => START_TIMEOUT,
     }
 }
 
@@ -113,18 +113,19 @@ fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) 
         .collect();
     let is_new = shards.iter().any(|shard| shard.directory == DataState::Unverified);
     let count = reachable.saturating_sub(incomplete.len() + usize::from(is_new));
-    let word = format!("{reachable} members reachable, {needed} needed");
+    let detail = format!("{reachable} members reachable, {needed} needed");
     match count >= needed {
-        true => (true, word),
-        false if reachable < needed => (false, word),
-        false => {
-            (!is_new, format!("{word}; reads count {count} of them, as the others are new or have lost data"))
-        }
+        true => (true, detail),
+        false if reachable < needed => (false, detail),
+        false => (
+            !is_new,
+            format!("{detail}; reads count {count} of them, as the others are new or have lost data"),
+        ),
     }
 }
 
 /// Returns the explanation for a store that has not failed.
-fn store_word(shards: &[Status], memory: Pressure) -> &'static str {
+fn store_detail(shards: &[Status], memory: Pressure) -> &'static str {
     if shards.iter().any(|shard| shard.full) {
         "the disk is full: only reads and deletes are accepted"
     } else if memory >= Pressure::Full {
@@ -136,9 +137,9 @@ fn store_word(shards: &[Status], memory: Pressure) -> &'static str {
 
 /// How long a node waits for members that start at the same time as it does. Programs that start a whole cluster and
 /// wait for `/readyz` rely on it.
-const PATIENCE: Duration = Duration::from_millis(BEGIN_WITHOUT_MS);
+const START_TIMEOUT: Duration = Duration::from_millis(BEGIN_WITHOUT_MS);
 /// How long peers may need to find a node that restarted at a new address. Resolvers cache the old one for up to 30 seconds.
-const NAMES_PATIENCE: Duration = Duration::from_secs(40);
+const DNS_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[cfg(test)]
 mod tests {
@@ -146,9 +147,9 @@ mod tests {
 
     #[test]
     fn a_node_that_has_had_a_cluster_does_not_blame_a_resolver_at_once() {
-        assert_eq!(patience(Absence::Unstarted, true), PATIENCE);
-        assert_eq!(patience(Absence::Unstarted, false), PATIENCE);
-        assert_eq!(patience(Absence::Nameless, true), PATIENCE);
-        assert!(patience(Absence::Nameless, false) > 2 * PATIENCE);
+        assert_eq!(absence_timeout(Absence::Unstarted, true), START_TIMEOUT);
+        assert_eq!(absence_timeout(Absence::Unstarted, false), START_TIMEOUT);
+        assert_eq!(absence_timeout(Absence::Unresolved, true), START_TIMEOUT);
+        assert!(absence_timeout(Absence::Unresolved, false) > 2 * START_TIMEOUT);
     }
 }

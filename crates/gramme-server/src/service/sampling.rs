@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 pub(crate) async fn run_loop(service: &Service) {
     loop {
-        service.metrics.past.look(Instant::now(), || latency_json(&service.metrics.tallies()));
-        let readiness = readiness::look(service).await;
+        service.metrics.latency_history.record(Instant::now(), || latency_json(&service.metrics.tallies()));
+        let readiness = readiness::evaluate(service).await;
         if readiness.has_quorum {
-            service.cluster.presence.has_quorum();
+            service.cluster.presence.record_quorum();
         }
-        service.metrics.standing.update(Sample {
+        service.metrics.node.update(Sample {
             disk: service.host.disk().await,
             memory: Some(service.memory.read()),
             certificates: service.host.certificates(),

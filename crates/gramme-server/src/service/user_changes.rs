@@ -2,7 +2,7 @@
 //! modifying.
 
 use crate::service::{Service, failure_of};
-use crate::users::{DEFAULT, Known};
+use crate::users::{DEFAULT, UserEntry};
 use gramme_core::gossip::level::USERS_FROM;
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
@@ -11,7 +11,7 @@ use gramme_wire::Failure;
 use std::sync::Arc;
 
 /// Why a user was not changed.
-pub(crate) enum Unchanged {
+pub(crate) enum UserChangeError {
     /// The change is not allowed, for the given reason.
     Declined(String),
     /// There is no such user.
@@ -25,42 +25,42 @@ pub(crate) enum Unchanged {
 pub(crate) async fn change<T>(
     service: &Service,
     name: &str,
-    change: impl FnOnce(Option<User>) -> Result<(Option<User>, T), Unchanged>,
-) -> Result<T, Unchanged> {
+    change: impl FnOnce(Option<User>) -> Result<(Option<User>, T), UserChangeError>,
+) -> Result<T, UserChangeError> {
     if name == DEFAULT {
-        return Err(Unchanged::Declined(
+        return Err(UserChangeError::Declined(
             "the user default is the client that presents security.token: change that in the settings of the nodes"
                 .to_owned(),
         ));
     }
     // Below this format level, the shard declines with an explanation.
     service.reaches_level(USERS_FROM).await;
-    let _turn = service.changes_of_users.lock().await;
+    let _guard = service.user_changes.lock().await;
     let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
-    let (after, rest) = change(before.clone())?;
+    let (after, result) = change(before.clone())?;
     if after == before {
-        return Ok(rest);
+        return Ok(result);
     }
-    check_administrator(service, name, after.as_ref()).map_err(Unchanged::Declined)?;
+    check_administrator(service, name, after.as_ref()).map_err(UserChangeError::Declined)?;
     let request = Request::SetUser(name.to_owned(), after.map(Box::new));
-    match service.ask(REQUEST_MS, request).await {
-        Response::Published => Ok(rest),
-        Response::Declined(why) => Err(Unchanged::Declined(why)),
-        other => Err(Unchanged::Failed(failure_of(other))),
+    match service.call(REQUEST_MS, request).await {
+        Response::Published => Ok(result),
+        Response::Declined(reason) => Err(UserChangeError::Declined(reason)),
+        other => Err(UserChangeError::Failed(failure_of(other))),
     }
 }
 
 /// Returns the error for a user that does not exist.
-pub(crate) fn unknown(name: &str) -> Unchanged {
-    Unchanged::Unknown(format!("there is no user {name}: `gramme user list` shows all"))
+pub(crate) fn unknown(name: &str) -> UserChangeError {
+    UserChangeError::Unknown(format!("there is no user {name}: `gramme user list` shows all"))
 }
 
 /// Refuses a change that would lock out all administrators.
 fn check_administrator(service: &Service, name: &str, after: Option<&User>) -> Result<(), String> {
-    let can_enter = |user: &User| user.is_admin() && !user.tokens.is_empty();
+    let is_usable_admin = |user: &User| user.is_admin() && !user.tokens.is_empty();
     let others = service.cluster.users.all();
-    let is_other_admin = |known: &Arc<Known>| known.name != name && can_enter(&known.user);
-    if service.token.is_some() || after.is_some_and(can_enter) || others.values().any(is_other_admin) {
+    let is_other_admin = |known: &Arc<UserEntry>| known.name != name && is_usable_admin(&known.user);
+    if service.token.is_some() || after.is_some_and(is_usable_admin) || others.values().any(is_other_admin) {
         return Ok(());
     }
     Err(match others.is_empty() {

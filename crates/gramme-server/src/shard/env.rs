@@ -8,7 +8,7 @@ use crate::os::random::Random;
 use crate::os::script_timer;
 use crate::peers::{ClusterState, Links, Relay};
 use crate::runtime::inbox::Inbox;
-use crate::runtime::mailbox::{Letter, Shards};
+use crate::runtime::mailbox::{Envelope, Shards};
 use crate::telemetry::memory::MemoryGauge;
 use crate::telemetry::metrics::ShardMetrics;
 use bytes::Bytes;
@@ -92,9 +92,9 @@ impl Runtime for TokioEnv {
 
     fn sleep_until(&self, at: Mono) -> Task {
         // Clamps the time to avoid overflowing `Instant`. Centuries ahead is as good as never.
-        let span =
+        let delay =
             Duration::from_nanos(at.0.min(u64::MAX / 4)).saturating_sub(Duration::from_nanos(self.now().0));
-        Box::pin(tokio::time::sleep(span))
+        Box::pin(tokio::time::sleep(delay))
     }
 
     fn spawn(&self, _name: &'static str, task: Task) {
@@ -113,12 +113,12 @@ impl Runtime for TokioEnv {
         self.inbox.poll_take(cx, events, max)
     }
 
-    fn tell_shards(&self, fact: Fact) {
-        self.shards.tell(&fact, Some(self.shard));
+    fn notify_shards(&self, fact: Fact) {
+        self.shards.broadcast(&fact, Some(self.shard));
     }
 
-    fn tell_shard(&self, shard: usize, fact: Fact) {
-        self.shards.post(shard, Letter::Event(Event::Fact(fact)));
+    fn notify_shard(&self, shard: usize, fact: Fact) {
+        self.shards.post(shard, Envelope::Event(Event::Fact(fact)));
     }
 
     fn yield_now(&self) -> Task {
@@ -159,12 +159,12 @@ impl Runtime for TokioEnv {
         self.memory.read()
     }
 
-    fn ring_is(&self, ring: Arc<Ring>) {
-        self.cluster.ring_is(ring);
+    fn set_ring(&self, ring: Arc<Ring>) {
+        self.cluster.set_ring(ring);
         tokio::task::spawn_local(verify_by_ring(self.cluster.clone(), self.shards.clone(), self.start));
     }
 
-    fn accounts_are(&self, accounts: Accounts) {
+    fn set_accounts(&self, accounts: Accounts) {
         self.cluster.users.set(accounts);
     }
 
@@ -172,7 +172,7 @@ impl Runtime for TokioEnv {
         self.cluster.channels.notifications()
     }
 
-    fn notifications_are(&self, setting: Notifications) {
+    fn set_notifications(&self, setting: Notifications) {
         self.cluster.channels.set_notifications(setting);
     }
 
@@ -213,16 +213,16 @@ impl Runtime for TokioEnv {
 /// is known about them. Shortly after startup, the node still waits for members that nobody has ever heard from, because they may be about
 /// to connect.
 async fn verify_by_ring(cluster: Arc<ClusterState>, shards: Shards, start: Duration) {
-    let lived = boot_time().saturating_sub(start);
-    let patience = Duration::from_millis(BEGIN_WITHOUT_MS).saturating_sub(lived);
-    if !patience.is_zero() {
-        look_at_ring(&cluster, &shards, false).await;
-        tokio::time::sleep(patience).await;
+    let uptime = boot_time().saturating_sub(start);
+    let remaining = Duration::from_millis(BEGIN_WITHOUT_MS).saturating_sub(uptime);
+    if !remaining.is_zero() {
+        check_members(&cluster, &shards, false).await;
+        tokio::time::sleep(remaining).await;
     }
-    look_at_ring(&cluster, &shards, true).await;
+    check_members(&cluster, &shards, true).await;
 }
 
-async fn look_at_ring(cluster: &ClusterState, shards: &Shards, may_begin: bool) {
+async fn check_members(cluster: &ClusterState, shards: &Shards, may_begin: bool) {
     let mut identity = cluster.identity.lock().await;
     let ring = cluster.ring();
     let members = ring.newest.members();
@@ -233,8 +233,8 @@ async fn look_at_ring(cluster: &ClusterState, shards: &Shards, may_begin: bool) 
             .collect(),
         agreeing: ring.agreeing.clone(),
     };
-    match identity.members_are(members.iter().map(|member| member.id), hearsay).await {
-        Ok(Some(state)) => shards.tell(&Fact::Directory(state), None),
+    match identity.update_members(members.iter().map(|member| member.id), hearsay).await {
+        Ok(Some(state)) => shards.broadcast(&Fact::Directory(state), None),
         Ok(None) => {}
         Err(e) => {
             tracing::warn!("this node could not record that its store is complete, and tries again: {e}")

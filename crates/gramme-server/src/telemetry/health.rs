@@ -18,13 +18,13 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
 /// A member's status, or the reason why it could not be fetched.
-pub(crate) type Told = Result<Json, String>;
+pub(crate) type StatusResult = Result<Json, String>;
 
 /// A member, as the queried node describes it and as it reports itself.
 struct Member<'a> {
     name: &'a str,
     described: &'a Json,
-    told: &'a Told,
+    status: &'a StatusResult,
     state: State,
 }
 
@@ -52,28 +52,28 @@ enum State {
 }
 
 impl State {
-    fn of(described: &Json, told: &Told) -> State {
-        let Ok(says) = told else {
+    fn from_status(described: &Json, result: &StatusResult) -> State {
+        let Ok(status) = result else {
             // Peers may still reach a node whose HTTP door does not answer.
             return if described["health"] == "down" { State::Down } else { State::NoAnswer };
         };
-        if says["store"]["broken"].is_string() {
+        if status["store"]["broken"].is_string() {
             State::Broken
-        } else if says["store"]["full"] == true || memory::is_full(says) {
+        } else if status["store"]["full"] == true || memory::is_full(status) {
             State::Full
-        } else if says["node"]["draining"] == true {
+        } else if status["node"]["draining"] == true {
             State::Stopping
         } else if described["health"] == "down" {
             State::CutOff
-        } else if says["node"]["standing"] == "unproven" && !is_filling(says) {
+        } else if status["node"]["standing"] == "unproven" && !is_filling(status) {
             State::Unproven
         } else if described["degraded"] == true {
             State::Slow
         } else if described["health"] == "suspect" {
             State::Suspect
-        } else if says["node"]["disk_stalls"] == true {
+        } else if status["node"]["disk_stalls"] == true {
             State::DiskStalls
-        } else if is_filling(says) {
+        } else if is_filling(status) {
             State::Filling
         } else {
             State::Up
@@ -117,25 +117,30 @@ impl State {
 
 /// Returns whether a node lacks only the partitions that it is receiving in a ring change. Until they are complete, reads go to other
 /// nodes.
-fn is_filling(says: &Json) -> bool {
-    says["node"]["filling"].as_u64().is_some_and(|partitions| partitions > 0)
-        && says["refilling"].as_array().is_some_and(Vec::is_empty)
-        && says["node"]["trust"] != "proving"
+fn is_filling(status: &Json) -> bool {
+    status["node"]["filling"].as_u64().is_some_and(|partitions| partitions > 0)
+        && status["refilling"].as_array().is_some_and(Vec::is_empty)
+        && status["node"]["trust"] != "proving"
 }
 
 /// Builds the response of `/v1/cluster/overview`. `local` is the status of the queried node. `statuses` has the status of each member, in
 /// the order of `local["members"]`. `change` describes the ring change.
-pub(crate) fn overview(asked: Json, told: &[Told], mut change: Json, layouts: Layouts<'_>) -> Json {
-    let described = asked["members"].as_array().map_or(&[][..], Vec::as_slice);
+pub(crate) fn overview(
+    local: Json,
+    statuses: &[StatusResult],
+    mut change: Json,
+    layouts: Layouts<'_>,
+) -> Json {
+    let described = local["members"].as_array().map_or(&[][..], Vec::as_slice);
     change["problems"] = change::problems(&change, described).iter().map(Problem::json).collect();
-    change["held_up_by"] = change::held_up_by(&change, described).into_iter().collect();
+    change["held_up_by"] = change::blocked_by(&change, described).into_iter().collect();
     let (verdict, nodes, outages) = {
-        let members = members(&asked, told);
+        let members = members(&local, statuses);
         let leaving = change::names_of(&change["layout"]["leaving"]);
         let mut outages = outages::find(&members, &leaving);
         let in_outage = outages.iter().flat_map(|outage| outage.nodes.iter().copied()).collect();
         let mut nodes: Vec<Json> =
-            members.iter().map(|member| node_json(&asked, &members, member, &leaving, &in_outage)).collect();
+            members.iter().map(|member| node_json(&local, &members, member, &leaving, &in_outage)).collect();
         let removed = removed(&change["layout"]);
         if removed.is_some() {
             // Drops all problems: nobody talks to a removed node, so its view of the others is meaningless.
@@ -151,19 +156,19 @@ pub(crate) fn overview(asked: Json, told: &[Told], mut change: Json, layouts: La
         "nodes": nodes,
         "outages": outages,
         "change": change,
-        "asked": asked,
+        "asked": local,
     })
 }
 
-fn members<'a>(asked: &'a Json, told: &'a [Told]) -> Vec<Member<'a>> {
-    let described = asked["members"].as_array().into_iter().flatten();
+fn members<'a>(local: &'a Json, statuses: &'a [StatusResult]) -> Vec<Member<'a>> {
+    let described = local["members"].as_array().into_iter().flatten();
     let mut members: Vec<Member<'a>> = described
-        .zip(told)
-        .map(|(described, told)| Member {
+        .zip(statuses)
+        .map(|(described, status)| Member {
             name: described["name"].as_str().unwrap_or_default(),
             described,
-            told,
-            state: State::of(described, told),
+            status,
+            state: State::from_status(described, status),
         })
         .collect();
     members.sort_by_key(|member| member.name);
@@ -171,33 +176,33 @@ fn members<'a>(asked: &'a Json, told: &'a [Told]) -> Vec<Member<'a>> {
 }
 
 fn node_json(
-    asked: &Json,
+    local: &Json,
     members: &[Member<'_>],
     member: &Member<'_>,
     leaving: &BTreeSet<&str>,
     in_outage: &BTreeSet<&str>,
 ) -> Json {
-    let figure = |key: &str| asked["layout"][key].as_f64().unwrap_or(1.0);
+    let layout_number = |key: &str| local["layout"][key].as_f64().unwrap_or(1.0);
     let slots = member.described["slots"].as_f64().unwrap_or(0.0);
     let slow = members.iter().filter(|member| member.state == State::Slow).count();
     let cluster = Cluster {
         nodes: members.len() as u64,
-        copies: figure("n") as u64,
+        copies: layout_number("n") as u64,
         is_slow: 2 * slow > members.len(),
         leaving,
         in_outage,
     };
-    let problems: Vec<Json> = problems::of(member, &cluster).iter().map(Problem::json).collect();
+    let problems: Vec<Json> = problems::find(member, &cluster).iter().map(Problem::json).collect();
     json!({
         "name": member.name,
         "state": member.state.as_str(),
         "colour": member.state.colour(),
-        "share": slots / (figure("n") * figure("partitions")),
+        "share": slots / (layout_number("n") * layout_number("partitions")),
         "problems": problems,
         "in_outage": in_outage.contains(member.name),
-        "error": member.told.as_ref().err(),
+        "error": member.status.as_ref().err(),
         "described": member.described,
-        "says": member.told.as_ref().ok(),
+        "says": member.status.as_ref().ok(),
     })
 }
 

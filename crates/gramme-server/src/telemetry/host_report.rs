@@ -2,7 +2,7 @@
 //! reports these itself, because an administrator is rarely logged in to the machine.
 
 use crate::config::settings::Settings;
-use crate::config::tls::{Term, Tls};
+use crate::config::tls::{Tls, Validity};
 use gramme_core::{Layout, NodeId, PartitionId};
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
@@ -44,15 +44,15 @@ impl HostReport {
     }
 
     /// Returns the validity periods of the TLS certificates in use: the node's, and then the client-facing one.
-    pub(crate) fn certificates(&self) -> Vec<Term> {
-        self.tls.as_ref().map(Tls::terms).unwrap_or_default()
+    pub(crate) fn certificates(&self) -> Vec<Validity> {
+        self.tls.as_ref().map(Tls::validities).unwrap_or_default()
     }
 
     /// Reads the free space on another thread and with a timeout, because a call to a hung file system never returns.
     pub(crate) async fn disk(&self) -> Option<Disk> {
         let path = self.data_dir.clone();
-        let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(path));
-        let space = tokio::time::timeout(DISK_PATIENCE, asked).await.ok()?.ok()?.ok()?;
+        let task = tokio::task::spawn_blocking(move || rustix::fs::statvfs(path));
+        let space = tokio::time::timeout(DISK_TIMEOUT, task).await.ok()?.ok()?.ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
         Some(Disk {
             bytes: bytes(space.f_blocks),
@@ -85,7 +85,7 @@ pub(crate) fn spread_json(layout: &Layout) -> Value {
             *copies.entry(zone).or_default() += 1;
         }
         in_one_zone += u64::from(copies.len() == 1);
-        for (zone, _) in copies.iter().filter(|(_, held)| 2 * **held > homes.len()) {
+        for (zone, _) in copies.iter().filter(|(_, count)| 2 * **count > homes.len()) {
             *majorities.entry(zone).or_default() += 1;
         }
     }
@@ -93,7 +93,7 @@ pub(crate) fn spread_json(layout: &Layout) -> Value {
     json!({ "zones": zones.len(), "in_one_zone": in_one_zone, "majorities": majorities })
 }
 
-const DISK_PATIENCE: Duration = Duration::from_millis(250);
+const DISK_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
@@ -110,7 +110,7 @@ mod tests {
             weight: 1,
         };
         let members = zones.iter().enumerate().map(member).collect();
-        Layout::first(members, n, 16).unwrap_or_else(|bad| panic!("{bad:?}"))
+        Layout::first(members, n, 16).unwrap_or_else(|error| panic!("{error:?}"))
     }
 
     #[test]

@@ -28,12 +28,12 @@ pub(crate) struct Load {
     partitions: usize,
     /// `[reads, writes]`, indexed by shard and then by partition. Each shard has its own slice, to avoid false sharing.
     counts: Box<[Box<[[AtomicU64; 2]]>]>,
-    earlier: Mutex<Earlier>,
+    history: Mutex<History>,
 }
 
 /// Two snapshots of the counts, the older first.
-struct Earlier {
-    moments: [(Instant, Vec<Requests>); 2],
+struct History {
+    snapshots: [(Instant, Vec<Requests>); 2],
 }
 
 impl Load {
@@ -41,22 +41,22 @@ impl Load {
     pub(crate) fn new(partitions: usize, shards: usize) -> Load {
         let own = partitions.div_ceil(shards.max(1));
         let counts = (0..shards).map(|_| (0..own).map(|_| Default::default()).collect()).collect();
-        let nothing = (Instant::now(), vec![Requests::default(); partitions]);
-        Load { partitions, counts, earlier: Mutex::new(Earlier { moments: [nothing.clone(), nothing] }) }
+        let empty = (Instant::now(), vec![Requests::default(); partitions]);
+        Load { partitions, counts, history: Mutex::new(History { snapshots: [empty.clone(), empty] }) }
     }
 
     /// Counts a call if it is a read or a write.
     pub(crate) fn count(&self, call: &Call) {
-        let writes = match call.request {
+        let is_write = match call.request {
             Request::Get(_) | Request::GetString(_) => false,
             Request::Put(_) | Request::SetString(_) => true,
             _ => return,
         };
-        call.partition.into_iter().for_each(|partition| self.count_in(partition, writes));
+        call.partition.into_iter().for_each(|partition| self.count_in(partition, is_write));
     }
 
-    pub(crate) fn count_in(&self, partition: PartitionId, writes: bool) {
-        self.counts_of(partition)[usize::from(writes)].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count_in(&self, partition: PartitionId, is_write: bool) {
+        self.counts_of(partition)[usize::from(is_write)].fetch_add(1, Ordering::Relaxed);
     }
 
     fn counts_of(&self, partition: PartitionId) -> &[AtomicU64; 2] {
@@ -64,29 +64,29 @@ impl Load {
         &self.counts[at % shards][at / shards]
     }
 
-    fn so_far(&self) -> Vec<Requests> {
-        let asked = |partition: usize| {
+    fn totals(&self) -> Vec<Requests> {
+        let requests = |partition: usize| {
             let [reads, writes] = self.counts_of(PartitionId(partition as u16));
             Requests { reads: reads.load(Ordering::Relaxed), writes: writes.load(Ordering::Relaxed) }
         };
-        (0..self.partitions).map(asked).collect()
+        (0..self.partitions).map(requests).collect()
     }
 
     /// Returns the length of the measured period, and each partition's reads and writes in it. The period is one to two windows, or less
     /// just after startup.
     pub(crate) fn recent(&self, now: Instant) -> (Duration, Vec<Requests>) {
-        let mut earlier = self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
-        let so_far = self.so_far();
-        if now.duration_since(earlier.moments[1].0) >= WINDOW {
-            earlier.moments.swap(0, 1);
-            earlier.moments[1] = (now, so_far.clone());
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let totals = self.totals();
+        if now.duration_since(history.snapshots[1].0) >= WINDOW {
+            history.snapshots.swap(0, 1);
+            history.snapshots[1] = (now, totals.clone());
         }
-        let (since, before) = &earlier.moments[0];
-        let asked = so_far
+        let (since, before) = &history.snapshots[0];
+        let requests = totals
             .iter()
             .zip(before)
             .map(|(now, then)| Requests { reads: now.reads - then.reads, writes: now.writes - then.writes });
-        (now.duration_since(*since), asked.collect())
+        (now.duration_since(*since), requests.collect())
     }
 }
 
@@ -100,20 +100,20 @@ pub fn imbalance(loads: &[(f64, f64)]) -> f64 {
     }
     let is_out = |(load, weight): &&(f64, f64)| {
         let fair = total * weight / weights;
-        (load - fair).abs() > BAND * fair
+        (load - fair).abs() > TOLERANCE * fair
     };
     loads.iter().filter(is_out).count() as f64 / loads.len() as f64
 }
 
 /// Returns the [`imbalance`] of the members. A member's load is the number of requests for partitions of which it is a
 /// home.
-pub(crate) fn imbalance_of(layout: &Layout, asked: &[Requests]) -> f64 {
+pub(crate) fn imbalance_of(layout: &Layout, requests: &[Requests]) -> f64 {
     let members = layout.members();
     let mut loads: Vec<(f64, f64)> = members.iter().map(|member| (0.0, f64::from(member.weight))).collect();
-    for (partition, asked) in asked.iter().enumerate().filter(|(_, asked)| asked.all() > 0) {
+    for (partition, requests) in requests.iter().enumerate().filter(|(_, requests)| requests.all() > 0) {
         for home in layout.homes(PartitionId(partition as u16)) {
             if let Some(at) = members.iter().position(|member| member.id == *home) {
-                loads[at].0 += asked.all() as f64;
+                loads[at].0 += requests.all() as f64;
             }
         }
     }
@@ -122,7 +122,7 @@ pub(crate) fn imbalance_of(layout: &Layout, asked: &[Requests]) -> f64 {
 
 /// The interval between snapshots.
 const WINDOW: Duration = Duration::from_secs(60);
-const BAND: f64 = 0.15;
+const TOLERANCE: f64 = 0.15;
 
 #[cfg(test)]
 mod tests {
@@ -139,16 +139,20 @@ mod tests {
     #[test]
     fn what_was_asked_for_is_told_by_partition_and_forgotten_after_two_windows() {
         let load = Load::new(16, 3);
-        let start = load.earlier.lock().map(|earlier| earlier.moments[0].0).unwrap_or_else(|e| panic!("{e}"));
+        let start =
+            load.history.lock().map(|history| history.snapshots[0].0).unwrap_or_else(|e| panic!("{e}"));
         let at = |windows: u32| start + WINDOW * windows;
         let partition = 5;
         load.count(&get(PartitionId(5)));
         load.count(&get(PartitionId(5)));
         load.count(&Call::new(1, Request::Status));
         let reads = |now: Instant| {
-            let (span, asked) = load.recent(now);
-            assert_eq!(asked.iter().map(|asked| asked.all()).sum::<u64>(), asked[partition].reads);
-            (span, asked[partition].reads)
+            let (span, by_partition) = load.recent(now);
+            assert_eq!(
+                by_partition.iter().map(|asked| asked.all()).sum::<u64>(),
+                by_partition[partition].reads
+            );
+            (span, by_partition[partition].reads)
         };
         assert_eq!(reads(start), (Duration::ZERO, 2));
         assert_eq!(reads(at(1)), (WINDOW, 2), "until the next window ends");
@@ -183,9 +187,9 @@ mod tests {
             weight: 1,
         };
         let layout = Layout::first((1..=4).map(member).collect(), 2, 16).unwrap_or_else(|e| panic!("{e:?}"));
-        let mut asked = vec![Requests::default(); 16];
-        asked[3] = Requests { reads: 60, writes: 40 };
-        assert_eq!(imbalance_of(&layout, &asked), 1.0, "two carry everything, two nothing");
+        let mut requests = vec![Requests::default(); 16];
+        requests[3] = Requests { reads: 60, writes: 40 };
+        assert_eq!(imbalance_of(&layout, &requests), 1.0, "two carry everything, two nothing");
         assert_eq!(imbalance_of(&layout, &[Requests { reads: 1, writes: 1 }; 16]), 0.0);
     }
 }

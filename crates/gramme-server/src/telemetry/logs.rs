@@ -8,7 +8,7 @@ use crate::config::settings::{LogFormat, Settings};
 use crate::telemetry::audit;
 use crate::text::escapes;
 use crate::text::escapes::Escaping;
-use gramme_storage::fjall::MERGE_PUT_OFF;
+use gramme_storage::fjall::COMPACTION_DEFERRED;
 use std::fs::{File, OpenOptions};
 use std::io::IsTerminal;
 use std::os::unix::fs::OpenOptionsExt;
@@ -29,7 +29,7 @@ pub fn start(settings: &Settings) -> Result<(), String> {
     let filter = filter.with_target(audit::TARGET, LevelFilter::INFO);
     // Lets the `log` crate drop filtered messages before it formats them.
     let shown = ENGINE_LEVELS.iter().rev().find(|(_, level)| filter.would_enable(ENGINE, level));
-    log::set_max_level(shown.map_or(log::LevelFilter::Off, |(theirs, _)| theirs.to_level_filter()));
+    log::set_max_level(shown.map_or(log::LevelFilter::Off, |(level, _)| level.to_level_filter()));
     let _ = log::set_logger(&EngineLog);
     let audit = settings.audit_file.as_deref().map(audit_file).transpose()?.map(|file| {
         let lines = tracing_subscriber::fmt::layer()
@@ -101,7 +101,7 @@ impl log::Log for EngineLog {
 /// Maps an engine message to a log level. Its routine messages matter only for debugging. It also reports a compaction that this node has
 /// deferred as a failure, which it is not.
 fn engine_level(theirs: log::Level, message: &str) -> Level {
-    if message.contains(MERGE_PUT_OFF) {
+    if message.contains(COMPACTION_DEFERRED) {
         return Level::DEBUG;
     }
     ENGINE_LEVELS.iter().find(|(level, _)| *level == theirs).map_or(Level::TRACE, |(_, ours)| *ours)
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(engine_level(log::Level::Error, "Flush error: no space left"), Level::ERROR);
         assert_eq!(engine_level(log::Level::Info, "Recovering database"), Level::DEBUG);
         assert_eq!(
-            engine_level(log::Level::Error, &format!("Compaction failed: {MERGE_PUT_OFF}")),
+            engine_level(log::Level::Error, &format!("Compaction failed: {COMPACTION_DEFERRED}")),
             Level::DEBUG
         );
     }

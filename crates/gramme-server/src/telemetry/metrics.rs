@@ -17,13 +17,13 @@ pub(crate) use standing::Sample;
 pub(crate) use text::Format;
 
 use crate::net::Door;
-use crate::telemetry::tally::{Past, Tally};
-use events::word_of;
+use crate::telemetry::tally::{LatencyHistory, Tally};
+use events::event_name;
 use families::Families;
 use gramme_node::probe::{Probe, WORKS};
 use gramme_storage::Stats;
 use labels::{
-    CoordinatedLabels, DurationLabels, EventLabels, RequestLabels, ShardLabel, VersionsLabels, Word,
+    CoordinatedLabels, DurationLabels, EventLabels, LabelValue, RequestLabels, ShardLabel, VersionsLabels,
     WorkLabels,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -31,7 +31,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use standing::Standing;
+use standing::NodeMetrics;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -49,8 +49,8 @@ pub(crate) struct Metrics {
     /// The tallies, one per shard.
     tallies: Mutex<Vec<Arc<Tally>>>,
     pub(crate) imbalance: Gauge<f64, AtomicU64>,
-    pub(crate) standing: Arc<Standing>,
-    pub(crate) past: Past,
+    pub(crate) node: Arc<NodeMetrics>,
+    pub(crate) latency_history: LatencyHistory,
 }
 
 impl Metrics {
@@ -61,8 +61,8 @@ impl Metrics {
         let (open_files, max_files) = (Gauge::default(), Gauge::default());
         root.register("process_open_fds", "Files that this process has open", open_files.clone());
         root.register("process_max_fds", "Limit on open files", max_files.clone());
-        let standing = Standing::new();
-        root.register_collector(Box::new(standing.clone()));
+        let node = NodeMetrics::new();
+        root.register_collector(Box::new(node.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
         registry.register("build", "Version and storage engine", info);
@@ -88,8 +88,8 @@ impl Metrics {
             batches,
             imbalance,
             tallies: Mutex::default(),
-            standing,
-            past: Past::default(),
+            node,
+            latency_history: LatencyHistory::default(),
         })
     }
 
@@ -102,7 +102,7 @@ impl Metrics {
     pub(crate) fn text(&self, format: Format) -> String {
         let mut text = String::new();
         match prometheus_client::encoding::text::encode(&mut text, &self.registry) {
-            Ok(()) => format.of_open_metrics(text),
+            Ok(()) => format.convert(text),
             Err(_) => "# the metrics could not be written\n".to_owned(),
         }
     }
@@ -127,7 +127,7 @@ impl Metrics {
 pub(crate) struct ShardMetrics {
     families: Families,
     shard: u32,
-    requests: [[[OnceCell<Counter>; ANSWERS]; OPS]; 2],
+    requests: [[[OnceCell<Counter>; RESULTS]; OPS]; 2],
     durations: [[OnceCell<Histogram>; OPS]; 2],
     coordinated: [[OnceCell<Histogram>; 2]; 3],
     events: RefCell<BTreeMap<&'static str, Counter>>,
@@ -192,17 +192,17 @@ impl ShardMetrics {
             outgoing: families.outgoing.get_or_create_owned(&label),
             families,
         };
-        shard_metrics.begin_alerted();
+        shard_metrics.init_alert_counters();
         shard_metrics
     }
 
     /// Creates the counters that alerts use.
-    fn begin_alerted(&self) {
+    fn init_alert_counters(&self) {
         self.event("hints_full");
         for door in [Door::Http, Door::Resp] {
             for op in [Op::Get, Op::Put, Op::Delete, Op::List] {
-                for answer in [RequestResult::NotApplied, RequestResult::MaybeApplied] {
-                    self.answers(door, op, answer);
+                for result in [RequestResult::NotApplied, RequestResult::MaybeApplied] {
+                    self.request_counter(door, op, result);
                 }
             }
         }
@@ -214,47 +214,48 @@ impl ShardMetrics {
         self.families.tombstones.get_or_create_owned(&ShardLabel { shard: self.shard }).set(count);
     }
 
-    pub(crate) fn request(&self, door: Door, op: Op, answer: RequestResult, took: Duration) {
-        self.tally.request(op, answer, took);
+    pub(crate) fn request(&self, door: Door, op: Op, result: RequestResult, latency: Duration) {
+        self.tally.request(op, result, latency);
         if door == Door::Resp {
-            self.tally.redis(op, answer);
+            self.tally.redis(op, result);
         }
-        self.answers(door, op, answer).inc();
+        self.request_counter(door, op, result).inc();
         self.durations[door as usize][op as usize]
             .get_or_init(|| {
-                let (door, op) = (Word(door.as_str()), Word(op.as_str()));
+                let (door, op) = (LabelValue(door.as_str()), LabelValue(op.as_str()));
                 let labels = DurationLabels { door, op, shard: self.shard };
                 self.families.durations.get_or_create_owned(&labels)
             })
-            .observe(took.as_secs_f64());
+            .observe(latency.as_secs_f64());
     }
 
-    fn answers(&self, door: Door, op: Op, answer: RequestResult) -> &Counter {
-        self.requests[door as usize][op as usize][answer as usize].get_or_init(|| {
-            let (door, op, outcome) = (Word(door.as_str()), Word(op.as_str()), Word(answer.as_str()));
+    fn request_counter(&self, door: Door, op: Op, result: RequestResult) -> &Counter {
+        self.requests[door as usize][op as usize][result as usize].get_or_init(|| {
+            let (door, op, outcome) =
+                (LabelValue(door.as_str()), LabelValue(op.as_str()), LabelValue(result.as_str()));
             let labels = RequestLabels { door, op, outcome, shard: self.shard };
             self.families.requests.get_or_create_owned(&labels)
         })
     }
 
-    pub(crate) fn event(&self, word: &'static str) -> Counter {
+    pub(crate) fn event(&self, name: &'static str) -> Counter {
         let make = || {
-            let labels = EventLabels { event: Word(word), shard: self.shard };
+            let labels = EventLabels { event: LabelValue(name), shard: self.shard };
             self.families.events.get_or_create_owned(&labels)
         };
-        self.events.borrow_mut().entry(word).or_insert_with(make).clone()
+        self.events.borrow_mut().entry(name).or_insert_with(make).clone()
     }
 
     /// Counts an event of the node.
     pub(crate) fn probe(&self, probe: Probe) {
         self.tally.probe(&probe);
         if let Probe::Coordinated { operation, took, ok } = probe {
-            let words = ["get", "put", "list"];
+            let names = ["get", "put", "list"];
             self.coordinated[operation as usize][usize::from(ok)]
                 .get_or_init(|| {
                     self.families.coordinated.get_or_create_owned(&CoordinatedLabels {
-                        op: Word(words[operation as usize]),
-                        ok: Word(if ok { "true" } else { "false" }),
+                        op: LabelValue(names[operation as usize]),
+                        ok: LabelValue(if ok { "true" } else { "false" }),
                         shard: self.shard,
                     })
                 })
@@ -263,14 +264,14 @@ impl ShardMetrics {
         }
         if let Probe::Found { versions } = probe {
             let at = (versions - 1).min(VERSIONS.len() - 1);
-            let labels = VersionsLabels { versions: Word(VERSIONS[at]), shard: self.shard };
+            let labels = VersionsLabels { versions: LabelValue(VERSIONS[at]), shard: self.shard };
             self.versions[at].get_or_init(|| self.families.versions.get_or_create_owned(&labels)).inc();
             return;
         }
         if let Probe::Slice { work, bytes } = probe {
             self.slices[work as usize]
                 .get_or_init(|| {
-                    let labels = WorkLabels { work: Word(work.as_str()), shard: self.shard };
+                    let labels = WorkLabels { work: LabelValue(work.as_str()), shard: self.shard };
                     self.families.slices.get_or_create_owned(&labels)
                 })
                 .inc_by(bytes);
@@ -289,15 +290,15 @@ impl ShardMetrics {
             self.budget.set(i64::try_from(bytes_per_s).unwrap_or(i64::MAX));
             return;
         }
-        let Some(word) = word_of(probe) else { return };
-        self.event(word).inc();
+        let Some(name) = event_name(probe) else { return };
+        self.event(name).inc();
     }
 }
 
 /// The labels for the number of siblings that a read found.
 const VERSIONS: [&str; 4] = ["one", "two", "three", "more"];
 const OPS: usize = 5;
-const ANSWERS: usize = 6;
+const RESULTS: usize = 6;
 
 #[cfg(test)]
 mod tests {

@@ -11,45 +11,45 @@ use std::time::Instant;
 pub(crate) struct Outage {
     /// The time since which some partition has had no quorum; `None` if all have one.
     since: Option<Instant>,
-    told: bool,
+    is_logged: bool,
 }
 
 impl Outage {
     /// Checks which members are connected, and logs when an outage begins or ends.
-    pub(crate) fn look(&mut self, now: Instant, layout: &Layout, is_there: impl Fn(NodeId) -> bool) {
-        if let Some(news) = self.news(now, layout, is_there) {
-            tracing::warn!("{news}");
+    pub(crate) fn check(&mut self, now: Instant, layout: &Layout, is_up: impl Fn(NodeId) -> bool) {
+        if let Some(message) = self.update(now, layout, is_up) {
+            tracing::warn!("{message}");
         }
     }
 
-    fn news(&mut self, now: Instant, layout: &Layout, is_there: impl Fn(NodeId) -> bool) -> Option<String> {
+    fn update(&mut self, now: Instant, layout: &Layout, is_up: impl Fn(NodeId) -> bool) -> Option<String> {
         let lacks_quorum = |partition: &usize| {
             let homes = layout.homes(PartitionId(*partition as u16));
-            let there = homes.iter().filter(|home| is_there(**home)).count();
-            there <= homes.len() / 2
+            let up = homes.iter().filter(|home| is_up(**home)).count();
+            up <= homes.len() / 2
         };
         let failing = (0..layout.partitions()).filter(lacks_quorum).count();
         if failing == 0 {
             let since = self.since.take();
-            let after = since.filter(|_| std::mem::take(&mut self.told))?;
+            let after = since.filter(|_| std::mem::take(&mut self.is_logged))?;
             let seconds = now.saturating_duration_since(after).as_secs();
             return Some(format!(
                 "enough members are back after {}: requests at quorum go on for every key",
                 span(seconds)
             ));
         }
-        let lasts = self.since.is_some();
+        let is_ongoing = self.since.is_some();
         self.since.get_or_insert(now);
-        if !lasts || std::mem::replace(&mut self.told, true) {
+        if !is_ongoing || std::mem::replace(&mut self.is_logged, true) {
             return None;
         }
-        let away = layout.members().iter().filter(|member| !is_there(member.id));
-        let mut away: Vec<String> =
-            away.map(|member| format!("{} at {}", member.name, member.address)).collect();
-        away.sort();
+        let down = layout.members().iter().filter(|member| !is_up(member.id));
+        let mut down: Vec<String> =
+            down.map(|member| format!("{} at {}", member.name, member.address)).collect();
+        down.sort();
         Some(format!(
             "too few members are there for a quorum: this node does not reach {}. Requests at quorum fail in {} of {}; those that need fewer replies, such as r=1 and w=1, still work. Start the nodes that are down, or check the network",
-            away.join(", "),
+            down.join(", "),
             failing,
             counted(layout.partitions() as u64, "partition", "partitions"),
         ))
@@ -77,9 +77,9 @@ mod tests {
     #[test]
     fn a_quorum_that_is_lost_and_comes_back_is_told_once_with_who_is_away() {
         let (layout, begin, mut outage) = (layout(3, 3), Instant::now(), Outage::default());
-        let mut at = |second: u64, there: &[u64]| {
+        let mut at = |second: u64, up: &[u64]| {
             let now = begin + Duration::from_secs(second);
-            outage.news(now, &layout, |node| there.contains(&node.0))
+            outage.update(now, &layout, |node| up.contains(&node.0))
         };
         assert_eq!(at(0, &[1, 2, 3]), None);
         assert_eq!(at(1, &[1, 2]), None, "two of three are a quorum");
@@ -96,9 +96,9 @@ mod tests {
     #[test]
     fn in_a_larger_ring_only_keys_whose_homes_are_mostly_away_fail() {
         let (layout, mut outage) = (layout(6, 3), Outage::default());
-        let mut look = || outage.news(Instant::now(), &layout, |node| node.0 > 2);
-        look();
-        let lost = look().unwrap();
+        let mut check = || outage.update(Instant::now(), &layout, |node| node.0 > 2);
+        check();
+        let lost = check().unwrap();
         assert!(!lost.contains("16 of 16") && lost.contains("n1 at") && lost.contains("n2 at"), "{lost}");
     }
 }

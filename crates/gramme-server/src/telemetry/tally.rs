@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// The counts of one shard.
 pub(crate) struct Tally {
-    took: [[AtomicU64; BUCKETS]; 2],
+    latencies: [[AtomicU64; BUCKETS]; 2],
     /// How long buffered writes were only in memory.
     buffered: [AtomicU64; BUCKETS],
     /// The number of reads that returned siblings.
@@ -36,7 +36,7 @@ pub(crate) struct RedisTally {
 
 impl RedisTally {
     /// Adds up the counts of all shards.
-    pub(crate) fn of(tallies: &[Arc<Tally>]) -> RedisTally {
+    pub(crate) fn sum(tallies: &[Arc<Tally>]) -> RedisTally {
         let sum = |at: usize| tallies.iter().map(|tally| tally.redis[at].load(Ordering::Relaxed)).sum();
         RedisTally { commands: sum(0), hits: sum(1), misses: sum(2) }
     }
@@ -46,7 +46,7 @@ impl Default for Tally {
     fn default() -> Tally {
         let zeros = || std::array::from_fn(|_| AtomicU64::new(0));
         Tally {
-            took: [zeros(), zeros()],
+            latencies: [zeros(), zeros()],
             buffered: zeros(),
             shown: AtomicU64::new(0),
             versions: Default::default(),
@@ -59,22 +59,22 @@ impl Default for Tally {
 
 impl Tally {
     /// Counts a completed request.
-    pub(crate) fn request(&self, op: Op, answer: RequestResult, took: Duration) {
+    pub(crate) fn request(&self, op: Op, result: RequestResult, latency: Duration) {
         let at = match op {
             Op::Get => 0,
             Op::Put => 1,
             Op::Delete | Op::List | Op::Other => return,
         };
-        self.took[at][bucket_of(took)].fetch_add(1, Ordering::Relaxed);
-        if answer == RequestResult::Siblings {
+        self.latencies[at][bucket_of(latency)].fetch_add(1, Ordering::Relaxed);
+        if result == RequestResult::Siblings {
             self.shown.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Counts a command of a Redis client.
-    pub(crate) fn redis(&self, op: Op, answer: RequestResult) {
+    pub(crate) fn redis(&self, op: Op, result: RequestResult) {
         self.redis[0].fetch_add(1, Ordering::Relaxed);
-        match (op, answer) {
+        match (op, result) {
             (Op::Get, RequestResult::Ok | RequestResult::Siblings) => {
                 self.redis[1].fetch_add(1, Ordering::Relaxed)
             }
@@ -99,7 +99,7 @@ impl Tally {
 /// Returns the `latency` part of the status: for each non-empty bucket, its upper bound in microseconds and its count. `buffered` is how
 /// long buffered writes were only in memory.
 pub(crate) fn latency_json(tallies: &[Arc<Tally>]) -> Json {
-    let of = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Vec<Json> {
+    let histogram = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Vec<Json> {
         let count = |bucket: usize| {
             tallies.iter().map(|tally| counts(tally)[bucket].load(Ordering::Relaxed)).sum::<u64>()
         };
@@ -107,51 +107,51 @@ pub(crate) fn latency_json(tallies: &[Arc<Tally>]) -> Json {
         counts.map(|(bucket, count)| json!([bound_us(bucket), count])).collect()
     };
     json!({
-        "get": of(|tally| &tally.took[0]),
-        "put": of(|tally| &tally.took[1]),
-        "buffered": of(|tally| &tally.buffered),
+        "get": histogram(|tally| &tally.latencies[0]),
+        "put": histogram(|tally| &tally.latencies[1]),
+        "buffered": histogram(|tally| &tally.buffered),
     })
 }
 
 /// Snapshots of the latency histograms, one every ten seconds for the last five minutes, so that a newly opened dashboard can show recent
 /// latencies at once.
 #[derive(Default)]
-pub(crate) struct Past(Mutex<VecDeque<(Instant, Json)>>);
+pub(crate) struct LatencyHistory(Mutex<VecDeque<(Instant, Json)>>);
 
-impl Past {
+impl LatencyHistory {
     /// Records a snapshot from `latency`, unless the last one is less than ten seconds old.
-    pub(crate) fn look(&self, now: Instant, latency: impl FnOnce() -> Json) {
-        let mut looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if looks.back().is_some_and(|(at, _)| now - *at < LOOK_EVERY) {
+    pub(crate) fn record(&self, now: Instant, latency: impl FnOnce() -> Json) {
+        let mut snapshots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if snapshots.back().is_some_and(|(at, _)| now - *at < SNAPSHOT_INTERVAL) {
             return;
         }
-        looks.push_back((now, latency()));
+        snapshots.push_back((now, latency()));
         // The oldest snapshot is five minutes old, or a little more.
-        while looks.get(1).is_some_and(|(at, _)| now - *at >= PAST) {
-            looks.pop_front();
+        while snapshots.get(1).is_some_and(|(at, _)| now - *at >= RETENTION) {
+            snapshots.pop_front();
         }
     }
 
     /// Returns the oldest snapshot with its age, or null if there is none.
     pub(crate) fn json(&self, now: Instant) -> Json {
-        let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        looks.front().map_or(Json::Null, |look| look_json(look, now))
+        let snapshots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        snapshots.front().map_or(Json::Null, |snapshot| snapshot_json(snapshot, now))
     }
 
     /// Returns all snapshots with their ages, oldest first, followed by the `current` counts.
-    pub(crate) fn all_json(&self, now: Instant, present: Json) -> Json {
-        let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        looks.iter().chain([&(now, present)]).map(|look| look_json(look, now)).collect()
+    pub(crate) fn all_json(&self, now: Instant, current: Json) -> Json {
+        let snapshots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        snapshots.iter().chain([&(now, current)]).map(|snapshot| snapshot_json(snapshot, now)).collect()
     }
 }
 
-fn look_json((at, latency): &(Instant, Json), now: Instant) -> Json {
+fn snapshot_json((at, latency): &(Instant, Json), now: Instant) -> Json {
     let age_ms = now.saturating_duration_since(*at).as_millis() as u64;
     json!({ "ms_ago": age_ms, "get": latency["get"], "put": latency["put"] })
 }
 
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-const PAST: Duration = Duration::from_secs(300);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
+const RETENTION: Duration = Duration::from_secs(300);
 
 /// Returns the `conflicts` part of the status.
 pub(crate) fn conflicts_json(tallies: &[Arc<Tally>]) -> Json {
@@ -175,8 +175,8 @@ fn bound_us(bucket: usize) -> u64 {
 }
 
 /// Returns the first bucket whose upper bound is at least `latency`, or else the last bucket.
-fn bucket_of(took: Duration) -> usize {
-    let octaves = (took.as_secs_f64() * 1e6 / FIRST_US).max(1.0).log2();
+fn bucket_of(latency: Duration) -> usize {
+    let octaves = (latency.as_secs_f64() * 1e6 / FIRST_US).max(1.0).log2();
     ((octaves * PER_OCTAVE).ceil() as usize).min(BUCKETS - 1)
 }
 
@@ -200,14 +200,15 @@ mod tests {
 
     #[test]
     fn what_was_counted_five_minutes_ago_is_kept() {
-        let (past, start) = (Past::default(), Instant::now());
-        assert_eq!(past.json(start), Json::Null);
+        let (history, start) = (LatencyHistory::default(), Instant::now());
+        assert_eq!(history.json(start), Json::Null);
         for s in 0..1000 {
-            past.look(start + Duration::from_secs(s), || json!({ "get": [[32, s]], "put": [] }));
+            history.record(start + Duration::from_secs(s), || json!({ "get": [[32, s]], "put": [] }));
         }
-        let before = past.json(start + Duration::from_secs(1000));
+        let before = history.json(start + Duration::from_secs(1000));
         assert_eq!(before, json!({ "ms_ago": 310_000, "get": [[32, 690]], "put": [] }));
-        let all = past.all_json(start + Duration::from_secs(1000), json!({ "get": [[32, 1000]], "put": [] }));
+        let all =
+            history.all_json(start + Duration::from_secs(1000), json!({ "get": [[32, 1000]], "put": [] }));
         assert_eq!((&all[0], &all[30]["ms_ago"]), (&before, &json!(10_000)));
         assert_eq!(all[31], json!({ "ms_ago": 0, "get": [[32, 1000]], "put": [] }));
     }

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 /// Returns whether a terminal would interpret the character: a control character, a line separator, or a bidirectional override.
-pub fn is_obeyed(c: char) -> bool {
+pub fn needs_escape(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
@@ -32,34 +32,34 @@ pub fn lines(text: &[u8]) -> String {
 }
 
 fn push(escaped: &mut String, c: char) {
-    if is_obeyed(c) { escaped.push_str(&format!("\\u{:04x}", u32::from(c))) } else { escaped.push(c) }
+    if needs_escape(c) { escaped.push_str(&format!("\\u{:04x}", u32::from(c))) } else { escaped.push(c) }
 }
 
 /// A writer that escapes like [`lines`]. It buffers complete lines, so that it never splits a character.
 pub struct Escaping<W> {
     output: W,
-    begun: Vec<u8>,
+    pending: Vec<u8>,
 }
 
 impl<W> Escaping<W> {
     pub fn new(output: W) -> Escaping<W> {
-        Escaping { output, begun: Vec::new() }
+        Escaping { output, pending: Vec::new() }
     }
 }
 
 impl<W: Write> Write for Escaping<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        if whole > 0 {
-            self.begun.extend(&bytes[..whole]);
+        let complete_len = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        if complete_len > 0 {
+            self.pending.extend(&bytes[..complete_len]);
             self.flush()?;
         }
-        self.begun.extend(&bytes[whole..]);
+        self.pending.extend(&bytes[complete_len..]);
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.output.write_all(lines(&std::mem::take(&mut self.begun)).as_bytes())?;
+        self.output.write_all(lines(&std::mem::take(&mut self.pending)).as_bytes())?;
         self.output.flush()
     }
 }
@@ -79,7 +79,7 @@ mod tests {
         let json = serde_json::json!(["☃\\\u{9b}2J\u{7f}\u{2066}"]);
         let mut escaping = Escaping::new(Vec::new());
         format!("{json:#}\n").bytes().try_for_each(|byte| escaping.write_all(&[byte]))?;
-        assert!(!String::from_utf8_lossy(&escaping.output).replace('\n', "").contains(is_obeyed));
+        assert!(!String::from_utf8_lossy(&escaping.output).replace('\n', "").contains(needs_escape));
         assert_eq!(serde_json::from_slice::<serde_json::Value>(&escaping.output)?, json);
         Ok(())
     }

@@ -19,7 +19,7 @@ pub(crate) fn parse(text: &str) -> Result<Grant, String> {
         }
         Some(keys) => {
             let (bucket, prefix) = keys.split_once('/').unwrap_or((keys, ""));
-            check_bucket(bucket).map_err(|bad| format!("{text}: {bad}"))?;
+            check_bucket(bucket).map_err(|error| format!("{text}: {error}"))?;
             let prefix: Vec<u8> = percent_decode_str(prefix).collect();
             if prefix.len() > KEY_BYTES_MAX {
                 return Err(format!(
@@ -41,11 +41,11 @@ pub(crate) fn text(grant: &Grant) -> String {
     match &grant.scope {
         Scope::Everything => word.to_owned(),
         Scope::Bucket(bucket) => format!("{word}:{bucket}"),
-        Scope::Keys(bucket, prefix) => format!("{word}:{bucket}/{}", percent_encode(prefix, UNPLAIN)),
+        Scope::Keys(bucket, prefix) => format!("{word}:{bucket}/{}", percent_encode(prefix, ESCAPED)),
     }
 }
 
-const UNPLAIN: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
 
 #[cfg(test)]
 mod tests {
@@ -65,14 +65,14 @@ mod tests {
         ] {
             assert_eq!(parse(right).map(|grant| text(&grant)).as_deref(), Ok(right));
         }
-        for (wrong, why) in [
+        for (wrong, expected) in [
             ("reed", "is no right"),
             ("admin:carts", "without a bucket"),
             ("read:", "bucket"),
             ("read:no bucket", "bucket"),
         ] {
             let refusal = parse(wrong).expect_err(wrong);
-            assert!(refusal.contains(why), "{wrong}: {refusal}");
+            assert!(refusal.contains(expected), "{wrong}: {refusal}");
         }
     }
 }

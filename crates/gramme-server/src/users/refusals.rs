@@ -7,30 +7,30 @@ use std::time::{Duration, Instant};
 
 /// Why a client was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum RefusalReason {
     /// The token is missing or wrong.
-    Unknown,
+    Unauthenticated,
     /// The user lacks a permission.
-    Unentitled,
+    Forbidden,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Refusals([Mutex<Second>; 2]);
+pub(crate) struct Refusals([Mutex<RateWindow>; 2]);
 
 #[derive(Debug, Default)]
-struct Second {
+struct RateWindow {
     since: Option<Instant>,
-    told: u32,
-    untold: u64,
+    logged: u32,
+    suppressed: u64,
 }
 
 impl Refusals {
     /// Logs a refusal, unless there have been many in this second.
-    pub(crate) fn log(&self, why: Why, who: &str, from: impl Display, what: impl Display) {
-        let Some(untold) = self.may_tell(why, Instant::now()) else { return };
-        let reason = match why {
-            Why::Unknown => "a client was refused: it has presented no valid token",
-            Why::Unentitled => "a client was refused: the user lacks the right",
+    pub(crate) fn log(&self, kind: RefusalReason, who: &str, from: impl Display, what: impl Display) {
+        let Some(untold) = self.should_log(kind, Instant::now()) else { return };
+        let reason = match kind {
+            RefusalReason::Unauthenticated => "a client was refused: it has presented no valid token",
+            RefusalReason::Forbidden => "a client was refused: the user lacks the right",
         };
         if untold > 0 {
             tracing::warn!(who, %from, %what, untold, "{reason}; {untold} earlier ones were not logged");
@@ -40,22 +40,22 @@ impl Refusals {
     }
 
     /// Returns how many refusals were suppressed since the last logged one, or `None` to suppress this one too.
-    fn may_tell(&self, why: Why, now: Instant) -> Option<u64> {
-        let mut second = self.0[why as usize].lock().unwrap_or_else(PoisonError::into_inner);
-        if second.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {
-            (second.since, second.told) = (Some(now), 0);
+    fn should_log(&self, kind: RefusalReason, now: Instant) -> Option<u64> {
+        let mut window = self.0[kind as usize].lock().unwrap_or_else(PoisonError::into_inner);
+        if window.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {
+            (window.since, window.logged) = (Some(now), 0);
         }
-        if second.told >= LINES_A_SECOND {
-            second.untold += 1;
+        if window.logged >= LINES_PER_SECOND {
+            window.suppressed += 1;
             return None;
         }
-        second.told += 1;
-        Some(std::mem::take(&mut second.untold))
+        window.logged += 1;
+        Some(std::mem::take(&mut window.suppressed))
     }
 }
 
 const SECOND: Duration = Duration::from_secs(1);
-const LINES_A_SECOND: u32 = 3;
+const LINES_PER_SECOND: u32 = 3;
 
 #[cfg(test)]
 mod tests {
@@ -64,9 +64,14 @@ mod tests {
     #[test]
     fn a_flood_of_refusals_is_counted_and_not_written_line_by_line() {
         let (refusals, now) = (Refusals::default(), Instant::now());
-        let told = (0..10).filter(|_| refusals.may_tell(Why::Unknown, now).is_some()).count();
-        assert_eq!(told, LINES_A_SECOND as usize);
-        assert_eq!(refusals.may_tell(Why::Unentitled, now), Some(0), "another reason has lines of its own");
-        assert_eq!(refusals.may_tell(Why::Unknown, now + SECOND), Some(7));
+        let logged =
+            (0..10).filter(|_| refusals.should_log(RefusalReason::Unauthenticated, now).is_some()).count();
+        assert_eq!(logged, LINES_PER_SECOND as usize);
+        assert_eq!(
+            refusals.should_log(RefusalReason::Forbidden, now),
+            Some(0),
+            "another reason has lines of its own"
+        );
+        assert_eq!(refusals.should_log(RefusalReason::Unauthenticated, now + SECOND), Some(7));
     }
 }

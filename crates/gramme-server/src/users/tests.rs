@@ -23,23 +23,28 @@ fn users(all: &[(&str, Arc<User>)]) -> Users {
 fn a_token_names_its_user_and_opens_what_was_granted() {
     let users =
         users(&[("shop.eu", user(&["shop.eu.first", "shop.eu.second"], &["read:carts", "write:carts/u"]))]);
-    assert!(users.stranger(None).is_none(), "a cluster with users is closed");
-    for presented in [
-        Presented::Token(b"shop.eu.first"),
-        Presented::Token(b"shop.eu.second"),
-        Presented::Pair(b"shop.eu", b"shop.eu.first"),
+    assert!(users.anonymous(None).is_none(), "a cluster with users is closed");
+    for credentials in [
+        Credentials::Token(b"shop.eu.first"),
+        Credentials::Token(b"shop.eu.second"),
+        Credentials::Pair(b"shop.eu", b"shop.eu.first"),
     ] {
-        let who = users.identify(None, presented).expect("a valid token");
-        assert_eq!(who.name(), "shop.eu");
-        assert!(who.may_with(Right::Read, "carts", b"") && who.may_with(Right::Write, "carts", b"u4"));
-        assert!(!who.may_with(Right::Write, "carts", b"") && !who.may_with(Right::Read, "other", b"u4"));
-        assert!(!who.may(Right::Read) && !who.may(Right::Metrics) && !who.is_admin());
+        let principal = users.identify(None, credentials).expect("a valid token");
+        assert_eq!(principal.name(), "shop.eu");
+        assert!(
+            principal.may_with(Right::Read, "carts", b"") && principal.may_with(Right::Write, "carts", b"u4")
+        );
+        assert!(
+            !principal.may_with(Right::Write, "carts", b"")
+                && !principal.may_with(Right::Read, "other", b"u4")
+        );
+        assert!(!principal.may(Right::Read) && !principal.may(Right::Metrics) && !principal.is_admin());
     }
     for wrong in [
-        Presented::Token(b"shop.eu.third"),
-        Presented::Token(b"first"),
-        Presented::Pair(b"shop", b"shop.eu.first"),
-        Presented::Pair(b"default", b"shop.eu.first"),
+        Credentials::Token(b"shop.eu.third"),
+        Credentials::Token(b"first"),
+        Credentials::Pair(b"shop", b"shop.eu.first"),
+        Credentials::Pair(b"default", b"shop.eu.first"),
     ] {
         assert!(users.identify(None, wrong).is_none());
     }
@@ -49,18 +54,19 @@ fn a_token_names_its_user_and_opens_what_was_granted() {
 fn the_token_of_the_settings_is_an_administrator_beside_all_users() {
     let token = Token::from("correct-horse");
     let users = users(&[("shop", user(&["shop.one"], &["read"]))]);
-    for presented in [Presented::Token(b"correct-horse"), Presented::Pair(b"default", b"correct-horse")] {
-        assert!(users.identify(Some(&token), presented).is_some_and(|who| who.is_admin()));
+    for credentials in [Credentials::Token(b"correct-horse"), Credentials::Pair(b"default", b"correct-horse")]
+    {
+        assert!(users.identify(Some(&token), credentials).is_some_and(|who| who.is_admin()));
     }
-    assert!(users.identify(Some(&token), Presented::Pair(b"shop", b"correct-horse")).is_none());
-    assert!(users.identify(Some(&token), Presented::Token(b"shop.one")).is_some_and(|who| !who.is_admin()));
+    assert!(users.identify(Some(&token), Credentials::Pair(b"shop", b"correct-horse")).is_none());
+    assert!(users.identify(Some(&token), Credentials::Token(b"shop.one")).is_some_and(|who| !who.is_admin()));
 }
 
 #[test]
 fn a_client_loses_its_rights_with_its_token_or_its_user() {
     let both = user(&["shop.one", "shop.two"], &["read"]);
     let users = users(&[("shop", both)]);
-    let who = users.identify(None, Presented::Token(b"shop.one")).expect("a valid token");
+    let principal = users.identify(None, Credentials::Token(b"shop.one")).expect("a valid token");
     let revision = users.revision();
     let set = |user: Option<Arc<User>>| {
         let all = user.into_iter().map(|user| ("shop".to_owned(), user)).collect();
@@ -68,20 +74,20 @@ fn a_client_loses_its_rights_with_its_token_or_its_user() {
     };
     set(Some(user(&["shop.one"], &["write"])));
     assert_ne!(users.revision(), revision);
-    let later = users.again(None, &who).expect("the token is still there");
+    let later = users.revalidate(None, &principal).expect("the token is still there");
     assert!(later.may(Right::Write) && !later.may(Right::Read));
     set(Some(user(&["shop.two"], &["read"])));
-    assert!(users.again(None, &who).is_none());
+    assert!(users.revalidate(None, &principal).is_none());
     let off = User { is_off: true, ..User::clone(&user(&["shop.one"], &["read"])) };
     set(Some(Arc::new(off)));
-    assert!(users.again(None, &who).is_none());
+    assert!(users.revalidate(None, &principal).is_none());
     set(None);
-    assert!(users.again(None, &who).is_none());
+    assert!(users.revalidate(None, &principal).is_none());
 }
 
 #[test]
 fn a_made_token_is_random_and_names_its_user() {
-    let (one, other) = (tokens::make("ada"), tokens::make("ada"));
+    let (one, other) = (tokens::generate("ada"), tokens::generate("ada"));
     assert_ne!(one, other);
     assert_eq!(tokens::name_in(one.as_bytes()), Some(&b"ada"[..]));
     assert!(one.len() - "ada.".len() >= 32, "192 bits");

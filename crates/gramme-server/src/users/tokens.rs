@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use std::fmt::Write as _;
 
 /// Generates a token for a user.
-pub(crate) fn make(name: &str) -> String {
+pub(crate) fn generate(name: &str) -> String {
     let mut secret = [0; 24];
     getrandom::fill(&mut secret)
         .expect("the operating system gives random numbers; without them no token would be safe to make");

@@ -16,8 +16,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 /// Connects to the first node as a non-member that knows the secret, and sends `body`. Returns the open connection.
-fn tells(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream {
-    let mine = Hello {
+fn send_as_peer(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream {
+    let hello = Hello {
         protocol_min: PROTOCOL_MIN,
         protocol_max: PROTOCOL_MAX,
         features: gramme_wire::hello::FEATURES,
@@ -34,24 +34,24 @@ fn tells(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream {
         nonce: [7; 16],
     };
     let mut socket = TcpStream::connect(cluster.nodes[0].addresses.peer).unwrap();
-    let (mut said, mut heard, mut frames) = (BytesMut::new(), BytesMut::new(), FrameReader::new());
-    let mut exchange = |said: &mut BytesMut| -> Frame {
-        socket.write_all(&said.split()).unwrap();
+    let (mut output, mut input, mut frames) = (BytesMut::new(), BytesMut::new(), FrameReader::new());
+    let mut exchange = |output: &mut BytesMut| -> Frame {
+        socket.write_all(&output.split()).unwrap();
         loop {
-            if let Some(frame) = frames.next(&mut heard).unwrap() {
+            if let Some(frame) = frames.next(&mut input).unwrap() {
                 return frame;
             }
             let mut piece = [0; 1024];
             let read = socket.read(&mut piece).unwrap();
             assert!(read > 0, "it hung up");
-            heard.extend_from_slice(&piece[..read]);
+            input.extend_from_slice(&piece[..read]);
         }
     };
-    let dialer = Dialer::start(mine, &mut said);
-    let welcome = exchange(&mut said);
+    let dialer = Dialer::start(hello, &mut output);
+    let welcome = exchange(&mut output);
     let met = dialer.take_welcome(&welcome, &BTreeSet::new(), &file.secret).unwrap();
-    met.remember(None, &mut said);
-    met.take_remembered(&exchange(&mut said)).unwrap();
+    met.remember(None, &mut output);
+    met.take_remembered(&exchange(&mut output)).unwrap();
     let message = Message {
         correlation: 0,
         partition: Message::NO_PARTITION,
@@ -84,7 +84,7 @@ fn two_layouts_under_one_number_are_a_problem_that_the_overview_tells() {
     let file = ClusterFile::read(&cluster.directory.path().join("cluster.gramme")).unwrap();
     let send = [5, 7].map(|weight| chosen(&file.layout, weight).entry()).to_vec();
     let entries = Reconcile::Entries(Difference { send, want: Vec::new() });
-    let _peer = tells(&cluster, &file, Body::Request(PeerRequest::Reconcile(entries)));
+    let _peer = send_as_peer(&cluster, &file, Body::Request(PeerRequest::Reconcile(entries)));
     until(|| {
         let change = cluster.get(0, "/v1/cluster/overview").is(200).json()["change"].take();
         let problem = change["problems"][0]["what"].as_str().unwrap_or_default().to_owned();

@@ -16,8 +16,8 @@ fn a_method_that_a_path_does_not_take_is_answered_with_the_one_that_was_meant() 
         ("GET", "/v1/buckets/carts/remove", "this path takes POST, not GET"),
         ("PUT", "/v1/cluster/staged", "this path takes POST and DELETE, not PUT"),
     ] {
-        let told = cluster.ask(0, method, path, &[], b"pen").problem(405);
-        assert!(told.contains(meant), "{method} {path}: {told}");
+        let detail = cluster.request(0, method, path, &[], b"pen").problem(405);
+        assert!(detail.contains(meant), "{method} {path}: {detail}");
     }
 }
 
@@ -27,14 +27,14 @@ fn a_bucket_that_wants_a_context_says_how_a_new_key_is_made() {
     cluster.put(0, "/v1/buckets/strict", br#"{"require_context": true}"#).is(200);
     let refused = cluster.put(0, "/v1/kv/strict/new", b"x").problem(428);
     assert!(refused.contains("make a new key with If-None-Match: *"), "{refused}");
-    cluster.ask(0, "PUT", "/v1/kv/strict/new", &[("if-none-match", "*")], b"x").is(204);
+    cluster.request(0, "PUT", "/v1/kv/strict/new", &[("if-none-match", "*")], b"x").is(204);
 }
 
 /// Guards against CSRF: otherwise any web page could delete a visitor's bucket with a self-submitting form.
 #[test]
 fn pages_of_other_sites_change_nothing() {
     let cluster = Cluster::start(&ONE);
-    let from = |site: &str, path: &str| cluster.ask(0, "POST", path, &[("sec-fetch-site", site)], b"");
+    let from = |site: &str, path: &str| cluster.request(0, "POST", path, &[("sec-fetch-site", site)], b"");
     for path in ["/v1/buckets/carts/remove", "/v1/kv/default/hits?add=1"] {
         let refused = from("cross-site", path).problem(403);
         assert!(refused.contains("a page of another site"), "{path}: {refused}");
@@ -42,12 +42,13 @@ fn pages_of_other_sites_change_nothing() {
     for (site, sum) in [("same-origin", "1"), ("same-site", "2"), ("none", "3")] {
         assert_eq!(from(site, "/v1/kv/default/hits?add=1").is(200).text(), sum);
     }
-    let read = cluster.ask(0, "GET", "/v1/kv/default/hits", &[("sec-fetch-site", "cross-site")], b"");
+    let read = cluster.request(0, "GET", "/v1/kv/default/hits", &[("sec-fetch-site", "cross-site")], b"");
     assert_eq!(read.is(200).text(), "3", "a link may lead here");
 
     // Over plain HTTP, a browser sends only `Origin`. The test client sends `Host: test`.
-    let add =
-        |headers: &[(&str, &str)]| cluster.ask(0, "POST", "/v1/kv/default/hits?add=1", headers, b"").status;
+    let add = |headers: &[(&str, &str)]| {
+        cluster.request(0, "POST", "/v1/kv/default/hits?add=1", headers, b"").status
+    };
     for origin in ["http://other.example", "http://test.other.example", "null"] {
         assert_eq!(add(&[("origin", origin)]), 403, "{origin}");
     }
@@ -67,10 +68,14 @@ fn a_key_with_several_values_is_sent_once_to_a_client_that_has_them() {
     let both = cluster.get(0, "/v1/kv/carts/ann").is(409);
     let tag = both.header("etag").to_owned();
     assert!(
-        cluster.ask(0, "GET", "/v1/kv/carts/ann", &[("if-none-match", &tag)], b"").is(304).text().is_empty()
+        cluster
+            .request(0, "GET", "/v1/kv/carts/ann", &[("if-none-match", &tag)], b"")
+            .is(304)
+            .text()
+            .is_empty()
     );
     cluster.put(0, "/v1/kv/carts/ann", b"cap").is(204);
-    cluster.ask(0, "GET", "/v1/kv/carts/ann", &[("if-none-match", &tag)], b"").is(409);
+    cluster.request(0, "GET", "/v1/kv/carts/ann", &[("if-none-match", &tag)], b"").is(409);
 }
 
 #[test]
@@ -93,10 +98,10 @@ fn the_keys_with_several_values_can_be_listed_alone() {
 fn a_browser_shows_text_in_place_of_saving_it_and_programs_get_the_type_that_was_stored() {
     let cluster = Cluster::start(&ONE);
     const FORM: &str = "application/x-www-form-urlencoded";
-    cluster.ask(0, "PUT", "/v1/kv/b/curl", &[("content-type", FORM)], b"pen").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/curl", &[("content-type", FORM)], b"pen").is(204);
     cluster.put(0, "/v1/kv/b/untyped", "ä\n".as_bytes()).is(204);
     cluster.put(0, "/v1/kv/b/bytes", b"\x89PNG\r\n\x1a\n").is(204);
-    cluster.ask(0, "PUT", "/v1/kv/b/typed", &[("content-type", "text/csv")], b"a,b").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/typed", &[("content-type", "text/csv")], b"a,b").is(204);
     for (path, shown, given) in [
         ("/v1/kv/b/curl", "text/plain; charset=utf-8", FORM),
         ("/v1/kv/b/untyped", "text/plain; charset=utf-8", "application/octet-stream"),
@@ -104,10 +109,10 @@ fn a_browser_shows_text_in_place_of_saving_it_and_programs_get_the_type_that_was
         ("/v1/kv/b/typed", "text/csv", "text/csv"),
         ("/v1/kv/b", "text/plain; charset=utf-8", "application/x-ndjson"),
     ] {
-        assert_eq!(cluster.ask(0, "GET", path, &[BROWSER], b"").header("content-type"), shown, "{path}");
+        assert_eq!(cluster.request(0, "GET", path, &[BROWSER], b"").header("content-type"), shown, "{path}");
         assert_eq!(cluster.get(0, path).header("content-type"), given, "{path}");
     }
-    let metrics = cluster.ask(0, "GET", "/metrics", &[BROWSER], b"").is(200);
+    let metrics = cluster.request(0, "GET", "/metrics", &[BROWSER], b"").is(200);
     assert!(metrics.header("content-type").starts_with("text/plain"), "{}", metrics.header("content-type"));
 }
 
@@ -115,12 +120,12 @@ fn a_browser_shows_text_in_place_of_saving_it_and_programs_get_the_type_that_was
 fn a_stored_page_runs_no_script_where_the_dashboard_keeps_its_token() {
     let cluster = Cluster::start(&ONE);
     let page = b"<script>steal(sessionStorage)</script>";
-    cluster.ask(0, "PUT", "/v1/kv/b/page", &[("content-type", "text/html")], page).is(204);
-    cluster.ask(0, "PUT", "/v1/kv/b/page", &[("content-type", "text/html")], page).is(204);
-    cluster.ask(0, "PUT", "/v1/kv/b/one", &[("content-type", "text/html")], page).is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/page", &[("content-type", "text/html")], page).is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/page", &[("content-type", "text/html")], page).is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/one", &[("content-type", "text/html")], page).is(204);
     for path in ["/v1/kv/b/one", "/v1/kv/b/page", "/v1/kv/b/none", "/v1/kv/b?values=1"] {
-        let answer = cluster.ask(0, "GET", path, &[BROWSER], b"");
-        assert_eq!(answer.header("content-security-policy"), "sandbox; script-src 'none'", "{path}");
-        assert_eq!(answer.header("x-content-type-options"), "nosniff", "{path}");
+        let response = cluster.request(0, "GET", path, &[BROWSER], b"");
+        assert_eq!(response.header("content-security-policy"), "sandbox; script-src 'none'", "{path}");
+        assert_eq!(response.header("x-content-type-options"), "nosniff", "{path}");
     }
 }

@@ -1,13 +1,13 @@
 //! Tests of new clusters in which some members have not started.
 
-use crate::cluster::{Cluster, Prepared, Shape, THREE, bind_again, until};
+use crate::cluster::{Cluster, ClusterConfig, Prepared, THREE, bind_again, until};
 use crate::wire::{Redis, is_frozen};
 use gramme_server::settings::Settings;
 use serde_json::{Value, json};
 
 /// Starts two of three nodes. Also returns the settings of the third, which has never started.
 fn two_of_three() -> (Cluster, Settings) {
-    let mut prepared: Prepared = Cluster::prepare(&Shape { engine: "fjall", ..THREE }, |_| ());
+    let mut prepared: Prepared = Cluster::prepare(&ClusterConfig { engine: "fjall", ..THREE }, |_| ());
     let (never_started, _) = prepared.sockets.pop().unwrap();
     let cluster = prepared.run();
     for node in 0..2 {
@@ -17,7 +17,7 @@ fn two_of_three() -> (Cluster, Settings) {
 }
 
 fn post(cluster: &Cluster, path: &str, body: &Value) -> Value {
-    cluster.ask(0, "POST", path, &[], body.to_string().as_bytes()).is(200).json()
+    cluster.request(0, "POST", path, &[], body.to_string().as_bytes()).is(200).json()
 }
 
 #[test]
@@ -35,13 +35,13 @@ fn two_of_three_serve_at_quorum_while_the_third_never_started_and_it_is_replaced
     })
     .unwrap();
 
-    let joiner = cluster.stranger(7, &[0]);
+    let joiner = cluster.non_member(7, &[0]);
     let joiner = cluster.add(joiner);
     let new = cluster.nodes[joiner].settings.node_id.to_string();
     let replace = json!({ "change": "replace", "node": "n2", "new": new });
     until(|| {
         let body = replace.to_string();
-        cluster.ask(0, "POST", "/v1/cluster/staged", &[], body.as_bytes()).status == 200
+        cluster.request(0, "POST", "/v1/cluster/staged", &[], body.as_bytes()).status == 200
     })
     .unwrap();
     let plan = cluster.get(0, "/v1/cluster/plan").is(200).json();
@@ -57,7 +57,7 @@ fn a_machine_that_starts_late_is_a_member_like_any_other() {
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
     let sockets = bind_again(&late).unwrap();
     cluster.add((late, sockets));
-    cluster.wait_met(&[0, 1, 2]);
+    cluster.wait_connected(&[0, 1, 2]);
     cluster.stop(0);
     until(|| cluster.get(2, "/v1/kv/b/k").status == 200).unwrap();
 }
@@ -81,7 +81,7 @@ fn a_disk_that_is_lost_before_all_have_started_is_not_taken_for_a_new_one() {
 
     let sockets = bind_again(&late).unwrap();
     cluster.add((late, sockets));
-    cluster.wait_met(&[0, 1, 2]);
+    cluster.wait_connected(&[0, 1, 2]);
     cluster.get(0, "/v1/kv/b/nothing").is(404);
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "x");
 }
@@ -93,14 +93,14 @@ fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
     let script = b"redis.call('set', 'seen', 'yes') return redis.call('incr', 'hits')";
     let (mut plain, mut scripted) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
     let mut eval = || loop {
-        let answer = scripted.ask_raw(&[b"EVAL", script, b"0"]);
-        if !is_frozen(&answer) {
-            return answer;
+        let reply = scripted.call_raw(&[b"EVAL", script, b"0"]);
+        if !is_frozen(&reply) {
+            return reply;
         }
     };
-    assert!(plain.ask("INCR hits").contains("older releases cannot read numbers"));
+    assert!(plain.call("INCR hits").contains("older releases cannot read numbers"));
     assert!(eval().contains("older releases cannot read numbers"));
-    assert_eq!(plain.ask("GET seen"), "(nil)");
+    assert_eq!(plain.call("GET seen"), "(nil)");
 
     let sockets = bind_again(&late).unwrap();
     cluster.add((late, sockets));

@@ -1,11 +1,11 @@
 //! Tests how the HTTP door works with browsers, caches and proxies.
 
-use crate::cluster::{Cluster, ONE, Shape};
+use crate::cluster::{Cluster, ClusterConfig, ONE};
 
 #[test]
 fn no_cache_may_keep_what_another_client_can_change() {
     let flags = vec![("security.token", "correct-horse".to_owned())];
-    let guarded = Cluster::start(&Shape { flags, ..ONE });
+    let guarded = Cluster::start(&ClusterConfig { flags, ..ONE });
     let cluster = Cluster::start(&ONE);
     cluster.put(0, "/v1/kv/b/k", b"apples").is(204);
     for (path, status) in [
@@ -30,41 +30,43 @@ fn no_cache_may_keep_what_another_client_can_change() {
 #[test]
 fn what_http_says_of_a_value_comes_back_with_it() {
     let cluster = Cluster::start(&ONE);
-    let said = [
+    let headers = [
         ("content-encoding", "gzip"),
         ("content-language", "de, en"),
         ("content-disposition", "attachment; filename=\"a.txt\""),
     ];
-    let packed = b"\x1f\x8b\x08packed";
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &said, packed).is(204);
+    let compressed = b"\x1f\x8b\x08packed";
+    cluster.request(0, "PUT", "/v1/kv/b/k", &headers, compressed).is(204);
     let got = cluster.get(0, "/v1/kv/b/k").is(200);
-    assert_eq!(got.body, packed);
-    for (name, value) in said {
+    assert_eq!(got.body, compressed);
+    for (name, value) in headers {
         assert_eq!(got.header(name), value);
     }
     let form = [("accept", "application/vnd.gramme.siblings+json")];
-    let form = cluster.ask(0, "GET", "/v1/kv/b/k", &form, b"").is(200);
+    let form = cluster.request(0, "GET", "/v1/kv/b/k", &form, b"").is(200);
     assert_eq!(form.find("content-encoding"), None, "the form itself is not packed");
     assert_eq!(form.json()["siblings"][0]["meta"]["http-content-encoding"], "gzip");
 
     cluster.put(0, "/v1/kv/b/plain", b"x").is(204);
     assert_eq!(cluster.get(0, "/v1/kv/b/plain").is(200).find("content-encoding"), None);
-    let part = cluster.ask(0, "PUT", "/v1/kv/b/k", &[("content-range", "bytes 0-0/9")], b"x").problem(400);
+    let part =
+        cluster.request(0, "PUT", "/v1/kv/b/k", &[("content-range", "bytes 0-0/9")], b"x").problem(400);
     assert_eq!(part, "a part of a value cannot be written: send the whole value, without Content-Range");
-    assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).body, packed);
+    assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).body, compressed);
 }
 
 #[test]
 fn metadata_that_many_proxies_would_lose_is_taken_with_a_warning() {
     let cluster = Cluster::start(&ONE);
-    let put = |name: &str, value: &str| cluster.ask(0, "PUT", "/v1/kv/b/k", &[(name, value)], b"x").is(204);
+    let put =
+        |name: &str, value: &str| cluster.request(0, "PUT", "/v1/kv/b/k", &[(name, value)], b"x").is(204);
     assert_eq!(put("gramme-meta-my-colour", "blue").find("gramme-warning"), None);
     let odd = put("gramme-meta-my_colour", "blue");
     assert!(odd.header("gramme-warning").ends_with("as gramme-meta-my_colour"));
     let context = odd.header("gramme-context");
     let long = "x".repeat(5000);
     let headers = [("gramme-context", context), ("gramme-meta-long", &long)];
-    let large = cluster.ask(0, "PUT", "/v1/kv/b/k2", &headers[1..], b"x").is(204);
+    let large = cluster.request(0, "PUT", "/v1/kv/b/k2", &headers[1..], b"x").is(204);
     assert!(large.header("gramme-warning").contains("larger buffers"));
     assert_eq!(cluster.get(0, "/v1/kv/b/k2").is(200).header("gramme-meta-long"), long);
 }
@@ -75,12 +77,12 @@ fn a_reader_names_what_it_has_as_rfc_9110_has_it() {
     cluster.put(0, "/v1/kv/b/k", b"apples").is(204);
     let tag = cluster.get(0, "/v1/kv/b/k").header("etag").to_owned();
     let other = "\"0000000000000001\"";
-    let packed = format!("{}-gzip\"", tag.trim_end_matches('"'));
-    let read = |conditions: &[(&str, &str)]| cluster.ask(0, "GET", "/v1/kv/b/k", conditions, b"").status;
+    let gzip_tag = format!("{}-gzip\"", tag.trim_end_matches('"'));
+    let read = |conditions: &[(&str, &str)]| cluster.request(0, "GET", "/v1/kv/b/k", conditions, b"").status;
     for (name, value, status) in [
         ("if-none-match", &*tag, 304),
         ("if-none-match", &format!("W/{tag}"), 304),
-        ("if-none-match", &packed, 304),
+        ("if-none-match", &gzip_tag, 304),
         ("if-none-match", &format!("{other}, \"of, another server\",{tag}"), 304),
         ("if-none-match", "*", 304),
         ("if-none-match", other, 200),
@@ -97,7 +99,7 @@ fn a_reader_names_what_it_has_as_rfc_9110_has_it() {
 
     // Preconditions are evaluated only if the response would otherwise carry a value.
     let any = [("if-none-match", "*"), ("if-match", other)];
-    cluster.ask(0, "GET", "/v1/kv/b/none", &any, b"").is(404);
+    cluster.request(0, "GET", "/v1/kv/b/none", &any, b"").is(404);
     cluster.put(0, "/v1/kv/b/k", b"pears").is(204);
     assert_eq!(read(&any), 409);
 }
@@ -121,25 +123,29 @@ fn a_writer_behind_a_proxy_that_packs_answers_can_compare_and_set() {
         let path = format!("/v1/kv/b/{number}");
         cluster.put(0, &path, b"before").is(204);
         let tag = cluster.get(0, &path).header("etag").to_owned();
-        let packed = format!("{}-gzip\"", tag.trim_end_matches('"'));
-        let filled = conditions.iter().map(|(_, text)| text.replace("TAG", &tag).replace("PACKED", &packed));
+        let gzip_tag = format!("{}-gzip\"", tag.trim_end_matches('"'));
+        let filled =
+            conditions.iter().map(|(_, text)| text.replace("TAG", &tag).replace("PACKED", &gzip_tag));
         let filled: Vec<String> = filled.collect();
         let lines: Vec<(&str, &str)> =
             conditions.iter().zip(&filled).map(|((name, _), value)| (*name, &**value)).collect();
-        cluster.ask(0, "PUT", &path, &lines, b"after").is(204);
+        cluster.request(0, "PUT", &path, &lines, b"after").is(204);
         assert_eq!(cluster.get(0, &path).is(200).text(), "after", "{lines:?}");
         if lines[0].0 == "if-match" {
-            cluster.ask(0, "PUT", &path, &lines, b"late").problem(412);
+            cluster.request(0, "PUT", &path, &lines, b"late").problem(412);
         }
     }
-    let put = |lines: &[(&str, &str)]| cluster.ask(0, "PUT", "/v1/kv/b/0", lines, b"no");
+    let put = |lines: &[(&str, &str)]| cluster.request(0, "PUT", "/v1/kv/b/0", lines, b"no");
     put(&[("if-match", "\"of another server\"")]).problem(412);
     put(&[("if-match", "*"), ("if-none-match", "*")]).problem(412);
     put(&[("if-match", "*"), ("if-match", other)]).problem(400);
-    let why = put(&[("if-match", "0000000000000001")]).problem(400);
-    assert!(why.starts_with("if-match is 0000000000000001: use * or ETags as reads gave them"), "{why}");
-    let why = put(&[("if-unmodified-since", date)]).problem(400);
-    assert!(why.contains("use If-Match with an ETag"), "{why}");
+    let detail = put(&[("if-match", "0000000000000001")]).problem(400);
+    assert!(
+        detail.starts_with("if-match is 0000000000000001: use * or ETags as reads gave them"),
+        "{detail}"
+    );
+    let detail = put(&[("if-unmodified-since", date)]).problem(400);
+    assert!(detail.contains("use If-Match with an ETag"), "{detail}");
     assert_eq!(cluster.get(0, "/v1/kv/b/0").text(), "after");
 
     let once = [("if-match", "\"0000000000000001\""), ("if-none-match", other), ("idempotency-key", "once")];
@@ -165,13 +171,13 @@ fn keys_that_clients_would_take_out_of_a_path_stand_in_the_query() {
             assert_eq!(cluster.get(0, path).is(200).text(), written, "{path}");
         }
         cluster.get(0, &written.replace("/kv/", "/ring/").replace("/?", "?")).is(200);
-        cluster.ask(0, "DELETE", written, &[], b"").is(204);
+        cluster.request(0, "DELETE", written, &[], b"").is(204);
         cluster.get(0, read).is(404);
     }
     // What remains of `..` and `../b` after a client has normalized the path.
     for path in ["/v1/kv/b/", "/v1/kv/b"] {
-        let why = cluster.put(0, path, b"x").problem(400);
-        assert!(why.ends_with("so write keys with them as ?key=.."), "{why}");
+        let detail = cluster.put(0, path, b"x").problem(400);
+        assert!(detail.ends_with("so write keys with them as ?key=.."), "{detail}");
     }
     assert!(cluster.put(0, "/v1/kv/", b"x").problem(404).contains("/v1/kv/BUCKET?key=KEY"));
     cluster.put(0, "/v1/kv/b?key=", b"x").problem(400);
@@ -181,9 +187,9 @@ fn keys_that_clients_would_take_out_of_a_path_stand_in_the_query() {
 #[test]
 fn the_root_leads_a_browser_to_the_dashboard() {
     let flags = vec![("security.token", "correct-horse".to_owned())];
-    for cluster in [Cluster::start(&ONE), Cluster::start(&Shape { flags, ..ONE })] {
+    for cluster in [Cluster::start(&ONE), Cluster::start(&ClusterConfig { flags, ..ONE })] {
         let browser = [("accept", "text/html,application/xhtml+xml,*/*;q=0.8")];
-        assert_eq!(cluster.ask(0, "GET", "/", &browser, b"").is(302).header("location"), "ui");
+        assert_eq!(cluster.request(0, "GET", "/", &browser, b"").is(302).header("location"), "ui");
         assert!(cluster.get(0, "/").problem(404).contains("the dashboard is at /ui"));
     }
 }

@@ -1,11 +1,11 @@
 //! Checks that the Grafana dashboard and the alert rules use only metrics that a node exports.
 
-use crate::cluster::{Cluster, ONE, Shape, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, until};
 use rcgen::generate_simple_self_signed;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const BOARD: &str = include_str!("../../../../deploy/grafana/gramme.json");
+const DASHBOARD: &str = include_str!("../../../../deploy/grafana/gramme.json");
 const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
 
 /// Returns the metric names in a text.
@@ -29,20 +29,20 @@ fn every_metric_of_the_board_and_the_alerts_exists() {
         ("tls.key", "DIR/node.key".to_owned()),
         ("tls.ca", "DIR/node.pem".to_owned()),
     ];
-    let cluster = Cluster::prepare(&Shape { engine: "fjall", flags, ..ONE }, write_certificate).run();
+    let cluster = Cluster::prepare(&ClusterConfig { engine: "fjall", flags, ..ONE }, write_certificate).run();
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
-    let asked: BTreeSet<&str> = metrics_in(BOARD).union(&metrics_in(ALERTS)).copied().collect();
-    assert!(asked.contains("gramme_requests_total") && asked.contains("process_cpu_seconds_total"));
+    let used: BTreeSet<&str> = metrics_in(DASHBOARD).union(&metrics_in(ALERTS)).copied().collect();
+    assert!(used.contains("gramme_requests_total") && used.contains("process_cpu_seconds_total"));
     let mut missing = Vec::new();
     // The node-wide gauges appear within a second.
     let found = until(|| {
-        let given = cluster.get(0, "/metrics").is(200).text();
-        let given: BTreeSet<&str> = given
+        let exported = cluster.get(0, "/metrics").is(200).text();
+        let exported: BTreeSet<&str> = exported
             .lines()
             .filter_map(|line| line.split(['{', ' ']).next())
             .filter(|name| *name != "#")
             .collect();
-        missing = asked.iter().filter(|name| !given.contains(*name)).map(ToString::to_string).collect();
+        missing = used.iter().filter(|name| !exported.contains(*name)).map(ToString::to_string).collect();
         missing.is_empty()
     });
     assert!(found.is_ok(), "a node gives no {missing:?}");

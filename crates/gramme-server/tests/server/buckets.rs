@@ -13,7 +13,7 @@ fn buckets_are_listed_at_every_door_and_removed_with_all_they_have() {
         // New settings can reach the node at any time, including between the two requests.
         until(|| {
             names = over_http();
-            redis = Redis::connect(cluster.resp(node)).ask("GRAMME.BUCKETS");
+            redis = Redis::connect(cluster.resp(node)).call("GRAMME.BUCKETS");
             names == over_http()
         })
         .unwrap();
@@ -31,14 +31,14 @@ fn buckets_are_listed_at_every_door_and_removed_with_all_they_have() {
     cluster.put(1, "/v1/buckets/carts", br#"{"require_context": true}"#).is(200);
     until(|| names(2) == ["a", "cart", "carts", "last", "set"]).unwrap();
 
-    let removed = cluster.ask(2, "POST", "/v1/buckets/carts/remove", &[], b"").is(200).json();
+    let removed = cluster.request(2, "POST", "/v1/buckets/carts/remove", &[], b"").is(200).json();
     assert_eq!((&removed["deleted"], &removed["next"]), (&40.into(), &serde_json::Value::Null));
     assert_eq!(cluster.get(0, "/v1/kv/carts").is(200).text(), "");
-    cluster.ask(2, "POST", "/v1/buckets/set/remove", &[], b"").is(200);
+    cluster.request(2, "POST", "/v1/buckets/set/remove", &[], b"").is(200);
     until(|| names(0) == ["a", "cart", "last"]).unwrap();
     assert_eq!(cluster.get(0, "/v1/kv/cart").text().lines().count(), 40, "its neighbour has all it had");
-    cluster.ask(0, "POST", "/v1/buckets/a/remove?after=x", &[], b"").problem(400);
-    cluster.ask(0, "DELETE", "/v1/buckets/a", &[], b"").problem(405);
+    cluster.request(0, "POST", "/v1/buckets/a/remove?after=x", &[], b"").problem(400);
+    cluster.request(0, "DELETE", "/v1/buckets/a", &[], b"").problem(405);
 }
 
 #[test]
@@ -48,9 +48,9 @@ fn siblings_that_are_refused_for_their_size_are_told_so() {
     (0..4).for_each(|_| _ = cluster.put(0, "/v1/kv/b/k", b"0123456789").is(204));
     let refused = cluster.put(0, "/v1/kv/b/k", b"0123456789").is(409);
     assert_eq!(refused.json()["type"], "urn:gramme:problem:too_many_siblings");
-    let why = refused.problem(409);
-    assert!(why.contains("has 4 siblings, and with this one they would be larger together"), "{why}");
+    let detail = refused.problem(409);
+    assert!(detail.contains("has 4 siblings, and with this one they would be larger together"), "{detail}");
     cluster.put(0, "/v1/buckets/b", br#"{"siblings_max": 4, "value_bytes_max": 100}"#).is(200);
-    let why = cluster.put(0, "/v1/kv/b/k", b"0123456789").problem(409);
-    assert!(why.contains("has 4 siblings, as many as its bucket allows"), "{why}");
+    let detail = cluster.put(0, "/v1/kv/b/k", b"0123456789").problem(409);
+    assert!(detail.contains("has 4 siblings, as many as its bucket allows"), "{detail}");
 }

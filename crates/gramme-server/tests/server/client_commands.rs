@@ -8,7 +8,7 @@ use crate::wire::Redis;
 fn client_unblock_ends_a_wait_as_a_timeout_or_with_an_error() {
     let cluster = Cluster::start(&ONE);
     let (mut worker, mut admin) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
-    let id = worker.ask("CLIENT ID").split_off(1);
+    let id = worker.call("CLIENT ID").split_off(1);
     let error = "-UNBLOCKED client unblocked via CLIENT UNBLOCK";
     for (command, reason, reply) in [
         ("BLPOP jobs 0", "", "(nil)"),
@@ -16,9 +16,9 @@ fn client_unblock_ends_a_wait_as_a_timeout_or_with_an_error() {
         ("XREAD BLOCK 0 STREAMS log $", " error", error),
     ] {
         worker.send(format!("{command}\r\nPING\r\n").as_bytes());
-        until(|| admin.ask(&format!("CLIENT LIST ID {id}")).contains("flags=b")).unwrap();
-        assert_eq!(admin.ask(&format!("CLIENT UNBLOCK {id}{reason}")), ":1");
-        assert_eq!([worker.hear(), worker.hear()], [reply, "+PONG"]);
+        until(|| admin.call(&format!("CLIENT LIST ID {id}")).contains("flags=b")).unwrap();
+        assert_eq!(admin.call(&format!("CLIENT UNBLOCK {id}{reason}")), ":1");
+        assert_eq!([worker.read_reply(), worker.read_reply()], [reply, "+PONG"]);
     }
     transcript(
         &mut admin,
@@ -37,14 +37,14 @@ fn client_unblock_ends_a_wait_as_a_timeout_or_with_an_error() {
 fn a_client_that_is_unblocked_while_its_job_arrives_gets_one_of_both() {
     let cluster = Cluster::start(&ONE);
     let [mut worker, mut admin, mut producer] = [0; 3].map(|node| Redis::connect(cluster.resp(node)));
-    let id = worker.ask("CLIENT ID").split_off(1);
+    let id = worker.call("CLIENT ID").split_off(1);
     for _ in 0..30 {
         worker.send(b"BLPOP jobs 0\r\n");
-        until(|| admin.ask(&format!("CLIENT LIST ID {id}")).contains("flags=b")).unwrap();
+        until(|| admin.call(&format!("CLIENT LIST ID {id}")).contains("flags=b")).unwrap();
         producer.send(b"RPUSH jobs one\r\n");
-        let unblocked = admin.ask(&format!("CLIENT UNBLOCK {id}"));
-        assert_eq!(producer.hear(), ":1");
-        let outcome = [unblocked, worker.hear(), producer.ask("LPOP jobs")];
+        let unblocked = admin.call(&format!("CLIENT UNBLOCK {id}"));
+        assert_eq!(producer.read_reply(), ":1");
+        let outcome = [unblocked, worker.read_reply(), producer.call("LPOP jobs")];
         assert!(outcome == [":1", "(nil)", "one"] || outcome == [":0", "[jobs one]", "(nil)"], "{outcome:?}");
     }
 }
@@ -55,7 +55,7 @@ fn client_reply_leaves_out_replies_but_no_commands_and_no_messages() {
     let mut redis = Redis::connect(cluster.resp(0));
     let mut replies = |commands: &str| {
         redis.send(format!("{}\r\nECHO end\r\n", commands.replace("; ", "\r\n")).as_bytes());
-        std::iter::repeat_with(|| redis.hear())
+        std::iter::repeat_with(|| redis.read_reply())
             .take_while(|reply| reply != "end")
             .collect::<Vec<_>>()
             .join(" ")
@@ -73,16 +73,16 @@ fn client_reply_leaves_out_replies_but_no_commands_and_no_messages() {
         "+OK -ERR Command not allowed inside a transaction +OK"
     );
 
-    redis.ask("HELLO 3");
+    redis.call("HELLO 3");
     redis.send(b"CLIENT REPLY OFF\r\nSUBSCRIBE news\r\nPUBLISH news hello\r\n");
-    assert_eq!([redis.hear(), redis.hear()], ["[subscribe news :1]", "[message news hello]"]);
+    assert_eq!([redis.read_reply(), redis.read_reply()], ["[subscribe news :1]", "[message news hello]"]);
 }
 
 #[test]
 fn config_set_takes_the_parameters_of_encodings_all_or_none() {
     let cluster = Cluster::start(&ONE);
     let failed =
-        |name, why| format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
+        |name, reason| format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}");
     transcript(
         &mut Redis::connect(cluster.resp(0)),
         &[

@@ -1,6 +1,6 @@
 //! The test fixture: a cluster of in-process servers.
 
-use crate::wire::{Answer, http, try_http};
+use crate::wire::{HttpResponse, http, try_http};
 use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
@@ -25,7 +25,7 @@ pub(crate) struct Node {
 
 /// The configuration of a test cluster.
 #[derive(Clone)]
-pub(crate) struct Shape {
+pub(crate) struct ClusterConfig {
     pub nodes: usize,
     pub n: usize,
     pub partitions: usize,
@@ -35,19 +35,19 @@ pub(crate) struct Shape {
     pub flags: Vec<(&'static str, String)>,
 }
 
-pub(crate) const ONE: Shape =
-    Shape { nodes: 1, n: 1, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
-pub(crate) const THREE: Shape =
-    Shape { nodes: 3, n: 3, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
+pub(crate) const ONE: ClusterConfig =
+    ClusterConfig { nodes: 1, n: 1, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
+pub(crate) const THREE: ClusterConfig =
+    ClusterConfig { nodes: 3, n: 3, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
 
 impl Cluster {
     /// Starts all nodes, and waits until they are connected and use the newest formats. Requests may fail before that.
-    pub(crate) fn start(shape: &Shape) -> Cluster {
-        let cluster = Cluster::prepare(shape, |_| ()).run();
-        let token = shape.flags.iter().find(|(key, _)| *key == "security.token");
+    pub(crate) fn start(config: &ClusterConfig) -> Cluster {
+        let cluster = Cluster::prepare(config, |_| ()).run();
+        let token = config.flags.iter().find(|(key, _)| *key == "security.token");
         let bearer = token.map(|(_, token)| format!("Bearer {token}"));
         let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", &**bearer)).collect();
-        for node in 0..shape.nodes {
+        for node in 0..config.nodes {
             cluster.wait_with(node, &headers, |status| {
                 status["members"].as_array().unwrap().iter().all(|member| member["connected"] == true)
                     && status["node"]["standing"] == "continuous"
@@ -58,25 +58,25 @@ impl Cluster {
     }
 
     /// Sets up everything without starting the servers. `setup` may add files to the directory.
-    pub(crate) fn prepare(shape: &Shape, first: impl FnOnce(&std::path::Path)) -> Prepared {
+    pub(crate) fn prepare(config: &ClusterConfig, setup: impl FnOnce(&std::path::Path)) -> Prepared {
         let directory = tempfile::tempdir().unwrap();
-        first(directory.path());
+        setup(directory.path());
         let settings = |i: usize| {
             let path = |name: &str| directory.path().join(name).display().to_string();
             let mut flags = vec![
                 ("node.id", NodeId(0xa1 + i as u64).to_string()),
                 ("cluster.file", path("cluster.gramme")),
                 ("storage.data_dir", path(&format!("node{i}"))),
-                ("storage.engine", shape.engine.to_owned()),
+                ("storage.engine", config.engine.to_owned()),
                 ("listen.http", "127.0.0.1:0".to_owned()),
                 ("listen.resp", "127.0.0.1:0".to_owned()),
                 ("listen.peer", "127.0.0.1:0".to_owned()),
-                ("server.shards", shape.shards[i % shape.shards.len()].to_string()),
+                ("server.shards", config.shards[i % config.shards.len()].to_string()),
             ];
-            flags.extend(shape.flags.iter().map(|(key, value)| (*key, value.replace("DIR", &path("")))));
+            flags.extend(config.flags.iter().map(|(key, value)| (*key, value.replace("DIR", &path("")))));
             Settings::load(None, [], &flags).unwrap()
         };
-        let sockets: Vec<(Settings, Sockets)> = (0..shape.nodes)
+        let sockets: Vec<(Settings, Sockets)> = (0..config.nodes)
             .map(|i| {
                 let mut settings = settings(i);
                 let sockets = Sockets::bind(&settings).unwrap();
@@ -96,7 +96,7 @@ impl Cluster {
             weight: 1,
         };
         let members = sockets.iter().enumerate().map(member).collect();
-        let layout = Layout::first(members, shape.n, shape.partitions).unwrap();
+        let layout = Layout::first(members, config.n, config.partitions).unwrap();
         let file = ClusterFile::create(layout).unwrap();
         file.write(&directory.path().join("cluster.gramme")).unwrap();
         Prepared { directory, sockets }
@@ -110,37 +110,37 @@ impl Cluster {
         self.nodes[node].addresses.resp
     }
 
-    pub(crate) fn ask(
+    pub(crate) fn request(
         &self,
         node: usize,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Answer {
-        let mut answer = http(self.http(node), method, path, headers, body);
+    ) -> HttpResponse {
+        let mut response = http(self.http(node), method, path, headers, body);
         // On an overloaded machine, a server's event loop can stall until it considers itself frozen and briefly refuses writes. That is
         // not a fault of the code under test, so retry.
-        for _ in 0..FROZEN_TIMES_MAX {
-            if answer.status != 503 || !answer.text().contains("was frozen") {
+        for _ in 0..FROZEN_RETRIES_MAX {
+            if response.status != 503 || !response.text().contains("was frozen") {
                 break;
             }
-            std::thread::sleep(LOOK);
-            answer = http(self.http(node), method, path, headers, body);
+            std::thread::sleep(POLL_INTERVAL);
+            response = http(self.http(node), method, path, headers, body);
         }
-        answer
+        response
     }
 
-    pub(crate) fn get(&self, node: usize, path: &str) -> Answer {
-        self.ask(node, "GET", path, &[], b"")
+    pub(crate) fn get(&self, node: usize, path: &str) -> HttpResponse {
+        self.request(node, "GET", path, &[], b"")
     }
 
-    pub(crate) fn put(&self, node: usize, path: &str, body: &[u8]) -> Answer {
-        self.ask(node, "PUT", path, &[], body)
+    pub(crate) fn put(&self, node: usize, path: &str, body: &[u8]) -> HttpResponse {
+        self.request(node, "PUT", path, &[], body)
     }
 
     /// Prepares a non-member that has the cluster file, with settings based on those of the first node.
-    pub(crate) fn stranger(&self, id: u64, seeds: &[usize]) -> (Settings, Sockets) {
+    pub(crate) fn non_member(&self, id: u64, seeds: &[usize]) -> (Settings, Sockets) {
         let mut settings = self.nodes[0].settings.clone();
         settings.node_id = NodeId(id);
         settings.data_dir = self.directory.path().join(format!("stranger{id}"));
@@ -193,7 +193,7 @@ impl Cluster {
     }
 
     /// Waits until these nodes are connected to each other. If they are all the members, also waits until reads trust their "not found".
-    pub(crate) fn wait_met(&self, nodes: &[usize]) {
+    pub(crate) fn wait_connected(&self, nodes: &[usize]) {
         for &node in nodes {
             self.wait(node, |status| {
                 let members = status["members"].as_array().unwrap();
@@ -217,8 +217,8 @@ impl Cluster {
     ) {
         let mut last = serde_json::Value::Null;
         until(|| {
-            if let Ok(answer) = try_http(self.http(node), "GET", "/v1/cluster/status", headers, b"") {
-                last = answer.json();
+            if let Ok(response) = try_http(self.http(node), "GET", "/v1/cluster/status", headers, b"") {
+                last = response.json();
             }
             last.is_object() && wanted(&last)
         })
@@ -257,17 +257,17 @@ pub(crate) fn bind_again(settings: &Settings) -> Result<Sockets, RunError> {
 }
 
 /// Polls until `condition` holds. The timeout is far longer than a healthy machine needs.
-pub(crate) fn until(mut holds: impl FnMut() -> bool) -> Result<(), ()> {
+pub(crate) fn until(mut condition: impl FnMut() -> bool) -> Result<(), ()> {
     let start = Instant::now();
-    while !holds() {
+    while !condition() {
         if start.elapsed() > Duration::from_secs(300) {
             return Err(());
         }
         // Busy polling would take CPU time from the servers.
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-const LOOK: Duration = Duration::from_millis(5);
-const FROZEN_TIMES_MAX: usize = 1000;
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const FROZEN_RETRIES_MAX: usize = 1000;

@@ -41,9 +41,9 @@ fn a_bucket_that_keeps_siblings_does_not_become_a_database() {
         cluster.put(0, "/v1/kv/redis-db-1/k", value).is(204);
     }
     let mut redis = Redis::connect(cluster.resp(0));
-    let refused = redis.ask("SELECT 1");
+    let refused = redis.call("SELECT 1");
     assert!(refused.contains("in the bucket redis-db-1, which is in use and keeps siblings"), "{refused}");
-    assert_eq!(redis.ask("SET k c"), "+OK");
+    assert_eq!(redis.call("SET k c"), "+OK");
     cluster.get(0, "/v1/kv/redis-db-1/k").is(409);
     assert_eq!(cluster.get(0, "/v1/kv/default/k").text(), "c", "the client is where it was");
 }
@@ -53,9 +53,9 @@ fn a_database_is_emptied_and_the_others_keep_what_they_have() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     for database in ["SELECT 0", "SELECT 1", "SELECT 2"] {
-        assert_eq!(redis.ask(database), "+OK");
+        assert_eq!(redis.call(database), "+OK");
         for key in 0..100 {
-            assert_eq!(redis.ask(&format!("SET {key} 1")), "+OK");
+            assert_eq!(redis.call(&format!("SET {key} 1")), "+OK");
         }
     }
     transcript(

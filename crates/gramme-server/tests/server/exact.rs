@@ -10,9 +10,9 @@ const EXACT: (&str, &str) = ("gramme-exact", "1");
 fn fields_that_are_not_utf8_stay_apart_and_the_view_warns_of_them() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("HSET twins \u{fffd}ff three"), ":1");
+    assert_eq!(redis.call("HSET twins \u{fffd}ff three"), ":1");
     assert_eq!(cluster.get(0, "/v1/kv/default/twins").is(200).find("gramme-warning"), None);
-    assert_eq!(redis.ask_raw(&[b"HSET", b"twins", b"\xff", b"one", b"\xfe", b"two"]), ":2");
+    assert_eq!(redis.call_raw(&[b"HSET", b"twins", b"\xff", b"one", b"\xfe", b"two"]), ":2");
 
     let view = cluster.get(0, "/v1/kv/default/twins").is(200);
     let fields =
@@ -22,10 +22,10 @@ fn fields_that_are_not_utf8_stay_apart_and_the_view_warns_of_them() {
     let line = cluster.get(0, "/v1/kv/default?values=1").is(200).json();
     assert_eq!((&line["type"], &line["warning"]), (&json!("hash"), &json!(view.header("gramme-warning"))));
 
-    let exact = cluster.ask(0, "GET", "/v1/kv/default/twins", &[EXACT], b"").is(200).json();
+    let exact = cluster.request(0, "GET", "/v1/kv/default/twins", &[EXACT], b"").is(200).json();
     let value = exact["siblings"][0].to_string();
-    cluster.ask(0, "PUT", "/v1/kv/default/copy", &[EXACT], value.as_bytes()).is(204);
-    assert_eq!(redis.ask_raw(&[b"HMGET", b"copy", b"\xff", b"\xfe"]), "[one two]");
+    cluster.request(0, "PUT", "/v1/kv/default/copy", &[EXACT], value.as_bytes()).is(204);
+    assert_eq!(redis.call_raw(&[b"HMGET", b"copy", b"\xff", b"\xfe"]), "[one two]");
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn an_exact_put_that_cannot_be_stored_is_refused_with_advice() {
         ("/v1/kv/default/k", &[EXACT, ("gramme-ttl", "5")], set, "leave out the header gramme-ttl"),
         ("/v1/kv/default/k", &[EXACT], b"pen", "a value is malformed"),
     ] {
-        let refusal = cluster.ask(0, "PUT", path, headers, body).problem(400);
+        let refusal = cluster.request(0, "PUT", path, headers, body).problem(400);
         assert!(refusal.contains(advice), "{refusal}");
         cluster.get(0, path).is(404);
     }

@@ -46,12 +46,12 @@ fn send(client: &mut Redis, commands: &str) {
 /// Returns the reply to the last command sent. Retries a single command while it is refused with TRYAGAIN, which an overloaded machine can
 /// cause.
 fn receive(client: &mut Redis, commands: &str) -> String {
-    let mut reply = commands.split("; ").map(|_| client.hear()).fold(String::new(), |_, last| last);
+    let mut reply = commands.split("; ").map(|_| client.read_reply()).fold(String::new(), |_, last| last);
     until(|| {
         let is_refused = reply.starts_with("-TRYAGAIN") && !commands.contains("; ");
         if is_refused {
             send(client, commands);
-            reply = client.hear();
+            reply = client.read_reply();
         }
         !is_refused
     })

@@ -1,6 +1,6 @@
 //! Tests of the HTTP door, mostly on a single node.
 
-use crate::cluster::{Cluster, ONE, Shape, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
 
 const SIBLINGS: &str = "application/vnd.gramme.siblings+json";
 
@@ -8,7 +8,7 @@ const SIBLINGS: &str = "application/vnd.gramme.siblings+json";
 fn a_value_is_put_and_read_back_with_all_that_belongs_to_it() {
     let cluster = Cluster::start(&ONE);
     let put = cluster
-        .ask(
+        .request(
             0,
             "PUT",
             "/v1/kv/b/k",
@@ -28,9 +28,9 @@ fn a_value_is_put_and_read_back_with_all_that_belongs_to_it() {
     assert!(got.find("gramme-context").is_some() && got.find("last-modified").is_some());
 
     let etag = got.header("etag").to_owned();
-    let head = cluster.ask(0, "HEAD", "/v1/kv/b/k", &[], b"").is(200);
+    let head = cluster.request(0, "HEAD", "/v1/kv/b/k", &[], b"").is(200);
     assert_eq!((head.header("etag"), head.header("content-length")), (&*etag, "5"));
-    cluster.ask(0, "GET", "/v1/kv/b/k", &[("if-none-match", &etag)], b"").is(304);
+    cluster.request(0, "GET", "/v1/kv/b/k", &[("if-none-match", &etag)], b"").is(304);
     cluster.put(0, "/v1/kv/b/empty", b"").is(204);
     let empty = cluster.get(0, "/v1/kv/b/empty").is(200);
     assert_eq!((empty.text(), empty.header("content-type")), (String::new(), "application/octet-stream"));
@@ -58,18 +58,19 @@ fn two_puts_without_a_context_are_siblings_until_one_with_theirs_replaces_them()
 
     let context = form["context"].as_str().unwrap();
     assert_eq!(context, both.header("gramme-context"));
-    let merged = cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-context", context)], b"both").is(204);
+    let merged = cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-context", context)], b"both").is(204);
     assert_eq!(merged.header("gramme-siblings"), "1");
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "both");
 
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-context", &stale)], b"late").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-context", &stale)], b"late").is(204);
     cluster.get(0, "/v1/kv/b/k").is(409);
 }
 
 #[test]
 fn a_client_that_asks_for_it_gets_the_form_with_all_siblings() {
     let cluster = Cluster::start(&ONE);
-    let form = |key: &str| cluster.ask(0, "GET", &format!("/v1/kv/b/{key}"), &[("accept", SIBLINGS)], b"");
+    let form =
+        |key: &str| cluster.request(0, "GET", &format!("/v1/kv/b/{key}"), &[("accept", SIBLINGS)], b"");
     let missing = form("none").is(404).json();
     assert_eq!(
         (missing["siblings"].as_array().unwrap().len(), &missing["context"]),
@@ -80,7 +81,7 @@ fn a_client_that_asks_for_it_gets_the_form_with_all_siblings() {
     let one = form("bytes").is(200).json();
     assert_eq!(one["siblings"][0]["base64"], "/wA=");
 
-    cluster.ask(0, "DELETE", "/v1/kv/b/bytes", &[], b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/bytes", &[], b"").is(204);
     let deleted = form("bytes").is(404).json();
     assert_eq!(deleted["siblings"][0]["deleted"], true);
     assert!(deleted["context"].is_string());
@@ -88,7 +89,7 @@ fn a_client_that_asks_for_it_gets_the_form_with_all_siblings() {
     cluster.put(0, "/v1/kv/b/two", b"x").is(204);
     cluster.put(0, "/v1/kv/b/two", b"y").is(204);
     assert_eq!(form("two").is(200).json()["siblings"].as_array().unwrap().len(), 2);
-    let parts = cluster.ask(0, "GET", "/v1/kv/b/two", &[("accept", "multipart/mixed")], b"").is(200);
+    let parts = cluster.request(0, "GET", "/v1/kv/b/two", &[("accept", "multipart/mixed")], b"").is(200);
     let boundary = parts.header("content-type").split_once("boundary=").unwrap().1.to_owned();
     let text = parts.text();
     assert_eq!(text.matches(&format!("--{boundary}\r\n")).count(), 2);
@@ -100,21 +101,21 @@ fn a_client_that_asks_for_it_gets_the_form_with_all_siblings() {
 #[test]
 fn a_delete_covers_what_it_saw_and_leaves_a_context() {
     let cluster = Cluster::start(&ONE);
-    let nothing = cluster.ask(0, "DELETE", "/v1/kv/b/k", &[], b"").problem(404);
+    let nothing = cluster.request(0, "DELETE", "/v1/kv/b/k", &[], b"").problem(404);
     assert_eq!(nothing, "nothing is stored under this key");
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
     cluster.put(0, "/v1/kv/b/k", b"y").is(204);
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &[], b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &[], b"").is(204);
     let gone = cluster.get(0, "/v1/kv/b/k").is(404);
     let context = gone.header("gramme-context").to_owned();
     assert_eq!(gone.json()["detail"], "the key was deleted, or has expired");
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &[], b"").is(404);
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-context", &context)], b"z").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &[], b"").is(404);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-context", &context)], b"z").is(204);
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "z");
 
     let retried = [("idempotency-key", "delete it once")];
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &retried, b"").is(204);
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &retried, b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &retried, b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &retried, b"").is(204);
 }
 
 #[test]
@@ -152,18 +153,18 @@ fn a_value_of_sixteen_mebibytes_is_taken_and_one_byte_more_changes_nothing() {
     );
     cluster.put(0, "/v1/buckets/b", br#"{"value_bytes_max": 16777216}"#).is(200);
 
-    let most = vec![b'm'; 16 << 20];
-    cluster.put(0, "/v1/kv/b/k", &most).is(204);
-    assert!(cluster.get(0, "/v1/kv/b/k").is(200).body == most);
-    let more = vec![b'x'; (16 << 20) + 1];
-    let refused = cluster.put(0, "/v1/kv/b/k", &more);
+    let largest = vec![b'm'; 16 << 20];
+    cluster.put(0, "/v1/kv/b/k", &largest).is(204);
+    assert!(cluster.get(0, "/v1/kv/b/k").is(200).body == largest);
+    let too_large = vec![b'x'; (16 << 20) + 1];
+    let refused = cluster.put(0, "/v1/kv/b/k", &too_large);
     assert_eq!(refused.json()["outcome"], "not_applied");
     let refused = refused.problem(413);
     assert_eq!(
         refused,
         "the value has 16777217 bytes, but no bucket takes more than 16777216: store it in parts"
     );
-    assert!(cluster.get(0, "/v1/kv/b/k").is(200).body == most);
+    assert!(cluster.get(0, "/v1/kv/b/k").is(200).body == largest);
     let limit = cluster.put(0, "/v1/buckets/b", br#"{"value_bytes_max": 16777217}"#).problem(400);
     assert_eq!(limit, "value_bytes_max is 16777217: use 1 to 16777216");
 }
@@ -172,24 +173,25 @@ fn a_value_of_sixteen_mebibytes_is_taken_and_one_byte_more_changes_nothing() {
 fn contexts_that_are_garbled_or_of_another_key_are_refused() {
     let cluster = Cluster::start(&ONE);
     let context = cluster.put(0, "/v1/kv/b/k", b"x").is(204).header("gramme-context").to_owned();
-    let put = |key: &str, context: &str| cluster.ask(0, "PUT", key, &[("gramme-context", context)], b"y");
+    let put = |key: &str, context: &str| cluster.request(0, "PUT", key, &[("gramme-context", context)], b"y");
     for garbled in ["", "garbled", &context[1..], &format!("{context}A")] {
-        let why = put("/v1/kv/b/k", garbled).problem(400);
-        assert!(why.starts_with("the context "), "{garbled}: {why}");
+        let detail = put("/v1/kv/b/k", garbled).problem(400);
+        assert!(detail.starts_with("the context "), "{garbled}: {detail}");
     }
     let other = put("/v1/kv/b/other", &context).problem(400);
     assert!(other.starts_with("the context belongs to another key"), "{other}");
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "x");
     cluster.get(0, "/v1/kv/b/other").is(404);
     put("/v1/kv/b/k", &context).is(204);
-    cluster.ask(0, "GET", "/v1/kv/b/k", &[("gramme-min", &context)], b"").is(200);
+    cluster.request(0, "GET", "/v1/kv/b/k", &[("gramme-min", &context)], b"").is(200);
 }
 
 #[test]
 fn words_that_nobody_reads_are_refused_with_a_suggestion() {
     let cluster = Cluster::start(&ONE);
-    let with =
-        |name: &str, value: &str| cluster.ask(0, "PUT", "/v1/kv/b/k", &[(name, value)], b"x").problem(400);
+    let with = |name: &str, value: &str| {
+        cluster.request(0, "PUT", "/v1/kv/b/k", &[(name, value)], b"x").problem(400)
+    };
     assert_eq!(
         with("gramme-consistency", "w=2"),
         "w: 2 answers were asked for, but this cluster keeps N=1 copies: use 1 to 1"
@@ -211,8 +213,9 @@ fn words_that_nobody_reads_are_refused_with_a_suggestion() {
     assert_eq!(with("gramme-retry", "yes"), "gramme-retry is \"yes\": use 1 or leave it out");
     let parameter = cluster.get(0, "/v1/kv/b?prefx=a").problem(400);
     assert_eq!(parameter, "unknown parameter \"prefx\": did you mean prefix?");
-    let ways = cluster.ask(0, "POST", "/v1/cluster/records?anew=1&overwrite=1", &[], b"").problem(400);
-    assert_eq!(ways, "anew and overwrite are two ways to restore: send one of them");
+    let conflicting =
+        cluster.request(0, "POST", "/v1/cluster/records?anew=1&overwrite=1", &[], b"").problem(400);
+    assert_eq!(conflicting, "anew and overwrite are two ways to restore: send one of them");
     let parameter = cluster.get(0, "/v1/kv/b/k?r=1").problem(400);
     assert_eq!(parameter, "unknown parameter \"r\": this path takes none");
     let condition = with("if-match", "1");
@@ -220,9 +223,11 @@ fn words_that_nobody_reads_are_refused_with_a_suggestion() {
     assert_eq!(with("gramme-buffered", "maybe"), "gramme-buffered is \"maybe\": use true or false");
     cluster.get(0, "/v1/kv/b/k").is(404);
     cluster.get(0, "/v2/kv/b/k").problem(404);
-    let method = cluster.ask(0, "POST", "/v1/kv/b/k", &[], b"x").is(405);
+    let method = cluster.request(0, "POST", "/v1/kv/b/k", &[], b"x").is(405);
     assert!(method.header("allow").contains("PUT"));
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=all; pw=1; timeout=2s")], b"x").is(204);
+    cluster
+        .request(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=all; pw=1; timeout=2s")], b"x")
+        .is(204);
 }
 
 #[test]
@@ -246,7 +251,7 @@ fn a_bucket_says_what_it_wants() {
 
     let blind = cluster.put(0, "/v1/kv/b/k", b"x").problem(428);
     assert!(blind.starts_with("this bucket wants a context"), "{blind}");
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &[], b"").problem(428);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &[], b"").problem(428);
 
     let bad = |body: &str| cluster.put(0, "/v1/buckets/b", body.as_bytes()).problem(400);
     assert_eq!(bad(r#"{"mod": "lww"}"#), "unknown bucket option \"mod\": did you mean mode?");
@@ -270,7 +275,7 @@ fn a_last_writer_wins_bucket_shows_one_value_of_several() {
     cluster.put(0, "/v1/kv/default/k", b"one").is(204);
     cluster.put(0, "/v1/kv/default/k", b"two").is(204);
     assert_eq!(cluster.get(0, "/v1/kv/default/k").is(200).text(), "two");
-    cluster.ask(0, "DELETE", "/v1/kv/default/k", &[], b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/default/k", &[], b"").is(204);
     cluster.get(0, "/v1/kv/default/k").is(404);
 }
 
@@ -280,13 +285,13 @@ fn a_write_sent_twice_under_one_name_is_one_write() {
     for name in ["order 17", "00112233445566778899aabbccddeeff"] {
         let headers = [("idempotency-key", name), ("gramme-retry", "1")];
         let path = format!("/v1/kv/b/{}", name.replace(' ', "_"));
-        let first = cluster.ask(0, "PUT", &path, &headers, b"x").is(204);
-        let second = cluster.ask(0, "PUT", &path, &headers, b"x").is(204);
+        let first = cluster.request(0, "PUT", &path, &headers, b"x").is(204);
+        let second = cluster.request(0, "PUT", &path, &headers, b"x").is(204);
         assert_eq!(first.header("gramme-request-id"), second.header("gramme-request-id"));
         assert_eq!(cluster.get(0, &path).is(200).text(), "x");
     }
     let hex = cluster
-        .ask(0, "PUT", "/v1/kv/b/k", &[("idempotency-key", "00112233445566778899aabbccddeeff")], b"")
+        .request(0, "PUT", "/v1/kv/b/k", &[("idempotency-key", "00112233445566778899aabbccddeeff")], b"")
         .is(204);
     assert_eq!(hex.header("gramme-request-id"), "00112233445566778899aabbccddeeff");
 }
@@ -294,7 +299,7 @@ fn a_write_sent_twice_under_one_name_is_one_write() {
 #[test]
 fn a_value_with_a_time_to_live_says_when_it_ends() {
     let cluster = Cluster::start(&ONE);
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-ttl", "3600")], b"x").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-ttl", "3600")], b"x").is(204);
     let got = cluster.get(0, "/v1/kv/b/k").is(200);
     assert!(got.header("gramme-expires").ends_with('Z'));
     cluster.put(0, "/v1/kv/b/for-ever", b"x").is(204);
@@ -304,9 +309,9 @@ fn a_value_with_a_time_to_live_says_when_it_ends() {
 #[test]
 fn a_request_explains_itself_when_asked() {
     let cluster = Cluster::start(&ONE);
-    let put = cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-explain", "1")], b"x").is(204);
+    let put = cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-explain", "1")], b"x").is(204);
     assert!(put.find("gramme-explain").is_some());
-    let got = cluster.ask(0, "GET", "/v1/kv/b/k", &[("gramme-explain", "1")], b"").is(200);
+    let got = cluster.request(0, "GET", "/v1/kv/b/k", &[("gramme-explain", "1")], b"").is(200);
     assert!(got.find("gramme-explain").is_some());
     assert!(cluster.get(0, "/v1/kv/b/k").find("gramme-explain").is_none());
 }
@@ -320,11 +325,11 @@ fn a_bucket_lists_each_key_once_in_an_order_that_can_be_taken_up() {
     }
     cluster.put(0, "/v1/kv/other/k99", b"x").is(204);
     cluster.put(0, "/v1/kv/b/gone", b"x").is(204);
-    cluster.ask(0, "DELETE", "/v1/kv/b/gone", &[], b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/gone", &[], b"").is(204);
     let list = |query: &str| -> Vec<serde_json::Value> {
-        let answer = cluster.get(0, &format!("/v1/kv/b{query}")).is(200);
-        assert_eq!(answer.header("content-type"), "application/x-ndjson");
-        answer.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        let response = cluster.get(0, &format!("/v1/kv/b{query}")).is(200);
+        assert_eq!(response.header("content-type"), "application/x-ndjson");
+        response.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     let names = |lines: &[serde_json::Value]| -> Vec<String> {
         lines.iter().map(|line| line["key"].as_str().unwrap().to_owned()).collect()
@@ -352,7 +357,7 @@ fn a_bucket_lists_each_key_once_in_an_order_that_can_be_taken_up() {
     let with_values = list("?prefix=k07&values=1");
     assert_eq!(with_values[0]["values"][0]["text"], "k07");
     let context = with_values[0]["context"].as_str().unwrap();
-    cluster.ask(0, "PUT", "/v1/kv/b/k07", &[("gramme-context", context)], b"new").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/k07", &[("gramme-context", context)], b"new").is(204);
     assert_eq!(
         cluster.get(0, "/v1/kv/b/k07").is(200).text(),
         "new",
@@ -418,18 +423,19 @@ fn what_clients_ask_for_is_counted_by_partition_at_the_node_they_ask() {
 #[test]
 fn a_token_closes_every_path_but_those_of_health() {
     let flags = vec![("security.token", "correct-horse".to_owned())];
-    let cluster = Cluster::start(&Shape { flags, ..ONE });
+    let cluster = Cluster::start(&ClusterConfig { flags, ..ONE });
     for path in ["/v1/kv/b/k", "/v1/kv/b", "/v1/cluster/status", "/metrics", "/v1/buckets/b"] {
         let refused = cluster.get(0, path).is(401);
         assert_eq!(refused.header("www-authenticate"), "Bearer");
-        let wrong = cluster.ask(0, "GET", path, &[("authorization", "Bearer wrong-horse")], b"").problem(401);
+        let wrong =
+            cluster.request(0, "GET", path, &[("authorization", "Bearer wrong-horse")], b"").problem(401);
         assert!(wrong.contains("no user has this token"), "{wrong}");
     }
     cluster.get(0, "/livez").is(200);
     cluster.get(0, "/readyz").is(200);
     let bearer = [("authorization", "Bearer correct-horse")];
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &bearer, b"x").is(204);
-    assert_eq!(cluster.ask(0, "GET", "/v1/kv/b/k", &bearer, b"").is(200).text(), "x");
+    cluster.request(0, "PUT", "/v1/kv/b/k", &bearer, b"x").is(204);
+    assert_eq!(cluster.request(0, "GET", "/v1/kv/b/k", &bearer, b"").is(200).text(), "x");
 }
 
 /// Checks the table in docs/http.md, row by row.
@@ -445,8 +451,8 @@ fn conditional_writes_do_what_the_table_says() {
         ("value", [false, true, true, false, false, true]),
         ("siblings", [false, true, true, false, false, true]),
     ];
-    for (state, holds) in table {
-        for (column, holds) in holds.into_iter().enumerate() {
+    for (state, succeeds) in table {
+        for (column, succeeds) in succeeds.into_iter().enumerate() {
             let path = format!("/v1/kv/b/{state}-{column}");
             let puts = match state {
                 "absent" => 0,
@@ -455,7 +461,7 @@ fn conditional_writes_do_what_the_table_says() {
             };
             (0..puts).for_each(|_| _ = cluster.put(0, &path, b"before").is(204));
             if state == "tombstone" {
-                cluster.ask(0, "DELETE", &path, &[], b"").is(204);
+                cluster.request(0, "DELETE", &path, &[], b"").is(204);
             }
             let current = cluster.get(0, &path).find("etag").unwrap_or("\"0000000000000002\"").to_owned();
             let condition = [
@@ -466,19 +472,22 @@ fn conditional_writes_do_what_the_table_says() {
                 ("if-none-match", &*current),
                 ("if-none-match", stale),
             ][column];
-            let answer = cluster.ask(0, "PUT", &path, &[condition], b"after");
+            let response = cluster.request(0, "PUT", &path, &[condition], b"after");
             let name = format!("{state}, {}: {}", condition.0, condition.1);
-            if holds {
-                let answer = answer.is(204);
-                assert_eq!(answer.header("gramme-siblings"), "1", "{name}");
+            if succeeds {
+                let response = response.is(204);
+                assert_eq!(response.header("gramme-siblings"), "1", "{name}");
                 let got = cluster.get(0, &path).is(200);
                 assert_eq!(got.text(), "after", "{name}");
-                assert_eq!(answer.header("etag"), got.header("etag"), "{name}");
+                assert_eq!(response.header("etag"), got.header("etag"), "{name}");
             } else {
-                let shown = ["etag", "gramme-context"].map(|header| answer.find(header).is_some());
+                let shown = ["etag", "gramme-context"].map(|header| response.find(header).is_some());
                 assert_eq!(shown, [state != "absent"; 2], "{name}");
-                let why = answer.problem(412);
-                assert!(why.starts_with("the key does not look as the condition expects"), "{name}: {why}");
+                let detail = response.problem(412);
+                assert!(
+                    detail.starts_with("the key does not look as the condition expects"),
+                    "{name}: {detail}"
+                );
             }
         }
     }
@@ -488,28 +497,28 @@ fn conditional_writes_do_what_the_table_says() {
 fn a_conditional_write_sent_again_under_its_name_is_no_failed_condition() {
     let cluster = Cluster::start(&ONE);
     let once = [("if-none-match", "*"), ("idempotency-key", "first order of ann")];
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &once, b"x").is(204);
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &once, b"x").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &once, b"x").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &once, b"x").is(204);
     let another = [("if-none-match", "*"), ("idempotency-key", "second order of ann")];
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &another, b"x").problem(412);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &another, b"x").problem(412);
     let etag = cluster.get(0, "/v1/kv/b/k").header("etag").to_owned();
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &[("if-match", "\"0000000000000001\"")], b"").problem(412);
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &[("if-match", &etag)], b"").is(204);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &[("if-match", "\"0000000000000001\"")], b"").problem(412);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &[("if-match", &etag)], b"").is(204);
     cluster.get(0, "/v1/kv/b/k").is(404);
-    cluster.ask(0, "DELETE", "/v1/kv/b/k", &[("if-match", "*")], b"").problem(412);
+    cluster.request(0, "DELETE", "/v1/kv/b/k", &[("if-match", "*")], b"").problem(412);
 }
 
 #[test]
 fn a_buffered_write_says_that_it_is_one_and_a_bucket_may_want_all_of_its_writes_so() {
     let cluster = Cluster::start(&ONE);
-    let put = cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-buffered", "true")], b"x").is(204);
+    let put = cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-buffered", "true")], b"x").is(204);
     assert_eq!(put.header("gramme-acks"), "1; homes=1; fallbacks=0; buffered");
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "x");
     let set = cluster.put(0, "/v1/buckets/b", br#"{"buffered": true}"#).is(200).json();
     assert_eq!(set["buffered"], true);
     let put = cluster.put(0, "/v1/kv/b/k2", b"x").is(204);
     assert!(put.header("gramme-acks").ends_with("; buffered"));
-    let durable = cluster.ask(0, "PUT", "/v1/kv/b/k3", &[("gramme-buffered", "false")], b"x").is(204);
+    let durable = cluster.request(0, "PUT", "/v1/kv/b/k3", &[("gramme-buffered", "false")], b"x").is(204);
     assert_eq!(durable.header("gramme-acks"), "1; homes=1; fallbacks=0");
     let is_measured = || cluster.get(0, "/metrics").text().contains("gramme_buffered_window_seconds_count");
     until(is_measured).expect("it is on disk soon");
@@ -541,7 +550,8 @@ fn a_change_of_the_ring_that_cannot_be_understood_is_refused_with_what_was_meant
         ),
         ("transfers", "{\"paused\": 1}", "paused is 1: use true or false"),
     ] {
-        let refused = cluster.ask(0, "POST", &format!("/v1/cluster/{path}"), &[], body.as_bytes()).is(400);
+        let refused =
+            cluster.request(0, "POST", &format!("/v1/cluster/{path}"), &[], body.as_bytes()).is(400);
         assert_eq!(refused.json()["detail"], detail, "{body}");
     }
     for path in ["layout", "history", "plan", "transfers"] {

@@ -1,14 +1,14 @@
 //! Tests of non-members that ask to join.
 
-use crate::cluster::{Cluster, Shape, THREE};
+use crate::cluster::{Cluster, ClusterConfig, THREE};
 use gramme_server::run::{RunError, Server, Sockets};
 
 #[test]
 fn a_node_that_is_no_member_is_let_in_by_all_and_serves_no_client_yet() {
     let mut cluster = Cluster::start(&THREE);
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
-    let stranger = cluster.stranger(7, &[0]);
-    let joiner = cluster.add(stranger);
+    let non_member = cluster.non_member(7, &[0]);
+    let joiner = cluster.add(non_member);
     cluster.wait(joiner, |status| {
         let members = status["members"].as_array().unwrap();
         let connected = members.len() == 3 && members.iter().all(|member| member["connected"] == true);
@@ -21,14 +21,14 @@ fn a_node_that_is_no_member_is_let_in_by_all_and_serves_no_client_yet() {
         (&refusal["type"], &refusal["outcome"]),
         (&"urn:gramme:problem:unsuitable".into(), &"not_applied".into())
     );
-    cluster.wait_met(&[0, 1, 2]);
+    cluster.wait_connected(&[0, 1, 2]);
 }
 
 #[test]
 fn a_node_that_asked_to_join_once_starts_again_without_seeds() {
-    let mut cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
-    let stranger = cluster.stranger(7, &[0]);
-    let joiner = cluster.add(stranger);
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
+    let non_member = cluster.non_member(7, &[0]);
+    let joiner = cluster.add(non_member);
     cluster.stop(joiner);
     cluster.nodes[joiner].settings.seeds.clear();
     cluster.restart(joiner);
@@ -37,9 +37,9 @@ fn a_node_that_asked_to_join_once_starts_again_without_seeds() {
 
 #[test]
 fn a_node_that_never_asked_is_refused_and_leaves_nothing_behind() {
-    let cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
+    let cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
     for exists in [false, true] {
-        let (settings, sockets) = cluster.stranger(7, &[]);
+        let (settings, sockets) = cluster.non_member(7, &[]);
         if exists {
             std::fs::create_dir(&settings.data_dir).unwrap();
         }
@@ -53,7 +53,7 @@ fn a_node_that_never_asked_is_refused_and_leaves_nothing_behind() {
 #[test]
 fn a_node_that_listens_everywhere_must_say_where_it_is() {
     let cluster = Cluster::start(&THREE);
-    let (mut settings, sockets) = cluster.stranger(7, &[0]);
+    let (mut settings, sockets) = cluster.non_member(7, &[0]);
     drop(sockets);
     settings.peer = "0.0.0.0:0".to_owned();
     settings.insecure = true;

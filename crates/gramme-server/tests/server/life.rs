@@ -1,10 +1,10 @@
 //! Tests of starting, stopping and restarting nodes with on-disk stores, and of refused starts.
 
-use crate::cluster::{Cluster, ONE, Shape, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use gramme_server::run::{RunError, Server, Sockets};
 
-fn disk() -> Shape {
-    Shape { engine: "fjall", ..ONE }
+fn disk() -> ClusterConfig {
+    ClusterConfig { engine: "fjall", ..ONE }
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn a_restarted_node_has_all_it_acknowledged() {
     cluster.restart(0);
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "one");
     assert_eq!(cluster.get(0, "/v1/buckets/b").json()["ttl"], 77);
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-context", &context)], b"two").is(204);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-context", &context)], b"two").is(204);
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "two", "a context outlives a restart");
 }
 
@@ -52,7 +52,7 @@ fn a_port_in_use_is_refused_before_anything_is_touched() {
 
 #[test]
 fn another_members_directory_and_a_stranger_are_refused() {
-    let mut cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
     cluster.stop(0);
     cluster.stop(1);
     let theirs = cluster.data_dir(1);
@@ -75,9 +75,11 @@ fn another_members_directory_and_a_stranger_are_refused() {
 
 #[test]
 fn a_node_whose_disk_was_emptied_takes_writes_and_is_refilled_without_a_read() {
-    let mut cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
     for i in 0..20 {
-        cluster.ask(0, "PUT", &format!("/v1/kv/b/k{i}"), &[("gramme-consistency", "w=all")], b"x").is(204);
+        cluster
+            .request(0, "PUT", &format!("/v1/kv/b/k{i}"), &[("gramme-consistency", "w=all")], b"x")
+            .is(204);
     }
     cluster.stop(0);
     std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
@@ -122,5 +124,5 @@ fn a_copy_that_runs_beside_its_original_is_turned_away() {
         );
     }
     copy.stop();
-    cluster.wait_met(&[0, 1, 2]);
+    cluster.wait_connected(&[0, 1, 2]);
 }

@@ -187,25 +187,25 @@ fn queues_change_in_transactions() {
 #[test]
 fn each_item_goes_to_one_client() {
     let cluster = Cluster::start(&THREE);
-    let (each, done, unclear) = (80, AtomicUsize::new(0), AtomicUsize::new(0));
+    let (each, done, uncertain) = (80, AtomicUsize::new(0), AtomicUsize::new(0));
     let push = &|node: usize| {
         let mut redis = Redis::connect(cluster.resp(node));
         for n in (0..each).step_by(2) {
-            let answer = redis.ask(&format!("RPUSH q {node}:{n} {node}:{}", n + 1));
-            assert!(answer.starts_with(':'), "{answer}");
+            let reply = redis.call(&format!("RPUSH q {node}:{n} {node}:{}", n + 1));
+            assert!(reply.starts_with(':'), "{reply}");
         }
         done.fetch_add(1, SeqCst);
     };
-    let take = &|node: usize, some: fn(&mut Redis) -> String| {
+    let take = &|node: usize, pop: fn(&mut Redis) -> String| {
         let (mut redis, mut taken) = (Redis::connect(cluster.resp(node)), Vec::new());
         loop {
             let were_done = done.load(SeqCst);
-            let answer = some(&mut redis);
-            if answer.contains("maybe_applied") {
-                unclear.fetch_add(1, SeqCst);
+            let reply = pop(&mut redis);
+            if reply.contains("maybe_applied") {
+                uncertain.fetch_add(1, SeqCst);
                 continue;
             }
-            let items = items(&answer);
+            let items = items(&reply);
             if items.is_empty() && were_done == 3 {
                 return taken;
             }
@@ -215,8 +215,8 @@ fn each_item_goes_to_one_client() {
     let taken = std::thread::scope(|scope| {
         (0..3).for_each(|node| _ = scope.spawn(move || push(node)));
         let takers = [
-            scope.spawn(|| take(0, |redis| redis.ask("LPOP q 3"))),
-            scope.spawn(|| take(1, |redis| redis.ask("LMPOP 2 none q LEFT"))),
+            scope.spawn(|| take(0, |redis| redis.call("LPOP q 3"))),
+            scope.spawn(|| take(1, |redis| redis.call("LMPOP 2 none q LEFT"))),
             scope.spawn(|| take(2, all_at_once)),
         ];
         takers.map(|taker| taker.join().unwrap())
@@ -226,21 +226,21 @@ fn each_item_goes_to_one_client() {
     let wrong: Vec<_> = times.iter().filter(|(_, times)| **times != 1).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
     // On an overloaded machine, a home may reply too late. The client then gets `maybe_applied`, and the popped items are unknown.
-    assert!(times.len() == 3 * each || unclear.into_inner() > 0, "{} items", times.len());
+    assert!(times.len() == 3 * each || uncertain.into_inner() > 0, "{} items", times.len());
 }
 
 /// Takes all items of a list in a transaction, as many programs do.
 fn all_at_once(redis: &mut Redis) -> String {
     for command in ["MULTI", "LRANGE q 0 -1", "DEL q"] {
-        assert!(redis.ask(command).starts_with('+'));
+        assert!(redis.call(command).starts_with('+'));
     }
-    redis.ask("EXEC")
+    redis.call("EXEC")
 }
 
 /// Returns the items in a reply.
-fn items(answer: &str) -> Vec<String> {
-    assert!(!answer.starts_with('-'), "{answer}");
-    let words = answer.split(['[', ' ', ']']);
+fn items(reply: &str) -> Vec<String> {
+    assert!(!reply.starts_with('-'), "{reply}");
+    let words = reply.split(['[', ' ', ']']);
     words.filter(|word| word.contains(':') && !word.starts_with(':')).map(str::to_owned).collect()
 }
 
@@ -250,12 +250,12 @@ fn a_job_that_moves_is_in_one_list_or_both() {
     let cluster = Cluster::start(&THREE);
     let jobs = 90;
     let names: String = (0..jobs).map(|job| format!(" j:{job}")).collect();
-    assert_eq!(Redis::connect(cluster.resp(0)).ask(&format!("RPUSH waiting{names}")), format!(":{jobs}"));
+    assert_eq!(Redis::connect(cluster.resp(0)).call(&format!("RPUSH waiting{names}")), format!(":{jobs}"));
     let done = AtomicUsize::new(0);
     let worker = &|node: usize| {
         let (mut redis, mut moved) = (Redis::connect(cluster.resp(node)), Vec::new());
         loop {
-            match redis.ask("LMOVE waiting doing LEFT RIGHT") {
+            match redis.call("LMOVE waiting doing LEFT RIGHT") {
                 job if job == "(nil)" => break,
                 job => moved.extend(items(&job)),
             }
@@ -267,13 +267,13 @@ fn a_job_that_moves_is_in_one_list_or_both() {
         let workers = [0, 1, 2].map(|node| scope.spawn(move || worker(node)));
         let mut redis = Redis::connect(cluster.resp(0));
         while done.load(SeqCst) < 3 {
-            let mut len = |list: &str| redis.ask(&format!("LLEN {list}"))[1..].parse::<usize>().unwrap();
+            let mut len = |list: &str| redis.call(&format!("LLEN {list}"))[1..].parse::<usize>().unwrap();
             let (waiting, doing) = (len("waiting"), len("doing"));
             assert!(waiting + doing >= jobs, "{waiting} are waiting, {doing} under way");
         }
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
-    let mut doing = items(&Redis::connect(cluster.resp(1)).ask("LRANGE doing 0 -1"));
+    let mut doing = items(&Redis::connect(cluster.resp(1)).call("LRANGE doing 0 -1"));
     moved.sort_unstable();
     doing.sort_unstable();
     assert_eq!(doing, moved, "what a worker was told is what the list has");

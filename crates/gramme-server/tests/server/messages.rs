@@ -8,32 +8,32 @@ use crate::wire::Redis;
 fn subscribers_at_all_nodes_hear_what_a_client_publishes() {
     let cluster = Cluster::start(&THREE);
     let mut clients: Vec<Redis> = (0..4).map(|client| Redis::connect(cluster.resp(client % 3))).collect();
-    let [publisher, second, third, of_slot] = &mut clients[..] else { unreachable!() };
-    assert!(third.ask("HELLO 3").contains("proto :3"));
+    let [publisher, second, third, sharded] = &mut clients[..] else { unreachable!() };
+    assert!(third.call("HELLO 3").contains("proto :3"));
     transcript(second, &[("SUBSCRIBE news weather", "[subscribe news :1]")]);
-    assert_eq!(second.hear(), "[subscribe weather :2]");
+    assert_eq!(second.read_reply(), "[subscribe weather :2]");
     transcript(third, &[("SUBSCRIBE news", "[subscribe news :1]"), ("PSUBSCRIBE n*", "[psubscribe n* :2]")]);
-    transcript(of_slot, &[("SSUBSCRIBE news", "[ssubscribe news :1]")]);
+    transcript(sharded, &[("SSUBSCRIBE news", "[ssubscribe news :1]")]);
 
     // On an overloaded machine, a node may reply too late to be counted.
-    until(|| publisher.ask("PUBSUB NUMSUB news weather none") == "[news :2 weather :1 none :0]").unwrap();
-    until(|| publisher.ask("PUBSUB CHANNELS") == "[news weather]").unwrap();
-    until(|| publisher.ask("PUBSUB CHANNELS w*") == "[weather]").unwrap();
-    until(|| publisher.ask("PUBSUB NUMPAT") == ":1").unwrap();
-    until(|| publisher.ask("PUBSUB SHARDNUMSUB news") == "[news :1]").unwrap();
+    until(|| publisher.call("PUBSUB NUMSUB news weather none") == "[news :2 weather :1 none :0]").unwrap();
+    until(|| publisher.call("PUBSUB CHANNELS") == "[news weather]").unwrap();
+    until(|| publisher.call("PUBSUB CHANNELS w*") == "[weather]").unwrap();
+    until(|| publisher.call("PUBSUB NUMPAT") == ":1").unwrap();
+    until(|| publisher.call("PUBSUB SHARDNUMSUB news") == "[news :1]").unwrap();
 
     for number in 0..200 {
-        publisher.ask(&format!("PUBLISH news {number}"));
+        publisher.call(&format!("PUBLISH news {number}"));
     }
     for number in 0..200 {
-        assert_eq!(second.hear(), format!("[message news {number}]"));
-        assert_eq!(third.hear(), format!("[message news {number}]"));
-        assert_eq!(third.hear(), format!("[pmessage n* news {number}]"));
+        assert_eq!(second.read_reply(), format!("[message news {number}]"));
+        assert_eq!(third.read_reply(), format!("[message news {number}]"));
+        assert_eq!(third.read_reply(), format!("[pmessage n* news {number}]"));
     }
-    publisher.ask("SPUBLISH news hello");
-    assert_eq!(of_slot.hear(), "[smessage news hello]");
+    publisher.call("SPUBLISH news hello");
+    assert_eq!(sharded.read_reply(), "[smessage news hello]");
     transcript(third, &[("SET k v", "+OK"), ("GET k", "v"), ("UNSUBSCRIBE", "[unsubscribe news :1]")]);
-    until(|| publisher.ask("PUBLISH news again") == ":2").unwrap();
+    until(|| publisher.call("PUBLISH news again") == ":2").unwrap();
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_subscriber_is_told_as_redis_tells() {
             ("PING", "[pong ]"),
         ],
     );
-    assert!(other.ask("CLIENT LIST TYPE pubsub").contains(" sub=1 psub=0 ssub=0 "));
+    assert!(other.call("CLIENT LIST TYPE pubsub").contains(" sub=1 psub=0 ssub=0 "));
     transcript(
         &mut other,
         &[
@@ -70,13 +70,11 @@ fn a_subscriber_is_told_as_redis_tells() {
             ("EXEC", "[[unsubscribe news :0] 1]"),
         ],
     );
-    assert_eq!(redis.hear(), "[message news done]");
-    assert!(
-        other.ask("PUBLISH +switch-master x").starts_with("-ERR clients take messages of this channel for ")
-    );
-    other.ask("PUBLISH news last");
-    assert_eq!(redis.ask("UNSUBSCRIBE news"), "[message news last]");
-    assert_eq!(redis.hear(), "[unsubscribe news :0]");
+    assert_eq!(redis.read_reply(), "[message news done]");
+    assert!(other.call("PUBLISH +switch-master x").starts_with("-ERR this channel is reserved for "));
+    other.call("PUBLISH news last");
+    assert_eq!(redis.call("UNSUBSCRIBE news"), "[message news last]");
+    assert_eq!(redis.read_reply(), "[unsubscribe news :0]");
     transcript(&mut redis, &[("GET result", "1"), ("PUBSUB CHANNELS", "[]")]);
     drop(redis);
 }
@@ -93,8 +91,8 @@ fn a_subscriber_that_stops_reading_is_disconnected_and_others_miss_nothing() {
     let mut published = 0;
     until(|| {
         published += 1;
-        let clients = publisher.ask(&format!("PUBLISH news {message}"));
-        assert_eq!(reader.hear().len(), message.len() + "[message news ]".len());
+        let clients = publisher.call(&format!("PUBLISH news {message}"));
+        assert_eq!(reader.read_reply().len(), message.len() + "[message news ]".len());
         clients == ":1"
     })
     .unwrap();
@@ -112,17 +110,17 @@ fn messages_go_on_while_a_node_is_down() {
     let mut third = Redis::connect(cluster.resp(2));
     transcript(&mut second, &[("SUBSCRIBE news", "[subscribe news :1]")]);
     transcript(&mut third, &[("SUBSCRIBE news", "[subscribe news :1]")]);
-    until(|| publisher.ask("PUBSUB NUMSUB news") == "[news :2]").unwrap();
+    until(|| publisher.call("PUBSUB NUMSUB news") == "[news :2]").unwrap();
     cluster.stop(2);
-    until(|| publisher.ask("PUBSUB NUMSUB news") == "[news :1]").unwrap();
-    publisher.ask("PUBLISH news hello");
-    assert_eq!(second.hear(), "[message news hello]");
+    until(|| publisher.call("PUBSUB NUMSUB news") == "[news :1]").unwrap();
+    publisher.call("PUBLISH news hello");
+    assert_eq!(second.read_reply(), "[message news hello]");
     cluster.restart(2);
-    cluster.wait_met(&[0, 1, 2]);
+    cluster.wait_connected(&[0, 1, 2]);
     let mut third = Redis::connect(cluster.resp(2));
-    until(|| third.ask("PING") == "+PONG").unwrap();
+    until(|| third.call("PING") == "+PONG").unwrap();
     transcript(&mut third, &[("SUBSCRIBE news", "[subscribe news :1]")]);
-    until(|| publisher.ask("PUBSUB NUMSUB news") == "[news :2]").unwrap();
-    publisher.ask("PUBLISH news back");
-    assert_eq!(third.hear(), "[message news back]");
+    until(|| publisher.call("PUBSUB NUMSUB news") == "[news :2]").unwrap();
+    publisher.call("PUBLISH news back");
+    assert_eq!(third.read_reply(), "[message news back]");
 }

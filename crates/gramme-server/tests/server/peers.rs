@@ -1,6 +1,6 @@
 //! Tests of replication and peer connections between three servers.
 
-use crate::cluster::{Cluster, Shape, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, THREE, until};
 use crate::wire::Redis;
 
 #[test]
@@ -8,10 +8,10 @@ fn what_is_put_at_one_node_is_read_at_every_other() {
     let cluster = Cluster::start(&THREE);
     for node in 0..3 {
         let path = format!("/v1/kv/b/k{node}");
-        let put = cluster.ask(node, "PUT", &path, &[("gramme-consistency", "w=all")], b"value").is(204);
+        let put = cluster.request(node, "PUT", &path, &[("gramme-consistency", "w=all")], b"value").is(204);
         assert_eq!(put.header("gramme-acks"), "3; homes=3; fallbacks=0");
         for reader in 0..3 {
-            let got = cluster.ask(reader, "GET", &path, &[("gramme-consistency", "r=all")], b"").is(200);
+            let got = cluster.request(reader, "GET", &path, &[("gramme-consistency", "r=all")], b"").is(200);
             assert_eq!((got.text(), got.header("gramme-acks")), ("value".into(), "3; homes=3; fallbacks=0"));
         }
     }
@@ -20,11 +20,11 @@ fn what_is_put_at_one_node_is_read_at_every_other() {
 
 #[test]
 fn nodes_with_different_numbers_of_shards_understand_each_other() {
-    let cluster = Cluster::start(&Shape { shards: &[1, 2, 3], ..THREE });
+    let cluster = Cluster::start(&ClusterConfig { shards: &[1, 2, 3], ..THREE });
     let mut redis: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     for i in 0..60 {
-        assert_eq!(redis[i % 3].ask(&format!("SET k{i} {i}")), "+OK");
-        assert_eq!(redis[(i + 1) % 3].ask(&format!("GET k{i}")), i.to_string());
+        assert_eq!(redis[i % 3].call(&format!("SET k{i} {i}")), "+OK");
+        assert_eq!(redis[(i + 1) % 3].call(&format!("GET k{i}")), i.to_string());
     }
 }
 
@@ -42,7 +42,7 @@ fn a_node_less_loses_nothing_and_the_node_comes_back() {
         assert_eq!(cluster.get(node, "/readyz").is(200).text(), "ok\n");
     }
     cluster.restart(2);
-    cluster.wait_met(&[0, 1]);
+    cluster.wait_connected(&[0, 1]);
     cluster.wait(2, |status| {
         status["members"][0]["connected"] == true && status["members"][1]["connected"] == true
     });
@@ -72,13 +72,13 @@ fn with_two_of_three_gone_a_request_says_what_became_of_it() {
     );
     assert_eq!(cluster.get(0, "/readyz").is(503).text(), "not ready\n");
     let mut redis = Redis::connect(cluster.resp(0));
-    let read = redis.ask("GET k");
+    let read = redis.call("GET k");
     assert!(read.starts_with("-TRYAGAIN ") && read.ends_with("(outcome=not_applied)"), "{read}");
-    let written = redis.ask("SET k v");
+    let written = redis.call("SET k v");
     assert!(written.starts_with("-TRYAGAIN ") && written.ends_with("(outcome=not_applied)"), "{written}");
-    let alone = cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=one")], b"y");
+    let alone = cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=one")], b"y");
     assert_eq!(alone.status, 204, "one copy is within reach");
-    let one = cluster.ask(0, "GET", "/v1/kv/b/k", &[("gramme-consistency", "r=one")], b"");
+    let one = cluster.request(0, "GET", "/v1/kv/b/k", &[("gramme-consistency", "r=one")], b"");
     assert!(one.status == 200 || one.status == 409, "one replica can reply");
 }
 
@@ -106,19 +106,19 @@ fn a_list_of_three_nodes_has_every_key_once() {
 #[test]
 fn a_node_of_another_cluster_stays_outside() {
     let cluster = Cluster::start(&THREE);
-    let mut stranger = Cluster::prepare(&THREE, |_| ());
+    let mut foreign = Cluster::prepare(&THREE, |_| ());
     // The foreign node's cluster file lists the first cluster's nodes as its peers.
-    let path = stranger.directory.path().join("cluster.gramme");
+    let path = foreign.directory.path().join("cluster.gramme");
     let theirs =
         gramme_server::cluster_file::ClusterFile::read(&cluster.directory.path().join("cluster.gramme"))
             .unwrap();
     let other = gramme_server::cluster_file::ClusterFile::create(theirs.layout).unwrap();
     std::fs::remove_file(&path).unwrap();
     other.write(&path).unwrap();
-    stranger.sockets.truncate(1);
-    let stranger = stranger.run();
+    foreign.sockets.truncate(1);
+    let foreign = foreign.run();
     for _ in 0..50 {
-        let status = stranger.get(0, "/v1/cluster/status").json();
+        let status = foreign.get(0, "/v1/cluster/status").json();
         assert!(
             status["members"]
                 .as_array()
@@ -127,5 +127,5 @@ fn a_node_of_another_cluster_stays_outside() {
                 .all(|m| m["self"] == true || m["connected"] == false)
         );
     }
-    cluster.wait_met(&[0, 1, 2]);
+    cluster.wait_connected(&[0, 1, 2]);
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 fn a_client_may_write_a_whole_pipeline_before_it_reads() {
     let cluster = Cluster::start(&ONE);
     let text = "x".repeat(1000);
-    let (command, answer) = (format!("ECHO {text}\r\n"), format!("$1000\r\n{text}\r\n"));
+    let (command, reply) = (format!("ECHO {text}\r\n"), format!("$1000\r\n{text}\r\n"));
     // More commands and replies than the node buffers, and more than fit in the sockets.
     let count = 30_000;
     let mut socket = TcpStream::connect(cluster.resp(0)).unwrap();
@@ -19,9 +19,9 @@ fn a_client_may_write_a_whole_pipeline_before_it_reads() {
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     socket.write_all(command.repeat(count).as_bytes()).expect("the node takes the commands meanwhile");
     socket.shutdown(Shutdown::Write).unwrap();
-    let mut answers = String::new();
-    socket.read_to_string(&mut answers).unwrap();
-    assert!(answers == answer.repeat(count), "{} bytes of {}", answers.len(), count * answer.len());
+    let mut replies = String::new();
+    socket.read_to_string(&mut replies).unwrap();
+    assert!(replies == reply.repeat(count), "{} bytes of {}", replies.len(), count * reply.len());
 }
 
 #[test]
@@ -29,12 +29,12 @@ fn a_value_that_no_bucket_takes_is_refused_with_a_sentence() {
     let cluster = Cluster::start(&ONE);
     let value = vec![b'x'; 40 << 20];
     let mut redis = Redis::connect(cluster.resp(0));
-    let refused = redis.ask_raw(&[b"SET", b"k", &value]);
+    let refused = redis.call_raw(&[b"SET", b"k", &value]);
     assert_eq!(
         refused,
         "-ERR the command has an argument of 41943040 bytes, and a value may have 16777216 at most: nothing was written"
     );
-    assert_eq!(redis.hear(), "(closed)");
+    assert_eq!(redis.read_reply(), "(closed)");
 }
 
 #[test]
@@ -43,30 +43,30 @@ fn many_clients_choose_a_new_database_at_once() {
     let mut clients: Vec<Redis> = (0..600).map(|_| Redis::connect(cluster.resp(0))).collect();
     clients.iter_mut().for_each(|client| client.send(b"SELECT 9\r\n"));
     for (number, client) in clients.iter_mut().enumerate() {
-        assert_eq!(client.hear(), "+OK", "client {number}");
-        assert_eq!(client.ask(&format!("SET u:{number} x")), "+OK");
+        assert_eq!(client.read_reply(), "+OK", "client {number}");
+        assert_eq!(client.call(&format!("SET u:{number} x")), "+OK");
     }
-    assert_eq!(clients[0].ask("DBSIZE"), ":600");
-    assert_eq!(clients[0].ask("SELECT 0"), "+OK");
-    assert_eq!(clients[0].ask("DBSIZE"), ":0", "nothing has gone to the database that they had before");
+    assert_eq!(clients[0].call("DBSIZE"), ":600");
+    assert_eq!(clients[0].call("SELECT 0"), "+OK");
+    assert_eq!(clients[0].call("DBSIZE"), ":0", "nothing has gone to the database that they had before");
 }
 
 #[test]
 fn a_database_that_cannot_be_opened_yet_takes_its_writes_later_and_no_other_does() {
     let mut cluster = Cluster::start(&THREE);
     let mut redis = Redis::connect(cluster.resp(0));
-    until(|| redis.ask("PING") == "+PONG").unwrap();
+    until(|| redis.call("PING") == "+PONG").unwrap();
     [1, 2].into_iter().for_each(|node| cluster.stop(node));
-    assert_eq!(redis.ask("SELECT 7"), "+OK", "the client goes on, whatever it makes of an error");
-    let refused = redis.ask("SET k v");
+    assert_eq!(redis.call("SELECT 7"), "+OK", "the client goes on, whatever it makes of an error");
+    let refused = redis.call("SET k v");
     assert!(refused.starts_with("-TRYAGAIN "), "{refused}");
     transcript(&mut redis, &[("MULTI", "+OK"), ("SET k v", "+QUEUED")]);
-    let refused = redis.ask("EXEC");
+    let refused = redis.call("EXEC");
     assert!(refused.starts_with("-TRYAGAIN "), "{refused}");
-    assert_eq!(redis.ask("EXEC"), "-ERR EXEC without MULTI");
+    assert_eq!(redis.call("EXEC"), "-ERR EXEC without MULTI");
     [1, 2].into_iter().for_each(|node| cluster.restart(node));
-    until(|| redis.ask("SET k v") == "+OK").unwrap();
-    until(|| !is_frozen(&redis.ask("GET k"))).unwrap();
+    until(|| redis.call("SET k v") == "+OK").unwrap();
+    until(|| !is_frozen(&redis.call("GET k"))).unwrap();
     transcript(&mut redis, &[("GET k", "v"), ("SELECT 0", "+OK"), ("GET k", "(nil)")]);
 }
 
@@ -75,10 +75,10 @@ fn a_pattern_longer_than_any_key_needs_is_refused() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     let long = [b"*[", &[b'a'; 1 << 20][..], b"]"].concat();
-    let sentence = "-ERR the pattern has 1048579 bytes: at most 65536 are allowed";
+    let expected = "-ERR the pattern has 1048579 bytes: at most 65536 are allowed";
     for command in [&[b"KEYS", &long[..]][..], &[b"SCAN", b"0", b"MATCH", &long], &[b"CONFIG", b"GET", &long]]
     {
-        assert_eq!(redis.ask_raw(command), sentence);
+        assert_eq!(redis.call_raw(command), expected);
     }
 }
 
@@ -86,13 +86,13 @@ fn a_pattern_longer_than_any_key_needs_is_refused() {
 fn a_database_whose_bucket_was_taken_meanwhile_is_closed_to_every_command_with_keys() {
     let mut cluster = Cluster::start(&THREE);
     let mut redis = Redis::connect(cluster.resp(0));
-    until(|| redis.ask("PING") == "+PONG").unwrap();
+    until(|| redis.call("PING") == "+PONG").unwrap();
     [1, 2].into_iter().for_each(|node| cluster.stop(node));
-    assert_eq!(redis.ask("SELECT 7"), "+OK");
+    assert_eq!(redis.call("SELECT 7"), "+OK");
     [1, 2].into_iter().for_each(|node| cluster.restart(node));
     until(|| cluster.put(0, "/v1/kv/redis-db-7/k", b"a").status == 204).unwrap();
-    let is_closed = |answer: &str| answer.contains("which is in use and keeps siblings");
-    until(|| is_closed(&redis.ask("GET k"))).unwrap();
-    let answers = ["GETBIT k 0", "MEMORY USAGE k"].map(|command| redis.ask(command));
-    assert!(answers.iter().all(|answer| is_closed(answer)), "{answers:?}");
+    let is_closed = |reply: &str| reply.contains("which is in use and keeps siblings");
+    until(|| is_closed(&redis.call("GET k"))).unwrap();
+    let replies = ["GETBIT k 0", "MEMORY USAGE k"].map(|command| redis.call(command));
+    assert!(replies.iter().all(|reply| is_closed(reply)), "{replies:?}");
 }

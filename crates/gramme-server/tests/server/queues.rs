@@ -9,8 +9,8 @@ use std::net::{Shutdown, TcpStream};
 #[test]
 fn a_client_waits_until_there_is_an_item() {
     let cluster = Cluster::start(&THREE);
-    let mut pushes = Redis::connect(cluster.resp(0));
-    for (node, [waits, push, answer]) in [
+    let mut producer = Redis::connect(cluster.resp(0));
+    for (node, [blocking, push, reply]) in [
         ["BLPOP none jobs 20", "RPUSH jobs one", "[jobs one]"],
         ["BRPOP jobs 0", "LPUSH jobs two", "[jobs two]"],
         ["BLMOVE jobs busy LEFT RIGHT 20", "RPUSH jobs three", "three"],
@@ -23,13 +23,17 @@ fn a_client_waits_until_there_is_an_item() {
     {
         let mut worker = Redis::connect(cluster.resp(node % 3));
         // Commands later in the pipeline wait too.
-        worker.send(format!("{waits}\r\nPING\r\n").as_bytes());
+        worker.send(format!("{blocking}\r\nPING\r\n").as_bytes());
         let mut observer = Redis::connect(cluster.resp(node % 3));
-        while !observer.ask("INFO clients").contains("blocked_clients:1") {}
-        pushes.ask(push);
-        assert_eq!((worker.hear(), worker.hear()), (answer.to_owned(), "+PONG".to_owned()), "{waits}");
+        while !observer.call("INFO clients").contains("blocked_clients:1") {}
+        producer.call(push);
+        assert_eq!(
+            (worker.read_reply(), worker.read_reply()),
+            (reply.to_owned(), "+PONG".to_owned()),
+            "{blocking}"
+        );
     }
-    transcript(&mut pushes, &[("LRANGE busy 0 -1", "[three]"), ("EXISTS jobs due", ":0")]);
+    transcript(&mut producer, &[("LRANGE busy 0 -1", "[three]"), ("EXISTS jobs due", ":0")]);
 }
 
 #[test]
@@ -59,14 +63,14 @@ fn each_item_goes_to_one_of_those_who_wait() {
     let cluster = Cluster::start(&ONE);
     let mut workers: Vec<Redis> = (0..5).map(|_| Redis::connect(cluster.resp(0))).collect();
     workers.iter_mut().for_each(|worker| worker.send(b"BLPOP jobs 0\r\n"));
-    let mut pushes = Redis::connect(cluster.resp(0));
-    while !pushes.ask("INFO clients").contains("blocked_clients:5") {}
+    let mut producer = Redis::connect(cluster.resp(0));
+    while !producer.call("INFO clients").contains("blocked_clients:5") {}
     drop(workers.remove(2));
-    while !pushes.ask("INFO clients").contains("blocked_clients:4") {}
-    pushes.ask("RPUSH jobs 1 2 3 4 5");
-    let taken: BTreeSet<String> = workers.iter_mut().map(|worker| worker.hear()).collect();
+    while !producer.call("INFO clients").contains("blocked_clients:4") {}
+    producer.call("RPUSH jobs 1 2 3 4 5");
+    let taken: BTreeSet<String> = workers.iter_mut().map(|worker| worker.read_reply()).collect();
     assert_eq!(taken.len(), 4, "{taken:?}");
-    transcript(&mut pushes, &[("LLEN jobs", ":1")]);
+    transcript(&mut producer, &[("LLEN jobs", ":1")]);
 }
 
 #[test]
@@ -77,10 +81,10 @@ fn workers_get_the_jobs_of_busy_producers_once_and_in_order() {
         for producer in 0..3 {
             let mut redis = Redis::connect(address);
             threads.spawn(move || {
-                (0..each).for_each(|n| _ = redis.ask(&format!("LPUSH jobs {producer}-{n:02}")))
+                (0..each).for_each(|n| _ = redis.call(&format!("LPUSH jobs {producer}-{n:02}")))
             });
         }
-        let worker = |mut redis: Redis| move || (0..each).map(|_| redis.ask("BRPOP jobs 0")).collect();
+        let worker = |mut redis: Redis| move || (0..each).map(|_| redis.call("BRPOP jobs 0")).collect();
         let workers = [(); 3].map(|()| threads.spawn(worker(Redis::connect(address))));
         workers.into_iter().map(|worker| worker.join().unwrap()).collect()
     });
@@ -100,12 +104,12 @@ fn workers_get_the_jobs_of_busy_producers_once_and_in_order() {
 #[test]
 fn jobs_that_their_worker_has_not_read_come_back() {
     let cluster = Cluster::start(&THREE);
-    let mut pushes = Redis::connect(cluster.resp(0));
+    let mut producer = Redis::connect(cluster.resp(0));
     let job = "j".repeat(1_000_000);
     let jobs = 20;
     for _ in 0..jobs {
-        pushes.send(format!("*3\r\n$5\r\nRPUSH\r\n$4\r\njobs\r\n${}\r\n{job}\r\n", job.len()).as_bytes());
-        pushes.hear();
+        producer.send(format!("*3\r\n$5\r\nRPUSH\r\n$4\r\njobs\r\n${}\r\n{job}\r\n", job.len()).as_bytes());
+        producer.read_reply();
     }
     // On a busy machine, such a large command can time out. The worker peeks only at the first byte of the reply.
     let worker = loop {
@@ -118,31 +122,31 @@ fn jobs_that_their_worker_has_not_read_come_back() {
         }
     };
     drop(worker);
-    assert_eq!(pushes.ask("BLPOP jobs 0"), format!("[jobs {job}]"));
-    transcript(&mut pushes, &[("LLEN jobs", &format!(":{}", jobs - 1))]);
+    assert_eq!(producer.call("BLPOP jobs 0"), format!("[jobs {job}]"));
+    transcript(&mut producer, &[("LLEN jobs", &format!(":{}", jobs - 1))]);
 }
 
 /// Three workers pop a job and immediately close their connections. Only the last one is gone before it has read the reply.
 #[test]
 fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     let cluster = Cluster::start(&THREE);
-    let mut pushes = Redis::connect(cluster.resp(0));
-    pushes.ask("RPUSH jobs quit half-closed gone");
+    let mut producer = Redis::connect(cluster.resp(0));
+    producer.call("RPUSH jobs quit half-closed gone");
     let mut quits = Redis::connect(cluster.resp(1));
     quits.send(b"BLPOP jobs 0\r\nQUIT\r\n");
-    assert_eq!(quits.hear(), "[jobs quit]");
+    assert_eq!(quits.read_reply(), "[jobs quit]");
 
     let socket = TcpStream::connect(cluster.resp(1)).unwrap();
     let mut half_closed = Redis::over(&socket);
     half_closed.send(b"BLPOP jobs 0\r\n");
     socket.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(half_closed.hear(), "[jobs half-closed]");
+    assert_eq!(half_closed.read_reply(), "[jobs half-closed]");
 
     // Corked, so that the command and the end of the connection arrive in one packet.
     let gone = TcpStream::connect(cluster.resp(1)).unwrap();
     socket2::SockRef::from(&gone).set_tcp_cork(true).unwrap();
     Redis::over(gone).send(b"BLPOP jobs 0\r\n");
-    while pushes.ask("LLEN jobs") != ":0" {}
-    assert_eq!(pushes.ask("BLPOP jobs 20"), "[jobs gone]");
-    transcript(&mut pushes, &[("LLEN jobs", ":0")]);
+    while producer.call("LLEN jobs") != ":0" {}
+    assert_eq!(producer.call("BLPOP jobs 20"), "[jobs gone]");
+    transcript(&mut producer, &[("LLEN jobs", ":0")]);
 }

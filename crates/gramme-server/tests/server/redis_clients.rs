@@ -16,10 +16,10 @@ fn a_request_over_http_runs_no_command() {
     ] {
         let mut redis = Redis::connect(cluster.resp(0));
         redis.send(request.as_bytes());
-        let mut heard: Vec<String> = std::iter::repeat_with(|| redis.hear()).take(3).collect();
-        heard.retain(|answer| answer != "(closed)");
-        let last = heard.last().map_or("", |last| last);
-        assert!(last.starts_with("-ERR this is the Redis door: HTTP is spoken at 127.0.0.1:"), "{heard:?}");
+        let mut replies: Vec<String> = std::iter::repeat_with(|| redis.read_reply()).take(3).collect();
+        replies.retain(|reply| reply != "(closed)");
+        let last = replies.last().map_or("", |last| last);
+        assert!(last.starts_with("-ERR this is the Redis door: HTTP is spoken at 127.0.0.1:"), "{replies:?}");
     }
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(&mut redis, &[("GET k", "(nil)"), ("SET k HTTP/1.1", "+OK"), ("GET k", "HTTP/1.1")]);
@@ -29,16 +29,16 @@ fn a_request_over_http_runs_no_command() {
 fn a_node_that_cannot_serve_yet_says_so_to_those_who_ping() {
     let mut cluster = Cluster::start(&THREE);
     let mut redis = Redis::connect(cluster.resp(0));
-    until(|| redis.ask("PING") == "+PONG").unwrap();
+    until(|| redis.call("PING") == "+PONG").unwrap();
     (0..3).for_each(|node| cluster.stop(node));
     cluster.restart(0);
     let mut redis = Redis::connect(cluster.resp(0));
-    let refused = redis.ask("PING");
+    let refused = redis.call("PING");
     assert!(refused.starts_with("-LOADING this node cannot serve yet: "), "{refused}");
-    assert!(redis.ask("INFO persistence").contains("loading:1"));
+    assert!(redis.call("INFO persistence").contains("loading:1"));
     cluster.restart(1);
-    until(|| redis.ask("PING") == "+PONG").unwrap();
-    assert!(redis.ask("INFO persistence").contains("loading:0"));
+    until(|| redis.call("PING") == "+PONG").unwrap();
+    assert!(redis.call("INFO persistence").contains("loading:0"));
 }
 
 #[test]
@@ -49,19 +49,19 @@ fn clients_are_listed_and_sent_away() {
         &mut other,
         &[("CLIENT SETNAME other", "+OK"), ("CLIENT SETINFO LIB-NAME test", "+OK"), ("SELECT 3", "+OK")],
     );
-    assert_eq!(other.ask("MULTI"), "+OK");
-    let own = redis.ask("CLIENT INFO");
+    assert_eq!(other.call("MULTI"), "+OK");
+    let own = redis.call("CLIENT INFO");
     assert!(own.contains(" name= ") && own.contains(" cmd=client "), "{own}");
-    let list = redis.ask("CLIENT LIST");
+    let list = redis.call("CLIENT LIST");
     let line = list.lines().find(|line| line.contains(" name=other ")).unwrap();
     for part in ["db=3", "cmd=multi", "user=default", "resp=2", "lib-name=test"] {
-        assert!(line.split(' ').any(|it| it == part), "{part} in {line}");
+        assert!(line.split(' ').any(|field| field == part), "{part} in {line}");
     }
     let id = line.split(['=', ' ']).nth(1).unwrap();
-    assert_eq!(redis.ask(&format!("CLIENT LIST ID {id}")).lines().count(), 1);
-    assert_eq!(redis.ask("CLIENT LIST TYPE pubsub"), "");
+    assert_eq!(redis.call(&format!("CLIENT LIST ID {id}")).lines().count(), 1);
+    assert_eq!(redis.call("CLIENT LIST TYPE pubsub"), "");
     // The connection that waited for the node to start may still be closing.
-    until(|| redis.ask("CLIENT LIST").lines().count() == 2).unwrap();
+    until(|| redis.call("CLIENT LIST").lines().count() == 2).unwrap();
     transcript(
         &mut redis,
         &[
@@ -75,11 +75,11 @@ fn clients_are_listed_and_sent_away() {
             ("CLIENT KILL TYPE normal", ":1"),
         ],
     );
-    assert_eq!(other.hear(), "(closed)");
+    assert_eq!(other.read_reply(), "(closed)");
     // The killed client may still be listed for a moment.
-    until(|| redis.ask("CLIENT LIST").lines().count() == 1).unwrap();
-    assert_eq!(redis.ask("CLIENT KILL SKIPME no"), ":1");
-    assert_eq!(redis.hear(), "(closed)");
+    until(|| redis.call("CLIENT LIST").lines().count() == 1).unwrap();
+    assert_eq!(redis.call("CLIENT KILL SKIPME no"), ":1");
+    assert_eq!(redis.read_reply(), "(closed)");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn commands_tell_of_themselves() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     for command in ["CLIENT", "COMMAND", "CONFIG", "LATENCY", "MEMORY", "OBJECT", "SENTINEL", "SLOWLOG"] {
-        let help = redis.ask(&format!("{command} HELP"));
+        let help = redis.call(&format!("{command} HELP"));
         assert!(help.starts_with(&format!("[{command} <subcommand>")), "{help}");
     }
     transcript(
@@ -125,18 +125,18 @@ fn dashboards_made_for_redis_find_their_figures() {
             ("SET a 1", "+OK"),
         ],
     );
-    let info = redis.ask("INFO");
-    let figure = |name: &str| -> u64 {
+    let info = redis.call("INFO");
+    let field = |name: &str| -> u64 {
         let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name} in {info}"))
     };
     assert!(info.contains("\r\n# Keyspace\r\ndb0:keys=2,expires=1,avg_ttl="), "{info}");
     assert!(info.contains("\r\ndb3:keys=1,expires=0,avg_ttl=0\r\n"), "{info}");
-    assert!(figure("total_commands_processed") >= 6 && figure("total_connections_received") >= 1);
-    assert_eq!((figure("keyspace_hits"), figure("keyspace_misses")), (1, 1));
-    assert_eq!(figure("rejected_connections"), 0);
+    assert!(field("total_commands_processed") >= 6 && field("total_connections_received") >= 1);
+    assert_eq!((field("keyspace_hits"), field("keyspace_misses")), (1, 1));
+    assert_eq!(field("rejected_connections"), 0);
     assert!(info.contains("\r\n# CPU\r\nused_cpu_user:"), "{info}");
-    assert!(figure("used_memory") > 1 << 20 && figure("used_memory_rss") > 1 << 20);
+    assert!(field("used_memory") > 1 << 20 && field("used_memory_rss") > 1 << 20);
 }
 
 #[test]
@@ -165,19 +165,24 @@ fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
     let mut redis: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     let ports = [0, 1, 2].map(|node| cluster.resp(node).port());
     let id = |node: usize| format!("{:040x}", 0xa1 + node);
-    let place = |node: usize| format!("[127.0.0.1 :{} {}]", ports[node], id(node));
-    let whole = format!("[[:0 :5460 {}] [:5461 :10921 {}] [:10922 :16383 {}]]", place(0), place(1), place(2));
+    let endpoint = |node: usize| format!("[127.0.0.1 :{} {}]", ports[node], id(node));
+    let all_up = format!(
+        "[[:0 :5460 {}] [:5461 :10921 {}] [:10922 :16383 {}]]",
+        endpoint(0),
+        endpoint(1),
+        endpoint(2)
+    );
     for redis in &mut redis {
-        until(|| redis.ask("CLUSTER SLOTS") == whole).unwrap();
+        until(|| redis.call("CLUSTER SLOTS") == all_up).unwrap();
         assert!(
-            redis.ask("CLUSTER INFO").starts_with("cluster_state:ok\r\ncluster_slots_assigned:16384\r\n")
+            redis.call("CLUSTER INFO").starts_with("cluster_state:ok\r\ncluster_slots_assigned:16384\r\n")
         );
     }
-    let nodes = redis[1].ask("CLUSTER NODES");
+    let nodes = redis[1].call("CLUSTER NODES");
     let lines: Vec<&str> = nodes.lines().collect();
     assert_eq!(lines[0], format!("{} 127.0.0.1:{}@0 master - 0 0 0 connected 0-5460", id(0), ports[0]));
     assert!(lines[1].contains(" myself,master - 0 0 0 connected 5461-10921"), "{nodes}");
-    let shards = redis[0].ask("CLUSTER SHARDS");
+    let shards = redis[0].call("CLUSTER SHARDS");
     let first = format!(
         "[[slots [:0 :5460] nodes [[id {} port :{} ip 127.0.0.1 endpoint 127.0.0.1 role master replication-offset :0 health online]]]",
         id(0),
@@ -203,7 +208,7 @@ fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
             ("SELECT 3", "+OK"),
         ],
     );
-    let refused = redis[0].ask("CLUSTER MEET 127.0.0.1 1");
+    let refused = redis[0].call("CLUSTER MEET 127.0.0.1 1");
     assert!(
         refused.starts_with("-ERR CLUSTER MEET is not there: nodes join and leave with gramme "),
         "{refused}"
@@ -212,17 +217,17 @@ fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
     cluster.stop(1);
     let without = format!(
         "[[:0 :5460 {}] [:5461 :8190 {}] [:8191 :10921 {}] [:10922 :16383 {}]]",
-        place(0),
-        place(0),
-        place(2),
-        place(2)
+        endpoint(0),
+        endpoint(0),
+        endpoint(2),
+        endpoint(2)
     );
     for node in [0, 2] {
-        until(|| redis[node].ask("CLUSTER SLOTS") == without).unwrap();
+        until(|| redis[node].call("CLUSTER SLOTS") == without).unwrap();
     }
-    assert!(redis[0].ask("CLUSTER NODES").contains(" master,fail - 0 0 0 disconnected\n"));
+    assert!(redis[0].call("CLUSTER NODES").contains(" master,fail - 0 0 0 disconnected\n"));
 
     cluster.stop(2);
-    until(|| redis[0].ask("CLUSTER SLOTS").starts_with("-CLUSTERDOWN this node cannot serve: ")).unwrap();
-    assert!(redis[0].ask("CLUSTER INFO").starts_with("cluster_state:fail\r\n"));
+    until(|| redis[0].call("CLUSTER SLOTS").starts_with("-CLUSTERDOWN this node cannot serve: ")).unwrap();
+    assert!(redis[0].call("CLUSTER INFO").starts_with("cluster_state:fail\r\n"));
 }

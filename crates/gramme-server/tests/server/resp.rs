@@ -1,21 +1,21 @@
 //! Transcript tests of the Redis door.
 
-use crate::cluster::{Cluster, ONE, Shape, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
 use crate::wire::{Redis, is_frozen};
 
 /// Sends each `(command, expected reply)` in order on one connection, and checks the replies.
 pub(crate) fn transcript(redis: &mut Redis, lines: &[(&str, &str)]) {
     let mut multi = 0;
-    for (at, (command, answer)) in lines.iter().enumerate() {
+    for (at, (command, expected)) in lines.iter().enumerate() {
         if *command == "MULTI" {
             multi = at;
         }
-        let mut heard = redis.ask(command);
-        while *command == "EXEC" && is_frozen(&heard) {
-            lines[multi..at].iter().for_each(|(command, _)| _ = redis.ask(command));
-            heard = redis.ask(command);
+        let mut reply = redis.call(command);
+        while *command == "EXEC" && is_frozen(&reply) {
+            lines[multi..at].iter().for_each(|(command, _)| _ = redis.call(command));
+            reply = redis.call(command);
         }
-        assert_eq!(heard, *answer, "{command}");
+        assert_eq!(reply, *expected, "{command}");
     }
 }
 
@@ -36,7 +36,7 @@ fn a_key_tells_how_long_it_lives() {
         ],
     );
     // The expiry may be slightly later than requested, because the write happens after the TTL is computed.
-    let end = redis.ask("EXPIRETIME k");
+    let end = redis.call("EXPIRETIME k");
     assert!(end.starts_with(":40000000"), "{end}");
     transcript(
         &mut redis,
@@ -100,13 +100,13 @@ fn clients_at_three_nodes_have_one_winner_and_lose_no_append() {
     let mut nodes: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     let mut at_once = |command: &str| -> Vec<String> {
         nodes.iter_mut().for_each(|node| node.send(format!("{command}\r\n").as_bytes()));
-        nodes.iter_mut().map(Redis::hear).collect()
+        nodes.iter_mut().map(Redis::read_reply).collect()
     };
     for race in 0..100 {
-        let mut answers = at_once(&format!("SET race-{race} x NX"));
-        answers.sort_unstable();
-        assert_eq!(answers, ["(nil)", "(nil)", "+OK"], "race {race}");
-        assert!(at_once("APPEND log x").iter().all(|answer| answer.starts_with(':')));
+        let mut replies = at_once(&format!("SET race-{race} x NX"));
+        replies.sort_unstable();
+        assert_eq!(replies, ["(nil)", "(nil)", "+OK"], "race {race}");
+        assert!(at_once("APPEND log x").iter().all(|reply| reply.starts_with(':')));
     }
     assert_eq!(at_once("STRLEN log"), [":300", ":300", ":300"]);
 }
@@ -116,14 +116,14 @@ fn clients_at_three_nodes_have_one_winner_and_lose_no_append() {
 fn a_session_that_is_touched_while_it_is_written_keeps_the_last_value() {
     let cluster = Cluster::start(&THREE);
     let mut nodes: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
-    assert_eq!(nodes[0].ask("SETEX session 1000 0"), "+OK");
+    assert_eq!(nodes[0].call("SETEX session 1000 0"), "+OK");
     for round in 1..=60 {
         nodes[1].send(b"EXPIRE session 2000\r\n");
         nodes[2].send(b"PERSIST session\r\n");
         nodes[0].send(format!("SETEX session 1000 {round}\r\n").as_bytes());
-        let answers: Vec<String> = nodes.iter_mut().map(Redis::hear).collect();
-        assert!(answers.iter().all(|answer| !answer.starts_with('-')), "{answers:?}");
-        assert_eq!(nodes[round % 3].ask("GET session"), round.to_string());
+        let replies: Vec<String> = nodes.iter_mut().map(Redis::read_reply).collect();
+        assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
+        assert_eq!(nodes[round % 3].call("GET session"), round.to_string());
     }
 }
 
@@ -131,8 +131,8 @@ fn a_session_that_is_touched_while_it_is_written_keeps_the_last_value() {
 fn scan(cluster: &Cluster, nodes: usize, options: &str) -> (Vec<String>, usize) {
     let (mut cursor, mut found, mut calls) = ("0".to_owned(), Vec::new(), 0);
     loop {
-        let answer = Redis::connect(cluster.resp(calls % nodes)).ask(&format!("SCAN {cursor}{options}"));
-        let (next, keys) = answer[1..].split_once(' ').unwrap();
+        let reply = Redis::connect(cluster.resp(calls % nodes)).call(&format!("SCAN {cursor}{options}"));
+        let (next, keys) = reply[1..].split_once(' ').unwrap();
         found.extend(keys.split(['[', ' ', ']']).filter(|key| !key.is_empty()).map(str::to_owned));
         calls += 1;
         next.clone_into(&mut cursor);
@@ -152,9 +152,9 @@ fn keys_are_found_by_going_from_node_to_node() {
         names.sort();
         names
     };
-    assert_eq!(redis.ask("RANDOMKEY"), "(nil)");
+    assert_eq!(redis.call("RANDOMKEY"), "(nil)");
     for name in named(0, 200) {
-        assert_eq!(redis.ask(&format!("SET {name} 1")), "+OK");
+        assert_eq!(redis.call(&format!("SET {name} 1")), "+OK");
     }
     let (found, calls) = scan(&cluster, 3, "");
     assert_eq!(found, named(0, 200));
@@ -162,14 +162,14 @@ fn keys_are_found_by_going_from_node_to_node() {
     assert_eq!(scan(&cluster, 3, " MATCH cart:1[0-4] COUNT 50 TYPE string").0, named(10, 15));
     assert_eq!(scan(&cluster, 3, " TYPE hash").0, Vec::<String>::new());
     let mut keys: Vec<String> = redis
-        .ask("KEYS cart:?")
+        .call("KEYS cart:?")
         .split(['[', ' ', ']'])
         .filter(|key| !key.is_empty())
         .map(str::to_owned)
         .collect();
     keys.sort();
     assert_eq!(keys, named(0, 10));
-    assert!(named(0, 200).contains(&redis.ask("RANDOMKEY")));
+    assert!(named(0, 200).contains(&redis.call("RANDOMKEY")));
     transcript(
         &mut redis,
         &[
@@ -186,7 +186,7 @@ fn keys_are_found_by_going_from_node_to_node() {
             ("SCAN 0 COUNT x", "-ERR value is not an integer or out of range"),
         ],
     );
-    assert!(redis.ask("TIME").starts_with('['));
+    assert!(redis.call("TIME").starts_with('['));
 }
 
 #[test]
@@ -197,12 +197,12 @@ fn clients_of_one_node_that_append_to_one_key_lose_nothing() {
             scope.spawn(|| {
                 let mut redis = Redis::connect(cluster.resp(0));
                 for _ in 0..25 {
-                    assert!(redis.ask("APPEND log x").starts_with(':'));
+                    assert!(redis.call("APPEND log x").starts_with(':'));
                 }
             });
         }
     });
-    assert_eq!(Redis::connect(cluster.resp(0)).ask("STRLEN log"), ":100");
+    assert_eq!(Redis::connect(cluster.resp(0)).call("STRLEN log"), ":100");
 }
 
 #[test]
@@ -243,31 +243,31 @@ fn errors_are_redis_errors_to_the_letter() {
             ("CONFIG GET", "-ERR wrong number of arguments for 'config|get' command"),
             (
                 "SWAPDB 0 1",
-                "-ERR unknown command 'SWAPDB', with args beginning with: '0' '1' (instead: SELECT the database in each client; a key moves by GET, SELECT, SET and DEL)",
+                "-ERR unknown command 'SWAPDB', with args beginning with: '0' '1' (instead: SELECT the database in each client; move a key with GET, SELECT, SET and DEL)",
             ),
             ("GET k", "(nil)"),
         ],
     );
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("SET k v NX XX"), "-ERR syntax error");
-    assert_eq!(redis.ask("SET cond v XX"), "(nil)");
-    assert_eq!(redis.ask("SET cond v NX"), "+OK");
-    assert_eq!(redis.ask("SET cond w NX EX 10"), "(nil)");
-    assert_eq!(redis.ask("SET cond w XX"), "+OK");
-    assert_eq!(redis.ask_raw(&[b"SET", b"", b"v"]), "-ERR the key is empty: a key has 1 to 1024 bytes");
+    assert_eq!(redis.call("SET k v NX XX"), "-ERR syntax error");
+    assert_eq!(redis.call("SET cond v XX"), "(nil)");
+    assert_eq!(redis.call("SET cond v NX"), "+OK");
+    assert_eq!(redis.call("SET cond w NX EX 10"), "(nil)");
+    assert_eq!(redis.call("SET cond w XX"), "+OK");
+    assert_eq!(redis.call_raw(&[b"SET", b"", b"v"]), "-ERR the key is empty: a key has 1 to 1024 bytes");
     let large = vec![b'x'; (1 << 20) + 1];
     assert_eq!(
-        redis.ask_raw(&[b"SET", b"k", &large]),
+        redis.call_raw(&[b"SET", b"k", &large]),
         "-ERR the value has 1048577 bytes, but its bucket allows 1048576: see value_bytes_max of the bucket (outcome=not_applied)"
     );
-    assert_eq!(redis.ask("GET k"), "(nil)", "nothing of it was kept, and the connection lives");
+    assert_eq!(redis.call("GET k"), "(nil)", "nothing of it was kept, and the connection lives");
 }
 
 #[test]
 fn clients_shake_hands_in_either_protocol() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    let hello = redis.ask("HELLO 3 SETNAME me");
+    let hello = redis.call("HELLO 3 SETNAME me");
     assert!(hello.starts_with("[server gramme version 7.2.5 proto :3 id :"), "{hello}");
     assert!(hello.ends_with("mode standalone role master modules []]"), "{hello}");
     transcript(
@@ -287,14 +287,14 @@ fn clients_shake_hands_in_either_protocol() {
             ("COMMAND INFO get none", "[[get :2 [+readonly +fast] :1 :1 :1 [] [] [] []] (nil)]"),
         ],
     );
-    let commands = redis.ask("COMMAND LIST").split(' ').count();
-    assert_eq!(redis.ask("COMMAND COUNT"), format!(":{commands}"));
-    let docs = redis.ask("COMMAND DOCS get");
+    let commands = redis.call("COMMAND LIST").split(' ').count();
+    assert_eq!(redis.call("COMMAND COUNT"), format!(":{commands}"));
+    let docs = redis.call("COMMAND DOCS get");
     assert_eq!(docs, "[get [summary Returns the string value of a key. since 1.0.0 group string]]");
-    let docs = redis.ask("COMMAND DOCS gramme.get");
+    let docs = redis.call("COMMAND DOCS gramme.get");
     let about = "[gramme.get [summary Returns all siblings of a key with their context. since";
     assert!(docs.starts_with(about) && docs.ends_with("group gramme]]"), "{docs}");
-    let info = redis.ask("INFO");
+    let info = redis.call("INFO");
     for line in [
         "redis_version:7.2.5",
         "server_name:gramme",
@@ -308,18 +308,18 @@ fn clients_shake_hands_in_either_protocol() {
     }
     // Only clients that might be an old redis-py see `cluster_enabled:1`.
     let mut nameless = Redis::connect(cluster.resp(0));
-    assert!(nameless.ask("INFO").contains("cluster_enabled:1"));
-    assert!(nameless.ask("INFO all").contains("cluster_enabled:0"));
-    redis.ask("CLIENT SETINFO LIB-NAME redis-py");
+    assert!(nameless.call("INFO").contains("cluster_enabled:1"));
+    assert!(nameless.call("INFO all").contains("cluster_enabled:0"));
+    redis.call("CLIENT SETINFO LIB-NAME redis-py");
     for (version, line) in [("5.0.3", "cluster_enabled:1"), ("5.1.0", "cluster_enabled:0")] {
-        redis.ask(&format!("CLIENT SETINFO LIB-VER {version}"));
-        assert!(redis.ask("INFO").contains(line), "{version}");
+        redis.call(&format!("CLIENT SETINFO LIB-VER {version}"));
+        assert!(redis.call("INFO").contains(line), "{version}");
     }
-    let server = redis.ask("INFO server");
+    let server = redis.call("INFO server");
     assert!(server.contains("redis_version") && !server.contains("role:master"), "{server}");
-    assert!(redis.ask("HELLO 2").contains("proto :2"));
-    assert_eq!(redis.ask("QUIT"), "+OK");
-    assert_eq!(redis.hear(), "(closed)");
+    assert!(redis.call("HELLO 2").contains("proto :2"));
+    assert_eq!(redis.call("QUIT"), "+OK");
+    assert_eq!(redis.read_reply(), "(closed)");
 }
 
 #[test]
@@ -329,12 +329,12 @@ fn all_nodes_name_the_same_master_to_clients_that_ask_sentinels() {
         let (at, master) = (cluster.resp(node), cluster.resp(0));
         let address = format!("[{} {}]", master.ip(), master.port());
         let mut redis = Redis::connect(at);
-        assert_eq!(redis.ask("SENTINEL get-master-addr-by-name whatever"), address);
-        let masters = redis.ask("SENTINEL MASTERS");
+        assert_eq!(redis.call("SENTINEL get-master-addr-by-name whatever"), address);
+        let masters = redis.call("SENTINEL MASTERS");
         let named = |name| format!("[name {name} ip {} port {} ", master.ip(), master.port());
         assert!(masters.contains(&named("mymaster")) && masters.contains(&named("gramme")), "{masters}");
-        assert!(redis.ask("SENTINEL MASTER whatever").starts_with(&named("whatever")));
-        assert!(!redis.ask("SENTINEL SENTINELS whatever").contains(&format!("port {} ", at.port())));
+        assert!(redis.call("SENTINEL MASTER whatever").starts_with(&named("whatever")));
+        assert!(!redis.call("SENTINEL SENTINELS whatever").contains(&format!("port {} ", at.port())));
         transcript(
             &mut redis,
             &[
@@ -345,7 +345,7 @@ fn all_nodes_name_the_same_master_to_clients_that_ask_sentinels() {
                 ("PSUBSCRIBE [-+]sdown +switch-master", "[psubscribe [-+]sdown :1]"),
             ],
         );
-        assert_eq!(redis.hear(), "[psubscribe +switch-master :2]");
+        assert_eq!(redis.read_reply(), "[psubscribe +switch-master :2]");
         transcript(
             &mut redis,
             &[
@@ -364,7 +364,7 @@ fn a_node_that_is_cut_off_sends_clients_to_the_next() {
     cluster.stop(1);
     cluster.stop(2);
     let mut redis = Redis::connect(cluster.resp(0));
-    until(|| redis.ask("SENTINEL MASTERS") == "[]").unwrap();
+    until(|| redis.call("SENTINEL MASTERS") == "[]").unwrap();
     transcript(
         &mut redis,
         &[
@@ -384,18 +384,21 @@ fn a_pipeline_is_answered_in_order_and_sees_its_own_writes() {
     }
     redis.send(commands.as_bytes());
     for i in 0..200 {
-        assert_eq!((redis.hear(), redis.hear(), redis.hear()), ("+OK".into(), i.to_string(), i.to_string()));
+        assert_eq!(
+            (redis.read_reply(), redis.read_reply(), redis.read_reply()),
+            ("+OK".into(), i.to_string(), i.to_string())
+        );
     }
     redis.send(b"GET k1\r\n*1\r\n$4\r\nPING\r\n*1\r\n!\r\n");
-    assert_eq!((&*redis.hear(), &*redis.hear()), ("197", "+PONG"));
-    assert_eq!(redis.hear(), "-ERR Protocol error: expected '$', got '!'");
-    assert_eq!(redis.hear(), "(closed)");
+    assert_eq!((&*redis.read_reply(), &*redis.read_reply()), ("197", "+PONG"));
+    assert_eq!(redis.read_reply(), "-ERR Protocol error: expected '$', got '!'");
+    assert_eq!(redis.read_reply(), "(closed)");
 }
 
 #[test]
 fn a_token_is_the_password() {
     let flags = vec![("security.token", "correct-horse".to_owned())];
-    let cluster = Cluster::start(&Shape { flags, ..ONE });
+    let cluster = Cluster::start(&ClusterConfig { flags, ..ONE });
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(
@@ -414,21 +417,21 @@ fn a_token_is_the_password() {
     let mut redis = Redis::connect(cluster.resp(0));
     assert!(
         redis
-            .ask("HELLO 3")
+            .call("HELLO 3")
             .starts_with("-NOAUTH HELLO must be called with the client already authenticated")
     );
-    assert!(redis.ask("HELLO 3 AUTH default correct-horse").contains("proto :3"));
-    assert_eq!(redis.ask("SET k v"), "+OK");
+    assert!(redis.call("HELLO 3 AUTH default correct-horse").contains("proto :3"));
+    assert_eq!(redis.call("SET k v"), "+OK");
 }
 
 #[test]
 fn what_one_door_writes_the_other_reads() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("SET k from-redis"), "+OK");
+    assert_eq!(redis.call("SET k from-redis"), "+OK");
     assert_eq!(cluster.get(0, "/v1/kv/default/k").is(200).text(), "from-redis");
     cluster.put(0, "/v1/kv/default/k", b"from-http").is(204);
-    assert_eq!(redis.ask("GET k"), "from-http");
+    assert_eq!(redis.call("GET k"), "from-http");
 }
 
 #[test]
@@ -436,10 +439,10 @@ fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_app
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     let large = vec![b'x'; (1 << 20) + 1];
-    let refused = redis.ask_raw(&[b"MSET", b"a", b"1", b"b", &large]);
+    let refused = redis.call_raw(&[b"MSET", b"a", b"1", b"b", &large]);
     assert!(refused.starts_with("-ERR the value has 1048577 bytes"), "{refused}");
     assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
-    assert_eq!(redis.ask("EXISTS a"), ":0", "of several values none is set if one is too large");
+    assert_eq!(redis.call("EXISTS a"), ":0", "of several values none is set if one is too large");
 
     // A command with more than 65,536 arguments runs in parts of about 4,000 keys. The large value is in the second part.
     for (keys, at, outcome, first) in
@@ -449,9 +452,9 @@ fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_app
         let mut long: Vec<&[u8]> = vec![b"MSET"];
         keys.iter().for_each(|key| long.extend([key.as_bytes(), b"1"]));
         long[2 * at + 2] = &large;
-        let refused = redis.ask_raw(&long);
+        let refused = redis.call_raw(&long);
         assert!(refused.ends_with(&format!("(outcome={outcome})")), "{refused}");
-        assert_eq!(redis.ask(&format!("GET {at}:0")), first);
+        assert_eq!(redis.call(&format!("GET {at}:0")), first);
     }
 }
 
@@ -463,9 +466,9 @@ fn a_long_command_with_a_key_that_is_none_writes_nothing() {
     let mut long: Vec<&[u8]> = vec![b"MSET"];
     keys.iter().for_each(|key| long.extend([key.as_bytes(), b"1"]));
     long[9999] = b"";
-    let refused = redis.ask_raw(&long);
+    let refused = redis.call_raw(&long);
     assert!(refused.starts_with("-ERR "), "{refused}");
-    assert_eq!(redis.ask("GET k0"), "(nil)");
+    assert_eq!(redis.call("GET k0"), "(nil)");
 }
 
 #[test]
@@ -474,16 +477,16 @@ fn a_command_may_have_a_million_arguments_and_some_that_are_no_keys() {
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(&mut redis, &[("SET a 1", "+OK"), ("SET b 2", "+OK")]);
     let long = vec![b'x'; 1025];
-    assert_eq!(redis.ask_raw(&[b"MGET", &long, b"a", b"", b"b", &long]), "[(nil) 1 (nil) 2 (nil)]");
-    assert_eq!(redis.ask_raw(&[b"EXISTS", &long, b"a", b""]), ":1");
-    assert_eq!(redis.ask_raw(&[b"GET", &long]), "(nil)");
-    assert_eq!(redis.ask_raw(&[b"TTL", b""]), ":-2");
+    assert_eq!(redis.call_raw(&[b"MGET", &long, b"a", b"", b"b", &long]), "[(nil) 1 (nil) 2 (nil)]");
+    assert_eq!(redis.call_raw(&[b"EXISTS", &long, b"a", b""]), ":1");
+    assert_eq!(redis.call_raw(&[b"GET", &long]), "(nil)");
+    assert_eq!(redis.call_raw(&[b"TTL", b""]), ":-2");
     let mut command = b"*1048576\r\n$3\r\nDEL\r\n$1\r\nb\r\n".to_vec();
     (0..(1 << 20) - 2).for_each(|_| command.extend_from_slice(b"$1\r\na\r\n"));
     let deleted = until(|| {
-        redis.ask("MSET a 1 b 2");
+        redis.call("MSET a 1 b 2");
         redis.send(&command);
-        redis.hear() == ":2"
+        redis.read_reply() == ":2"
     });
     deleted.unwrap();
 }

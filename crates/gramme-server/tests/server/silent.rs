@@ -9,20 +9,20 @@ use std::net::{SocketAddr, TcpStream};
 const MANY: usize = 17;
 const LARGE: usize = 16 << 20;
 
-fn stop_after(at: SocketAddr, beginning: &str) -> Vec<TcpStream> {
-    let stopped = (0..MANY).map(|_| TcpStream::connect(at).unwrap());
+fn stall_after(at: SocketAddr, prefix: &str) -> Vec<TcpStream> {
+    let stalled = (0..MANY).map(|_| TcpStream::connect(at).unwrap());
     let begin = |mut socket: TcpStream| {
-        socket.write_all(beginning.as_bytes()).unwrap();
+        socket.write_all(prefix.as_bytes()).unwrap();
         socket
     };
-    stopped.map(begin).collect()
+    stalled.map(begin).collect()
 }
 
 /// Returns the first line that any stalled client receives. One that blocks others gets its error at once, the rest later.
-fn first_answer(stopped: &[TcpStream]) -> String {
+fn first_reply(stalled: &[TcpStream]) -> String {
     let mut answered = None;
     until(|| {
-        answered = stopped.iter().find(|socket| {
+        answered = stalled.iter().find(|socket| {
             socket.set_nonblocking(true).unwrap();
             socket.peek(&mut [0]).is_ok()
         });
@@ -37,24 +37,23 @@ fn first_answer(stopped: &[TcpStream]) -> String {
 #[test]
 fn uploads_that_stop_hold_up_no_write_and_are_answered() {
     let cluster = Cluster::start(&ONE);
-    let beginning =
-        format!("PUT /v1/kv/b/half HTTP/1.1\r\nhost: test\r\ncontent-length: {LARGE}\r\n\r\nhalf");
-    let stopped = stop_after(cluster.http(0), &beginning);
+    let prefix = format!("PUT /v1/kv/b/half HTTP/1.1\r\nhost: test\r\ncontent-length: {LARGE}\r\n\r\nhalf");
+    let stalled = stall_after(cluster.http(0), &prefix);
     cluster.put(0, "/v1/kv/b/small", b"apples").is(204);
     cluster.put(0, "/v1/kv/b/large", &vec![b'x'; 1 << 20]).is(204);
-    assert_eq!(first_answer(&stopped), "HTTP/1.1 408 Request Timeout\r\n");
+    assert_eq!(first_reply(&stalled), "HTTP/1.1 408 Request Timeout\r\n");
     cluster.get(0, "/v1/kv/b/half").is(404);
 }
 
 #[test]
 fn half_commands_hold_up_no_other_and_are_answered() {
     let cluster = Cluster::start(&ONE);
-    let beginning = format!("*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n${LARGE}\r\nhalf");
-    let stopped = stop_after(cluster.resp(0), &beginning);
+    let prefix = format!("*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n${LARGE}\r\nhalf");
+    let stalled = stall_after(cluster.resp(0), &prefix);
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("SET small apples"), "+OK");
-    assert_eq!(redis.ask_raw(&[b"SET", b"large", &vec![b'x'; 1 << 20]]), "+OK");
-    let sentence = "-ERR the rest of the command did not come, so the connection is closed\r\n";
-    assert_eq!(first_answer(&stopped), sentence);
-    assert_eq!(redis.ask("GET half"), "(nil)");
+    assert_eq!(redis.call("SET small apples"), "+OK");
+    assert_eq!(redis.call_raw(&[b"SET", b"large", &vec![b'x'; 1 << 20]]), "+OK");
+    let expected = "-ERR the rest of the command did not come, so the connection is closed\r\n";
+    assert_eq!(first_reply(&stalled), expected);
+    assert_eq!(redis.call("GET half"), "(nil)");
 }

@@ -76,7 +76,7 @@ fn members_are_found_by_their_places_scores_and_names() {
             ("ZSCAN names 0 MATCH c", "[0 [c 0]]"),
         ],
     );
-    redis.ask("HELLO 3");
+    redis.call("HELLO 3");
     transcript(
         &mut redis,
         &[
@@ -122,8 +122,8 @@ fn additions_of_many_clients_all_count() {
         let mut redis = Redis::connect(cluster.resp(client % 3));
         let mut scores: Vec<u64> = Vec::new();
         while scores.len() < 20 {
-            let answer = redis.ask("ZINCRBY board 1 ann");
-            scores.push(answer.parse().unwrap_or_else(|_| panic!("{answer}")));
+            let reply = redis.call("ZINCRBY board 1 ann");
+            scores.push(reply.parse().unwrap_or_else(|_| panic!("{reply}")));
         }
         scores
     };
@@ -133,5 +133,5 @@ fn additions_of_many_clients_all_count() {
     });
     scores.sort_unstable();
     assert!(scores.iter().copied().eq(1..=180), "{scores:?}");
-    assert_eq!(Redis::connect(cluster.resp(0)).ask("ZSCORE board ann"), "180");
+    assert_eq!(Redis::connect(cluster.resp(0)).call("ZSCORE board ann"), "180");
 }

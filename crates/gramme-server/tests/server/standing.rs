@@ -1,6 +1,6 @@
 //! Tests of readiness: while a cluster starts node by node, and before a node stops.
 
-use crate::cluster::{Cluster, ONE, Prepared, Shape, THREE, bind_again, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, Prepared, THREE, bind_again, until};
 use crate::wire::Redis;
 use gramme_core::Layout;
 use gramme_server::cluster_file::ClusterFile;
@@ -15,10 +15,10 @@ fn nodes_that_are_started_one_after_the_other_become_ready_in_turn() {
     let later: Vec<_> = prepared.sockets.drain(1..).map(|(settings, _)| settings).collect();
     let mut cluster = prepared.run();
     until(|| cluster.get(0, "/readyz").status == 200).unwrap();
-    let why = cluster.get(0, "/readyz?verbose").text();
+    let checks = cluster.get(0, "/readyz?verbose").text();
     assert!(
-        why.contains("[+] quorum: 1 members reachable, 2 needed; the others have not been started yet"),
-        "{why}"
+        checks.contains("[+] quorum: 1 members reachable, 2 needed; the others have not been started yet"),
+        "{checks}"
     );
     for settings in later {
         let sockets = bind_again(&settings).unwrap();
@@ -26,42 +26,48 @@ fn nodes_that_are_started_one_after_the_other_become_ready_in_turn() {
         until(|| cluster.get(node, "/readyz").status == 200).unwrap();
         until(|| cluster.put(node, "/v1/kv/b/k", b"x").status == 204).unwrap();
     }
-    let seen = |cluster: &Cluster, line: &str| cluster.get(0, "/metrics").text().contains(line);
-    until(|| seen(&cluster, "\ngramme_members_up 3.0\n") && seen(&cluster, "\ngramme_ready 1.0\n")).unwrap();
+    let has_metric = |cluster: &Cluster, line: &str| cluster.get(0, "/metrics").text().contains(line);
+    until(|| {
+        has_metric(&cluster, "\ngramme_members_up 3.0\n") && has_metric(&cluster, "\ngramme_ready 1.0\n")
+    })
+    .unwrap();
 
     cluster.stop(1);
     cluster.stop(2);
     until(|| cluster.get(0, "/readyz").status == 503).unwrap();
-    until(|| seen(&cluster, "\ngramme_members_up 1.0\n") && seen(&cluster, "\ngramme_ready 0.0\n")).unwrap();
+    until(|| {
+        has_metric(&cluster, "\ngramme_members_up 1.0\n") && has_metric(&cluster, "\ngramme_ready 0.0\n")
+    })
+    .unwrap();
 }
 
 #[test]
 fn a_node_that_is_about_to_stop_says_so_and_serves_until_each_client_has_its_last_answer() {
-    let cluster = Cluster::start(&Shape { engine: "fjall", ..ONE });
+    let cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..ONE });
     cluster.get(0, "/readyz").is(200);
-    let mut kept = TcpStream::connect(cluster.http(0)).unwrap();
+    let mut connection = TcpStream::connect(cluster.http(0)).unwrap();
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("PING"), "+PONG");
+    assert_eq!(redis.call("PING"), "+PONG");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| runtime.block_on(cluster.server(0).give_notice(Duration::from_secs(2))));
         until(|| cluster.get(0, "/readyz").status == 503).unwrap();
-        assert_eq!(redis.ask("PING"), "+PONG", "clients that test their connections keep them");
-        assert_eq!(redis.ask("SET k v"), "+OK");
-        assert!(!ask_again(&mut kept).contains("connection: close"));
-        until(|| ask_again(&mut kept).contains("connection: close")).unwrap();
-        assert_eq!(kept.read(&mut [0]).unwrap(), 0, "the node closes the connection after it");
+        assert_eq!(redis.call("PING"), "+PONG", "clients that test their connections keep them");
+        assert_eq!(redis.call("SET k v"), "+OK");
+        assert!(!keep_alive_request(&mut connection).contains("connection: close"));
+        until(|| keep_alive_request(&mut connection).contains("connection: close")).unwrap();
+        assert_eq!(connection.read(&mut [0]).unwrap(), 0, "the node closes the connection after it");
         cluster.put(0, "/v1/kv/b/k", b"x").is(204);
     });
 }
 
 /// Sends a request on a keep-alive connection, and returns the response's head.
-fn ask_again(kept: &mut TcpStream) -> String {
-    kept.write_all(b"HEAD /livez HTTP/1.1\r\nhost: test\r\n\r\n").unwrap();
+fn keep_alive_request(connection: &mut TcpStream) -> String {
+    connection.write_all(b"HEAD /livez HTTP/1.1\r\nhost: test\r\n\r\n").unwrap();
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
-        kept.read_exact(&mut byte).unwrap();
+        connection.read_exact(&mut byte).unwrap();
         head.extend(byte);
     }
     String::from_utf8(head).unwrap().to_ascii_lowercase()
@@ -92,8 +98,8 @@ fn collectors_get_the_metrics_in_the_format_that_they_know() {
         ("text/plain;version=0.0.4", "text/plain; version=0.0.4", "# TYPE gramme_build_info gauge\n"),
         ("application/openmetrics-text", "application/openmetrics-text", "# TYPE gramme_build info\n"),
     ] {
-        let answer = cluster.ask(0, "GET", "/metrics", &[("accept", accept)], b"").is(200);
-        assert!(answer.header("content-type").starts_with(media), "{:?}", answer.headers);
-        assert!(answer.text().contains(first), "{}", answer.text());
+        let response = cluster.request(0, "GET", "/metrics", &[("accept", accept)], b"").is(200);
+        assert!(response.header("content-type").starts_with(media), "{:?}", response.headers);
+        assert!(response.text().contains(first), "{}", response.text());
     }
 }

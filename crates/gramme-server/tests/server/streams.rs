@@ -58,11 +58,11 @@ fn a_stream_keeps_its_last_entries() {
     let mut redis = Redis::connect(cluster.resp(0));
     for result in 0..15 {
         transcript(&mut redis, &[("MULTI", "+OK"), ("SET job done", "+QUEUED")]);
-        assert_eq!(redis.ask(&format!("XADD results MAXLEN ~ 10 * value {result}")), "+QUEUED");
-        assert!(redis.ask("EXEC").starts_with("[+OK "));
+        assert_eq!(redis.call(&format!("XADD results MAXLEN ~ 10 * value {result}")), "+QUEUED");
+        assert!(redis.call("EXEC").starts_with("[+OK "));
     }
-    assert_eq!(redis.ask("XLEN results"), ":10");
-    assert!(redis.ask("XREVRANGE results + - COUNT 1").ends_with("[value 14]]]"));
+    assert_eq!(redis.call("XLEN results"), ":10");
+    assert!(redis.call("XREVRANGE results + - COUNT 1").ends_with("[value 14]]]"));
 }
 
 /// Otherwise a reader that continues from its last id would miss an entry with a lower one.
@@ -72,8 +72,8 @@ fn entries_of_many_clients_get_ascending_ids() {
     let add = |client: usize| {
         let mut redis = Redis::connect(cluster.resp(client % 3));
         (0..20).for_each(|at| {
-            let answer = redis.ask(&format!("XADD log * client {client} at {at}"));
-            assert!(!answer.starts_with('-'), "{answer}");
+            let reply = redis.call(&format!("XADD log * client {client} at {at}"));
+            assert!(!reply.starts_with('-'), "{reply}");
         });
     };
     let mut redis = Redis::connect(cluster.resp(0));
@@ -82,7 +82,7 @@ fn entries_of_many_clients_get_ascending_ids() {
         let add = &add;
         (0..6).for_each(|client| _ = scope.spawn(move || add(client)));
         while seen < 120 {
-            let found = redis.ask(&format!("XREAD COUNT 1 STREAMS log {last}"));
+            let found = redis.call(&format!("XREAD COUNT 1 STREAMS log {last}"));
             if let Some(entry) = found.strip_prefix("[[log [[") {
                 last = entry.split(' ').next().unwrap_or_default().to_owned();
                 seen += 1;
@@ -90,7 +90,7 @@ fn entries_of_many_clients_get_ascending_ids() {
         }
     });
     assert_eq!(
-        (redis.ask("XLEN log"), redis.ask(&format!("XREAD STREAMS log {last}"))),
+        (redis.call("XLEN log"), redis.call(&format!("XREAD STREAMS log {last}"))),
         (":120".into(), "(nil)".into())
     );
 }

@@ -1,6 +1,6 @@
 //! Tests of mutual TLS between peers.
 
-use crate::cluster::{Cluster, ONE, Shape, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::path::Path;
 
@@ -37,41 +37,41 @@ fn write_files_until(
     std::fs::write(directory.join("ca.pem"), trusted.pem()).unwrap();
 }
 
-pub(crate) fn shape() -> Shape {
+pub(crate) fn tls_config() -> ClusterConfig {
     let flags = vec![
         ("tls.cert", "DIR/node.pem".to_owned()),
         ("tls.key", "DIR/node.key".to_owned()),
         ("tls.ca", "DIR/ca.pem".to_owned()),
     ];
-    Shape { flags, ..THREE }
+    ClusterConfig { flags, ..THREE }
 }
 
 #[test]
 fn peers_with_certificates_of_one_authority_talk() {
     let ours = authority();
-    let cluster = Cluster::prepare(&shape(), |directory| write_files(directory, &ours, &ours)).run();
-    cluster.wait_met(&[0, 1, 2]);
-    cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=all")], b"secret").is(204);
+    let cluster = Cluster::prepare(&tls_config(), |directory| write_files(directory, &ours, &ours)).run();
+    cluster.wait_connected(&[0, 1, 2]);
+    cluster.request(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=all")], b"secret").is(204);
     assert_eq!(cluster.get(2, "/v1/kv/b/k").is(200).text(), "secret");
 }
 
 /// Returns the number of connected peers for each shard of a node.
 fn connected(cluster: &Cluster, node: usize) -> Vec<String> {
     let text = cluster.get(node, "/metrics").is(200).text();
-    let of_shard = |shard: usize| {
+    let for_shard = |shard: usize| {
         let line = format!("gramme_peers_connected{{shard=\"{shard}\"}} ");
         text.lines().find_map(|text| text.strip_prefix(&line)).unwrap().to_owned()
     };
-    (0..3).map(of_shard).collect()
+    (0..3).map(for_shard).collect()
 }
 
 #[test]
 fn a_peer_that_calls_reaches_the_shard_that_it_names() {
     let ours = authority();
-    let shape = Shape { shards: &[3], ..shape() };
-    let mut cluster = Cluster::prepare(&shape, |directory| write_files(directory, &ours, &ours)).run();
-    cluster.wait_met(&[0, 1, 2]);
-    let (mut settings, sockets) = cluster.stranger(7, &[0]);
+    let config = ClusterConfig { shards: &[3], ..tls_config() };
+    let mut cluster = Cluster::prepare(&config, |directory| write_files(directory, &ours, &ours)).run();
+    cluster.wait_connected(&[0, 1, 2]);
+    let (mut settings, sockets) = cluster.non_member(7, &[0]);
     settings.shards = 1;
     cluster.add((settings, sockets));
     for node in 0..3 {
@@ -82,7 +82,7 @@ fn a_peer_that_calls_reaches_the_shard_that_it_names() {
 #[test]
 fn peers_whose_certificates_another_authority_signed_do_not() {
     let (ours, theirs) = (authority(), authority());
-    let cluster = Cluster::prepare(&shape(), |directory| write_files(directory, &theirs, &ours)).run();
+    let cluster = Cluster::prepare(&tls_config(), |directory| write_files(directory, &theirs, &ours)).run();
     for _ in 0..50 {
         let status = cluster.get(0, "/v1/cluster/status").json();
         assert!(
@@ -96,7 +96,7 @@ fn peers_whose_certificates_another_authority_signed_do_not() {
 }
 
 /// Returns the expiry time of a node's certificate, from its status.
-fn ends(cluster: &Cluster, node: usize) -> u64 {
+fn expiry_ms(cluster: &Cluster, node: usize) -> u64 {
     let status = cluster.get(node, "/v1/cluster/status").json();
     status["machine"]["certificate"]["ends_ms"].as_u64().unwrap()
 }
@@ -104,25 +104,25 @@ fn ends(cluster: &Cluster, node: usize) -> u64 {
 #[test]
 fn renewed_certificates_are_read_while_nodes_run_in_both_directions() {
     let (old, new) = (authority(), authority());
-    let mut cluster = Cluster::prepare(&shape(), |directory| write_files(directory, &old, &old)).run();
-    cluster.wait_met(&[0, 1, 2]);
-    let before = ends(&cluster, 0);
+    let mut cluster = Cluster::prepare(&tls_config(), |directory| write_files(directory, &old, &old)).run();
+    cluster.wait_connected(&[0, 1, 2]);
+    let before = expiry_ms(&cluster, 0);
     write_files_until(cluster.directory.path(), &new, &new, Some(2040));
     for node in 0..3 {
-        crate::cluster::until(|| ends(&cluster, node) != before).unwrap();
+        crate::cluster::until(|| expiry_ms(&cluster, node) != before).unwrap();
     }
     // The restarted node connects using only the new CA, in both directions.
     cluster.stop(1);
     cluster.restart(1);
-    cluster.wait_met(&[0, 1, 2]);
-    cluster.ask(1, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=all")], b"x").is(204);
+    cluster.wait_connected(&[0, 1, 2]);
+    cluster.request(1, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=all")], b"x").is(204);
 }
 
 #[test]
 fn files_that_cannot_be_used_any_more_are_among_the_problems_of_the_node() {
     let ours = authority();
-    let shape = Shape { flags: shape().flags, ..ONE };
-    let cluster = Cluster::prepare(&shape, |directory| write_files(directory, &ours, &ours)).run();
+    let config = ClusterConfig { flags: tls_config().flags, ..ONE };
+    let cluster = Cluster::prepare(&config, |directory| write_files(directory, &ours, &ours)).run();
     let problems =
         || cluster.get(0, "/v1/cluster/overview").is(200).json()["nodes"][0]["problems"].to_string();
     std::fs::write(cluster.directory.path().join("node.pem"), "nothing").unwrap();
@@ -136,7 +136,7 @@ fn files_that_cannot_be_used_any_more_are_among_the_problems_of_the_node() {
 #[test]
 fn files_that_are_no_certificates_are_refused_by_name() {
     let ours = authority();
-    let mut prepared = Cluster::prepare(&shape(), |directory| {
+    let mut prepared = Cluster::prepare(&tls_config(), |directory| {
         write_files(directory, &ours, &ours);
         std::fs::write(directory.join("ca.pem"), "nothing").unwrap();
     });

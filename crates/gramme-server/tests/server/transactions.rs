@@ -73,7 +73,7 @@ fn commands_are_queued_and_answered_as_in_redis() {
             ("QUIT", "+OK"),
         ],
     );
-    assert_eq!(redis.hear(), "(closed)");
+    assert_eq!(redis.read_reply(), "(closed)");
 }
 
 #[test]
@@ -90,11 +90,11 @@ fn a_watched_key_that_has_changed_calls_the_transaction_off() {
         ("none", "GET none", true),
         ("k", "SETEX k 1000 1", false),
     ] {
-        assert_eq!(redis.ask(&format!("WATCH {watched}")), "+OK");
-        assert!(!other.ask(meanwhile).starts_with('-'));
-        let answer = if runs { "[+OK]" } else { "(nil)" };
-        transcript(&mut redis, &[("MULTI", "+OK"), ("SET seen 1", "+QUEUED"), ("EXEC", answer)]);
-        assert_eq!(redis.ask("DEL seen"), format!(":{}", i32::from(runs)), "{watched}, {meanwhile}");
+        assert_eq!(redis.call(&format!("WATCH {watched}")), "+OK");
+        assert!(!other.call(meanwhile).starts_with('-'));
+        let expected = if runs { "[+OK]" } else { "(nil)" };
+        transcript(&mut redis, &[("MULTI", "+OK"), ("SET seen 1", "+QUEUED"), ("EXEC", expected)]);
+        assert_eq!(redis.call("DEL seen"), format!(":{}", i32::from(runs)), "{watched}, {meanwhile}");
     }
     transcript(
         &mut redis,
@@ -123,21 +123,21 @@ fn clients_that_watch_a_number_count_every_step() {
                 let mut redis = Redis::connect(cluster.resp(0));
                 for _ in 0..25 {
                     loop {
-                        assert_eq!(redis.ask("WATCH n"), "+OK");
-                        let n: u32 = redis.ask("GET n").parse().unwrap_or(0);
-                        assert_eq!(redis.ask("MULTI"), "+OK");
-                        assert_eq!(redis.ask(&format!("SET n {}", n + 1)), "+QUEUED");
-                        match &*redis.ask("EXEC") {
+                        assert_eq!(redis.call("WATCH n"), "+OK");
+                        let n: u32 = redis.call("GET n").parse().unwrap_or(0);
+                        assert_eq!(redis.call("MULTI"), "+OK");
+                        assert_eq!(redis.call(&format!("SET n {}", n + 1)), "+QUEUED");
+                        match &*redis.call("EXEC") {
                             "[+OK]" => break,
-                            answer if is_frozen(answer) => {}
-                            answer => assert_eq!(answer, "(nil)"),
+                            reply if is_frozen(reply) => {}
+                            reply => assert_eq!(reply, "(nil)"),
                         }
                     }
                 }
             });
         }
     });
-    assert_eq!(Redis::connect(cluster.resp(0)).ask("GET n"), "100");
+    assert_eq!(Redis::connect(cluster.resp(0)).call("GET n"), "100");
 }
 
 #[test]
@@ -170,17 +170,17 @@ fn a_transaction_sets_how_long_values_live() {
 
 /// Returns the sequence number of a key's last write, which counts all writes in its partition.
 fn last_write(redis: &mut Redis, key: &str) -> u64 {
-    let shown = redis.ask(&format!("GRAMME.GET {key}"));
-    let dot = shown.split(' ').skip_while(|word| *word != "[[id").nth(1);
+    let reply = redis.call(&format!("GRAMME.GET {key}"));
+    let dot = reply.split(' ').skip_while(|word| *word != "[[id").nth(1);
     let number = dot.and_then(|dot| dot.split_once('.')).map(|(_, number)| number.parse());
-    number.unwrap_or_else(|| panic!("no write in {shown}")).unwrap()
+    number.unwrap_or_else(|| panic!("no write in {reply}")).unwrap()
 }
 
 #[test]
 fn what_a_transaction_does_to_one_key_is_one_write() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("SET k 1"), "+OK");
+    assert_eq!(redis.call("SET k 1"), "+OK");
     let before = last_write(&mut redis, "k");
     transcript(
         &mut redis,
@@ -194,7 +194,7 @@ fn what_a_transaction_does_to_one_key_is_one_write() {
             ("GET k", "aXcd"),
         ],
     );
-    assert!(redis.ask("PTTL k").len() > 6, "it lives for less than 1000 s, and for more than 100");
+    assert!(redis.call("PTTL k").len() > 6, "it lives for less than 1000 s, and for more than 100");
     assert_eq!(last_write(&mut redis, "k"), before + 1);
 }
 
@@ -204,17 +204,17 @@ fn a_transaction_that_cannot_be_written_leaves_nothing() {
     let mut redis = Redis::connect(cluster.resp(0));
     let large = vec![b'x'; (1 << 20) + 1];
     transcript(&mut redis, &[("MULTI", "+OK"), ("SET a 1", "+QUEUED")]);
-    assert_eq!(redis.ask_raw(&[b"SET", b"b", &large]), "+QUEUED");
-    let refused = redis.ask("EXEC");
+    assert_eq!(redis.call_raw(&[b"SET", b"b", &large]), "+QUEUED");
+    let refused = redis.call("EXEC");
     assert!(refused.starts_with("-ERR the value has 1048577 bytes"), "{refused}");
     assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
-    assert_eq!(redis.ask("GET a"), "(nil)");
+    assert_eq!(redis.call("GET a"), "(nil)");
 
     cluster.stop(1);
     cluster.stop(2);
-    until(|| redis.ask("SET c 1").ends_with("(outcome=not_applied)")).unwrap();
+    until(|| redis.call("SET c 1").ends_with("(outcome=not_applied)")).unwrap();
     transcript(&mut redis, &[("MULTI", "+OK"), ("SET a 1", "+QUEUED"), ("SET b 1", "+QUEUED")]);
-    let refused = redis.ask("EXEC");
+    let refused = redis.call("EXEC");
     assert!(refused.starts_with("-TRYAGAIN ") && refused.ends_with("(outcome=not_applied)"), "{refused}");
 }
 
@@ -223,7 +223,7 @@ fn a_transaction_that_cannot_be_written_leaves_nothing() {
 fn a_key_that_expires_at_once_can_be_written_again_in_the_same_transaction() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    for (held, first, second, answers, look, shown) in [
+    for (setup, first, second, replies, read, expected) in [
         ("SADD s a", "EXPIRE s 0", "SADD s b", "[:1 :1]", "SMEMBERS s", "[b]"),
         ("HSET h 1 x", "EXPIRE h 0", "HSET h 10 5", "[:1 :1]", "HGETALL h", "[10 5]"),
         ("SET n 5", "EXPIRE n 0", "INCR n", "[:1 :1]", "GET n", "1"),
@@ -231,10 +231,10 @@ fn a_key_that_expires_at_once_can_be_written_again_in_the_same_transaction() {
         ("SET t v", "EXPIRE t 0", "SADD t a", "[:1 :1]", "SMEMBERS t", "[a]"),
         ("SET k v", "EXPIRE k 0", "GET k", "[:1 (nil)]", "GET k", "(nil)"),
     ] {
-        assert!(!redis.ask(held).starts_with('-'));
+        assert!(!redis.call(setup).starts_with('-'));
         transcript(
             &mut redis,
-            &[("MULTI", "+OK"), (first, "+QUEUED"), (second, "+QUEUED"), ("EXEC", answers), (look, shown)],
+            &[("MULTI", "+OK"), (first, "+QUEUED"), (second, "+QUEUED"), ("EXEC", replies), (read, expected)],
         );
     }
 }
@@ -269,19 +269,19 @@ fn each_part_of_a_transaction_sees_what_the_watched_key_holds() {
 #[test]
 fn watch_protects_a_write_behind_a_command_that_divides_the_transaction() {
     let cluster = Cluster::start(&THREE);
-    until(|| Redis::connect(cluster.resp(0)).ask("SET count 0") == "+OK").expect("the nodes have met");
+    until(|| Redis::connect(cluster.resp(0)).call("SET count 0") == "+OK").expect("the nodes have met");
     let count_ten = |node| {
         let mut redis = Redis::connect(cluster.resp(node));
         let mut counted = 0;
         while counted < 10 {
-            let (watch, seen) = (redis.ask("WATCH count"), redis.ask("GET count"));
+            let (watch, seen) = (redis.call("WATCH count"), redis.call("GET count"));
             let (true, Ok(seen)) = (watch == "+OK", seen.parse::<u32>()) else { continue };
             for command in ["MULTI", "DBSIZE", &format!("SET count {}", seen + 1)] {
-                redis.ask(command);
+                redis.call(command);
             }
-            counted += usize::from(redis.ask("EXEC").ends_with("+OK]"));
+            counted += usize::from(redis.call("EXEC").ends_with("+OK]"));
         }
     };
     std::thread::scope(|scope| (0..3).for_each(|node| _ = scope.spawn(move || count_ten(node))));
-    assert_eq!(Redis::connect(cluster.resp(0)).ask("GET count"), "30");
+    assert_eq!(Redis::connect(cluster.resp(0)).call("GET count"), "30");
 }

@@ -99,7 +99,7 @@ fn a_value_is_set_on_a_condition_and_the_one_before_returned() {
 #[test]
 fn clients_add_to_numbers_over_http() {
     let cluster = Cluster::start(&ONE);
-    let add = |path: &str, headers: &[(&str, &str)]| cluster.ask(0, "POST", path, headers, b"");
+    let add = |path: &str, headers: &[(&str, &str)]| cluster.request(0, "POST", path, headers, b"");
     assert_eq!(add("/v1/kv/default/hits?add=1", &[]).is(200).text(), "1");
     assert_eq!(add("/v1/kv/default?key=hits&add=41", &[]).is(200).text(), "42");
     for _ in 0..3 {
@@ -107,13 +107,13 @@ fn clients_add_to_numbers_over_http() {
         assert_eq!(named.is(200).text(), "40", "the addition has a name, so it counts once");
     }
     assert_eq!(cluster.get(0, "/v1/kv/default/hits").is(200).text(), "40");
-    for (path, why) in [
+    for (path, expected) in [
         ("/v1/kv/default/hits?add=1.5", "add is \"1.5\": use a whole number"),
         ("/v1/kv/default/hits?ad=1", "did you mean add?"),
         ("/v1/kv/carts/hits?add=1", "the bucket carts keeps siblings"),
     ] {
-        let told = add(path, &[]).problem(400);
-        assert!(told.contains(why), "{path}: {told}");
+        let detail = add(path, &[]).problem(400);
+        assert!(detail.contains(expected), "{path}: {detail}");
     }
     cluster.put(0, "/v1/kv/default/name", b"ann").is(204);
     assert!(add("/v1/kv/default/name?add=1", &[]).problem(400).contains("value is not an integer"));
@@ -124,7 +124,7 @@ fn patch_keeps_the_text_of_numbers() {
     let cluster = Cluster::start(&ONE);
     let fields =
         br#"{"id": 123456789012345678901234, "price": 1.10, "ratio": 90.28571428571429, "far": -1e999}"#;
-    cluster.ask(0, "PATCH", "/v1/kv/default/h", &[], fields).is(204);
+    cluster.request(0, "PATCH", "/v1/kv/default/h", &[], fields).is(204);
     let kept = "[123456789012345678901234 1.10 90.28571428571429 -1e999]";
     transcript(&mut Redis::connect(cluster.resp(0)), &[("HMGET h id price ratio far", kept)]);
 }
@@ -132,20 +132,20 @@ fn patch_keeps_the_text_of_numbers() {
 #[test]
 fn clients_change_fields_over_http() {
     let cluster = Cluster::start(&ONE);
-    let patch = |path: &str, body: &str| cluster.ask(0, "PATCH", path, &[], body.as_bytes());
+    let patch = |path: &str, body: &str| cluster.request(0, "PATCH", path, &[], body.as_bytes());
     patch("/v1/kv/default/cart", r#"{"pen": "2", "ink": "1"}"#).is(204);
     patch("/v1/kv/default?key=cart", r#"{"ink": null, "cup": 3, "none": null}"#).is(204);
-    let shown = cluster.get(0, "/v1/kv/default/cart").is(200);
-    assert_eq!(shown.text(), r#"{"cup":"3","pen":"2"}"#);
-    assert_eq!(shown.header("content-type"), "application/json");
+    let response = cluster.get(0, "/v1/kv/default/cart").is(200);
+    assert_eq!(response.text(), r#"{"cup":"3","pen":"2"}"#);
+    assert_eq!(response.header("content-type"), "application/json");
     transcript(&mut Redis::connect(cluster.resp(0)), &[("HGETALL cart", "[cup 3 pen 2]")]);
-    for (path, body, why) in [
+    for (path, body, expected) in [
         ("/v1/kv/default/cart", "[1]", "the body is no JSON object"),
         ("/v1/kv/default/cart", r#"{"pen": {"red": 1}}"#, "the field \"pen\" is neither a text nor a number"),
         ("/v1/kv/carts/ann", "{}", "the bucket carts keeps siblings"),
     ] {
-        let told = patch(path, body).problem(400);
-        assert!(told.contains(why), "{path}: {told}");
+        let detail = patch(path, body).problem(400);
+        assert!(detail.contains(expected), "{path}: {detail}");
     }
     cluster.put(0, "/v1/kv/default/name", b"ann").is(204);
     assert!(patch("/v1/kv/default/name", r#"{"a": "b"}"#).problem(400).contains("WRONGTYPE"));
@@ -197,18 +197,18 @@ fn hashes_and_sets_behave_as_they_do_in_redis() {
             ("GET t", "text"),
         ],
     );
-    redis.ask("HSET page views 3");
+    redis.call("HSET page views 3");
     for (kind, key) in [("hash", "page"), ("string", "t"), ("zset", "")] {
-        let found = redis.ask(&format!("SCAN 0 TYPE {kind} COUNT 1000"));
+        let found = redis.call(&format!("SCAN 0 TYPE {kind} COUNT 1000"));
         let mut cursor = found.trim_start_matches('[').split(' ').next().unwrap_or_default().to_owned();
         let mut keys = found.clone();
         while cursor != "0" {
-            let found = redis.ask(&format!("SCAN {cursor} TYPE {kind} COUNT 1000"));
+            let found = redis.call(&format!("SCAN {cursor} TYPE {kind} COUNT 1000"));
             cursor = found.trim_start_matches('[').split(' ').next().unwrap_or_default().to_owned();
             keys.push_str(&found);
         }
-        let is_there = |key: &str| keys.contains(&format!("[{key}]"));
-        assert_eq!((is_there("page"), is_there("t")), (key == "page", key == "t"), "{kind}: {keys}");
+        let has_key = |key: &str| keys.contains(&format!("[{key}]"));
+        assert_eq!((has_key("page"), has_key("t")), (key == "page", key == "t"), "{kind}: {keys}");
     }
     let page = cluster.get(0, "/v1/kv/default/page").is(200);
     assert_eq!((&*page.text(), page.header("content-type")), ("{\"views\":\"3\"}", "application/json"));

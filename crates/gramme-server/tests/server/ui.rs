@@ -1,7 +1,7 @@
 //! Tests of the dashboard: its files, its security headers, and that the endpoints provide the fields that it reads. The binary's
 //! `pages.rs` tests it in a browser.
 
-use crate::cluster::{Cluster, ONE, Shape, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use serde_json::Value as Json;
 
 const SCRIPTS: [&str; 25] = [
@@ -82,7 +82,7 @@ fn a_node_hands_out_each_client_as_one_file() {
 #[test]
 fn the_page_is_open_and_what_it_asks_for_is_not() {
     let flags = vec![("security.token", "correct-horse".to_owned())];
-    let cluster = Cluster::start(&Shape { flags, ..THREE });
+    let cluster = Cluster::start(&ClusterConfig { flags, ..THREE });
     for path in ["/ui", "/ui/", "/ui/main.js", "/ui/style.css"] {
         assert!([200, 308].contains(&cluster.get(0, path).status), "{path}");
     }
@@ -91,7 +91,7 @@ fn the_page_is_open_and_what_it_asks_for_is_not() {
     }
     let bearer = [("authorization", "Bearer correct-horse")];
     crate::cluster::until(|| {
-        let overview = cluster.ask(0, "GET", "/v1/cluster/overview", &bearer, b"").is(200).json();
+        let overview = cluster.request(0, "GET", "/v1/cluster/overview", &bearer, b"").is(200).json();
         overview["nodes"].as_array().unwrap().iter().all(|node| node["says"]["node"]["name"] == node["name"])
     })
     .expect("the token that came with the settings opens the other nodes' doors");
@@ -157,11 +157,11 @@ fn every_field_that_the_page_reads_is_in_the_answer() {
 
     cluster.stop(2);
     let mut last = Json::Null;
-    let told = crate::cluster::until(|| {
+    let result = crate::cluster::until(|| {
         last = cluster.get(0, "/v1/cluster/overview").is(200).json();
         last["nodes"][2]["state"] == "down"
     });
-    assert_eq!(told, Ok(()), "{last:#}");
+    assert_eq!(result, Ok(()), "{last:#}");
     assert_eq!((&last["verdict"]["level"], &last["nodes"][2]["says"]), (&"degraded".into(), &Json::Null));
     has(&last["nodes"][2]["problems"][0], &["what", "remedy"]);
 }
@@ -171,15 +171,15 @@ fn one_node_tells_the_past_latencies_of_all_that_answer() {
     let mut cluster = Cluster::start(&THREE);
     cluster.put(1, "/v1/kv/b/k", b"one").is(204);
     cluster.stop(2);
-    let mut past = Json::Null;
-    let told = crate::cluster::until(|| {
-        past = cluster.get(0, "/v1/cluster/overview/latency").is(200).json();
-        past["nodes"][1]["looks"].as_array().is_some_and(|looks| looks.len() > 1)
+    let mut history = Json::Null;
+    let result = crate::cluster::until(|| {
+        history = cluster.get(0, "/v1/cluster/overview/latency").is(200).json();
+        history["nodes"][1]["looks"].as_array().is_some_and(|snapshots| snapshots.len() > 1)
     });
-    assert_eq!((told, &past["nodes"][2]), (Ok(()), &Json::Null), "{past:#}");
-    let present = |node: usize| past["nodes"][node]["looks"].as_array().unwrap().last().unwrap();
-    let has_puts = |node: usize| present(node)["put"][0].is_array();
-    assert_eq!((&present(1)["ms_ago"], has_puts(0), has_puts(1)), (&0.into(), false, true), "{past:#}");
+    assert_eq!((result, &history["nodes"][2]), (Ok(()), &Json::Null), "{history:#}");
+    let current = |node: usize| history["nodes"][node]["looks"].as_array().unwrap().last().unwrap();
+    let has_puts = |node: usize| current(node)["put"][0].is_array();
+    assert_eq!((&current(1)["ms_ago"], has_puts(0), has_puts(1)), (&0.into(), false, true), "{history:#}");
 }
 
 /// Regression test: the dashboard and `gramme ring` used to show a collection as a tombstone.
@@ -188,9 +188,9 @@ fn homes_say_that_they_hold_a_collection() {
     let cluster = Cluster::start(&ONE);
     for bytes in [1, 20_000] {
         let fields = format!(r#"{{"pen": "{}"}}"#, "x".repeat(bytes));
-        cluster.ask(0, "PATCH", "/v1/kv/default/cart", &[], fields.as_bytes()).is(204);
-        let held =
+        cluster.request(0, "PATCH", "/v1/kv/default/cart", &[], fields.as_bytes()).is(204);
+        let sibling =
             &cluster.get(0, "/v1/ring/default/cart").is(200).json()["homes"][0]["holds"]["siblings"][0];
-        assert_eq!((&held["deleted"], &held["bytes"]), (&false.into(), &(bytes + 23).into()));
+        assert_eq!((&sibling["deleted"], &sibling["bytes"]), (&false.into(), &(bytes + 23).into()));
     }
 }

@@ -1,13 +1,13 @@
 //! Tests of the GRAMME.* commands, which give Redis clients HTTP's siblings, contexts and conditions.
 
-use crate::cluster::{Cluster, ONE, Shape, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::wire::Redis;
 
 /// Returns a field of a map reply, as [`Redis`] renders it. Values must not contain spaces.
 #[track_caller]
-fn field<'a>(shown: &'a str, name: &str) -> &'a str {
-    let mut words = shown.split([' ', '[', ']']);
-    words.find(|word| *word == name).unwrap_or_else(|| panic!("no {name} in {shown}"));
+fn field<'a>(reply: &'a str, name: &str) -> &'a str {
+    let mut words = reply.split([' ', '[', ']']);
+    words.find(|word| *word == name).unwrap_or_else(|| panic!("no {name} in {reply}"));
     words.next().unwrap()
 }
 
@@ -15,56 +15,56 @@ fn field<'a>(shown: &'a str, name: &str) -> &'a str {
 fn siblings_and_their_context_are_shown_and_one_put_reconciles_them() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    let nothing = redis.ask("GRAMME.GET ann BUCKET carts");
+    let nothing = redis.call("GRAMME.GET ann BUCKET carts");
     assert_eq!(nothing, "[context (nil) etag (nil) deleted :0 siblings [] acks :1 homes :1 fallbacks :0]");
-    let first = redis.ask("GRAMME.PUT ann apples BUCKET carts");
+    let first = redis.call("GRAMME.PUT ann apples BUCKET carts");
     assert_eq!(
         (field(&first, "siblings"), field(&first, "acks"), field(&first, "node")),
         (":1", ":1", "00000000000000a1")
     );
-    redis.ask("gramme.put ann pears bucket carts type text/plain meta Colour green");
-    let both = redis.ask("GRAMME.GET ann BUCKET carts");
+    redis.call("gramme.put ann pears bucket carts type text/plain meta Colour green");
+    let both = redis.call("GRAMME.GET ann BUCKET carts");
     assert!(both.contains("value apples deleted :0 content_type  meta [] time 20"), "{both}");
     assert!(
         both.contains("value pears deleted :0 content_type text/plain meta [colour green] time 20"),
         "{both}"
     );
-    assert_eq!(redis.ask("GRAMME.CONFLICTS 0 BUCKET carts"), "[0 [[ann :2]]]");
+    assert_eq!(redis.call("GRAMME.CONFLICTS 0 BUCKET carts"), "[0 [[ann :2]]]");
 
     let context = field(&both, "context").to_owned();
-    let one = redis.ask(&format!("GRAMME.RESOLVE ann CONTEXT {context} apples,pears BUCKET carts"));
+    let one = redis.call(&format!("GRAMME.RESOLVE ann CONTEXT {context} apples,pears BUCKET carts"));
     assert_eq!(field(&one, "siblings"), ":1");
-    let got = redis.ask("GRAMME.GET ann BUCKET carts");
+    let got = redis.call("GRAMME.GET ann BUCKET carts");
     assert!(got.contains("[[id ") && got.contains(" value apples,pears "), "{got}");
     assert_eq!(field(&got, "etag"), field(&one, "etag"));
-    assert_eq!(redis.ask("GRAMME.CONFLICTS 0 BUCKET carts"), "[0 []]");
+    assert_eq!(redis.call("GRAMME.CONFLICTS 0 BUCKET carts"), "[0 []]");
     assert_eq!(cluster.get(0, "/v1/kv/carts/ann").is(200).text(), "apples,pears");
 
     // A delete covers what its context has seen, and nothing else.
-    redis.ask("GRAMME.PUT ann plums BUCKET carts");
-    redis.ask(&format!("GRAMME.DEL ann CONTEXT {} BUCKET carts", field(&got, "context")));
-    let left = redis.ask("GRAMME.GET ann BUCKET carts");
+    redis.call("GRAMME.PUT ann plums BUCKET carts");
+    redis.call(&format!("GRAMME.DEL ann CONTEXT {} BUCKET carts", field(&got, "context")));
+    let left = redis.call("GRAMME.GET ann BUCKET carts");
     assert!(left.contains("value plums") && left.contains("value (nil) deleted :1"), "{left}");
-    assert_eq!(field(&redis.ask("GRAMME.DEL ann BUCKET carts"), "siblings"), ":1");
-    let gone = redis.ask("GRAMME.GET ann BUCKET carts");
+    assert_eq!(field(&redis.call("GRAMME.DEL ann BUCKET carts"), "siblings"), ":1");
+    let gone = redis.call("GRAMME.GET ann BUCKET carts");
     assert_eq!(field(&gone, "deleted"), ":1");
-    assert_eq!(redis.ask("GRAMME.DEL ann BUCKET carts"), "(nil)");
-    assert_eq!(redis.ask("GET ann"), "(nil)", "the plain commands know one bucket");
+    assert_eq!(redis.call("GRAMME.DEL ann BUCKET carts"), "(nil)");
+    assert_eq!(redis.call("GET ann"), "(nil)", "the plain commands know one bucket");
 }
 
 #[test]
 fn a_value_under_a_later_deletion_is_not_there() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    for (command, answer) in
+    for (command, expected) in
         [("SETNX k new", ":1"), ("SET k new NX", "+OK"), ("SET k new XX", "(nil)"), ("MSETNX k new", ":1")]
     {
-        let first = redis.ask("GRAMME.PUT k old");
-        redis.ask("SET k newer");
+        let first = redis.call("GRAMME.PUT k old");
+        redis.call("SET k newer");
         // The delete covers only the first value, so the later one remains as a sibling of the tombstone.
-        redis.ask(&format!("GRAMME.DEL k CONTEXT {}", field(&first, "context")));
-        assert_eq!(redis.ask("GET k"), "(nil)");
-        assert_eq!(redis.ask(command), answer, "{command}");
+        redis.call(&format!("GRAMME.DEL k CONTEXT {}", field(&first, "context")));
+        assert_eq!(redis.call("GET k"), "(nil)");
+        assert_eq!(redis.call(command), expected, "{command}");
     }
 }
 
@@ -72,18 +72,18 @@ fn a_value_under_a_later_deletion_is_not_there() {
 fn the_third_protocol_has_truth_values() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    redis.ask("HELLO 3");
-    let shown = redis.ask("GRAMME.GET k");
-    assert!(shown.starts_with("[context (nil) etag (nil) deleted #f siblings []"), "{shown}");
+    redis.call("HELLO 3");
+    let reply = redis.call("GRAMME.GET k");
+    assert!(reply.starts_with("[context (nil) etag (nil) deleted #f siblings []"), "{reply}");
 }
 
 #[test]
 fn options_that_nobody_reads_are_refused_with_a_suggestion() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    let other = redis.ask("GRAMME.PUT other v");
-    let of_other = format!("GRAMME.PUT k v CONTEXT {}", field(&other, "context"));
-    for (command, answer) in [
+    let other = redis.call("GRAMME.PUT other v");
+    let wrong_context = format!("GRAMME.PUT k v CONTEXT {}", field(&other, "context"));
+    for (command, expected) in [
         ("GRAMME.GTE k", "-ERR unknown command \"gramme.gte\": did you mean gramme.get?"),
         ("GRAMME.GET", "-ERR wrong number of arguments for 'gramme.get' command"),
         ("GRAMME.PUT k", "-ERR wrong number of arguments for 'gramme.put' command"),
@@ -111,7 +111,7 @@ fn options_that_nobody_reads_are_refused_with_a_suggestion() {
         ("GRAMME.PUT k v IFMATCH 1", "-ERR IFMATCH is \"1\": use one ETag as a read gave it"),
         ("GRAMME.PUT k v BUCKET a/b", "-ERR the bucket name is not valid"),
         ("GRAMME.PUT k v CONTEXT nonsense", "-ERR the context is garbled"),
-        (&of_other, "-ERR the context belongs to another key"),
+        (&wrong_context, "-ERR the context belongs to another key"),
         (
             "GRAMME.RESOLVE k v c x",
             "-ERR GRAMME.RESOLVE wants the context of the read that showed the siblings",
@@ -132,10 +132,10 @@ fn options_that_nobody_reads_are_refused_with_a_suggestion() {
         ("GRAMME.EXPLAIN PING", "-ERR GRAMME.EXPLAIN explains commands that read or write keys"),
         ("GRAMME.EXPLAIN GET", "-ERR wrong number of arguments for 'get' command"),
     ] {
-        let shown = redis.ask(command);
-        assert!(shown.starts_with(answer), "{command}\n{shown}");
+        let reply = redis.call(command);
+        assert!(reply.starts_with(expected), "{command}\n{reply}");
     }
-    assert_eq!(redis.ask("EXISTS k"), ":0", "nothing was changed");
+    assert_eq!(redis.call("EXISTS k"), ":0", "nothing was changed");
 }
 
 #[test]
@@ -152,16 +152,16 @@ fn conditional_writes_do_what_the_table_says() {
     ];
     let stale = "0000000000000001";
     for (state, history, outcomes) in table {
-        for (at, holds) in outcomes.into_iter().enumerate() {
+        for (at, succeeds) in outcomes.into_iter().enumerate() {
             for write in ["PUT", "DEL"] {
                 let key = format!("{}-{write}-{at}", state.replace(' ', "-"));
                 for step in history {
-                    redis.ask(&match step.split_once(' ') {
+                    redis.call(&match step.split_once(' ') {
                         Some((_, value)) => format!("GRAMME.PUT {key} {value} BUCKET b"),
                         None => format!("GRAMME.DEL {key} BUCKET b"),
                     });
                 }
-                let before = redis.ask(&format!("GRAMME.GET {key} BUCKET b"));
+                let before = redis.call(&format!("GRAMME.GET {key} BUCKET b"));
                 let current = Some(field(&before, "etag"))
                     .filter(|etag| *etag != "(nil)")
                     .unwrap_or("0000000000000002");
@@ -175,16 +175,16 @@ fn conditional_writes_do_what_the_table_says() {
                 ][at]
                     .to_owned();
                 let value = if write == "PUT" { " after" } else { "" };
-                let answer = redis.ask(&format!("GRAMME.{write} {key}{value} BUCKET b {condition}"));
-                let after = redis.ask(&format!("GRAMME.GET {key} BUCKET b"));
+                let reply = redis.call(&format!("GRAMME.{write} {key}{value} BUCKET b {condition}"));
+                let after = redis.call(&format!("GRAMME.GET {key} BUCKET b"));
                 let name = format!("{state}, {write} {condition}");
-                if !holds {
-                    assert_eq!(answer, "(nil)", "{name}");
+                if !succeeds {
+                    assert_eq!(reply, "(nil)", "{name}");
                     assert_eq!(after, before, "{name}");
                     continue;
                 }
-                assert_eq!(field(&answer, "siblings"), ":1", "{name}");
-                assert_eq!(field(&answer, "etag"), field(&after, "etag"), "{name}");
+                assert_eq!(field(&reply, "siblings"), ":1", "{name}");
+                assert_eq!(field(&reply, "etag"), field(&after, "etag"), "{name}");
                 let (value, deleted) = if write == "PUT" { ("after", ":0") } else { ("(nil)", ":1") };
                 assert_eq!((field(&after, "value"), field(&after, "deleted")), (value, deleted), "{name}");
             }
@@ -197,11 +197,11 @@ fn a_write_sent_again_under_its_name_is_one_write() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     let once = "GRAMME.PUT k v BUCKET b NX ID order-of-ann";
-    let first = redis.ask(once);
-    let again = redis.ask(&format!("{once} RETRY"));
+    let first = redis.call(once);
+    let again = redis.call(&format!("{once} RETRY"));
     assert_eq!((field(&again, "siblings"), field(&again, "id")), (":1", field(&first, "id")));
-    assert_eq!(redis.ask("GRAMME.PUT k v BUCKET b NX ID order-of-bob"), "(nil)");
-    let got = redis.ask("GRAMME.GET k BUCKET b");
+    assert_eq!(redis.call("GRAMME.PUT k v BUCKET b NX ID order-of-bob"), "(nil)");
+    let got = redis.call("GRAMME.GET k BUCKET b");
     assert_eq!(got.matches("value v").count(), 1, "{got}");
 }
 
@@ -209,19 +209,19 @@ fn a_write_sent_again_under_its_name_is_one_write() {
 fn a_write_says_how_long_it_lives_and_whether_it_waits_for_disks() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(field(&redis.ask("GRAMME.PUT k v EX 3600 BUFFERED true"), "buffered"), ":1");
-    assert!(field(&redis.ask("GRAMME.GET k"), "expires").starts_with("20"));
-    assert_eq!(field(&redis.ask("GRAMME.PUT k v PX 0 BUFFERED false"), "buffered"), ":0");
-    assert!(redis.ask("GRAMME.GET k").contains("expires (nil)"));
+    assert_eq!(field(&redis.call("GRAMME.PUT k v EX 3600 BUFFERED true"), "buffered"), ":1");
+    assert!(field(&redis.call("GRAMME.GET k"), "expires").starts_with("20"));
+    assert_eq!(field(&redis.call("GRAMME.PUT k v PX 0 BUFFERED false"), "buffered"), ":0");
+    assert!(redis.call("GRAMME.GET k").contains("expires (nil)"));
 }
 
 #[test]
 fn a_bucket_that_wants_contexts_gets_them_from_this_door_too() {
     let cluster = Cluster::start(&ONE);
-    cluster.ask(0, "PUT", "/v1/buckets/strict", &[], br#"{"require_context": true}"#).is(200);
+    cluster.request(0, "PUT", "/v1/buckets/strict", &[], br#"{"require_context": true}"#).is(200);
     let mut redis = Redis::connect(cluster.resp(0));
     for command in ["GRAMME.PUT k v BUCKET strict", "GRAMME.DEL k BUCKET strict"] {
-        let refused = redis.ask(command);
+        let refused = redis.call(command);
         assert!(
             refused.starts_with("-ERR this bucket wants a context with every put and delete"),
             "{refused}"
@@ -234,16 +234,16 @@ fn conflicts_are_found_page_by_page() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     for i in 0..60 {
-        redis.ask(&format!("GRAMME.PUT cart:{i} one BUCKET b"));
+        redis.call(&format!("GRAMME.PUT cart:{i} one BUCKET b"));
         if i % 3 == 0 {
-            redis.ask(&format!("GRAMME.PUT cart:{i} two BUCKET b"));
+            redis.call(&format!("GRAMME.PUT cart:{i} two BUCKET b"));
         }
     }
-    redis.ask("GRAMME.PUT other one BUCKET b");
-    redis.ask("GRAMME.PUT other two BUCKET b");
+    redis.call("GRAMME.PUT other one BUCKET b");
+    redis.call("GRAMME.PUT other two BUCKET b");
     let (mut cursor, mut found, mut calls) = ("0".to_owned(), Vec::new(), 0);
     loop {
-        let page = redis.ask(&format!("GRAMME.CONFLICTS {cursor} BUCKET b MATCH cart:* COUNT 5"));
+        let page = redis.call(&format!("GRAMME.CONFLICTS {cursor} BUCKET b MATCH cart:* COUNT 5"));
         found.extend(page.split(['[', ' ', ']']).filter(|word| word.starts_with("cart:")).map(str::to_owned));
         cursor = page[1..].split(' ').next().unwrap().to_owned();
         calls += 1;
@@ -260,25 +260,25 @@ fn conflicts_are_found_page_by_page() {
 
 #[test]
 fn a_connection_chooses_how_many_nodes_answer_it() {
-    let mut cluster = Cluster::start(&Shape { n: 3, ..THREE });
+    let mut cluster = Cluster::start(&ClusterConfig { n: 3, ..THREE });
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("GRAMME.CONSISTENCY"), "default");
-    assert_eq!(redis.ask("GRAMME.CONSISTENCY ALL"), "all");
-    assert_eq!(redis.ask("SET k v"), "+OK");
-    assert_eq!(field(&redis.ask("GRAMME.PUT k w"), "homes"), ":3");
+    assert_eq!(redis.call("GRAMME.CONSISTENCY"), "default");
+    assert_eq!(redis.call("GRAMME.CONSISTENCY ALL"), "all");
+    assert_eq!(redis.call("SET k v"), "+OK");
+    assert_eq!(field(&redis.call("GRAMME.PUT k w"), "homes"), ":3");
     cluster.stop(2);
     // There is no fourth node to act as a fallback.
-    let refused = redis.ask("SET k x");
+    let refused = redis.call("SET k x");
     assert!(refused.starts_with('-') && refused.contains("too few nodes answered in time"), "{refused}");
     assert_eq!(
-        field(&redis.ask("GRAMME.PUT k y W one"), "buffered"),
+        field(&redis.call("GRAMME.PUT k y W one"), "buffered"),
         ":0",
         "the command's own option takes precedence"
     );
-    assert_eq!(redis.ask("GRAMME.CONSISTENCY default"), "default");
-    assert_eq!(redis.ask("SET k z"), "+OK");
-    let explained = redis.ask("GRAMME.EXPLAIN GET k");
+    assert_eq!(redis.call("GRAMME.CONSISTENCY default"), "default");
+    assert_eq!(redis.call("SET k z"), "+OK");
+    let explained = redis.call("GRAMME.EXPLAIN GET k");
     assert!(explained.starts_with("[answer z steps [k: "), "{explained}");
-    let explained = redis.ask("GRAMME.EXPLAIN GRAMME.PUT k v");
+    let explained = redis.call("GRAMME.EXPLAIN GRAMME.PUT k v");
     assert!(explained.starts_with("[answer [context ") && explained.contains(" steps [k: "), "{explained}");
 }

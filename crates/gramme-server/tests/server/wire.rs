@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns a required header.
     #[track_caller]
     pub(crate) fn header(&self, name: &str) -> &str {
@@ -32,7 +32,7 @@ impl Answer {
 
     /// Asserts the status, and returns the response for chaining.
     #[track_caller]
-    pub(crate) fn is(self, status: u16) -> Answer {
+    pub(crate) fn is(self, status: u16) -> HttpResponse {
         assert_eq!(self.status, status, "{:?}\n{}", self.headers, self.text());
         self
     }
@@ -40,9 +40,9 @@ impl Answer {
     /// Asserts a problem response with this status, and returns its `detail`.
     #[track_caller]
     pub(crate) fn problem(self, status: u16) -> String {
-        let answer = self.is(status);
-        assert_eq!(answer.header("content-type"), "application/problem+json");
-        answer.json()["detail"].as_str().expect("a problem has a detail").to_owned()
+        let response = self.is(status);
+        assert_eq!(response.header("content-type"), "application/problem+json");
+        response.json()["detail"].as_str().expect("a problem has a detail").to_owned()
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn http(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Answer {
+) -> HttpResponse {
     try_http(at, method, path, headers, body).unwrap()
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn try_http(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<HttpResponse> {
     let socket = TcpStream::connect(at)?;
     socket.set_read_timeout(Some(Duration::from_secs(30)))?;
     http_over(socket, method, path, headers, body)
@@ -77,7 +77,7 @@ pub(crate) fn http_over(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<HttpResponse> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
@@ -88,10 +88,10 @@ pub(crate) fn http_over(
     head.push_str("\r\n");
     socket.write_all(head.as_bytes())?;
     socket.write_all(body)?;
-    read_answer(&mut BufReader::new(socket), method)
+    read_response(&mut BufReader::new(socket), method)
 }
 
-fn read_answer(reader: &mut impl BufRead, method: &str) -> std::io::Result<Answer> {
+fn read_response(reader: &mut impl BufRead, method: &str) -> std::io::Result<HttpResponse> {
     let mut line = String::new();
     reader.read_line(&mut line)?;
     let status = line.split(' ').nth(1).and_then(|s| s.parse().ok());
@@ -103,30 +103,30 @@ fn read_answer(reader: &mut impl BufRead, method: &str) -> std::io::Result<Answe
         let Some((name, value)) = line.trim_end().split_once(':') else { break };
         headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
     }
-    let mut answer = Answer { status, headers, body: Vec::new() };
+    let mut response = HttpResponse { status, headers, body: Vec::new() };
     if method == "HEAD" {
-        return Ok(answer);
+        return Ok(response);
     }
-    if answer.find("transfer-encoding") == Some("chunked") {
+    if response.find("transfer-encoding") == Some("chunked") {
         loop {
             line.clear();
             reader.read_line(&mut line)?;
             let len = usize::from_str_radix(line.trim(), 16).map_err(std::io::Error::other)?;
             let mut chunk = vec![0; len + 2];
             reader.read_exact(&mut chunk)?;
-            answer.body.extend_from_slice(&chunk[..len]);
+            response.body.extend_from_slice(&chunk[..len]);
             if len == 0 {
-                return Ok(answer);
+                return Ok(response);
             }
         }
     }
-    reader.read_to_end(&mut answer.body)?;
-    Ok(answer)
+    reader.read_to_end(&mut response.body)?;
+    Ok(response)
 }
 
 /// Whether a node refused a command because its machine was briefly overloaded.
-pub(crate) fn is_frozen(answer: &str) -> bool {
-    answer.starts_with("-TRYAGAIN this node was frozen")
+pub(crate) fn is_frozen(reply: &str) -> bool {
+    reply.starts_with("-TRYAGAIN this node was frozen")
 }
 
 /// A RESP client that renders replies as text, with aggregates in square brackets.
@@ -154,18 +154,18 @@ impl<S: Read + Write> Redis<S> {
     }
 
     /// Sends a command whose arguments are separated by spaces, and returns its reply.
-    pub(crate) fn ask(&mut self, command: &str) -> String {
+    pub(crate) fn call(&mut self, command: &str) -> String {
         let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        let mut answer = self.ask_raw(&words);
+        let mut reply = self.call_raw(&words);
         // Retries like [`crate::cluster::Cluster::request`], except for EXEC, whose queued commands are gone.
-        while is_frozen(&answer) && command != "EXEC" {
+        while is_frozen(&reply) && command != "EXEC" {
             std::thread::sleep(Duration::from_millis(5));
-            answer = self.ask_raw(&words);
+            reply = self.call_raw(&words);
         }
-        answer
+        reply
     }
 
-    pub(crate) fn ask_raw(&mut self, words: &[&[u8]]) -> String {
+    pub(crate) fn call_raw(&mut self, words: &[&[u8]]) -> String {
         let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
             bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
@@ -173,11 +173,11 @@ impl<S: Read + Write> Redis<S> {
             bytes.extend_from_slice(b"\r\n");
         }
         self.send(&bytes);
-        self.hear()
+        self.read_reply()
     }
 
     /// Returns the next reply, or `(closed)` once the server has disconnected.
-    pub(crate) fn hear(&mut self) -> String {
+    pub(crate) fn read_reply(&mut self) -> String {
         let mut line = String::new();
         if self.reader.read_line(&mut line).unwrap_or(0) == 0 {
             return "(closed)".into();
@@ -196,7 +196,7 @@ impl<S: Read + Write> Redis<S> {
             "*" | "~" | ">" | "%" => {
                 let count: usize = rest.parse().unwrap();
                 let count = if kind == "%" { count * 2 } else { count };
-                let parts: Vec<String> = (0..count).map(|_| self.hear()).collect();
+                let parts: Vec<String> = (0..count).map(|_| self.read_reply()).collect();
                 format!("[{}]", parts.join(" "))
             }
             _ => line,

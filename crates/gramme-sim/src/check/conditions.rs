@@ -13,7 +13,7 @@ pub const RULE: &str = "tag conditions";
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut winners: BTreeMap<(&Key, u64), Vec<&PutOp>> = BTreeMap::new();
     let mut found = Vec::new();
-    let coordinator = |op: &PutOp| op.told_dot().map(|dot| dot.incarnation);
+    let coordinator = |op: &PutOp| op.reported_dot().map(|dot| dot.incarnation);
     let is_healthy = |op: &PutOp| op.returned.is_some_and(|at| at < evidence.claims.healthy_until);
     for op in evidence.history.puts.iter().filter(|op| op.outcome == Outcome::Applied) {
         let Some(Expect::Tag(tag)) = op.expect else { continue };

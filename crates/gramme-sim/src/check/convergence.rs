@@ -24,7 +24,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     }
     // After a silent loss, the read itself may reveal the loss to a node, which then refuses the read and refills its data.
     let unread = evidence.unread.iter().filter(|_| !evidence.claims.silent_loss);
-    found.extend(unread.map(|(key, why)| format!("with all faults healed {key:?} cannot be read: {why}")));
+    found.extend(
+        unread.map(|(key, reason)| format!("with all faults healed {key:?} cannot be read: {reason}")),
+    );
     found.extend(misread(evidence));
     found.into_iter().map(|text| Violation::new(RULE, text)).collect()
 }
@@ -34,39 +36,41 @@ fn misread(evidence: &Evidence) -> impl Iterator<Item = String> + '_ {
     let late = evidence.history.gets.iter().filter(|get| get.invoked >= evidence.history.converged_at);
     // With wrong clocks, nodes may replace an expired value by a tombstone at any time.
     let settled = |get: &&GetOp| {
-        evidence.claims.buried || !evidence.claims.buries || !evidence.mortal.contains(&get.key)
+        evidence.claims.buried || !evidence.claims.buries || !evidence.keys_with_ttl.contains(&get.key)
     };
     // If one home may lack data that the others have, a read of some homes may show less than all of them hold.
     let is_claimed = evidence.claims.drained && evidence.claims.converged;
     late.filter(move |_| is_claimed).filter(settled).filter_map(|get| {
         let shown = canon(get.found.as_ref().map(|found| &found.record)?);
-        let left = evidence.held_by_homes(&get.key);
-        let held = canon(&left);
-        (shown != held).then(|| {
-            format!("a read of {:?} shows {shown:?}, and its homes hold {}", get.key, describe(&left))
+        let record = evidence.joined_from_homes(&get.key);
+        let stored = canon(&record);
+        (shown != stored).then(|| {
+            format!("a read of {:?} shows {shown:?}, and its homes hold {}", get.key, describe(&record))
         })
     })
 }
 
 /// Describes where the disks violate the run's claims; empty once the cluster has converged.
 pub fn differences(layout: &Layout, dumps: &[Dump], claims: Claims) -> Vec<String> {
-    let it = Comparison { layout, dumps, claims };
+    let comparison = Comparison { layout, dumps, claims };
     let mut found = Vec::new();
     for dump in dumps {
-        let name = it.name(dump.node);
+        let name = comparison.name(dump.node);
         found.extend(dump.garbled.iter().map(|what| format!("{name}: a row cannot be read: {what}")));
         // If a damaged row makes a ring change wait, former homes still keep their data.
-        if !claims.unnamed_rot {
-            it.misplaced(dump, &mut found);
+        if !claims.has_unknown_damaged_key {
+            comparison.misplaced(dump, &mut found);
         }
     }
     if claims.converged {
         let keys: BTreeSet<&Key> = dumps.iter().flat_map(|dump| dump.data.keys()).collect();
-        found.extend(keys.into_iter().filter_map(|key| it.of_key(key)));
+        found.extend(keys.into_iter().filter_map(|key| comparison.compare_key(key)));
     }
     if claims.clocks {
-        found.extend((0..layout.partitions()).filter_map(|p| it.of_seen_clocks(PartitionId(p as u16))));
-        found.extend((0..layout.partitions()).filter_map(|p| it.of_ends(PartitionId(p as u16))));
+        found.extend(
+            (0..layout.partitions()).filter_map(|p| comparison.compare_seen_clocks(PartitionId(p as u16))),
+        );
+        found.extend((0..layout.partitions()).filter_map(|p| comparison.compare_ends(PartitionId(p as u16))));
     }
     found
 }
@@ -93,16 +97,16 @@ impl Comparison<'_> {
         }
     }
 
-    fn of_key(&self, key: &Key) -> Option<String> {
+    fn compare_key(&self, key: &Key) -> Option<String> {
         let homes = self.layout.homes(self.partition(key));
-        let of_homes: Vec<(NodeId, Option<&Record>)> = self
+        let records: Vec<(NodeId, Option<&Record>)> = self
             .dumps
             .iter()
             .filter(|dump| homes.contains(&dump.node))
             .map(|dump| (dump.node, dump.data.get(key)))
             .collect();
         let shown = || {
-            let each = of_homes.iter().map(|(node, record)| {
+            let each = records.iter().map(|(node, record)| {
                 format!(
                     "{} {}",
                     self.name(*node),
@@ -117,21 +121,21 @@ impl Comparison<'_> {
         };
         let none = Record::new();
         let canon: Vec<Vec<(Dot, u64)>> =
-            of_homes.iter().map(|(_, record)| canon(record.unwrap_or(&none))).collect();
+            records.iter().map(|(_, record)| canon(record.unwrap_or(&none))).collect();
         if canon.windows(2).any(|pair| pair[0] != pair[1]) {
             return Some(format!("the homes of {key:?} differ after repair: {}", shown()));
         }
         let expires = |record: &Record| record.expires_ms().is_some_and(|at| at < AFTER_ALL_RUNS_MS);
-        if self.claims.buried && of_homes.iter().any(|(_, record)| record.is_some_and(expires)) {
+        if self.claims.buried && records.iter().any(|(_, record)| record.is_some_and(expires)) {
             return Some(format!("{key:?} has expired, and its value is still kept: {}", shown()));
         }
         let dead = |record: &Record| record.siblings().iter().all(|s| s.content == Content::Tombstone);
-        let remains = self.claims.reclaimed && of_homes.iter().any(|(_, record)| record.is_some_and(dead));
+        let remains = self.claims.reclaimed && records.iter().any(|(_, record)| record.is_some_and(dead));
         remains
             .then(|| format!("{key:?} is deleted, everyone has seen it, and it is still kept: {}", shown()))
     }
 
-    fn of_seen_clocks(&self, partition: PartitionId) -> Option<String> {
+    fn compare_seen_clocks(&self, partition: PartitionId) -> Option<String> {
         let none = Seen::new();
         let homes = self.layout.homes(partition);
         let seen: Vec<(NodeId, &Seen)> = self
@@ -141,39 +145,39 @@ impl Comparison<'_> {
             .map(|dump| (dump.node, dump.seen.get(&partition).unwrap_or(&none)))
             .collect();
         let differ = seen.windows(2).find(|pair| runs(pair[0].1) != runs(pair[1].1))?;
-        let [(a, of_a), (b, of_b)] = [differ[0], differ[1]];
+        let [(a, seen_a), (b, seen_b)] = [differ[0], differ[1]];
         let (a, b) = (self.name(a), self.name(b));
         Some(format!(
             "seen clocks of partition {partition} differ: {a} {:?}, {b} {:?}",
-            runs(of_a),
-            runs(of_b)
+            runs(seen_a),
+            runs(seen_b)
         ))
     }
 
     /// Checks that all homes have closed the same incarnations, each with the same set of writes. If all tombstones
     /// must have been removed, it also checks that no home has an open hole.
-    fn of_ends(&self, partition: PartitionId) -> Option<String> {
+    fn compare_ends(&self, partition: PartitionId) -> Option<String> {
         let homes = self.layout.homes(partition);
         let finals = |dump: &Dump| dump.ends.get(&partition).map(Closed::finals).unwrap_or_default();
-        let of_homes: Vec<(&Dump, Closed)> = self
+        let closed: Vec<(&Dump, Closed)> = self
             .dumps
             .iter()
             .filter(|dump| homes.contains(&dump.node))
             .map(|dump| (dump, finals(dump)))
             .collect();
-        if let Some([(a, of_a), (b, of_b)]) = of_homes.array_windows().find(|[a, b]| a.1 != b.1) {
+        if let Some([(a, ends_a), (b, ends_b)]) = closed.array_windows().find(|[a, b]| a.1 != b.1) {
             let (a, b) = (self.name(a.node), self.name(b.node));
-            return Some(format!("ends in partition {partition} differ: {a} {of_a:?}, {b} {of_b:?}"));
+            return Some(format!("ends in partition {partition} differ: {a} {ends_a:?}, {b} {ends_b:?}"));
         }
         let open = |(dump, finals): &(&Dump, Closed)| {
             let rows = dump.seen.get(&partition)?.rows();
             let mut open = rows.filter(|(i, row)| holds_back([*row]) && !finals.is_closed(*i));
             open.next().map(|(i, row)| (self.name(dump.node), i, row.clone()))
         };
-        let (name, incarnation, row) = of_homes.iter().filter(|_| self.claims.reclaimed).find_map(open)?;
+        let (name, incarnation, row) = closed.iter().filter(|_| self.claims.reclaimed).find_map(open)?;
         Some(format!(
             "{name} has a hole in what it has seen of incarnation {incarnation:?} in partition {partition}, and it is not closed: {:?}",
-            row.runs()
+            row.ranges()
         ))
     }
 
@@ -200,7 +204,7 @@ type Runs<'a> = Vec<(gramme_core::Incarnation, &'a [(u64, u64)])>;
 
 /// Returns the runs of a seen clock, without incarnations of which nothing was seen.
 fn runs(seen: &Seen) -> Runs<'_> {
-    seen.rows().filter(|(_, row)| !row.runs().is_empty()).map(|(i, row)| (i, row.runs())).collect()
+    seen.rows().filter(|(_, row)| !row.ranges().is_empty()).map(|(i, row)| (i, row.ranges())).collect()
 }
 
 /// The year 2065, which no clock of a run reaches. The HyperLogLogs of the Redis clients expire later.

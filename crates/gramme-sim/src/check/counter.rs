@@ -5,17 +5,17 @@ use super::fields::range;
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::Addition;
 use crate::workload::counter::counter_key;
-use gramme_core::counter::whole;
+use gramme_core::counter::parse_integer;
 
 pub const RULE: &str = "counter";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let mut record = evidence.left_of(&counter_key());
-    record.show(0);
-    let sum = record.last_written().and_then(|last| whole(last.live_value(0)?)).unwrap_or(0);
+    let mut record = evidence.final_record(&counter_key());
+    record.resolve(0);
+    let sum = record.last_written().and_then(|last| parse_integer(last.live_value(0)?)).unwrap_or(0);
     let violation = |&Addition { by, outcome, attempts, .. }: &Addition| {
         let (times, (least, most)) = (sum / by % 4, range(outcome));
-        let most = if evidence.claims.keeps_names { most } else { most * attempts };
+        let most = if evidence.claims.keeps_request_ids { most } else { most * attempts };
         let text = || format!("{by}, which was {outcome}, counts {times} times in {sum}");
         (!(least..=most).contains(&times)).then(|| Violation::new(RULE, text()))
     };

@@ -13,17 +13,17 @@ pub const RULE: &str = "coverage";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let dots = evidence.dots();
-    let mut of_key: BTreeMap<&Key, Vec<&PutOp>> = BTreeMap::new();
+    let mut by_key: BTreeMap<&Key, Vec<&PutOp>> = BTreeMap::new();
     for op in evidence.history.puts.iter().filter(|op| op.sent.is_some()) {
-        of_key.entry(&op.key).or_default().push(op);
+        by_key.entry(&op.key).or_default().push(op);
     }
     let mut violations = Vec::new();
-    for (place, key, record) in evidence.told_by_homes() {
-        let ops = of_key.get(key).map(Vec::as_slice).unwrap_or_default();
+    for (place, key, record) in evidence.home_observations() {
+        let ops = by_key.get(key).map(Vec::as_slice).unwrap_or_default();
         violations.extend(resurrected(&place, record, ops, &dots));
     }
-    violations.extend(evidence.history.puts.iter().filter_map(answer_of_put));
-    violations.extend(answers_of_gets(evidence));
+    violations.extend(evidence.history.puts.iter().filter_map(check_put_context));
+    violations.extend(check_get_contexts(evidence));
     violations
 }
 
@@ -43,12 +43,12 @@ fn resurrected(
             .siblings()
             .iter()
             .find(|s| s.request != op.request && op.sent.as_ref().is_some_and(|sent| sent.covers(s.dot)));
-        if let Some(back) = replaced {
+        if let Some(sibling) = replaced {
             let text = format!(
                 "{place} knows {} and shows {} (request {}), which it had replaced: {}",
                 op.name(),
-                back.dot,
-                back.request,
+                sibling.dot,
+                sibling.request,
                 describe(record)
             );
             return Some(Violation::new(RULE, text));
@@ -57,7 +57,7 @@ fn resurrected(
     None
 }
 
-fn answer_of_put(op: &PutOp) -> Option<Violation> {
+fn check_put_context(op: &PutOp) -> Option<Violation> {
     let done = op.done.as_ref().filter(|_| !op.supersedes)?;
     let mut expected: Clock = op.sent.clone().unwrap_or_default();
     if done.dot.n > 0 {
@@ -69,7 +69,7 @@ fn answer_of_put(op: &PutOp) -> Option<Violation> {
     })
 }
 
-fn answers_of_gets(evidence: &Evidence) -> impl Iterator<Item = Violation> + '_ {
+fn check_get_contexts(evidence: &Evidence) -> impl Iterator<Item = Violation> + '_ {
     evidence.history.gets.iter().filter_map(|get| {
         let found = get.found.as_ref()?;
         (found.context != found.record.clock).then(|| {

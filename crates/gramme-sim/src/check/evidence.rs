@@ -18,7 +18,7 @@ use gramme_core::seen::Seen;
 use gramme_core::{Dot, Incarnation, Key, Layout, LayoutHash, NodeId, PartitionId, Record, RequestId};
 use gramme_node::rows::{
     self, KIND_CLUSTER, KIND_DATA, KIND_ELEMENT, KIND_END, KIND_FRONTIER, KIND_HINT, KIND_HINT_ELEMENT,
-    KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_known,
+    KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_gossip,
 };
 use gramme_storage::NODE_ROWS;
 use std::cell::OnceCell;
@@ -30,7 +30,7 @@ pub struct Evidence {
     /// The final layout, which gives each partition's homes at the end of the run.
     pub layout: Arc<Layout>,
     /// How the ring changed during the run.
-    pub ring: RingSeen,
+    pub ring: RingHistory,
     /// The clients' requests and their responses.
     pub history: History,
     /// The contents of the disks, after the faults ended and the cluster had time to converge.
@@ -44,7 +44,7 @@ pub struct Evidence {
     /// The complete listing of each bucket, read at the end of the run.
     pub listed: BTreeMap<String, Option<Vec<Bytes>>>,
     /// The keys that were ever written with a TTL. What a read of them returns depends on the clock.
-    pub mortal: BTreeSet<Key>,
+    pub keys_with_ttl: BTreeSet<Key>,
     /// The buckets in which the last write wins.
     pub last_writer_wins: BTreeSet<String>,
     /// The acknowledged buffered writes that may be lost: each home that acknowledged one stopped before syncing it, or its disk lost the
@@ -57,11 +57,11 @@ pub struct Evidence {
 
 /// The layouts of the run, and the nodes that it lost.
 #[derive(Clone, Debug)]
-pub struct RingSeen {
+pub struct RingHistory {
     /// The first layout, from the cluster file.
     pub first: Arc<Layout>,
     /// For each layout number, every layout that any node has ever known with that number.
-    pub under: BTreeMap<Decree, BTreeSet<LayoutHash>>,
+    pub by_decree: BTreeMap<Decree, BTreeSet<LayoutHash>>,
     pub lost: BTreeSet<NodeId>,
 }
 
@@ -85,7 +85,7 @@ pub struct Claims {
     pub silent_loss: bool,
     /// Whether the only copy of a row is damaged, so that no node knows its key. Until a client reads that key, a session that must read
     /// the whole partition cannot finish, nor can a ring change that waits for it.
-    pub unnamed_rot: bool,
+    pub has_unknown_damaged_key: bool,
     /// Whether the homes had time to remove all tombstones.
     pub reclaimed: bool,
     /// Whether nodes replaced expired values with tombstones during the run, so that some tombstones were not written by a client.
@@ -97,7 +97,7 @@ pub struct Claims {
     /// Whether no wall clock was set back, so that no hybrid clock goes back.
     pub steady_clocks: bool,
     /// Whether all clocks were close enough for a counter to remember the request ids of its additions for the whole run.
-    pub keeps_names: bool,
+    pub keeps_request_ids: bool,
     /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
     pub healthy_until: u64,
 }
@@ -144,7 +144,7 @@ impl Evidence {
     /// Builds the evidence from a history and the disks at its end.
     pub fn new(layout: Arc<Layout>, history: History, dumps: Vec<Dump>, claims: Claims) -> Evidence {
         Evidence {
-            ring: RingSeen { first: layout.clone(), under: BTreeMap::new(), lost: BTreeSet::new() },
+            ring: RingHistory { first: layout.clone(), by_decree: BTreeMap::new(), lost: BTreeSet::new() },
             layout,
             history,
             dumps,
@@ -152,7 +152,7 @@ impl Evidence {
             unread: Vec::new(),
             settings: BTreeMap::new(),
             listed: BTreeMap::new(),
-            mortal: BTreeSet::new(),
+            keys_with_ttl: BTreeSet::new(),
             last_writer_wins: BTreeSet::new(),
             lost_in_memory: BTreeSet::new(),
             forgotten_by: BTreeMap::new(),
@@ -174,27 +174,29 @@ impl Evidence {
     }
 
     /// Returns the joined records of a key's homes, and of the hint stores if [`Claims::hints_count`] is set.
-    pub fn left_of(&self, key: &Key) -> Record {
+    pub fn final_record(&self, key: &Key) -> Record {
         let hints = self.dumps.iter().filter_map(|dump| dump.hints.get(key)).map(|(_, record)| record);
         let hints = hints.filter(|_| self.claims.hints_count);
-        hints.fold(self.held_by_homes(key), |left, record| left.join(record))
+        hints.fold(self.joined_from_homes(key), |joined, record| joined.join(record))
     }
 
-    pub fn held_by_homes(&self, key: &Key) -> Record {
+    pub fn joined_from_homes(&self, key: &Key) -> Record {
         let homes = self.layout.homes(self.partition_of(key));
-        let of_homes = self.dumps.iter().filter(|dump| homes.contains(&dump.node));
-        let records = of_homes.filter_map(|dump| dump.data.get(key));
-        records.fold(Record::new(), |left, record| left.join(record))
+        let home_dumps = self.dumps.iter().filter(|dump| homes.contains(&dump.node));
+        let records = home_dumps.filter_map(|dump| dump.data.get(key));
+        records.fold(Record::new(), |joined, record| joined.join(record))
     }
 
     /// Like [`Evidence::observations`], but without hint stores and without reads that no home replied to, since homes may have stripped
     /// clocks.
-    pub fn told_by_homes(&self) -> Vec<(String, &Key, &Record)> {
+    pub fn home_observations(&self) -> Vec<(String, &Key, &Record)> {
         let by_home = |get: &&GetOp| get.found.as_ref().is_some_and(|found| found.acks.homes > 0);
-        self.shown(self.history.gets.iter().filter(by_home)).chain(self.stored()).collect()
+        self.read_observations(self.history.gets.iter().filter(by_home))
+            .chain(self.disk_observations())
+            .collect()
     }
 
-    fn shown<'a>(
+    fn read_observations<'a>(
         &'a self,
         gets: impl Iterator<Item = &'a GetOp> + 'a,
     ) -> impl Iterator<Item = (String, &'a Key, &'a Record)> + 'a {
@@ -205,7 +207,7 @@ impl Evidence {
         })
     }
 
-    fn stored(&self) -> impl Iterator<Item = (String, &Key, &Record)> + '_ {
+    fn disk_observations(&self) -> impl Iterator<Item = (String, &Key, &Record)> + '_ {
         self.dumps.iter().flat_map(|dump| {
             let host = self.name(dump.node);
             dump.data.iter().map(move |(key, record)| (format!("the disk of {host}"), key, record))
@@ -214,7 +216,8 @@ impl Evidence {
 
     /// Returns every state of a key that a read returned or a disk holds, and where it was observed.
     pub fn observations(&self) -> Vec<(String, &Key, &Record)> {
-        let mut all: Vec<_> = self.shown(self.history.gets.iter()).chain(self.stored()).collect();
+        let mut all: Vec<_> =
+            self.read_observations(self.history.gets.iter()).chain(self.disk_observations()).collect();
         for dump in &self.dumps {
             let host = self.name(dump.node);
             let hints = dump.hints.iter();
@@ -227,7 +230,7 @@ impl Evidence {
     pub fn dots(&self) -> BTreeMap<RequestId, BTreeSet<Dot>> {
         let mut dots: BTreeMap<RequestId, BTreeSet<Dot>> = BTreeMap::new();
         for op in &self.history.puts {
-            dots.entry(op.request).or_default().extend(op.told_dot());
+            dots.entry(op.request).or_default().extend(op.reported_dot());
         }
         let mut note = |record: &Record| {
             for sibling in record.siblings() {
@@ -245,20 +248,20 @@ impl Evidence {
 impl Dump {
     /// Returns the contents of one store from its rows, in any order. The rows may come from a simulated disk or from
     /// a real engine. Kinds of rows that no checker needs are ignored.
-    pub fn of_rows(node: NodeId, rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Dump {
+    pub fn from_rows(node: NodeId, rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Dump {
         let mut dump = Dump { node, ..Dump::default() };
         let mut elements: BTreeMap<Bytes, Vec<(Bytes, Row)>> = BTreeMap::new();
         for (row, value) in rows {
             let (partition, kind) = (partition_of(&row), row.get(2).copied());
             if partition.is_none() && kind == Some(KIND_CLUSTER) {
-                dump.known.extend(decode_known(&value).ok());
+                dump.known.extend(decode_gossip(&value).ok());
             }
             let (Some(partition), Some(kind)) = (partition, kind) else { continue };
             let rest = rows::rest(&row);
             if [KIND_DATA, KIND_SEEN, KIND_REPLICA, KIND_MEMBERS, KIND_TREE, KIND_FRONTIER].contains(&kind) {
                 dump.kept.insert(partition);
             }
-            let garbled = match kind {
+            let decoded = match kind {
                 KIND_DATA => dump.take_data(rest, &value),
                 KIND_HINT => dump.take_hint(rest, &value),
                 KIND_SEEN => dump.take_seen(partition, &rest, &value),
@@ -266,7 +269,7 @@ impl Dump {
                 KIND_ELEMENT | KIND_HINT_ELEMENT => take_element(&row, &value, &mut elements),
                 _ => Ok(()),
             };
-            dump.garbled.extend(garbled.err().map(|why| format!("row {row:?}: {why}")));
+            dump.garbled.extend(decoded.err().map(|error| format!("row {row:?}: {error}")));
         }
         dump.fill(elements);
         dump
@@ -284,8 +287,8 @@ impl Dump {
                 _ => self.garbled.push(format!("{key:?}: its record and the rows of its elements differ")),
             }
         }
-        let left = elements.keys().map(|key| format!("elements without a record: {key:?}"));
-        self.garbled.extend(left);
+        let orphans = elements.keys().map(|key| format!("elements without a record: {key:?}"));
+        self.garbled.extend(orphans);
     }
 
     /// Returns the number of keys for which the disk holds nothing but tombstones.
@@ -313,9 +316,9 @@ impl Dump {
 
     /// Returns a node's progress in ring changes, as known to this disk's node. An unknown node is at the first layout.
     pub fn progress(&self, node: NodeId, first: &Layout) -> Progress {
-        let said = self.known.iter().find(|(name, _)| *name == Name::Progress(node));
+        let gossiped = self.known.iter().find(|(name, _)| *name == Name::Progress(node));
         let start = Progress::at(Decree { lineage: 0, version: first.version() });
-        said.and_then(|(_, entry)| Progress::read(entry).ok()).unwrap_or(start)
+        gossiped.and_then(|(_, entry)| Progress::read(entry).ok()).unwrap_or(start)
     }
 
     fn take_data(&mut self, rest: Bytes, value: &Bytes) -> Result<(), String> {
@@ -346,9 +349,10 @@ impl Dump {
 
 /// Returns exactly the element rows that a record should have.
 fn rows_of(record: &Record) -> Vec<(Bytes, Row)> {
-    let (large, mut all): (Vec<_>, _) = (record.large_collections().map(|it| &**it).collect(), Vec::new());
+    let (large, mut all): (Vec<_>, _) =
+        (record.large_collections().map(|collection| &**collection).collect(), Vec::new());
     changed(&[], &large, |name, entries| {
-        all.push((name.clone(), entries.iter().map(|it| it.to_vec()).collect()))
+        all.push((name.clone(), entries.iter().map(|entry| entry.to_vec()).collect()))
     });
     all
 }

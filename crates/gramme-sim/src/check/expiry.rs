@@ -4,12 +4,12 @@
 //! The checker runs only if all wall clocks are correct, because a node that finds its own clock wrong sets it back.
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::check::history::{Found, GetOp};
+use crate::check::history::{GetOp, GetResponse};
 use std::collections::BTreeMap;
 
 pub const RULE: &str = "expiry";
 
-type Read<'a> = (&'a GetOp, &'a Found);
+type Read<'a> = (&'a GetOp, &'a GetResponse);
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     if !evidence.claims.steady_clocks {

@@ -6,15 +6,15 @@ use crate::check::evidence::{Evidence, Violation};
 use crate::workload::fields::{hash, sum_of};
 use bytes::Bytes;
 use gramme_core::Outcome;
-use gramme_core::collection::{To, shown};
-use gramme_core::counter::whole;
+use gramme_core::collection::{EditOp, visible};
+use gramme_core::counter::parse_integer;
 use std::collections::BTreeMap;
 
 pub const RULE: &str = "fields";
 
 /// The state of a field, as far as its client knows.
 #[derive(Clone, Copy, Default)]
-struct Known {
+struct FieldState {
     set: Option<Outcome>,
     is_single: bool,
     may_be_cleared: bool,
@@ -26,49 +26,50 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     if ops.is_empty() {
         return Vec::new();
     }
-    let fields = shown(&evidence.left_of(&hash()), 0);
-    let held = |name: &Bytes| fields.as_ref().and_then(|fields| fields.get(name));
-    let mut known: BTreeMap<&Bytes, Known> = BTreeMap::new();
-    let mut found = Vec::new();
+    let fields = visible(&evidence.final_record(&hash()), 0);
+    let value_of = |name: &Bytes| fields.as_ref().and_then(|fields| fields.get(name));
+    let mut known: BTreeMap<&Bytes, FieldState> = BTreeMap::new();
+    let mut violations = Vec::new();
     let cleared_until =
         ops.iter().filter(|op| op.outcome != Outcome::NotApplied).filter_map(|op| op.clears_until).max();
     for (op, edit) in ops.iter().flat_map(|op| op.list.iter().map(move |edit| (op, edit))) {
         let may_be_cleared = cleared_until.is_some_and(|until| op.invoked <= until);
         match edit.to {
-            To::Value(_) => {
+            EditOp::Value(_) => {
                 let known = known.entry(&edit.name).or_default();
                 (known.set, known.is_single, known.may_be_cleared) =
                     (Some(op.outcome), op.is_single, may_be_cleared);
             }
-            To::Gone => {
+            EditOp::Remove => {
                 let removed = &mut known.entry(&edit.name).or_default().removed;
                 *removed = (*removed).max(Some(op.outcome));
             }
-            To::Sum(by) => {
+            EditOp::Sum(by) => {
                 let name = sum_of(op.client);
-                let sum = held(&name).and_then(|text| whole(&text)).unwrap_or(0);
+                let sum = value_of(&name).and_then(|text| parse_integer(&text)).unwrap_or(0);
                 let times = sum / by % 4;
                 let (least, most) = range(op.outcome);
                 let least = if may_be_cleared { 0 } else { least };
                 if !(least..=most).contains(&times) {
                     let text = format!("{by}, which was {}, counts {times} times in {name:?}", op.outcome);
-                    found.push(format!("{text} (request {})", op.request));
+                    violations.push(format!("{text} (request {})", op.request));
                 }
             }
         }
     }
-    for (name, it) in known {
-        let (least, most) = range(it.set.unwrap_or(Outcome::NotApplied));
-        let least = if it.removed > Some(Outcome::NotApplied) || it.may_be_cleared { 0 } else { least };
-        let most = if it.removed == Some(Outcome::Applied) && it.is_single { 0 } else { most };
-        if !(least..=most).contains(&i64::from(held(name).is_some())) {
-            let removed = it.removed.map_or("never".to_string(), |outcome| outcome.to_string());
-            let set = it.set.map_or("never".to_string(), |outcome| outcome.to_string());
-            let is_there = if held(name).is_some() { "there" } else { "gone" };
-            found.push(format!("field {name:?} is {is_there}: its write was {set}, its removal {removed}"));
+    for (name, state) in known {
+        let (least, most) = range(state.set.unwrap_or(Outcome::NotApplied));
+        let least = if state.removed > Some(Outcome::NotApplied) || state.may_be_cleared { 0 } else { least };
+        let most = if state.removed == Some(Outcome::Applied) && state.is_single { 0 } else { most };
+        if !(least..=most).contains(&i64::from(value_of(name).is_some())) {
+            let removed = state.removed.map_or("never".to_string(), |outcome| outcome.to_string());
+            let set = state.set.map_or("never".to_string(), |outcome| outcome.to_string());
+            let is_there = if value_of(name).is_some() { "there" } else { "gone" };
+            violations
+                .push(format!("field {name:?} is {is_there}: its write was {set}, its removal {removed}"));
         }
     }
-    found.into_iter().map(|text| Violation::new(RULE, text)).collect()
+    violations.into_iter().map(|text| Violation::new(RULE, text)).collect()
 }
 
 /// The minimum and maximum number of times that a change with this outcome may be applied.

@@ -21,7 +21,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     }
     // Whether the write got its stamp while it waited in the sockets. A stamp from the future comes from a node that
     // had just started with a wrong clock, and had not heard from any peer.
-    let is_young = |attempt: &Attempt| {
+    let has_recent_stamp = |attempt: &Attempt| {
         let Some(ended) = attempt.ended else { return false };
         let at = |ns: u64| EPOCH_MS as u64 + ns / 1_000_000 + 2 * FREEZE_MS;
         let waiting = at(ended.saturating_sub(attempt.waited.ns))..at(ended);
@@ -29,7 +29,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     };
     for op in &evidence.history.puts {
         for attempt in op.attempts.iter().filter(|attempt| attempt.waited.ns > FREEZE_MS * 1_000_000) {
-            if attempt.waited.paused_ns > 0 && !(evidence.claims.time_known && is_young(attempt)) {
+            if attempt.waited.paused_ns > 0 && !(evidence.claims.time_known && has_recent_stamp(attempt)) {
                 continue;
             }
             if attempt.outcome.is_some_and(|outcome| outcome != Outcome::NotApplied) {

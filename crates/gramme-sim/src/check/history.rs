@@ -109,14 +109,14 @@ pub struct PutOp {
     /// The outcome, as far as the client knows.
     pub outcome: Outcome,
     /// The response, if the write was applied.
-    pub done: Option<DoneSeen>,
+    pub done: Option<PutResponse>,
     /// The attempts, in order.
     pub attempts: Vec<Attempt>,
 }
 
 /// The parts of a successful write's response that the checkers need.
 #[derive(Clone, Debug)]
-pub struct DoneSeen {
+pub struct PutResponse {
     /// The write's dot. Its sequence number is 0 if a retry found the write overwritten.
     pub dot: Dot,
     /// The clock of the context in the response.
@@ -158,18 +158,18 @@ pub struct GetOp {
     /// The clock of the session's token, if the client passed one. The response must cover this clock.
     pub min: Option<Clock>,
     /// The live writes in the last state that the session read, if the client passed a token.
-    pub held: Vec<RequestId>,
+    pub last_seen: Vec<RequestId>,
     /// When the client began the read.
     pub invoked: u64,
     /// When the read ended.
     pub returned: u64,
     /// The response, if there was one.
-    pub found: Option<Found>,
+    pub found: Option<GetResponse>,
 }
 
 /// The response to a read.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct GetResponse {
     /// The joined record of the nodes that replied.
     pub record: Record,
     pub context: Clock,
@@ -201,7 +201,7 @@ impl PutOp {
     }
 
     /// Whether the value has a time to live, so that a tombstone replaces it later.
-    pub fn is_mortal(&self) -> bool {
+    pub fn has_ttl(&self) -> bool {
         self.ttl_ms > 0
     }
 
@@ -212,24 +212,24 @@ impl PutOp {
 
     /// Whether an attempt may still take effect at this time, even if the client already has a response. An attempt that ended as
     /// `maybe_applied` can take effect as long as the home that it was forwarded to is working on it.
-    pub fn is_under_way(&self, at: u64) -> bool {
-        let may_come = |attempt: &Attempt| {
-            let late = if attempt.outcome == Some(Outcome::MaybeApplied) { HANDED_ON_NS } else { 0 };
+    pub fn is_in_flight(&self, at: u64) -> bool {
+        let may_take_effect = |attempt: &Attempt| {
+            let late = if attempt.outcome == Some(Outcome::MaybeApplied) { MAX_DEADLINE_NS } else { 0 };
             attempt.ended.is_none_or(|ended| ended + late > at)
         };
-        self.returned.is_none_or(|returned| returned > at) || self.attempts.iter().any(may_come)
+        self.returned.is_none_or(|returned| returned > at) || self.attempts.iter().any(may_take_effect)
     }
 
     /// Whether the write may have a dot that no client ever saw: two attempts may have left one each, and a node that replied
     /// `maybe_applied` may have forwarded the write to two coordinators.
     pub fn may_have_hidden_dots(&self) -> bool {
-        let left = |attempt: &&Attempt| attempt.outcome != Some(Outcome::NotApplied);
+        let may_have_dot = |attempt: &&Attempt| attempt.outcome != Some(Outcome::NotApplied);
         let unsure = |attempt: &Attempt| attempt.outcome == Some(Outcome::MaybeApplied);
-        self.attempts.iter().filter(left).count() > 1 || self.attempts.iter().any(unsure)
+        self.attempts.iter().filter(may_have_dot).count() > 1 || self.attempts.iter().any(unsure)
     }
 
     /// Whether a node refused the write because its condition did not hold.
-    pub fn was_unexpected(&self) -> bool {
+    pub fn failed_condition(&self) -> bool {
         let unexpected = |attempt: &Attempt| attempt.reason == Some(Reason::Unexpected);
         self.outcome == Outcome::NotApplied && self.attempts.iter().any(unexpected)
     }
@@ -240,7 +240,7 @@ impl PutOp {
     }
 
     /// Returns the dot that was reported to the client, unless a retry found the write overwritten.
-    pub fn told_dot(&self) -> Option<Dot> {
+    pub fn reported_dot(&self) -> Option<Dot> {
         self.done.as_ref().map(|done| done.dot).filter(|dot| dot.n > 0)
     }
 
@@ -251,7 +251,7 @@ impl PutOp {
             Content::Elements(_) => "a collection".to_owned(),
             Content::Tombstone => "delete".to_string(),
         };
-        let dot = self.told_dot().map_or("no dot".to_string(), |dot| dot.to_string());
+        let dot = self.reported_dot().map_or("no dot".to_string(), |dot| dot.to_string());
         format!(
             "{what} by client {} on {:?} at {} ms ({}, {dot}, request {})",
             self.client,
@@ -267,7 +267,7 @@ impl History {
     /// Describes every write and read in one line, in the order in which they began.
     pub fn story(&self) -> Vec<String> {
         let span = |invoked: u64, returned: u64| format!("{:>9.3} to {:>9.3} ms", ms(invoked), ms(returned));
-        let mut told: Vec<(u64, String)> = Vec::new();
+        let mut lines: Vec<(u64, String)> = Vec::new();
         for op in &self.puts {
             let context = match &op.sent {
                 Some(clock) => format!("after {}", intervals(clock)),
@@ -276,7 +276,7 @@ impl History {
             let hosts: Vec<String> =
                 op.attempts.iter().map(|a| format!("n{} {:?}", a.node.0, a.outcome)).collect();
             let when = span(op.invoked, op.returned.unwrap_or(op.invoked));
-            told.push((op.invoked, format!("{when} {} {context}; {}", op.name(), hosts.join(", "))));
+            lines.push((op.invoked, format!("{when} {} {context}; {}", op.name(), hosts.join(", "))));
         }
         for op in &self.gets {
             let found = match &op.found {
@@ -284,7 +284,7 @@ impl History {
                 None => "no answer".to_string(),
             };
             let when = span(op.invoked, op.returned);
-            told.push((op.invoked, format!("{when} client {} reads {:?}: {found}", op.client, op.key)));
+            lines.push((op.invoked, format!("{when} client {} reads {:?}: {found}", op.client, op.key)));
         }
         for op in &self.fields {
             let when = span(op.invoked, op.returned);
@@ -292,29 +292,29 @@ impl History {
             let changes = if clears_until.is_some() { "deletes" } else { "changes" };
             let text =
                 format!("{when} client {client} {changes} the hash: {list:?} ({outcome}, request {request})");
-            told.push((op.invoked, text));
+            lines.push((op.invoked, text));
         }
         for &Addition { by, outcome, invoked, .. } in &self.additions {
-            told.push((
+            lines.push((
                 invoked,
                 format!("{} a client adds {by} to the counter ({outcome})", span(invoked, invoked)),
             ));
         }
         for op in &self.queue {
             let when = span(op.invoked, op.returned);
-            told.push((op.invoked, format!("{when} {}", crate::check::queue::describe(op))));
+            lines.push((op.invoked, format!("{when} {}", crate::check::queue::describe(op))));
         }
         for operation in self.redis.iter().flat_map(RedisHistory::operations) {
-            told.push((operation.invoked * 1000, format!("Redis {operation}")));
+            lines.push((operation.invoked * 1000, format!("Redis {operation}")));
         }
-        told.sort();
-        told.into_iter().map(|(_, line)| line).collect()
+        lines.sort();
+        lines.into_iter().map(|(_, line)| line).collect()
     }
 
     /// Returns how many operations the clients began, and how many of them succeeded. A conditional write also counts
     /// as a success if it was refused because its condition did not hold.
     pub fn ratio(&self) -> (usize, usize) {
-        let is_answered = |op: &&PutOp| op.outcome == Outcome::Applied || op.was_unexpected();
+        let is_answered = |op: &&PutOp| op.outcome == Outcome::Applied || op.failed_condition();
         let puts = self.puts.iter().filter(is_answered).count();
         let gets = self.gets.iter().filter(|op| op.found.is_some()).count();
         let lists = self.lists.iter().filter(|op| op.entries.is_some()).count();
@@ -336,4 +336,4 @@ pub fn intervals(clock: &Clock) -> String {
 }
 
 /// The longest deadline of any request.
-const HANDED_ON_NS: u64 = 1_000_000_000;
+const MAX_DEADLINE_NS: u64 = 1_000_000_000;

@@ -10,37 +10,41 @@ pub const RULE: &str = "lists";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let mut say = |text: String| violations.push(Violation::new(RULE, text));
+    let mut report = |text: String| violations.push(Violation::new(RULE, text));
     for list in &evidence.history.lists {
         let keys: Vec<&Bytes> = list.entries.iter().flatten().map(|(key, _)| key).collect();
         let ascends = keys.windows(2).all(|pair| pair[0] < pair[1]);
         let begins = list.after.as_ref().is_none_or(|after| keys.first().is_none_or(|first| *first > after));
         if !ascends || !begins {
-            say(format!("a page of {} after {:?} is out of order: {keys:?}", list.bucket, list.after));
+            report(format!("a page of {} after {:?} is out of order: {keys:?}", list.bucket, list.after));
         }
     }
     for (bucket, listed) in &evidence.listed {
         let Some(listed) = listed else {
-            say(format!("with all faults healed bucket {bucket} cannot be listed"));
+            report(format!("with all faults healed bucket {bucket} cannot be listed"));
             continue;
         };
         let listed: BTreeSet<&Bytes> = listed.iter().collect();
         let keys: BTreeSet<&Key> = evidence.dumps.iter().flat_map(|dump| dump.data.keys()).collect();
-        for key in keys.into_iter().filter(|key| key.bucket() == bucket && !evidence.mortal.contains(*key)) {
-            let left = evidence.left_of(key);
-            let reads = !matches!(left.view(evidence.mode_of(bucket), 0), View::Missing | View::Deleted);
-            let of_homes_alone = !evidence.claims.hints_count;
+        for key in
+            keys.into_iter().filter(|key| key.bucket() == bucket && !evidence.keys_with_ttl.contains(*key))
+        {
+            let record = evidence.final_record(key);
+            let has_value =
+                !matches!(record.view(evidence.mode_of(bucket), 0), View::Missing | View::Deleted);
+            let ignores_hints = !evidence.claims.hints_count;
             // If a record has a tombstone beside a value, its homes may remove the tombstone at different times. If the tombstone was the
             // last write, the response then depends on which homes are queried.
             let tombstone = |s: &Sibling| s.content == Content::Tombstone;
-            let is_mixed = left.siblings().iter().any(tombstone) && !left.siblings().iter().all(tombstone);
+            let is_mixed =
+                record.siblings().iter().any(tombstone) && !record.siblings().iter().all(tombstone);
             if is_mixed {
                 continue;
             }
-            if of_homes_alone && reads != listed.contains(&Bytes::copy_from_slice(key.key())) {
-                say(format!(
+            if ignores_hints && has_value != listed.contains(&Bytes::copy_from_slice(key.key())) {
+                report(format!(
                     "the list of {bucket} is wrong about {key:?}: it {}",
-                    if reads { "lacks it" } else { "has it" }
+                    if has_value { "lacks it" } else { "has it" }
                 ));
             }
         }

@@ -19,14 +19,14 @@ use std::collections::BTreeSet;
 pub const RULE: &str = "no loss";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let writes = Writes::of(evidence);
-    let check = |(key, ops): (&&_, &Vec<_>)| check_key(&evidence.left_of(key), ops, &writes, evidence);
-    writes.of_key.iter().flat_map(check).collect()
+    let writes = Writes::new(evidence);
+    let check = |(key, ops): (&&_, &Vec<_>)| check_key(&evidence.final_record(key), ops, &writes, evidence);
+    writes.by_key.iter().flat_map(check).collect()
 }
 
-fn check_key(left: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Evidence) -> Vec<Violation> {
+fn check_key(record: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Evidence) -> Vec<Violation> {
     let may_be_gone = |op: &PutOp| op.is_delete() || writes.may_be_buried(op);
-    let is_there = |op: &&&PutOp| left.sibling_of(op.request).is_some() || may_be_gone(op);
+    let is_there = |op: &&&PutOp| record.sibling_of(op.request).is_some() || may_be_gone(op);
     let mut accounted: BTreeSet<RequestId> = ops.iter().filter(is_there).map(|op| op.request).collect();
     // Starts with the writes that the homes have, and adds the writes that these replaced, until there are no more.
     loop {
@@ -45,7 +45,11 @@ fn check_key(left: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Evid
         |op: &&&PutOp| op.outcome == Outcome::Applied && !evidence.lost_in_memory.contains(&op.request);
     for op in ops.iter().filter(is_promised) {
         if !accounted.contains(&op.request) {
-            let text = format!("{} is neither there nor overwritten: the final record is {}", op.name(), describe(left));
+            let text = format!(
+                "{} is neither there nor overwritten: the final record is {}",
+                op.name(),
+                describe(record)
+            );
             violations.push(Violation::new(RULE, text));
         }
     }

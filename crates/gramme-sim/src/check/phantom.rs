@@ -21,12 +21,12 @@ const SILENCE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let known: BTreeMap<RequestId, &PutOp> =
         evidence.history.puts.iter().map(|op| (op.request, op)).collect();
-    let known = Known { known, burials: Burials::of(evidence) };
+    let known = KnownWrites { by_request: known, burials: Burials::new(evidence) };
     let mut violations = Vec::new();
     // The hash, the counter, the queue and the keys of Redis clients have checkers of their own.
-    let is_of_puts = |key: &Key| ![hash(), counter_key(), queue_key()].contains(key) && !is_redis_key(key);
-    let of_puts = evidence.observations().into_iter().filter(|(_, key, _)| is_of_puts(key));
-    for (place, key, record) in of_puts {
+    let is_put_key = |key: &Key| ![hash(), counter_key(), queue_key()].contains(key) && !is_redis_key(key);
+    let observations = evidence.observations().into_iter().filter(|(_, key, _)| is_put_key(key));
+    for (place, key, record) in observations {
         violations.extend(judge(&known, &place, key, record, true));
     }
     for list in &evidence.history.lists {
@@ -40,52 +40,58 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     violations
 }
 
-struct Known<'a> {
-    known: BTreeMap<RequestId, &'a PutOp>,
+struct KnownWrites<'a> {
+    by_request: BTreeMap<RequestId, &'a PutOp>,
     burials: Burials<'a>,
 }
 
 /// The values that a node may have replaced with a tombstone: those with a TTL, by key, and every stamp that each was observed with.
 struct Burials<'a> {
-    mortal: BTreeMap<&'a Key, Vec<&'a PutOp>>,
+    with_ttl: BTreeMap<&'a Key, Vec<&'a PutOp>>,
     stamps: BTreeMap<RequestId, BTreeSet<Stamp>>,
 }
 
 impl<'a> Burials<'a> {
-    fn of(evidence: &'a Evidence) -> Burials<'a> {
-        let mut it = Burials { mortal: BTreeMap::new(), stamps: BTreeMap::new() };
+    fn new(evidence: &'a Evidence) -> Burials<'a> {
+        let mut burials = Burials { with_ttl: BTreeMap::new(), stamps: BTreeMap::new() };
         if !evidence.claims.buries {
-            return it;
+            return burials;
         }
-        for op in evidence.history.puts.iter().filter(|op| op.is_mortal() && op.may_exist()) {
-            it.mortal.entry(&op.key).or_default().push(op);
+        for op in evidence.history.puts.iter().filter(|op| op.has_ttl() && op.may_exist()) {
+            burials.with_ttl.entry(&op.key).or_default().push(op);
         }
         for (_, _, record) in evidence.observations() {
             for sibling in record.siblings() {
-                it.stamps.entry(sibling.request).or_default().insert(sibling.stamp);
+                burials.stamps.entry(sibling.request).or_default().insert(sibling.stamp);
             }
         }
-        it
+        burials
     }
 
-    fn is_one(&self, key: &Key, sibling: &Sibling) -> bool {
-        let of_this = |op: &&PutOp| {
+    fn contains(&self, key: &Key, sibling: &Sibling) -> bool {
+        let may_be_source = |op: &&PutOp| {
             // If a write was tried twice, a node may bury one attempt before any client sees it. A node retries by itself if the first home
             // is silent.
             let took = op.returned.map(|at| Duration::from_nanos(at - op.invoked));
-            let is_one = op.attempts.len() == 1 && took.is_some_and(|took| took < SILENCE);
-            let shown = self.stamps.get(&op.request).filter(|_| is_one);
+            let was_tried_once = op.attempts.len() == 1 && took.is_some_and(|took| took < SILENCE);
+            let shown = self.stamps.get(&op.request).filter(|_| was_tried_once);
             shown.is_none_or(|stamps| stamps.contains(&sibling.stamp))
         };
         sibling.content == Content::Tombstone
-            && self.mortal.get(key).is_some_and(|ops| ops.iter().any(of_this))
+            && self.with_ttl.get(key).is_some_and(|ops| ops.iter().any(may_be_source))
     }
 }
 
-fn judge(known: &Known<'_>, place: &str, key: &Key, record: &Record, with_values: bool) -> Option<Violation> {
+fn judge(
+    known: &KnownWrites<'_>,
+    place: &str,
+    key: &Key,
+    record: &Record,
+    with_values: bool,
+) -> Option<Violation> {
     for sibling in record.siblings() {
-        let wrong = match known.known.get(&sibling.request) {
-            None if known.burials.is_one(key, sibling) => None,
+        let wrong = match known.by_request.get(&sibling.request) {
+            None if known.burials.contains(key, sibling) => None,
             None => Some("a write that nobody made".to_string()),
             Some(op) if op.key != *key => Some(format!("{}, which is of another key", op.name())),
             Some(op) if !op.may_exist() => Some(format!("{}, which was refused", op.name())),

@@ -9,24 +9,24 @@ use crate::check::evidence::{Evidence, Violation};
 use crate::workload::fields::SILENCE_NS;
 use crate::workload::queue::{QueueAction, QueueOp, queue_key};
 use gramme_core::Outcome;
-use gramme_core::collection::shown;
+use gramme_core::collection::visible;
 
 pub const RULE: &str = "queue";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let ops = &evidence.history.queue;
-    let queue = shown(&evidence.left_of(&queue_key()), 0);
+    let queue = visible(&evidence.final_record(&queue_key()), 0);
     let (pops, additions): (Vec<&QueueOp>, Vec<&QueueOp>) = ops.iter().partition(|op| op.is_pop());
     let rules = Rules { evidence, pops, additions };
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for &item in &rules.additions {
         let stored = queue.as_ref().and_then(|queue| queue.get(&item.name));
-        found.extend(rules.popped_twice(item));
-        found.extend(rules.id_given_twice(item));
-        found.extend(rules.overtaken(item));
-        found.extend(rules.wrong_at_end(item, stored.as_deref()));
+        violations.extend(rules.popped_twice(item));
+        violations.extend(rules.id_given_twice(item));
+        violations.extend(rules.overtaken(item));
+        violations.extend(rules.wrong_at_end(item, stored.as_deref()));
     }
-    found.into_iter().map(|text| Violation::new(RULE, text)).collect()
+    violations.into_iter().map(|text| Violation::new(RULE, text)).collect()
 }
 
 struct Rules<'e> {

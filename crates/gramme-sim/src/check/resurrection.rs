@@ -14,7 +14,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     if !evidence.claims.drained {
         return Vec::new();
     }
-    let writes = Writes::of(evidence);
+    let writes = Writes::new(evidence);
     let mut violations = Vec::new();
     for dump in &evidence.dumps {
         for (key, record) in dump.data.iter().filter(|(key, _)| !dump.damaged.contains(*key)) {
@@ -41,12 +41,12 @@ fn judge(
     for sibling in record.siblings() {
         let replaced = |op: &&&_| {
             let op: &crate::check::history::PutOp = op;
-            let of_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);
+            let at_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);
             let is_lost =
-                evidence.lost_in_memory.contains(&op.request) || evidence.claims.node_lost && of_one_home;
+                evidence.lost_in_memory.contains(&op.request) || evidence.claims.node_lost && at_one_home;
             op.request != sibling.request && !is_lost && replaced_by(op, sibling.dot)
         };
-        if let Some(op) = writes.of_key(key).iter().find(replaced) {
+        if let Some(op) = writes.for_key(key).iter().find(replaced) {
             let text = format!(
                 "{place} shows {} (request {}), which had been replaced by {}: {}",
                 sibling.dot,

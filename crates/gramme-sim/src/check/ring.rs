@@ -13,11 +13,11 @@ use std::sync::Arc;
 pub const RULE: &str = "ring";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let mut found = match evidence.claims.unnamed_rot {
+    let mut found = match evidence.claims.has_unknown_damaged_key {
         true => Vec::new(),
         false => differences(&evidence.ring.first, &evidence.dumps),
     };
-    for (decree, hashes) in evidence.ring.under.iter().filter(|(_, hashes)| hashes.len() > 1) {
+    for (decree, hashes) in evidence.ring.by_decree.iter().filter(|(_, hashes)| hashes.len() > 1) {
         found.push(format!("{} layouts bear the number of {decree}", hashes.len()));
     }
     found.into_iter().map(|text| Violation::new(RULE, text)).collect()
@@ -39,8 +39,8 @@ pub fn lost(chain: &Chain) -> BTreeSet<NodeId> {
 /// learns otherwise. All other nodes refuse such a node, and the rules ignore it.
 pub fn is_stranger(chain: &Chain, first: &Arc<Layout>, dump: &Dump, dumps: &[Dump], was_lost: bool) -> bool {
     let Some(at) = chain.removed_at(dump.node) else { return false };
-    let has_said_so = |by: &Dump| by.progress(dump.node, first).emptied >= at;
-    (was_lost || !has_said_so(dump)) && dumps.iter().any(|by| by.node != dump.node && has_said_so(by))
+    let knows_emptied = |by: &Dump| by.progress(dump.node, first).emptied >= at;
+    (was_lost || !knows_emptied(dump)) && dumps.iter().any(|by| by.node != dump.node && knows_emptied(by))
 }
 
 /// Describes which steps of ring changes are unfinished, and at which node; empty when every change is finished.
@@ -50,21 +50,23 @@ pub fn differences(first: &Arc<Layout>, dumps: &[Dump]) -> Vec<String> {
     let (head, layout) = chain.head();
     let mut found = Vec::new();
     for dump in dumps {
-        let (own, name) = (dump.chain(first), called(layout, first, dump.node));
+        let (own, name) = (dump.chain(first), node_name(layout, first, dump.node));
         if let Some(decree) = own.contradiction() {
             found.push(format!("{name} knows two layouts under the number of {decree}"));
         }
         if layout.member(dump.node).is_some() && own.head().0 != head {
             found.push(format!("{name} knows {} as the last layout, and {head} is", own.head().0));
         }
-        let said = dump.progress(dump.node, first);
-        let is_through = [said.adopted, said.filled, said.reads].iter().all(|step| *step == head);
-        if layout.member(dump.node).is_some() && !is_through {
-            found.push(format!("{name} has not come to {head}: {said:?}"));
+        let progress = dump.progress(dump.node, first);
+        let is_finished =
+            [progress.adopted, progress.filled, progress.reads].iter().all(|step| *step == head);
+        if layout.member(dump.node).is_some() && !is_finished {
+            found.push(format!("{name} has not come to {head}: {progress:?}"));
         }
         let removed_at = chain.removed_at(dump.node);
-        if let Some(at) = removed_at.filter(|at| said.emptied < *at) {
-            found.push(format!("{name} was removed at {at} and has not handed over all it had: {said:?}"));
+        if let Some(at) = removed_at.filter(|at| progress.emptied < *at) {
+            found
+                .push(format!("{name} was removed at {at} and has not handed over all it had: {progress:?}"));
         }
         let is_home = |partition: &&PartitionId| layout.is_home(**partition, dump.node);
         for partition in dump.kept.iter().filter(|partition| !is_home(partition)) {
@@ -74,7 +76,7 @@ pub fn differences(first: &Arc<Layout>, dumps: &[Dump]) -> Vec<String> {
     found
 }
 
-fn called(layout: &Layout, first: &Layout, node: NodeId) -> String {
+fn node_name(layout: &Layout, first: &Layout, node: NodeId) -> String {
     let member = layout.member(node).or(first.member(node));
     member.map_or_else(|| node.to_string(), |member| member.name.clone())
 }

@@ -3,7 +3,7 @@
 //! the session last saw, unless it was overwritten, and no value that the session had seen overwritten.
 
 use crate::check::evidence::{Evidence, Violation, describe};
-use crate::check::history::{Found, GetOp};
+use crate::check::history::{GetOp, GetResponse};
 use crate::check::{Writes, replaced_by};
 use gramme_core::Clock;
 use gramme_core::record::Sibling;
@@ -11,7 +11,7 @@ use gramme_core::record::Sibling;
 pub const RULE: &str = "sessions";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let writes = Writes::of(evidence);
+    let writes = Writes::new(evidence);
     let gets = evidence.history.gets.iter();
     let wrong = gets.filter_map(|get| {
         let (min, found) = (get.min.as_ref()?, get.found.as_ref()?);
@@ -33,26 +33,26 @@ fn judge(
     writes: &Writes<'_>,
     get: &GetOp,
     min: &Clock,
-    found: &Found,
+    found: &GetResponse,
 ) -> Option<String> {
-    for request in &get.held {
+    for request in &get.last_seen {
         let is_promised =
             |op: &&&crate::check::history::PutOp| !evidence.lost_in_memory.contains(&op.request);
-        let op = writes.of_key(&get.key).iter().find(|op| op.request == *request).filter(is_promised);
+        let op = writes.for_key(&get.key).iter().find(|op| op.request == *request).filter(is_promised);
         if let Some(op) = op.filter(|op| !writes.may_know(&found.record, op)) {
             return Some(format!("was not shown what it had last seen, {}", op.name()));
         }
     }
     // A write that was tried at two nodes has two dots. If one of them was overwritten, a replica that has not heard of
     // that may still show the other. A put without a context may have overwritten a dot before any client saw it.
-    let ops = writes.of_key(&get.key);
+    let ops = writes.for_key(&get.key);
     let has_hidden = |s: &Sibling| ops.iter().any(|op| op.request == s.request && op.may_have_hidden_dots());
     let is_twin = |s: &Sibling| writes.dots(s.request).len() > 1 || has_hidden(s);
     // If a write that was only in memory is lost, the writes that it replaced reappear.
     let lost: Vec<_> = ops.iter().filter(|op| evidence.lost_in_memory.contains(&op.request)).collect();
     let is_back = |s: &Sibling| lost.iter().any(|op| replaced_by(op, s.dot));
     let again =
-        |s: &&Sibling| min.covers(s.dot) && !get.held.contains(&s.request) && !is_twin(s) && !is_back(s);
+        |s: &&Sibling| min.covers(s.dot) && !get.last_seen.contains(&s.request) && !is_twin(s) && !is_back(s);
     let again = found.record.siblings().iter().find(again)?;
     Some(format!("was shown {} (request {}) again, which it had seen overwritten", again.dot, again.request))
 }

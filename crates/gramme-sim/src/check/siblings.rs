@@ -11,7 +11,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (place, key, record) in evidence.observations() {
         // Two primaries may each store the same change of a counter or a collection. Readers merge the copies.
-        if record.merges() {
+        if record.is_crdt() {
             continue;
         }
         let mut writes: BTreeSet<(RequestId, u64)> = BTreeSet::new();

@@ -7,22 +7,22 @@
 //! the checker ignores the requests that it coordinates.
 
 use crate::check::evidence::{Evidence, Violation, describe};
-use crate::check::history::{Found, GetOp, PutOp};
+use crate::check::history::{GetOp, GetResponse, PutOp};
 use crate::check::{Writes, replaced_by};
 
 pub const RULE: &str = "strict reads";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let n = evidence.layout.n();
-    let writes = Writes::of(evidence);
+    let writes = Writes::new(evidence);
     let mut violations = Vec::new();
     for get in &evidence.history.gets {
         let Some(found) = &get.found else { continue };
-        for op in writes.of_key(&get.key) {
-            let (Some(_), Some(done), Some(returned)) = (op.told_dot(), &op.done, op.returned) else {
+        for op in writes.for_key(&get.key) {
+            let (Some(_), Some(done), Some(returned)) = (op.reported_dot(), &op.done, op.returned) else {
                 continue;
             };
-            if is_of_lost(evidence, op, get) || evidence.lost_in_memory.contains(&op.request) {
+            if has_lost_coordinator(evidence, op, get) || evidence.lost_in_memory.contains(&op.request) {
                 continue;
             }
             // If only one home had the write, that home may have lost its disk and refilled its data from the others.
@@ -55,7 +55,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 
 /// Whether the read or the write was coordinated by a node that was declared lost or is no member. Until such a node
 /// hears of the ring change, it uses its old ring, with all the nodes that it can reach.
-fn is_of_lost(evidence: &Evidence, op: &PutOp, get: &GetOp) -> bool {
+fn has_lost_coordinator(evidence: &Evidence, op: &PutOp, get: &GetOp) -> bool {
     let reader = get.found.as_ref().and_then(|found| found.coordinator).map(|(node, ..)| node);
     let writers = op.attempts.iter().map(|attempt| attempt.node);
     let is_outside = |node| evidence.ring.lost.contains(&node) || evidence.layout.member(node).is_none();
@@ -63,7 +63,7 @@ fn is_of_lost(evidence: &Evidence, op: &PutOp, get: &GetOp) -> bool {
 }
 
 /// Whether a read shows the write, or another write that may have replaced it, but nothing that the write had replaced.
-fn shows(writes: &Writes<'_>, found: &Found, op: &PutOp) -> bool {
+fn shows(writes: &Writes<'_>, found: &GetResponse, op: &PutOp) -> bool {
     let back = |s: &gramme_core::record::Sibling| s.request != op.request && replaced_by(op, s.dot);
     writes.may_know(&found.record, op) && !found.record.siblings().iter().any(back)
 }

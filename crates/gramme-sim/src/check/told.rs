@@ -7,7 +7,7 @@
 use crate::check::Writes;
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;
-use gramme_check::{Effect, History, Key as Number, Kind, Left, Name, Promise, Write, judge};
+use gramme_check::{Effect, FinalState, History, Key as Number, Kind, Promise, Write, WriteId, judge};
 use gramme_core::limits::SPENT_MAX;
 use gramme_core::record::Content;
 use gramme_core::{Key, RequestId};
@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RULE: &str = "told";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let writes = Writes::of(evidence);
-    let names: BTreeMap<RequestId, Name> =
+    let writes = Writes::new(evidence);
+    let names: BTreeMap<RequestId, WriteId> =
         evidence.history.puts.iter().map(|op| op.request).zip(1..).collect();
     let overwritten: BTreeSet<&Key> = evidence
         .history
@@ -29,21 +29,21 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     // Leaves out the keys of lost buffered writes: the writes that such a write had replaced are lost with it.
     let is_lost = |op: &&PutOp| evidence.lost_in_memory.contains(&op.request);
     let forgotten: BTreeSet<&Key> = evidence.history.puts.iter().filter(is_lost).map(|op| &op.key).collect();
-    let plain = |key: &&&Key| {
-        !evidence.mortal.contains(**key) && !overwritten.contains(**key) && !forgotten.contains(**key)
+    let is_checkable = |key: &&&Key| {
+        !evidence.keys_with_ttl.contains(**key) && !overwritten.contains(**key) && !forgotten.contains(**key)
     };
-    let keys: Vec<&Key> = writes.of_key.keys().filter(plain).copied().collect();
+    let keys: Vec<&Key> = writes.by_key.keys().filter(is_checkable).copied().collect();
     let mut history = History::default();
     for (number, key) in (0..).zip(&keys) {
-        let ops = writes.of_key(key);
-        history.writes.extend(ops.iter().map(|op| told(op, number, ops, &writes, &names)));
-        history.left.insert(number, left(evidence, key, &names));
+        let ops = writes.for_key(key);
+        history.writes.extend(ops.iter().map(|op| to_write(op, number, ops, &writes, &names)));
+        history.final_states.insert(number, final_state(evidence, key, &names));
     }
     // When a node reclaims a tombstone, it also drops the request ids of overwritten writes. A late retry of one of them then leaves a
     // false sibling (`docs/protocol.md#retries`).
     let deletes = evidence.history.puts.iter().filter(|op| op.is_delete());
     let mut forgetful: BTreeSet<&Key> = deletes.map(|op| &op.key).collect();
-    forgetful.extend(keys.iter().copied().filter(|key| is_beyond_memory(writes.of_key(key), &writes)));
+    forgetful.extend(keys.iter().copied().filter(|key| may_forget_retry(writes.for_key(key), &writes)));
     let is_excused = |violation: &gramme_check::Violation| {
         let key = keys.get(violation.key as usize);
         violation.promise == Promise::LateGhost && key.is_some_and(|key| forgetful.contains(key))
@@ -53,16 +53,19 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .filter(|violation| evidence.claims.converged || violation.promise != Promise::Resurrected)
         .map(|violation| {
             let key = keys.get(violation.key as usize);
-            Violation::new(RULE, format!("{:?}: {}: {}", key, violation.promise.as_str(), violation.what))
+            Violation::new(
+                RULE,
+                format!("{:?}: {}: {}", key, violation.promise.as_str(), violation.description),
+            )
         })
         .collect()
 }
 
 /// Whether a write of a key was tried twice, and more writes began after it than a record remembers. The record may
 /// then have forgotten the write when the second attempt arrives, for example with the handoff of a hint.
-fn is_beyond_memory(of_key: &[&PutOp], writes: &Writes<'_>) -> bool {
-    let later = |op: &PutOp| of_key.iter().filter(|by| by.invoked > op.invoked).count();
-    of_key.iter().any(|op| was_tried_twice(op, writes) && later(op) > SPENT_MAX)
+fn may_forget_retry(key_writes: &[&PutOp], writes: &Writes<'_>) -> bool {
+    let later = |op: &PutOp| key_writes.iter().filter(|by| by.invoked > op.invoked).count();
+    key_writes.iter().any(|op| was_tried_twice(op, writes) && later(op) > SPENT_MAX)
 }
 
 /// Whether a write may have been applied twice: because its client retried, or because a node forwarded it to a home, got no reply, and
@@ -71,19 +74,19 @@ fn was_tried_twice(op: &PutOp, writes: &Writes<'_>) -> bool {
     op.attempts.len() > 1 || writes.dots(op.request).len() > 1
 }
 
-fn told(
+fn to_write(
     op: &PutOp,
     key: Number,
-    of_key: &[&PutOp],
+    key_writes: &[&PutOp],
     writes: &Writes<'_>,
-    names: &BTreeMap<RequestId, Name>,
+    names: &BTreeMap<RequestId, WriteId>,
 ) -> Write {
     let name = |op: &PutOp| names.get(&op.request).copied().unwrap_or_default();
     let was_shown = |other: &&&PutOp| {
         op.request != other.request && writes.dots(other.request).iter().any(|&dot| op.shown.covers(dot))
     };
     let effect = match &op.sent {
-        Some(_) => Effect::Replaces(of_key.iter().filter(was_shown).map(|other| name(other)).collect()),
+        Some(_) => Effect::Replaces(key_writes.iter().filter(was_shown).map(|other| name(other)).collect()),
         None if op.supersedes => Effect::Supersedes,
         None => Effect::Replaces(Vec::new()),
     };
@@ -101,17 +104,17 @@ fn told(
         invoked: op.invoked / 1000,
         returned: op.returned.unwrap_or(u64::MAX).max(ended).div_ceil(1000),
         outcome: op.outcome,
-        left_behind: was_tried_twice(op, writes),
+        has_abandoned_attempt: was_tried_twice(op, writes),
     }
 }
 
-fn left(evidence: &Evidence, key: &Key, names: &BTreeMap<RequestId, Name>) -> Left {
+fn final_state(evidence: &Evidence, key: &Key, names: &BTreeMap<RequestId, WriteId>) -> FinalState {
     // Two copies of a retried write may be at different nodes, or in a hint store that counts. Every reader joins the records and keeps one
     // of the copies, so this function does the same.
-    let mut left = evidence.left_of(key);
-    left.collapse_retries();
-    let live = left.siblings().iter().filter(|sibling| matches!(sibling.content, Content::Value(_)));
+    let mut record = evidence.final_record(key);
+    record.collapse_retries();
+    let live = record.siblings().iter().filter(|sibling| matches!(sibling.content, Content::Value(_)));
     // A write that no client made has no name, and gets the name 0, which no write has.
     let shown = live.map(|sibling| names.get(&sibling.request).copied().unwrap_or_default()).collect();
-    Left { shown, entries: BTreeMap::new() }
+    FinalState { shown, entries: BTreeMap::new() }
 }

@@ -60,14 +60,14 @@ impl Outcome {
 
     fn add(&mut self, seed: u64, verdict: Verdict) {
         self.runs += 1;
-        for (what, count) in verdict.counts {
-            *self.counts.entry(what).or_default() += count;
+        for (event, count) in verdict.counts {
+            *self.counts.entry(event).or_default() += count;
         }
         self.operations.0 += verdict.operations.0 as u64;
         self.operations.1 += verdict.operations.1 as u64;
         self.most = (self.most.0.max(verdict.polls), self.most.1.max(verdict.events));
         self.slowest_ms = self.slowest_ms.max(verdict.converged_ms.unwrap_or_default());
-        self.vacuous.extend(verdict.vacuous.map(|why| (seed, why)));
+        self.vacuous.extend(verdict.vacuous.map(|reason| (seed, reason)));
         if !verdict.violations.is_empty() {
             self.failed.push(Failed { seed, violations: verdict.violations });
         }
@@ -80,16 +80,16 @@ pub struct Kind<'a> {
     /// The function that makes the plan of a seed.
     pub plan: &'a (dyn Fn(u64) -> Plan + Sync),
     /// An additional checker for these runs.
-    pub also: fn(&Evidence, &Facts) -> Vec<Violation>,
+    pub extra_check: fn(&Evidence, &Facts) -> Vec<Violation>,
 }
 
 /// Ordinary runs: the whole plan is generated from the seed, and there is no additional checker.
-pub const DRAWN: Kind<'static> = Kind { plan: &Plan::of, also: |_, _| Vec::new() };
+pub const RANDOM: Kind<'static> = Kind { plan: &Plan::from_seed, extra_check: |_, _| Vec::new() };
 
 /// Runs seeds until all are done or `stop` returns true. After each run it calls `progress` with the results so far,
 /// whose failures are in the order in which they were found.
 pub fn run(seeds: Seeds, stop: impl Fn() -> bool + Sync, progress: impl Fn(&Outcome) + Sync) -> Outcome {
-    run_kind(DRAWN, seeds, stop, progress)
+    run_kind(RANDOM, seeds, stop, progress)
 }
 
 /// Like [`run`], for any kind of runs.
@@ -100,21 +100,21 @@ pub fn run_kind(
     progress: impl Fn(&Outcome) + Sync,
 ) -> Outcome {
     let next = AtomicU64::new(seeds.first);
-    let over = AtomicBool::new(false);
+    let done = AtomicBool::new(false);
     let outcome = Mutex::new(Outcome::default());
     std::thread::scope(|scope| {
         for _ in 0..seeds.threads.max(1) {
             scope.spawn(|| {
-                while !over.load(Ordering::Relaxed) && !stop() {
+                while !done.load(Ordering::Relaxed) && !stop() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed - seeds.first >= seeds.count {
                         break;
                     }
-                    let verdict = one_and(&(kind.plan)(seed), Trace::Off, kind.also);
+                    let verdict = run_one_with(&(kind.plan)(seed), Trace::Off, kind.extra_check);
                     let mut outcome = outcome.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                     outcome.add(seed, verdict);
                     if seeds.until_failure && !outcome.failed.is_empty() {
-                        over.store(true, Ordering::Relaxed);
+                        done.store(true, Ordering::Relaxed);
                     }
                     progress(&outcome);
                 }
@@ -128,14 +128,18 @@ pub fn run_kind(
 }
 
 /// Runs one plan. A panic outside the simulated tasks is reported as a violation.
-pub fn one(plan: &Plan, trace: Trace) -> Verdict {
-    one_and(plan, trace, DRAWN.also)
+pub fn run_one(plan: &Plan, trace: Trace) -> Verdict {
+    run_one_with(plan, trace, RANDOM.extra_check)
 }
 
 /// Like [`run_one`], with an additional checker.
-pub fn one_and(plan: &Plan, trace: Trace, also: fn(&Evidence, &Facts) -> Vec<Violation>) -> Verdict {
+pub fn run_one_with(
+    plan: &Plan,
+    trace: Trace,
+    extra_check: fn(&Evidence, &Facts) -> Vec<Violation>,
+) -> Verdict {
     quiet_panics();
-    catch_unwind(AssertUnwindSafe(|| plan.run_and(trace, also))).unwrap_or_else(|cause| {
+    catch_unwind(AssertUnwindSafe(|| plan.run_with(trace, extra_check))).unwrap_or_else(|cause| {
         let text = cause
             .downcast_ref::<String>()
             .cloned()
@@ -160,10 +164,10 @@ pub fn one_and(plan: &Plan, trace: Trace, also: fn(&Evidence, &Facts) -> Vec<Vio
 fn quiet_panics() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
-        let usual = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             if !crate::world::armed::disarm() {
-                usual(panic);
+                default_hook(panic);
             } else if let Some(place) = panic.location() {
                 PLACE.with(|at| *at.borrow_mut() = format!("{}:{}", place.file(), place.line()));
             }

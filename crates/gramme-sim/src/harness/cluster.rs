@@ -8,7 +8,7 @@
 use crate::check::history::Waited;
 use crate::workload::admin;
 use crate::workload::nemesis::Fault;
-use crate::workload::options::{Healer, Knobs};
+use crate::workload::options::{Healer, RunOptions};
 use crate::world::env::SimEnv;
 use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
@@ -34,12 +34,12 @@ pub struct Cluster(Rc<Inner>);
 struct Inner {
     world: Rc<World>,
     layout: Arc<Layout>,
-    knobs: Knobs,
+    options: RunOptions,
     hosts: RefCell<Vec<Machine>>,
     /// Each process exit: the host and the time.
-    ends: RefCell<Vec<(usize, u64)>>,
+    exits: RefCell<Vec<(usize, u64)>>,
     /// The number of admin commands in progress.
-    orders: Rc<Cell<usize>>,
+    admin_commands: Rc<Cell<usize>>,
 }
 
 /// The state of one host, as its supervisor knows it.
@@ -51,7 +51,7 @@ struct Machine {
     /// Whether the data directory was wiped.
     wiped: bool,
     /// Whether the process cannot continue, so that the supervisor must restart it.
-    unfit: bool,
+    needs_restart: bool,
     /// Whether the process is finishing its requests before it exits.
     draining: bool,
     /// The last copy of the host's disk and data directory, if there is one.
@@ -64,7 +64,7 @@ struct Machine {
 
 /// How a call ended for the client.
 #[derive(Debug)]
-pub enum Called {
+pub enum CallResult {
     Answered(Response),
     /// The host was down or unreachable, and read none of the request.
     Unreachable,
@@ -73,44 +73,45 @@ pub enum Called {
 }
 
 /// A callback that gets how long a call waited in the sockets of a frozen host, and the node's response.
-pub type Heard = Box<dyn FnOnce(Waited, &Response)>;
+pub type OnResponse = Box<dyn FnOnce(Waited, &Response)>;
 
 impl Cluster {
     /// Returns a cluster whose hosts are all down.
-    pub fn new(world: Rc<World>, knobs: &Knobs) -> Cluster {
-        let members = (0..knobs.hosts).map(|host| member(host, knobs)).collect();
-        let layout = Layout::first(members, knobs.n, knobs.partitions).expect("generated options give a valid layout");
-        let hosts = (0..knobs.machines())
+    pub fn new(world: Rc<World>, options: &RunOptions) -> Cluster {
+        let members = (0..options.hosts).map(|host| member(host, options)).collect();
+        let layout = Layout::first(members, options.n, options.partitions)
+            .expect("generated options give a valid layout");
+        let hosts = (0..options.machines())
             .map(|host| Machine {
-                nodes: vec![None; knobs.shards],
-                directory: first_directory(host, &layout, knobs),
+                nodes: vec![None; options.shards],
+                directory: first_directory(host, &layout, options),
                 directories: 1,
                 wiped: false,
-                unfit: false,
+                needs_restart: false,
                 draining: false,
                 copy: None,
                 restored: false,
                 destroyed: false,
             })
             .collect();
-        for host in 0..knobs.machines() {
+        for host in 0..options.machines() {
             world.set_clock(host, |clock| {
-                clock.wall_offset_ms = knobs.wall_offset_ms.get(host).copied().unwrap_or(0);
-                clock.mono_ppm = knobs.drift_ppm.get(host).copied().unwrap_or(0);
+                clock.wall_offset_ms = options.wall_offset_ms.get(host).copied().unwrap_or(0);
+                clock.mono_ppm = options.drift_ppm.get(host).copied().unwrap_or(0);
                 clock.wall_ppm = 10 * clock.mono_ppm;
             });
         }
-        let knobs = knobs.clone();
+        let options = options.clone();
         let inner = Rc::new(Inner {
             world,
             layout: Arc::new(layout),
-            knobs,
+            options,
             hosts: RefCell::new(hosts),
-            ends: RefCell::default(),
-            orders: Rc::default(),
+            exits: RefCell::default(),
+            admin_commands: Rc::default(),
         });
         let served_by: Weak<Inner> = Rc::downgrade(&inner);
-        inner.world.is_served_by(served_by);
+        inner.world.set_server(served_by);
         Cluster(inner)
     }
 
@@ -128,14 +129,14 @@ impl Cluster {
     }
 
     /// Whether an admin command is still in progress.
-    pub fn is_ordered_about(&self) -> bool {
-        self.0.orders.get() > 0
+    pub fn has_admin_commands(&self) -> bool {
+        self.0.admin_commands.get() > 0
     }
 
     /// Returns the hosts whose processes exited between two true times, in nanoseconds.
     pub fn ended_between(&self, from: u64, to: u64) -> BTreeSet<usize> {
         self.0
-            .ends
+            .exits
             .borrow()
             .iter()
             .filter(|(_, at)| (from..=to).contains(at))
@@ -168,31 +169,31 @@ impl Cluster {
         let boot = world.start(host);
         let (store, directory) = {
             let mut hosts = self.0.hosts.borrow_mut();
-            (hosts[host].unfit, hosts[host].draining) = (false, false);
+            (hosts[host].needs_restart, hosts[host].draining) = (false, false);
             let directory = read_back(&hosts[host].directory, &self.0.all_nodes());
             hosts[host].directory = directory;
             (hosts[host].directory.store(), hosts[host].directory.state())
         };
-        for shard in 0..self.0.knobs.shards {
+        for shard in 0..self.0.options.shards {
             let env = SimEnv::new(world.clone(), host, boot, shard);
             let options = Options {
                 id: node_id(host),
                 fact: self.fact(host),
                 layout: self.0.layout.clone(),
                 shard,
-                shards: self.0.knobs.shards,
+                shards: self.0.options.shards,
                 store,
                 directory,
-                cache_bytes: self.0.knobs.cache_bytes,
+                cache_bytes: self.0.options.cache_bytes,
                 hint_bytes_max: HINT_BYTES_MAX,
-                request_ms: self.0.knobs.request_ms,
+                request_ms: self.0.options.request_ms,
                 upkeep: gramme_node::Upkeep {
-                    expiry_after_ms: self.0.knobs.expiry_after_ms,
-                    audit_ms: self.0.knobs.audit_ms,
-                    scrub_ms: self.0.knobs.scrub_ms,
+                    expiry_after_ms: self.0.options.expiry_after_ms,
+                    audit_ms: self.0.options.audit_ms,
+                    scrub_ms: self.0.options.scrub_ms,
                 },
-                exchange: self.0.knobs.healer == Healer::Exchange,
-                mixes_ways: true,
+                exchange: self.0.options.healer == Healer::Exchange,
+                mixes_paths: true,
             };
             let cluster = self.clone();
             world.spawn(env.owner(), "shard", async move {
@@ -201,7 +202,7 @@ impl Cluster {
                         cluster.opened(host, shard, node.clone());
                         node.run().await;
                     }
-                    Err(_) => cluster.0.hosts.borrow_mut()[host].unfit = true,
+                    Err(_) => cluster.0.hosts.borrow_mut()[host].needs_restart = true,
                 }
             });
         }
@@ -223,52 +224,52 @@ impl Cluster {
     pub fn stop(&self, host: usize, silently: bool) {
         let nodes = {
             let mut hosts = self.0.hosts.borrow_mut();
-            std::mem::replace(&mut hosts[host].nodes, vec![None; self.0.knobs.shards])
+            std::mem::replace(&mut hosts[host].nodes, vec![None; self.0.options.shards])
         };
         if self.0.world.boot_of(host).is_some() {
-            self.0.ends.borrow_mut().push((host, self.0.world.now()));
+            self.0.exits.borrow_mut().push((host, self.0.world.now()));
         }
         self.0.world.crash(host, silently);
         if silently && self.0.world.with_disk(host, |disk| disk.lose_power()) {
-            ["lied", "fault: lie"].into_iter().for_each(|what| self.0.world.log.borrow_mut().count(what));
+            ["lied", "fault: lie"].into_iter().for_each(|event| self.0.world.log.borrow_mut().count(event));
         }
         drop(nodes);
     }
 
     /// Restarts the processes that cannot continue, and records which hosts have finished their refill.
     pub fn supervise(&self) {
-        for host in 0..self.0.knobs.machines() {
-            let unfit = self.0.hosts.borrow()[host].unfit || self.0.world.is_broken(host);
-            if unfit && !self.0.world.is_frozen(host) {
+        for host in 0..self.0.options.machines() {
+            let needs_restart = self.0.hosts.borrow()[host].needs_restart || self.0.world.is_broken(host);
+            if needs_restart && !self.0.world.is_frozen(host) {
                 self.stop(host, false);
                 self.start(host);
             }
-            self.look_for_refilled(host);
+            self.poll_refill(host);
         }
     }
 
     /// Reports to a host's data directory which shards have finished their refill.
-    fn look_for_refilled(&self, host: usize) {
+    fn poll_refill(&self, host: usize) {
         if self.0.hosts.borrow()[host].directory.state() != DataState::Refilling {
             return;
         }
-        for shard in 0..self.0.knobs.shards {
+        for shard in 0..self.0.options.shards {
             let node = self.0.hosts.borrow()[host].nodes[shard].clone();
-            let is_whole = |node: Node| {
+            let is_refilled = |node: Node| {
                 let status = node.status();
                 status.directory == DataState::Refilling && status.refilling.is_empty()
             };
-            let is_whole = node.is_some_and(is_whole);
-            let shards = self.0.knobs.shards;
-            if is_whole && self.0.hosts.borrow_mut()[host].directory.shard_is_refilled(shard, shards) {
+            let is_refilled = node.is_some_and(is_refilled);
+            let shards = self.0.options.shards;
+            if is_refilled && self.0.hosts.borrow_mut()[host].directory.mark_shard_refilled(shard, shards) {
                 self.0.world.log.borrow_mut().count("whole again");
-                self.0.tell_state(host);
+                self.0.notify_state(host);
             }
         }
     }
 
     fn fact(&self, host: usize) -> NodeFact {
-        let member = member(host, &self.0.knobs);
+        let member = member(host, &self.0.options);
         NodeFact {
             name: member.name,
             address: member.address,
@@ -279,7 +280,7 @@ impl Cluster {
     }
 
     /// Applies a fault, or ends one.
-    pub fn suffer(&self, fault: Fault) {
+    pub fn inject(&self, fault: Fault) {
         let world = &self.0.world;
         world.note("fault", 0, 0, || format!("{fault:?}"));
         if let Some(kind) = fault.kind().filter(|_| self.takes_effect(fault)) {
@@ -293,7 +294,7 @@ impl Cluster {
             Fault::Start { host } => self.start(host),
             Fault::PowerLoss => {
                 world.log.borrow_mut().count("power lost");
-                (0..self.0.knobs.machines()).for_each(|host| self.stop(host, true));
+                (0..self.0.options.machines()).for_each(|host| self.stop(host, true));
             }
             Fault::Wipe { host } => self.wipe(host),
             Fault::Destroy { host } => {
@@ -301,11 +302,11 @@ impl Cluster {
                 self.0.hosts.borrow_mut()[host].destroyed = true;
             }
             Fault::Order { host, order } => {
-                let (cluster, under_way) = (self.clone(), self.0.orders.clone());
-                under_way.set(under_way.get() + 1);
+                let (cluster, in_progress) = (self.clone(), self.0.admin_commands.clone());
+                in_progress.set(in_progress.get() + 1);
                 world.spawn(Owner::Harness, "order", async move {
-                    admin::carry_out(cluster, host, order).await;
-                    under_way.set(under_way.get() - 1);
+                    admin::execute(cluster, host, order).await;
+                    in_progress.set(in_progress.get() - 1);
                 });
             }
             Fault::Copy { host } => {
@@ -316,15 +317,17 @@ impl Cluster {
             Fault::Restore { host } => self.restore(host),
             Fault::Cut { from, to } => world.with_net(|net| net.cut(from, to)),
             Fault::Mend { from, to } => self.net(|net| net.mend(from, to)),
-            Fault::Loss { permille } => self.net(|net| net.set_weather(|w| w.loss_permille = permille)),
+            Fault::Loss { permille } => self.net(|net| net.set_faults(|w| w.loss_permille = permille)),
             Fault::Duplicate { permille } => {
-                self.net(|net| net.set_weather(|w| w.duplicate_permille = permille))
+                self.net(|net| net.set_faults(|w| w.duplicate_permille = permille))
             }
             Fault::Hold { permille, up_to_ms } => {
-                self.net(|net| net.set_weather(|w| (w.held_permille, w.held_ms) = (permille, up_to_ms)));
+                self.net(|net| {
+                    net.set_faults(|w| (w.delayed_permille, w.delay_max_ms) = (permille, up_to_ms))
+                });
             }
-            Fault::Refuse { permille } => self.net(|net| net.set_weather(|w| w.refused_permille = permille)),
-            Fault::Slower { by } => self.net(|net| net.set_weather(|w| w.slower_by = by)),
+            Fault::Refuse { permille } => self.net(|net| net.set_faults(|w| w.refused_permille = permille)),
+            Fault::Slower { by } => self.net(|net| net.set_faults(|w| w.slower_by = by)),
             Fault::SlowNode { host, factor } => self.net(|net| net.set_slow(host, factor)),
             Fault::SlowDisk { host, factor } => {
                 world.with_disk(host, |disk| disk.condition.slow = factor.max(1))
@@ -341,8 +344,8 @@ impl Cluster {
             Fault::Thaw { host } => world.thaw(host),
             Fault::Pause { host } => world.pause(host),
             Fault::Slew { host, ppm } => world.set_clock(host, |clock| clock.slew(world.now(), ppm)),
-            Fault::Rot { host } => self.harm(host, false, ["rotted", "fault: rot"]),
-            Fault::SilentLoss { host } => self.harm(host, true, ["lost in silence", "fault: silent loss"]),
+            Fault::Rot { host } => self.corrupt(host, false, ["rotted", "fault: rot"]),
+            Fault::SilentLoss { host } => self.corrupt(host, true, ["lost in silence", "fault: silent loss"]),
             Fault::Lies { host, lies } => world.with_disk(host, |disk| disk.condition.lies = lies),
             Fault::Stall { host, stalled } => {
                 world.log.borrow_mut().count("disk stalled");
@@ -367,7 +370,7 @@ impl Cluster {
             | Fault::Destroy { host }
             | Fault::Pause { host }
             | Fault::Freeze { host } => is_up(host),
-            Fault::PowerLoss => (0..self.0.knobs.machines()).any(is_up),
+            Fault::PowerLoss => (0..self.0.options.machines()).any(is_up),
             Fault::Restore { host } => self.0.hosts.borrow()[host].copy.is_some(),
             Fault::Wipe { .. } | Fault::ClockJump { .. } | Fault::Slew { .. } => true,
             _ => false,
@@ -379,10 +382,11 @@ impl Cluster {
     pub fn heal(&self, lost: &BTreeSet<usize>) {
         let world = &self.0.world;
         self.net(|net| net.mend_all());
-        for host in 0..self.0.knobs.machines() {
+        for host in 0..self.0.options.machines() {
             if self.is_away(host) {
                 // A destroyed host that was not declared lost comes back, as if after a long outage.
-                self.0.hosts.borrow_mut()[host].destroyed = lost.contains(&host) && !self.0.knobs.lost_return;
+                self.0.hosts.borrow_mut()[host].destroyed =
+                    lost.contains(&host) && !self.0.options.lost_return;
             }
             world.with_disk(host, |disk| disk.condition = Default::default());
             if world.is_frozen(host) {
@@ -396,23 +400,29 @@ impl Cluster {
     }
 
     /// Calls a node as a client does. `on_response` gets the response even if the client has stopped waiting.
-    pub async fn call(&self, host: usize, call: Call, heard: Heard) -> Called {
-        let shard = call.request.shard(self.0.knobs.partitions, self.0.knobs.shards);
-        self.call_shard(host, shard, call, heard).await
+    pub async fn call(&self, host: usize, call: Call, on_response: OnResponse) -> CallResult {
+        let shard = call.request.shard(self.0.options.partitions, self.0.options.shards);
+        self.call_shard(host, shard, call, on_response).await
     }
 
     /// Calls one shard of a node; see [`Cluster::call`].
-    pub async fn call_shard(&self, host: usize, shard: usize, call: Call, heard: Heard) -> Called {
+    pub async fn call_shard(
+        &self,
+        host: usize,
+        shard: usize,
+        call: Call,
+        on_response: OnResponse,
+    ) -> CallResult {
         let world = &self.0.world;
         self.travel(host).await;
         let node = self.0.hosts.borrow()[host].nodes[shard].clone();
         let (Some(boot), Some(node), true) = (world.boot_of(host), node, world.listens(host)) else {
-            return Called::Unreachable;
+            return CallResult::Unreachable;
         };
         if shard > 0 {
             world.log.borrow_mut().count("both shards");
         }
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let arrived = world.now();
         let lost = world.hosts.borrow()[host].clock.lost;
         let clock = world.clone();
@@ -425,16 +435,16 @@ impl Cluster {
                 clock.log.borrow_mut().count("waited through a freeze");
             }
             let response = node.call(Call { emptied, ..call }).await;
-            heard(waited, &response);
+            on_response(waited, &response);
             // Sending fails if the client has stopped waiting, which is not an error.
-            let _ = answer.send(response);
+            let _ = sender.send(response);
         });
-        match answered.await {
+        match receiver.await {
             Ok(response) => {
                 self.travel(host).await;
-                Called::Answered(response)
+                CallResult::Answered(response)
             }
-            Err(_) => Called::Broken,
+            Err(_) => CallResult::Broken,
         }
     }
 
@@ -455,16 +465,16 @@ impl Cluster {
             }
             // TCP delivers what a process wrote before it exited.
             let mut held_ms = 0;
-            cluster.net(|net| held_ms = net.weather().held_ms);
+            cluster.net(|net| held_ms = net.faults().delay_max_ms);
             Sleep::span(cluster.0.world.clone(), held_ms * 1_000_000).await;
             cluster.0.world.log.borrow_mut().count("drained");
-            cluster.0.hosts.borrow_mut()[host].unfit = true;
+            cluster.0.hosts.borrow_mut()[host].needs_restart = true;
         });
     }
 
-    fn harm(&self, host: usize, silently: bool, counted: [&'static str; 2]) {
-        if self.0.world.with_disk(host, |disk| disk.harm(silently, |key| key.get(2) == Some(&KIND_DATA))) {
-            counted.into_iter().for_each(|what| self.0.world.log.borrow_mut().count(what));
+    fn corrupt(&self, host: usize, silently: bool, events: [&'static str; 2]) {
+        if self.0.world.with_disk(host, |disk| disk.corrupt(silently, |key| key.get(2) == Some(&KIND_DATA))) {
+            events.into_iter().for_each(|event| self.0.world.log.borrow_mut().count(event));
         }
     }
 
@@ -473,7 +483,7 @@ impl Cluster {
         self.0.world.log.borrow_mut().count("wiped");
         self.0.world.with_disk(host, |disk| disk.wipe());
         let machine = &mut self.0.hosts.borrow_mut()[host];
-        let store = store_of(host, machine.directories, &self.0.knobs);
+        let store = store_of(host, machine.directories, &self.0.options);
         machine.directories += 1;
         machine.wiped = true;
         let others = others(host, &self.0.layout);
@@ -500,15 +510,15 @@ impl Cluster {
 
 impl Inner {
     fn all_nodes(&self) -> Vec<NodeId> {
-        (0..self.knobs.machines()).map(node_id).collect()
+        (0..self.options.machines()).map(node_id).collect()
     }
 
     /// Notifies a host's shards of the state of its directory.
-    fn tell_state(&self, host: usize) {
+    fn notify_state(&self, host: usize) {
         let state = self.hosts.borrow()[host].directory.state();
         if let Some(boot) = self.world.boot_of(host) {
-            for shard in 0..self.knobs.shards {
-                self.world.tell(host, boot, shard, Event::Fact(Fact::Directory(state)));
+            for shard in 0..self.options.shards {
+                self.world.deliver(host, boot, shard, Event::Fact(Fact::Directory(state)));
             }
         }
     }
@@ -518,13 +528,13 @@ impl Inner {
         let before = self.hosts.borrow()[host].directory.state();
         change(&mut self.hosts.borrow_mut()[host].directory);
         if self.hosts.borrow()[host].directory.state() != before {
-            self.tell_state(host);
+            self.notify_state(host);
         }
     }
 }
 
 impl Server for Inner {
-    fn met(&self, host: usize, peer: usize) {
+    fn on_connect(&self, host: usize, peer: usize) {
         let remembered = {
             let mut hosts = self.hosts.borrow_mut();
             let shown = hosts[host].directory.store();
@@ -532,13 +542,13 @@ impl Server for Inner {
             hosts[peer].directory.remember(node_id(host), known);
             remembered
         };
-        self.change(host, |directory| _ = directory.told(node_id(peer), remembered));
+        self.change(host, |directory| _ = directory.on_peer_report(node_id(peer), remembered));
     }
 
     /// Passes an empty `Hearsay`: it describes members that never started, and the simulator starts every host.
-    fn ring_is(&self, host: usize, ring: &Ring) {
+    fn on_ring_change(&self, host: usize, ring: &Ring) {
         let others = others(host, &ring.newest);
-        self.change(host, |directory| _ = directory.members_are(others, Hearsay::default()));
+        self.change(host, |directory| _ = directory.set_members(others, Hearsay::default()));
     }
 }
 
@@ -547,18 +557,18 @@ fn others(host: usize, layout: &Layout) -> BTreeSet<NodeId> {
 }
 
 /// Returns the id of a host's data directory; `number` counts the directories that the host had before.
-fn store_of(host: usize, number: u64, knobs: &Knobs) -> StoreId {
-    StoreId(number * knobs.machines() as u64 + host as u64 + 1)
+fn store_of(host: usize, number: u64, options: &RunOptions) -> StoreId {
+    StoreId(number * options.machines() as u64 + host as u64 + 1)
 }
 
 /// Returns a host's initial data directory: either one that already knows its peers, or a new one.
-fn first_directory(host: usize, layout: &Layout, knobs: &Knobs) -> Directory {
-    let store = |host| store_of(host, 0, knobs);
+fn first_directory(host: usize, layout: &Layout, options: &RunOptions) -> Directory {
+    let store = |host| store_of(host, 0, options);
     let others = others(host, layout);
-    if knobs.begin_unproven {
+    if options.begin_unproven {
         return Directory::new(store(host), DataState::Unverified, Vec::new(), BTreeMap::new(), others);
     }
-    let peers = (0..knobs.machines()).filter(|&peer| peer != host);
+    let peers = (0..options.machines()).filter(|&peer| peer != host);
     let peers = peers.map(|peer| (node_id(peer), KnownStores { first: store(peer), other: None })).collect();
     Directory::new(store(host), DataState::Complete, Vec::new(), peers, others)
 }
@@ -567,16 +577,16 @@ fn first_directory(host: usize, layout: &Layout, knobs: &Knobs) -> Directory {
 fn read_back(before: &Directory, nodes: &[NodeId]) -> Directory {
     let peers = nodes.iter().filter_map(|&node| Some((node, before.stores_of(node)?))).collect();
     let others = before.others().clone();
-    Directory::new(before.store(), before.state(), before.elsewhere().to_vec(), peers, others)
+    Directory::new(before.store(), before.state(), before.former_stores().to_vec(), peers, others)
 }
 
-fn member(host: usize, knobs: &Knobs) -> Member {
+fn member(host: usize, options: &RunOptions) -> Member {
     Member {
         id: node_id(host),
         name: name(host),
         address: format!("{}:7402", name(host)),
         http: format!("{}:7400", name(host)),
-        zone: format!("z{}", host % knobs.zones.max(1)),
+        zone: format!("z{}", host % options.zones.max(1)),
         weight: 1,
     }
 }

@@ -9,7 +9,7 @@
 //! Nobody reads between the work and the dump, so that read repair cannot hide what the checkers look for. With [`Healer::Reads`] it is the
 //! opposite: one read of each key is the only repair.
 
-use crate::check::evidence::{Claims, Dump, Evidence, RingSeen};
+use crate::check::evidence::{Claims, Dump, Evidence, RingHistory};
 use crate::check::history::{History, PutOp};
 use crate::check::{convergence, ring};
 use crate::harness::cluster::Cluster;
@@ -17,7 +17,7 @@ use crate::harness::run::Plan;
 use crate::workload::client::Client;
 use crate::workload::counter::{CounterClient, counter_key};
 use crate::workload::fields::{FieldsClient, hash};
-use crate::workload::last_reads::Asker;
+use crate::workload::last_reads::FinalReader;
 use crate::workload::nemesis::Fault;
 use crate::workload::options::{HOUR_MS, Healer};
 use crate::workload::queue::{QueueClient, queue_key};
@@ -38,7 +38,7 @@ use gramme_core::paxos::Decree;
 use gramme_core::record::Content;
 use gramme_core::{Key, Layout, LayoutHash, RequestId};
 use gramme_node::request::{Call, Request};
-use gramme_node::rows::{self, KIND_CLUSTER, KIND_REPLICA, decode_known};
+use gramme_node::rows::{self, KIND_CLUSTER, KIND_REPLICA, decode_gossip};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -74,7 +74,7 @@ impl<'a> Course<'a> {
     }
 
     /// Runs all phases; returns `None` if an error ended the run.
-    pub fn carry_out(&self) -> Option<(Evidence, Facts)> {
+    pub fn run(&self) -> Option<(Evidence, Facts)> {
         if self.plan.knobs.buffered {
             let hosts = 0..self.plan.knobs.machines();
             hosts.for_each(|host| {
@@ -110,7 +110,7 @@ impl<'a> Course<'a> {
             // A home that lost its copy may lack a tombstone that other homes still have, and the first read finds what a disk lost
             // silently. Each of these causes one repair, so the repairs of this first pass do not count.
             asker.read_all();
-            self.advance(self.now_ms() + LOOK_MS);
+            self.advance(self.now_ms() + POLL_MS);
             let repairs = self.counted("read repair");
             asker.read_all();
             // If the run did not wait until all expired values had tombstones, nodes may still write some after the first pass, and these
@@ -121,8 +121,8 @@ impl<'a> Course<'a> {
         }
         facts.counts = self.world.log.borrow().counts().clone();
         // Stored Merkle trees do not reflect rows that were damaged or lost silently after the trees were built.
-        let is_sound = !(0..self.plan.knobs.machines()).any(|host| self.is_liar(host));
-        if self.plan.knobs.audit_ms < SHORT_AUDIT_MS && is_sound {
+        let has_reliable_disks = !(0..self.plan.knobs.machines()).any(|host| self.has_unreliable_disk(host));
+        if self.plan.knobs.audit_ms < SHORT_AUDIT_MS && has_reliable_disks {
             facts.wrong_trees = asker.verify_trees();
         }
         let settings = asker.settings();
@@ -133,33 +133,33 @@ impl<'a> Course<'a> {
             unread,
             settings,
             listed,
-            mortal: self.mortal(&history, &dumps),
+            keys_with_ttl: self.keys_with_ttl(&history, &dumps),
             lost_in_memory: self.lost_in_memory(&history),
             forgotten_by: self.forgotten_by(&history),
             last_writer_wins: BTreeSet::from([LWW.to_string()]),
-            ring: RingSeen {
+            ring: RingHistory {
                 first: self.cluster.layout().clone(),
-                under: self.layouts.take(),
+                by_decree: self.layouts.take(),
                 lost: self.lost().into_iter().map(node_id).collect(),
             },
             ..Evidence::new(asker.layout.clone(), history, dumps, claims)
         };
-        self.world.trouble().is_none().then_some((evidence, facts))
+        self.world.fatal_error().is_none().then_some((evidence, facts))
     }
 
     fn work(&self) {
         (0..self.plan.knobs.machines()).for_each(|host| self.cluster.start(host));
-        self.advance(MEET_MS);
+        self.advance(CONNECT_MS);
         self.spawn_settings();
         self.spawn_clients();
         for timed in &self.plan.faults {
             self.advance(timed.at_ms);
-            self.cluster.suffer(timed.fault);
+            self.cluster.inject(timed.fault);
         }
         self.advance(self.plan.knobs.length_ms);
-        while (self.working.get() > 0 || self.cluster.is_ordered_about())
-            && self.world.trouble().is_none()
-            && self.now_ms() < PATIENCE_MS
+        while (self.working.get() > 0 || self.cluster.has_admin_commands())
+            && self.world.fatal_error().is_none()
+            && self.now_ms() < WORK_TIMEOUT_MS
         {
             self.advance(self.now_ms() + 100);
         }
@@ -184,10 +184,10 @@ impl<'a> Course<'a> {
         ring::newest(self.cluster.layout(), &self.dumps()).head().1.clone()
     }
 
-    fn asker(&self) -> Asker<'_> {
+    fn asker(&self) -> FinalReader<'_> {
         let layout = self.layout();
         let hosts = layout.members().iter().filter_map(|member| host_of(member.id)).collect();
-        Asker { cluster: &self.cluster, layout, hosts, knobs: &self.plan.knobs, keys: &self.keys }
+        FinalReader { cluster: &self.cluster, layout, hosts, options: &self.plan.knobs, keys: &self.keys }
     }
 
     /// Waits, with no clients running, until the nodes have finished every committed ring change.
@@ -195,23 +195,23 @@ impl<'a> Course<'a> {
         let until = self.now_ms() + CONVERGE_MS;
         let is_changing = || !ring::differences(self.cluster.layout(), &self.dumps()).is_empty();
         while self.plan.knobs.spares > 0 && self.now_ms() < until && is_changing() {
-            self.advance(self.now_ms() + LOOK_MS);
+            self.advance(self.now_ms() + POLL_MS);
         }
     }
 
     /// Records every layout that any node knows, by number.
-    fn note_layouts(&self) {
+    fn record_layouts(&self) {
         if self.plan.knobs.spares == 0 {
             return;
         }
-        let mut under = self.layouts.borrow_mut();
+        let mut by_decree = self.layouts.borrow_mut();
         let from = rows::node_row(KIND_CLUSTER, &[]);
         for host in 0..self.plan.knobs.machines() {
             self.world.with_disk(host, |disk| {
                 let rows = disk.rows().range(from.clone()..).take_while(|(row, _)| row.starts_with(&from));
-                for (name, _) in rows.filter_map(|(_, value)| decode_known(value).ok()) {
+                for (name, _) in rows.filter_map(|(_, value)| decode_gossip(value).ok()) {
                     if let Name::Layout(decree, hash) = name {
-                        under.entry(decree).or_default().insert(hash);
+                        by_decree.entry(decree).or_default().insert(hash);
                     }
                 }
             });
@@ -221,9 +221,9 @@ impl<'a> Course<'a> {
     /// Waits until no hint is left. A long-delayed frame may still deliver a hint, which its fallback then hands off.
     fn await_late_hints(&self) {
         let until = self.now_ms() + SETTLE_MS;
-        let is_kept = || self.dumps().iter().any(|dump| !dump.hints.is_empty());
-        while self.now_ms() < until && is_kept() {
-            self.advance(self.now_ms() + LOOK_MS);
+        let has_hints = || self.dumps().iter().any(|dump| !dump.hints.is_empty());
+        while self.now_ms() < until && has_hints() {
+            self.advance(self.now_ms() + POLL_MS);
         }
     }
 
@@ -232,7 +232,7 @@ impl<'a> Course<'a> {
     fn converge(&self) -> Option<u64> {
         let began = self.now_ms();
         let first = self.cluster.layout();
-        while self.now_ms() < began + CONVERGE_MS && self.world.trouble().is_none() {
+        while self.now_ms() < began + CONVERGE_MS && self.world.fatal_error().is_none() {
             let hosts = 0..self.plan.knobs.machines();
             let idle = hosts
                 .into_iter()
@@ -245,7 +245,7 @@ impl<'a> Course<'a> {
             {
                 return Some(self.now_ms() - began);
             }
-            let step = if self.now_ms() < began + SOON_MS { LOOK_MS } else { LATE_LOOK_MS };
+            let step = if self.now_ms() < began + SOON_MS { POLL_MS } else { LATE_POLL_MS };
             self.advance(self.now_ms() + step);
         }
         None
@@ -264,9 +264,9 @@ impl<'a> Course<'a> {
     }
 
     fn read_as_client(&self, key: usize, attempt: usize) -> bool {
-        let knobs = &self.plan.knobs;
+        let options = &self.plan.knobs;
         let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
-        let mut reader = Client::new(knobs.clients, cluster, knobs, keys, history);
+        let mut reader = Client::new(options.clients, cluster, options, keys, history);
         let hosts = self.asker().hosts;
         let host = hosts[(key + attempt + self.plan.seed as usize % hosts.len()) % hosts.len()];
         let read = async move { reader.get(host, key, None, 0, None).await };
@@ -284,8 +284,8 @@ impl<'a> Course<'a> {
         dumps.into_iter().zip(strange).filter(|(_, strange)| !strange).map(|(dump, _)| dump).collect()
     }
 
-    fn counted(&self, what: &str) -> u64 {
-        self.world.log.borrow().counts().get(what).copied().unwrap_or(0)
+    fn counted(&self, event: &str) -> u64 {
+        self.world.log.borrow().counts().get(event).copied().unwrap_or(0)
     }
 
     fn claims(&self) -> Claims {
@@ -295,13 +295,13 @@ impl<'a> Course<'a> {
         let any = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|timed| is(&timed.fault));
         let silent_loss = any(|fault| matches!(fault, Fault::SilentLoss { .. } | Fault::Lies { .. }));
         // If a disk loses a row after its Merkle tree was built, only the next scrub notices, a week later.
-        let lost_beneath = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
-        let unseen_loss = lost_beneath && self.plan.knobs.scrub_ms > CONVERGE_MS;
+        let rows_vanished = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
+        let unseen_loss = rows_vanished && self.plan.knobs.scrub_ms > CONVERGE_MS;
         // With two homes, no other node can supply a page that contains a damaged row. If no other home has the row at all, no node knows
         // its key, and a session that must read the whole partition cannot finish until a client has read that key.
-        let unnamed_rot = self.has_unnamed_rot();
-        let pages_missing =
-            self.plan.knobs.n < 3 && any(|fault| matches!(fault, Fault::Rot { .. })) || unnamed_rot;
+        let has_unknown_damaged_key = self.has_unknown_damaged_key();
+        let pages_missing = self.plan.knobs.n < 3 && any(|fault| matches!(fault, Fault::Rot { .. }))
+            || has_unknown_damaged_key;
         // If a clock jumps forward by more than the retention time of expired values, a node may bury them at once.
         let leaps =
             any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
@@ -312,16 +312,23 @@ impl<'a> Course<'a> {
         // A home checks a tombstone a few seconds after the delete, by cluster time. If most clocks are set back, that is delayed.
         let set_back = !time_known
             && any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if *by_ms < SET_BACK_MS));
-        let claims = Claims { time_known, buries, buried, steady_clocks, unnamed_rot, ..Claims::default() };
+        let claims = Claims {
+            time_known,
+            buries,
+            buried,
+            steady_clocks,
+            has_unknown_damaged_key,
+            ..Claims::default()
+        };
         let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();
         let healthy_until = first_fault_ms.map_or(u64::MAX, |at_ms| at_ms * 1_000_000);
-        let claims = Claims { healthy_until, keeps_names: self.are_within(HOUR_MS / 6), ..claims };
+        let claims = Claims { healthy_until, keeps_request_ids: self.are_within(HOUR_MS / 6), ..claims };
         let claims = Claims { disk_lost, node_lost, silent_loss, converged: true, drained: true, ..claims };
         match self.plan.knobs.healer {
             // If a row disappears from a disk while it is cached, reads do not notice it.
             Healer::Reads => Claims {
                 hints_count: true,
-                converged: !(lost_beneath && self.plan.knobs.cache_bytes > 0),
+                converged: !(rows_vanished && self.plan.knobs.cache_bytes > 0),
                 ..claims
             },
             Healer::Exchange => Claims {
@@ -332,7 +339,7 @@ impl<'a> Course<'a> {
                     && !disk_lost
                     && !silent_loss
                     && !any(|fault| matches!(fault, Fault::Rot { .. })),
-                converged: !unseen_loss && !unnamed_rot,
+                converged: !unseen_loss && !has_unknown_damaged_key,
                 // If a disk may have lost a row and no node noticed it, homes may differ, and the run does not wait
                 // until every expired value is replaced.
                 buried: claims.buried && !unseen_loss,
@@ -343,25 +350,25 @@ impl<'a> Course<'a> {
     }
 
     /// Whether a row is damaged on one host and missing on all others.
-    fn has_unnamed_rot(&self) -> bool {
+    fn has_unknown_damaged_key(&self) -> bool {
         let hosts = 0..self.plan.knobs.machines();
         let has = |host: usize, row: &Bytes| {
             self.world.with_disk(host, |disk| disk.rows().contains_key(row) && !disk.rotten().contains(row))
         };
-        let is_named = |row: &Bytes| hosts.clone().any(|host| has(host, row));
+        let has_intact_copy = |row: &Bytes| hosts.clone().any(|host| has(host, row));
         hosts.clone().any(|host| {
             let rotten = self.world.with_disk(host, |disk| disk.rotten().clone());
-            !rotten.iter().all(is_named)
+            !rotten.iter().all(has_intact_copy)
         })
     }
 
     /// Runs the world until this time, and lets the supervisor restart processes meanwhile.
     fn advance(&self, until_ms: u64) {
-        while self.now_ms() < until_ms && self.world.trouble().is_none() {
+        while self.now_ms() < until_ms && self.world.fatal_error().is_none() {
             let next = (self.now_ms() + SUPERVISE_MS).min(until_ms);
             self.world.run_until(next * 1_000_000);
             self.cluster.supervise();
-            self.note_layouts();
+            self.record_layouts();
         }
     }
 
@@ -378,7 +385,7 @@ impl<'a> Course<'a> {
             self.world.spawn(Owner::Harness, "settings", async move {
                 Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
                 let siblings_max = siblings_max.min(SIBLINGS_MAX as u64);
-                let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_of(OWN) };
+                let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_for(OWN) };
                 let request = Request::SetBucket(OWN.to_string(), settings);
                 cluster.call(host, Call::new(1000, request), Box::new(|_, _| {})).await;
             });
@@ -427,9 +434,9 @@ impl<'a> Course<'a> {
         });
     }
 
-    fn mortal(&self, history: &History, dumps: &[Dump]) -> BTreeSet<Key> {
-        let lived = |step: &&workload::Step| matches!(step.action, workload::Action::Put { ttl_ms, .. } if ttl_ms > 0);
-        let steps = self.plan.clients.iter().flatten().filter(lived);
+    fn keys_with_ttl(&self, history: &History, dumps: &[Dump]) -> BTreeSet<Key> {
+        let has_ttl = |step: &&workload::Step| matches!(step.action, workload::Action::Put { ttl_ms, .. } if ttl_ms > 0);
+        let steps = self.plan.clients.iter().flatten().filter(has_ttl);
         let written: BTreeSet<&Key> = history
             .puts
             .iter()
@@ -448,7 +455,7 @@ impl<'a> Course<'a> {
     }
 
     fn are_within(&self, ms: u64) -> bool {
-        let is_jump = |timed: &crate::workload::nemesis::Timed| {
+        let is_jump = |timed: &crate::workload::nemesis::TimedFault| {
             matches!(timed.fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. })
         };
         let is_right = |offset: &i64| offset.unsigned_abs() < ms;
@@ -466,25 +473,25 @@ impl<'a> Course<'a> {
 
     /// See [`Evidence::forgotten_by`]. Readers of a slow or full disk see its older state.
     fn forgotten_by(&self, history: &History) -> BTreeMap<RequestId, usize> {
-        let ill = self.ill_disks().len();
+        let degraded = self.degraded_disks().len();
         let buffered = history.puts.iter().filter(|op| op.done.as_ref().is_some_and(|done| done.buffered));
-        let counted = buffered.map(|op| (op.request, ill + self.ended_meanwhile(op).len()));
+        let counted = buffered.map(|op| (op.request, degraded + self.ended_meanwhile(op).len()));
         counted.filter(|(_, forgotten)| *forgotten > 0).collect()
     }
 
     /// Returns the hosts that stopped while a write may have been only in their memory.
     fn ended_meanwhile(&self, op: &PutOp) -> BTreeSet<usize> {
-        let window = if self.ill_disks().is_empty() { WINDOW_MS } else { LONG_WINDOW_MS };
+        let window = if self.degraded_disks().is_empty() { WINDOW_MS } else { LONG_WINDOW_MS };
         let until = op.returned.unwrap_or(op.invoked) + window * 1_000_000;
         self.cluster.ended_between(op.invoked, until)
     }
 
     fn is_lost_in_memory(&self, op: &PutOp) -> bool {
-        let (Some(done), Some(dot)) = (&op.done, op.told_dot()) else {
+        let (Some(done), Some(dot)) = (&op.done, op.reported_dot()) else {
             return false;
         };
         let key = op.key.joined();
-        let keeps = |host: &usize| !self.cluster.was_lost(*host) && !self.is_liar(*host);
+        let keeps = |host: &usize| !self.cluster.was_lost(*host) && !self.has_unreliable_disk(*host);
         let has_had = |host: usize| {
             self.world.with_disk(host, |disk| {
                 let past = disk.witness.as_ref().and_then(|witness| witness.get(key));
@@ -498,20 +505,20 @@ impl<'a> Course<'a> {
     }
 
     /// Whether a host's disk may lose rows after it reported them as durable.
-    fn is_liar(&self, host: usize) -> bool {
+    fn has_unreliable_disk(&self, host: usize) -> bool {
         self.plan.faults.iter().any(|timed| {
-            let of = match timed.fault {
+            let affected = match timed.fault {
                 Fault::SilentLoss { host } | Fault::Lies { host, .. } | Fault::Rot { host } => Some(host),
                 _ => None,
             };
-            of == Some(host)
+            affected == Some(host)
         })
     }
 
     /// Returns the hosts that were frozen for a while, or whose disk was slow, busy, stalled or full. On such hosts,
     /// writes stay in memory for longer.
-    fn ill_disks(&self) -> BTreeSet<usize> {
-        let ill = self.plan.faults.iter().filter_map(|timed| match timed.fault {
+    fn degraded_disks(&self) -> BTreeSet<usize> {
+        let degraded = self.plan.faults.iter().filter_map(|timed| match timed.fault {
             Fault::SlowDisk { host, .. }
             | Fault::Stall { host, .. }
             | Fault::Full { host, .. }
@@ -519,7 +526,7 @@ impl<'a> Course<'a> {
             | Fault::Freeze { host } => Some(host),
             _ => None,
         });
-        ill.collect()
+        degraded.collect()
     }
 
     fn now_ms(&self) -> u64 {
@@ -553,7 +560,7 @@ fn dump(world: &World, host: usize) -> Dump {
         let shown = disk.rows().iter().filter(|(row, _)| shows(row));
         shown.map(|(row, value)| (row.clone(), value.clone())).collect()
     });
-    let mut dump = Dump::of_rows(node_id(host), rows);
+    let mut dump = Dump::from_rows(node_id(host), rows);
     dump.damaged = world.with_disk(host, |disk| disk.rotten().iter().filter_map(key_of_data).collect());
     dump
 }
@@ -572,11 +579,11 @@ const LONG_WINDOW_MS: u64 = 10_000;
 /// A wall clock counts as correct if it is off by at most this much.
 pub(crate) const RIGHT_CLOCK_MS: u64 = 1_000;
 /// The time from the start of a run until all nodes are connected.
-const MEET_MS: u64 = 300;
+const CONNECT_MS: u64 = 300;
 /// The time between two checks by the supervisor.
 const SUPERVISE_MS: u64 = 100;
 /// The time of the run at which the harness stops waiting for clients. Even the slowest client has finished by then.
-const PATIENCE_MS: u64 = 60_000;
+const WORK_TIMEOUT_MS: u64 = 60_000;
 /// The time from the end of the faults until all nodes are connected and trust each other again. A host may notice a broken connection four
 /// seconds after its link was restored.
 const HEAL_MS: u64 = 6_000;
@@ -588,9 +595,9 @@ const SET_BACK_MS: i64 = -(CONVERGE_MS as i64) / 2;
 /// Most clusters have converged by this time; later the harness checks less often.
 const SOON_MS: u64 = 30_000;
 /// The time between two checks after [`SOON_MS`].
-const LATE_LOOK_MS: u64 = 10_000;
+const LATE_POLL_MS: u64 = 10_000;
 /// The time between two checks of whether the cluster has converged.
-const LOOK_MS: u64 = 1_000;
+const POLL_MS: u64 = 1_000;
 /// The time within which a converged cluster answers a read.
 const READ_MS: u64 = 4_000;
 const READ_ATTEMPTS: usize = 4;

@@ -180,5 +180,5 @@ pub const LARGE_BATCH: u64 = 3_000;
 pub fn missing(runs: u64, counts: &BTreeMap<&'static str, u64>) -> Vec<&'static str> {
     let usual = MUST_BE_SEEN.into_iter().filter(|_| runs >= BATCH);
     let seldom = SELDOM_SEEN.into_iter().filter(|_| runs >= LARGE_BATCH);
-    usual.chain(seldom).filter(|what| !counts.contains_key(what)).collect()
+    usual.chain(seldom).filter(|event| !counts.contains_key(event)).collect()
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 /// Returns the hash of one run. It runs on a new thread, so that thread-local state such as hash map keys is fresh. It is an error if the
 /// run breaks a rule, for example by triggering the tripwire.
 pub fn digest(seed: u64) -> Result<u64, String> {
-    let run = move || crate::harness::batch::one(&Plan::of(seed), Trace::Off);
+    let run = move || crate::harness::batch::run_one(&Plan::from_seed(seed), Trace::Off);
     let verdict = std::thread::scope(|scope| scope.spawn(run).join());
     let verdict = verdict.map_err(|_| "the run's thread panicked".to_string())?;
     match verdict.violations.first() {
@@ -19,7 +19,7 @@ pub fn digest(seed: u64) -> Result<u64, String> {
 
 /// Runs a seed twice, and returns the first line in which the two logs differ, if they do.
 pub fn divergence(seed: u64) -> Option<(String, String)> {
-    let lines = || crate::harness::batch::one(&Plan::of(seed), Trace::Keep(Vec::new())).lines;
+    let lines = || crate::harness::batch::run_one(&Plan::from_seed(seed), Trace::Keep(Vec::new())).lines;
     let (first, second) = (lines(), lines());
     first.into_iter().zip(second).find(|(a, b)| a != b)
 }
@@ -42,8 +42,8 @@ pub fn check(seeds: impl Iterator<Item = u64>, program: Option<&std::path::Path>
             (Ok(_), Ok(_), Ok(_)) => {
                 differences.push(format!("seed {seed}: a child process runs it differently"));
             }
-            (Err(why), _, _) | (_, Err(why), _) | (_, _, Err(why)) => {
-                differences.push(format!("seed {seed}: {why}"));
+            (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => {
+                differences.push(format!("seed {seed}: {error}"));
             }
         }
     }

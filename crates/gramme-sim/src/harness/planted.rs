@@ -136,7 +136,7 @@ pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
     let kind = Kind { plan: &plan, also };
     // Some faults only raise the rate of an event that the scenario allows at a low rate.
     let too_frequent = OnceLock::new();
-    let count = |so_far: &Outcome| {
+    let count = |totals: &Outcome| {
         if let Some((event, _)) =
             scenario.and_then(|scenario| scenario.too_frequent(planted.budget, &so_far.counts))
         {

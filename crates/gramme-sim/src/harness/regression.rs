@@ -40,7 +40,7 @@ impl Regression {
     pub fn replay(&self, orders: u64) -> Option<(u64, Violation)> {
         (0..orders).find_map(|order| {
             let plan = Plan { schedule: self.plan.schedule.wrapping_add(order), ..self.plan.clone() };
-            let verdict = crate::harness::batch::one(&plan, Trace::Off);
+            let verdict = crate::harness::batch::run_one(&plan, Trace::Off);
             verdict.violations.into_iter().next().map(|violation| (order, violation))
         })
     }

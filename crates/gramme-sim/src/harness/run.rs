@@ -4,11 +4,11 @@ use crate::check;
 use crate::check::evidence::{Evidence, Violation};
 use crate::harness::course::{Course, Facts, RIGHT_CLOCK_MS};
 use crate::workload::nemesis;
-use crate::workload::nemesis::{Fault, Timed};
-use crate::workload::options::Knobs;
+use crate::workload::nemesis::{Fault, TimedFault};
+use crate::workload::options::RunOptions;
 use crate::workload::{self, Step};
 use crate::world::log::Trace;
-use crate::world::{Beginning, World};
+use crate::world::{World, WorldOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +19,9 @@ pub struct Plan {
     pub seed: u64,
     /// The seed of the scheduler.
     pub schedule: u64,
-    pub knobs: Knobs,
+    pub knobs: RunOptions,
     /// The faults, in order of time.
-    pub faults: Vec<Timed>,
+    pub faults: Vec<TimedFault>,
     pub clients: Vec<Vec<Step>>,
 }
 
@@ -49,11 +49,11 @@ pub struct Verdict {
 }
 
 impl Plan {
-    pub fn of(seed: u64) -> Plan {
-        let knobs = Knobs::draw(seed);
-        let faults = nemesis::draw(seed, &knobs);
-        let clients = workload::draw(seed, &knobs);
-        Plan { seed, schedule: seed, knobs, faults, clients }
+    pub fn from_seed(seed: u64) -> Plan {
+        let options = RunOptions::draw(seed);
+        let faults = nemesis::draw(seed, &options);
+        let clients = workload::draw(seed, &options);
+        Plan { seed, schedule: seed, knobs: options, faults, clients }
     }
 
     /// Whether at most one host ever had a wrong clock, and enough others can tell which one.
@@ -72,7 +72,7 @@ impl Plan {
     /// Finds false alarms: a node reports that it has lost data although no disk failed, or that a home has silently lost data although
     /// none did.
     fn false_alarms(&self, world: &World) -> Vec<Violation> {
-        let forgets = |timed: &Timed| {
+        let forgets = |timed: &TimedFault| {
             matches!(
                 timed.fault,
                 Fault::SyncError { .. }
@@ -84,57 +84,67 @@ impl Plan {
                     | Fault::Restore { .. }
             )
         };
-        let loses = |timed: &Timed| matches!(timed.fault, Fault::SilentLoss { .. } | Fault::Lies { .. });
+        let loses = |timed: &TimedFault| matches!(timed.fault, Fault::SilentLoss { .. } | Fault::Lies { .. });
         let log = world.log.borrow();
-        let cried = |what: &str| log.counts().contains_key(what);
-        let mut found = Vec::new();
-        let mut say = |text: &str| found.push(Violation::new("false alarm", text.to_string()));
-        if cried("amnesia") && !self.faults.iter().any(forgets) {
-            say("a node reported that it had lost data, but it had not");
+        let was_raised = |alarm: &str| log.counts().contains_key(alarm);
+        let mut violations = Vec::new();
+        let mut report = |text: &str| violations.push(Violation::new("false alarm", text.to_string()));
+        if was_raised("amnesia") && !self.faults.iter().any(forgets) {
+            report("a node reported that it had lost data, but it had not");
         }
         // If several clocks are wrong, the cluster's time may jump back. A value is then alive again at one home, while
         // another has removed it as expired.
         let is_expiry = self.knobs.buries() && !self.has_one_wrong_clock();
-        if (cried("audit conflict") || cried("conflict")) && !self.faults.iter().any(loses) && !is_expiry {
-            say("a node reported silent data loss at a home, but there was none");
+        if (was_raised("audit conflict") || was_raised("conflict"))
+            && !self.faults.iter().any(loses)
+            && !is_expiry
+        {
+            report("a node reported silent data loss at a home, but there was none");
         }
-        found
+        violations
     }
 
     pub fn run(&self, trace: Trace) -> Verdict {
-        self.run_and(trace, |_, _| Vec::new())
+        self.run_with(trace, |_, _| Vec::new())
     }
 
     /// Runs the plan with an additional checker.
-    pub fn run_and(&self, trace: Trace, also: impl Fn(&Evidence, &Facts) -> Vec<Violation>) -> Verdict {
-        let knobs = &self.knobs;
-        let is_told = trace != Trace::Off;
-        let world = World::new(Beginning {
+    pub fn run_with(
+        &self,
+        trace: Trace,
+        extra_check: impl Fn(&Evidence, &Facts) -> Vec<Violation>,
+    ) -> Verdict {
+        let options = &self.knobs;
+        let is_traced = trace != Trace::Off;
+        let world = World::new(WorldOptions {
             seed: self.seed,
             schedule: self.schedule,
-            hosts: knobs.machines(),
-            shards: knobs.shards,
-            net: knobs.net.clone(),
-            disk: knobs.disk.clone(),
+            hosts: options.machines(),
+            shards: options.shards,
+            net: options.net.clone(),
+            disk: options.disk.clone(),
             trace,
         });
         let course = Course::new(world.clone(), self);
-        let ended = course.carry_out();
-        let mut violations: Vec<Violation> =
-            world.trouble().into_iter().map(|trouble| Violation::new(trouble.rule, trouble.text)).collect();
+        let ended = course.run();
+        let mut violations: Vec<Violation> = world
+            .fatal_error()
+            .into_iter()
+            .map(|trouble| Violation::new(trouble.rule, trouble.text))
+            .collect();
         if let Some((evidence, facts)) = &ended
             && violations.is_empty()
         {
             violations = check::all(evidence);
-            violations.extend(needless(facts).filter(|_| evidence.claims.drained));
+            violations.extend(needless_repairs(facts).filter(|_| evidence.claims.drained));
             violations.extend(facts.wrong_trees.iter().map(|text| Violation::new("trees", text.clone())));
-            violations.extend(also(evidence, facts));
+            violations.extend(extra_check(evidence, facts));
         }
         violations.extend(self.false_alarms(&world));
         let (polls, events) = (world.polls(), world.events());
-        let ring = if knobs.spares > 0 { POLLS_MAX } else { 0 };
-        let redis = knobs.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
-        let longer = (knobs.linger_ms + knobs.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
+        let ring = if options.spares > 0 { POLLS_MAX } else { 0 };
+        let redis = options.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
+        let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
         let (polls_max, events_max) = (POLLS_MAX + longer, EVENTS_MAX + longer);
         if polls > polls_max || events > events_max {
             let text = format!(
@@ -144,20 +154,20 @@ impl Plan {
         }
         let history = ended.as_ref().map(|(evidence, _)| &evidence.history);
         let operations = history.map(|history| history.ratio()).unwrap_or_default();
-        let story = history.filter(|_| is_told).map(|history| history.story()).unwrap_or_default();
+        let story = history.filter(|_| is_traced).map(|history| history.story()).unwrap_or_default();
         let converged_ms = ended.as_ref().and_then(|(_, facts)| facts.converged_ms);
         if let Some(redis) = history.and_then(|history| history.redis.as_ref()) {
             let torn = check::redis::with_faults(redis).torn;
             world.log.borrow_mut().count_many(check::redis::TORN, torn as u64);
         }
-        world.count_bites();
+        world.count_fault_effects();
         drop(course);
         world.end();
         let log = world.log.borrow();
         Verdict {
             vacuous: violations
                 .is_empty()
-                .then(|| vacuity(self, operations).or_else(|| harmless(self, log.counts())))
+                .then(|| vacuity(self, operations).or_else(|| ineffective_faults(self, log.counts())))
                 .flatten(),
             violations,
             digest: log.digest(),
@@ -173,7 +183,7 @@ impl Plan {
 }
 
 /// Returns a violation if a read of homes that agree caused a repair.
-fn needless(facts: &Facts) -> Option<Violation> {
+fn needless_repairs(facts: &Facts) -> Option<Violation> {
     let repairs = facts.needless_repairs;
     let text = || format!("reads of keys on which all homes agreed caused {repairs} repairs");
     (repairs > 0).then(|| Violation::new("quiet reads", text()))
@@ -183,14 +193,14 @@ fn needless(facts: &Facts) -> Option<Violation> {
 /// plan has more than [`HEAVY_FAULTS`] faults, or if N < 3, because a single home can then stop a strict operation.
 fn vacuity(plan: &Plan, (all, answered): (usize, usize)) -> Option<String> {
     let is_heavy = plan.faults.len() > HEAVY_FAULTS || plan.knobs.n < 3;
-    let least = if is_heavy { 35 } else { 60 };
-    (answered * 100 < all * least)
+    let min_percent = if is_heavy { 35 } else { 60 };
+    (answered * 100 < all * min_percent)
         .then(|| format!("only {answered} of {all} operations were answered as asked"))
 }
 
 /// Returns why a run proves too little, if its faults hardly took effect: at least half of the kinds of faults in its
 /// plan must have changed something.
-fn harmless(plan: &Plan, counts: &BTreeMap<&'static str, u64>) -> Option<String> {
+fn ineffective_faults(plan: &Plan, counts: &BTreeMap<&'static str, u64>) -> Option<String> {
     let kinds: BTreeSet<&str> = plan.faults.iter().filter_map(|timed| timed.fault.kind()).collect();
     let idle: Vec<&str> = kinds.iter().copied().filter(|kind| !counts.contains_key(kind)).collect();
     (idle.len() * 2 > kinds.len() || kinds.is_empty() && plan.knobs.redis.is_none())

@@ -2,7 +2,7 @@
 //! plan is itself a valid plan.
 
 use crate::harness::run::Plan;
-use crate::workload::redis::RedisKnobs;
+use crate::workload::redis::RedisOptions;
 use crate::world::log::Trace;
 
 #[derive(Clone, Debug)]
@@ -19,31 +19,31 @@ pub struct Shrunk {
 
 /// Returns the smallest subset of a plan that breaks the same rule and is found within `budget` runs, or `None` if the plan breaks no rule.
 pub fn shrink(plan: &Plan, budget: u64, progress: impl Fn(&Plan, u64)) -> Option<Shrunk> {
-    let (rule, text) = broken(plan)?;
-    let mut it = Shrinking { best: plan.clone(), rule, text, runs: 1, budget };
+    let (rule, text) = first_violation(plan)?;
+    let mut shrinker = Shrinker { best: plan.clone(), rule, text, runs: 1, budget };
     loop {
-        let before = size(&it.best);
-        it.calm_weather();
-        it.drop_faults();
-        progress(&it.best, it.runs);
-        it.drop_clients();
-        it.drop_steps();
-        it.drop_redis_requests();
-        progress(&it.best, it.runs);
-        if size(&it.best) == before || it.runs >= it.budget {
+        let before = size(&shrinker.best);
+        shrinker.drop_noise();
+        shrinker.drop_faults();
+        progress(&shrinker.best, shrinker.runs);
+        shrinker.drop_clients();
+        shrinker.drop_steps();
+        shrinker.drop_redis_requests();
+        progress(&shrinker.best, shrinker.runs);
+        if size(&shrinker.best) == before || shrinker.runs >= shrinker.budget {
             break;
         }
     }
-    Some(Shrunk { plan: it.best, rule: it.rule, text: it.text, runs: it.runs })
+    Some(Shrunk { plan: shrinker.best, rule: shrinker.rule, text: shrinker.text, runs: shrinker.runs })
 }
 
 /// Returns the first rule that a plan breaks, and how.
-pub fn broken(plan: &Plan) -> Option<(String, String)> {
-    let verdict = crate::harness::batch::one(plan, Trace::Off);
+pub fn first_violation(plan: &Plan) -> Option<(String, String)> {
+    let verdict = crate::harness::batch::run_one(plan, Trace::Off);
     verdict.violations.into_iter().next().map(|violation| (violation.rule.to_string(), violation.text))
 }
 
-struct Shrinking {
+struct Shrinker {
     best: Plan,
     rule: String,
     text: String,
@@ -51,7 +51,7 @@ struct Shrinking {
     budget: u64,
 }
 
-impl Shrinking {
+impl Shrinker {
     /// Keeps a smaller plan if it breaks the same rule under either of two schedules.
     fn attempt(&mut self, mut plan: Plan) -> bool {
         for schedule in [self.best.schedule, self.best.schedule.wrapping_add(1)] {
@@ -60,7 +60,7 @@ impl Shrinking {
             }
             self.runs += 1;
             plan.schedule = schedule;
-            if let Some((rule, text)) = broken(&plan)
+            if let Some((rule, text)) = first_violation(&plan)
                 && rule == self.rule
             {
                 (self.best, self.text) = (plan, text);
@@ -117,7 +117,7 @@ impl Shrinking {
     }
 
     fn drop_redis_requests(&mut self) {
-        let smaller: [fn(&mut RedisKnobs); 4] = [
+        let smaller: [fn(&mut RedisOptions); 4] = [
             |redis| redis.until_ms = redis.from_ms + (redis.until_ms - redis.from_ms).div_ceil(2),
             |redis| redis.burst = redis.burst.div_ceil(2),
             |redis| redis.clients = (redis.clients - 1).max(1),
@@ -133,16 +133,16 @@ impl Shrinking {
     }
 
     /// Removes stragglers, waiting reads and wrong clocks, if the failure does not need them.
-    fn calm_weather(&mut self) {
-        let calmer: [fn(&mut Plan); 4] = [
+    fn drop_noise(&mut self) {
+        let reductions: [fn(&mut Plan); 4] = [
             |plan| plan.knobs.net.straggler_permille = 0,
             |plan| plan.knobs.disk.read_waits_permille = 0,
             |plan| plan.knobs.wall_offset_ms.fill(0),
             |plan| plan.knobs.drift_ppm.fill(0),
         ];
-        for calm in calmer {
+        for reduce in reductions {
             let mut plan = self.best.clone();
-            calm(&mut plan);
+            reduce(&mut plan);
             if plan != self.best {
                 self.attempt(plan);
             }
@@ -151,6 +151,6 @@ impl Shrinking {
 }
 
 fn size(plan: &Plan) -> usize {
-    let redis = plan.knobs.redis.as_ref().map_or(0, RedisKnobs::requests_max) as usize;
+    let redis = plan.knobs.redis.as_ref().map_or(0, RedisOptions::requests_max) as usize;
     plan.faults.len() + plan.clients.iter().map(Vec::len).sum::<usize>() + redis
 }

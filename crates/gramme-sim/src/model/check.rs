@@ -3,7 +3,7 @@
 
 use super::step::Broken;
 use super::world::{FALLBACK, HOMES, KEYS, NODES, World, Write, writer_of, writes_of};
-use super::{Promise, counts, sets};
+use super::{Invariant, counts, sets};
 use gramme_core::closed::union;
 use gramme_core::reclaim::{Reply, canonical, fill, is_behind};
 use gramme_core::{Dot, Frontier, Incarnation, Interval, Record};
@@ -46,7 +46,7 @@ fn same_values(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let first = values(HOMES[0]);
     HOMES.into_iter().try_for_each(|at| {
         let here = values(at);
-        ensure(here == first, Promise::Convergence, || {
+        ensure(here == first, Invariant::Convergence, || {
             format!("key {key}: node {} shows {first:?} without an audit, node {at} {here:?}", HOMES[0])
         })
     })
@@ -65,7 +65,7 @@ fn settle(world: &mut World<'_>) {
             world.wire.push(message);
         }
     }
-    world.pass();
+    world.expire_all();
     for round in 0..ROUNDS {
         drain(world);
         world.announce();
@@ -77,7 +77,7 @@ fn settle(world: &mut World<'_>) {
         }
         drain(world);
         if round >= ENDING_ROUND {
-            close_the_dead(world);
+            close_dead_incarnations(world);
             if world.reclaims {
                 HOMES.into_iter().for_each(|at| world.reclaim(at));
             }
@@ -91,9 +91,9 @@ fn settle(world: &mut World<'_>) {
     }
 }
 
-fn close_the_dead(world: &mut World<'_>) {
+fn close_dead_incarnations(world: &mut World<'_>) {
     world.closing = None;
-    for incarnation in (1..=world.lives).map(Incarnation) {
+    for incarnation in (1..=world.incarnations).map(Incarnation) {
         let proposal = world.propose(incarnation);
         world.closing = proposal;
         while let Some(proposal) = world.closing.take() {
@@ -117,7 +117,7 @@ fn restore_late(world: &mut World<'_>) {
     if no_fault_yet && world.rng.chance(600) && world.nodes[at].backup.is_some() {
         let backup = world.nodes[at].backup.clone();
         world.tally.disk_faults += 1;
-        world.tell(|| format!("node {at} is restored from its backup, late"));
+        world.log(|| format!("node {at} is restored from its backup, late"));
         world.quarantine(at, backup);
         world.wire.append(&mut world.late);
     }
@@ -158,27 +158,27 @@ fn check(world: &World<'_>, key: usize, doubtful: &[Dot]) -> Result<(), Broken> 
     for at in HOMES {
         let here: Vec<usize> = writes_of(record(at)).collect();
         let distinct: BTreeSet<usize> = here.iter().copied().collect();
-        ensure(here.len() == distinct.len(), Promise::OneSiblingPerRequest, || {
+        ensure(here.len() == distinct.len(), Invariant::OneSiblingPerRequest, || {
             format!("key {key} at node {at} shows {here:?}")
         })?;
         let first = all_of(record(HOMES[0]));
-        ensure(all_of(record(at)) == first, Promise::Convergence, || {
+        ensure(all_of(record(at)) == first, Invariant::Convergence, || {
             format!("key {key}: node {} shows {first:?}, node {at} shows {here:?}", HOMES[0])
         })?;
     }
     // Expiry counts as a delete.
-    let ends = |w: &Write| w.delete || w.lives > 0;
+    let ends = |w: &Write| w.delete || w.ttl > 0;
     let in_key = || world.writes.iter().enumerate().filter(|(_, w)| w.key == key);
     for (number, write) in in_key() {
-        let answered = |(by, w): (usize, &Write)| w.past.has(number) && (ends(w) || shown.contains(&by));
-        let kept = ends(write) || shown.contains(&number) || in_key().any(answered);
-        ensure(!write.acked || kept, Promise::NoLoss, || {
+        let overwrites = |(by, w): (usize, &Write)| w.past.has(number) && (ends(w) || shown.contains(&by));
+        let kept = ends(write) || shown.contains(&number) || in_key().any(overwrites);
+        ensure(!write.acked || kept, Invariant::NoLoss, || {
             format!("key {key}: acknowledged write {number} {:?} is gone; {shown:?} is left", write.dots)
         })?;
     }
     let (all, _) = world.read(key, &HOMES);
     let read: BTreeSet<usize> = values(&all).into_iter().collect();
-    ensure(read == shown, Promise::ReadAgreement, || {
+    ensure(read == shown, Invariant::ReadAgreement, || {
         format!("key {key}: a read of all homes shows {read:?}, each of them {shown:?}")
     })?;
     let with_hints = world.read(key, &[HOMES[0], FALLBACK]).0;
@@ -187,7 +187,7 @@ fn check(world: &World<'_>, key: usize, doubtful: &[Dot]) -> Result<(), Broken> 
         let dots = &world.writes[visible].dots;
         let once = dots.len() == 1 && !doubtful.contains(&dots[0]);
         let by = world.writes.iter().position(|w| w.key == key && w.acked && w.past.has(visible));
-        ensure(!once || by.is_none(), Promise::NoResurrection, || {
+        ensure(!once || by.is_none(), Invariant::NoResurrection, || {
             format!("key {key}: write {visible} is visible though {by:?}, acknowledged, had overwritten it")
         })?;
     }
@@ -202,18 +202,23 @@ fn check_reclaimed(world: &World<'_>, at: usize, key: usize) -> Result<(), Broke
     let record = &world.nodes[at].live.records[key];
     let dead = !record.is_empty() && record.siblings().iter().all(|s| s.is_dead(u64::MAX));
     let known = |run: &Interval| {
-        let of = run.incarnation;
-        let seen = union(&world.nodes.iter().map(|node| node.live.row(of)).collect::<Vec<_>>());
-        let mut frozen = world.nodes.iter().filter_map(|node| node.live.closed.end(of));
-        world.nodes[at].live.seen.row(of).is_some() && frozen.all(|end| end.closed || seen.contains(&end.set))
+        let incarnation = run.incarnation;
+        let seen = union(&world.nodes.iter().map(|node| node.live.row(incarnation)).collect::<Vec<_>>());
+        let mut frozen = world.nodes.iter().filter_map(|node| node.live.closed.end(incarnation));
+        world.nodes[at].live.seen.row(incarnation).is_some()
+            && frozen.all(|end| end.closed || seen.contains(&end.set))
     };
     let stays = world.reclaims && dead && record.clock.intervals().iter().all(known);
-    ensure(!stays, Promise::TombstonesGo, || {
+    ensure(!stays, Invariant::TombstonesGo, || {
         let frontier = world.nodes[at].live.frontier.bases();
         format!("key {key} at node {at}: {:?} stays; the frontier is {frontier:?}", record.clock)
     })
 }
 
-pub(super) fn ensure(holds: bool, promise: Promise, what: impl FnOnce() -> String) -> Result<(), Broken> {
-    if holds { Ok(()) } else { Err((promise, what())) }
+pub(super) fn ensure(
+    holds: bool,
+    invariant: Invariant,
+    detail: impl FnOnce() -> String,
+) -> Result<(), Broken> {
+    if holds { Ok(()) } else { Err((invariant, detail())) }
 }

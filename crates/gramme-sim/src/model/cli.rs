@@ -40,8 +40,8 @@ pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
     let WalkArguments { silent: silent_loss, calm, counts, sets, .. } = *arguments;
     let options = Options { silent_loss, calm, counts, sets };
     if arguments.trace {
-        let (outcome, told) = trace(arguments.first_seed, arguments.steps, options);
-        told.iter().for_each(|line| println!("{line}"));
+        let (outcome, lines) = trace(arguments.first_seed, arguments.steps, options);
+        lines.iter().for_each(|line| println!("{line}"));
         println!("{outcome:?}");
     }
     let report = campaign(arguments.first_seed, arguments.runs, arguments.steps, options);

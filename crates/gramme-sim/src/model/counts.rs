@@ -1,12 +1,12 @@
 //! Walks in which clients add to counters, set them and delete them. Each addition to a key is a different power of 4, and each SET writes
 //! a value above their sum. The digits of the final value therefore show which SET came last, and how often each addition was applied.
 
-use super::Promise;
+use super::Invariant;
 use super::check::ensure;
 use super::step::Broken;
-use super::world::{FALLBACK, HOMES, Held, NODES, WRITES_MAX, World, Write, writes_of};
+use super::world::{ClientContext, FALLBACK, HOMES, NODES, WRITES_MAX, World, Write, writes_of};
 
-use gramme_core::counter::{self, Change, whole};
+use gramme_core::counter::{self, Change, parse_integer};
 use gramme_core::{Context, Frontier, Record, RequestId, Stamp};
 use std::rc::Rc;
 
@@ -33,32 +33,33 @@ impl World<'_> {
             self.writes.iter().filter(|write| write.key == key).map(|write| write.adds).collect();
         let next = before.iter().max().map_or(1, |last| (last << 2).max(1));
         // A client may send an addition again, perhaps to another home.
-        let named = before.into_iter().find(|&by| name_of(key, by).is_some() && self.rng.chance(60));
+        let named = before.into_iter().find(|&by| request_id_of(key, by).is_some() && self.rng.chance(60));
         let by = named.filter(|_| adds).unwrap_or(next);
         if self.writes.len() == WRITES_MAX || adds && by >> SUM_BITS > 0 {
             return;
         }
-        let name = name_of(key, by).filter(|_| adds);
+        let name = request_id_of(key, by).filter(|_| adds);
         if adds {
-            let asked = self.rng.draw();
-            let of: Vec<usize> =
-                (0..NODES).filter(|&i| i == at || self.nodes[i].alive && asked >> i & 1 == 1).collect();
-            let (read, _) = self.read(key, &of);
+            let mask = self.rng.draw();
+            let nodes: Vec<usize> =
+                (0..NODES).filter(|&i| i == at || self.nodes[i].alive && mask >> i & 1 == 1).collect();
+            let (read, _) = self.read(key, &nodes);
             if !read.is_empty() && !self.merge(at, key, &read, &Frontier::none()) {
                 return;
             }
             let known = &self.nodes[at].live.records[key];
-            if name.is_some_and(|name| counter::counted(known, name, self.past(at)).is_some()) {
+            if name.is_some_and(|name| counter::already_applied(known, name, self.past(at)).is_some()) {
                 self.tally.retries += 1;
                 return;
             }
         }
         let local = self.nodes[at].live.records[key].clone();
-        let held = Held { key, context: Rc::default(), past: self.past_of(&local), of_put: false };
+        let context =
+            ClientContext { key, context: Rc::default(), past: self.past_of(&local), from_put: false };
         let delete = !adds && self.rng.chance(500);
         let lives = if self.expires && !adds && !delete { 1 + self.rng.below(24) } else { 0 };
         let adds = if adds { by } else { 0 };
-        let number = self.begin(&held, delete, adds, lives);
+        let number = self.begin(&context, delete, adds, lives);
         let mut sibling = self.sibling(at, number);
         let change =
             if adds > 0 { Change::Add { by, first: 0, expiry: None, name } } else { Change::Replace };
@@ -67,12 +68,12 @@ impl World<'_> {
         let kept = is_settled.then_some(self.runs_kept);
         let written = counter::write(&local, &mut sibling, change, kept, self.past(at));
         assert_eq!(written, Ok(true), "every value is a number");
-        self.take(at, number, &local, &Context::of(&local, None), sibling);
+        self.coordinate(at, number, &local, &Context::from_record(&local, None), sibling);
     }
 }
 
 /// Returns the request id of an addition. Only every second one has an id.
-fn name_of(key: usize, by: i64) -> Option<RequestId> {
+fn request_id_of(key: usize, by: i64) -> Option<RequestId> {
     let is_named = by > 0 && by.trailing_zeros().is_multiple_of(4);
     is_named.then(|| RequestId((key as u128 + 1) << 100 | by as u128))
 }
@@ -81,17 +82,17 @@ fn name_of(key: usize, by: i64) -> Option<RequestId> {
 pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let shown = |record: &Record| {
         let mut record = record.clone();
-        counter::show(&mut record, u64::MAX);
+        counter::resolve(&mut record, u64::MAX);
         record
             .last_written()
             .and_then(|last| last.live_value(u64::MAX))
-            .map(|text| whole(text).expect("a number"))
+            .map(|text| parse_integer(text).expect("a number"))
     };
     let first = shown(&world.nodes[HOMES[0]].live.records[key]);
     let read = shown(&world.read(key, &HOMES).0);
     for at in HOMES {
         let here = shown(&world.nodes[at].live.records[key]);
-        ensure(here == first && read == first, Promise::CountsOnce, || {
+        ensure(here == first && read == first, Invariant::CountsOnce, || {
             format!("key {key}: node {} shows {first:?}, node {at} {here:?}, a read {read:?}", HOMES[0])
         })?;
     }
@@ -99,7 +100,7 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
         return Ok(());
     }
     let in_key = || world.writes.iter().enumerate().filter(|(_, write)| write.key == key);
-    let expires = in_key().any(|(_, write)| write.lives > 0);
+    let expires = in_key().any(|(_, write)| write.ttl > 0);
     let seen_by = |number: usize, acked: bool| {
         in_key().any(|(_, by)| by.adds == 0 && (by.acked || !acked) && by.past.has(number))
     };
@@ -110,15 +111,15 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     };
     for (number, write) in in_key().filter(|(_, write)| write.adds > 0) {
         // All attempts at an addition count as one.
-        let attempts = || in_key().filter(|(_, other)| other.adds == write.adds).map(|it| it.0);
-        let least = i64::from(write.acked && !expires && !attempts().any(|it| seen_by(it, false)));
-        let most = i64::from(attempts().any(|it| !seen_by(it, true) || came_along(it)));
+        let attempts = || in_key().filter(|(_, other)| other.adds == write.adds).map(|entry| entry.0);
+        let least = i64::from(write.acked && !expires && !attempts().any(|attempt| seen_by(attempt, false)));
+        let most = i64::from(attempts().any(|attempt| !seen_by(attempt, true) || came_along(attempt)));
         let times = first.unwrap_or(0) / write.adds % 4;
-        ensure((least..=most).contains(&times), Promise::CountsOnce, || {
+        ensure((least..=most).contains(&times), Invariant::CountsOnce, || {
             format!("key {key}: {first:?} has write {number}, which added {}, {times} times", write.adds)
         })?;
     }
-    ensure(first != Some(0), Promise::CountsOnce, || format!("key {key}: a deleted number is there"))?;
+    ensure(first != Some(0), Invariant::CountsOnce, || format!("key {key}: a deleted number is there"))?;
     // A SET that nobody has seen hides the earlier ones. So does a later DEL, until it is forgotten.
     let set = first.and_then(|shown| usize::try_from(shown >> SUM_BITS).ok()?.checked_sub(1));
     let is_void = set.is_some_and(|set| set >= world.writes.len() || seen_by(set, true) && !came_along(set));
@@ -126,8 +127,8 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
         let is_shown = set >= Some(number) || in_key().any(|(by, write)| by > number && write.delete);
         write.adds == 0 && write.acked && !write.delete && !expires && !seen_by(number, false) && !is_shown
     });
-    ensure(!is_void && hidden.is_none(), Promise::CountsOnce, || {
-        format!("key {key}: {first:?} begins with SET {set:?}, not {:?}", hidden.map(|it| it.0))
+    ensure(!is_void && hidden.is_none(), Invariant::CountsOnce, || {
+        format!("key {key}: {first:?} begins with SET {set:?}, not {:?}", hidden.map(|entry| entry.0))
     })
 }
 
@@ -137,9 +138,10 @@ fn is_back(world: &World<'_>, key: usize) -> bool {
     let is_lost = |write: usize| world.writes[write].coordinators == 0;
     let (record, past) = world.read(key, &HOMES);
     was_forgotten(world, key)
-        && (writes_of(&record).any(is_lost) || (0..world.writes.len()).any(|it| past.has(it) && is_lost(it)))
+        && (writes_of(&record).any(is_lost)
+            || (0..world.writes.len()).any(|write| past.has(write) && is_lost(write)))
 }
 
 fn was_forgotten(world: &World<'_>, key: usize) -> bool {
-    HOMES.iter().any(|&at| world.nodes[at].live.let_go[key] > Stamp::default())
+    HOMES.iter().any(|&at| world.nodes[at].live.reclaimed_stamp[key] > Stamp::default())
 }

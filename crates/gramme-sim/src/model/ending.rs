@@ -37,14 +37,15 @@ impl World<'_> {
         let live = &mut self.nodes[at].live;
         let settled = live.settling.settle(seen_by_all.clone(), seen_by_any).unwrap_or_default();
         live.frontier = live.frontier.join(&settled);
-        for (record, let_go) in live.records.iter_mut().zip(&mut live.let_go) {
+        for (record, reclaimed_stamp) in live.records.iter_mut().zip(&mut live.reclaimed_stamp) {
             if reclaimable(record, &live.frontier, past) {
-                *let_go = record.siblings().iter().map(|s| s.stamp).max().unwrap_or_default().max(*let_go);
+                *reclaimed_stamp =
+                    record.siblings().iter().map(|s| s.stamp).max().unwrap_or_default().max(*reclaimed_stamp);
                 *record = Rc::default();
                 self.tally.reclaimed += 1;
             }
         }
-        self.tell(|| format!("node {at} reclaims below {:?}", seen_by_all.bases()));
+        self.log(|| format!("node {at} reclaims below {:?}", seen_by_all.bases()));
     }
 
     /// Takes the next step of the close in progress, or begins a new one.
@@ -52,7 +53,7 @@ impl World<'_> {
         match self.closing.take() {
             Some(proposal) => self.advance(proposal),
             None => {
-                let incarnation = Incarnation(1 + self.rng.below(self.lives));
+                let incarnation = Incarnation(1 + self.rng.below(self.incarnations));
                 self.closing = self.propose(incarnation);
             }
         }
@@ -65,7 +66,7 @@ impl World<'_> {
             [&node.live, &node.durable].iter().any(|store| store.incarnation == incarnation)
         };
         let is_away = |at: &usize| !self.nodes[*at].alive || self.nodes[*at].live.is_joining();
-        let decided = self.finals.iter().any(|(of, _)| *of == incarnation);
+        let decided = self.finals.iter().any(|(closed, _)| *closed == incarnation);
         if decided || (0..NODES).any(|at| is_live(&at) || is_away(&at)) {
             return None;
         }
@@ -101,7 +102,7 @@ impl World<'_> {
         } else if !proposal.widens {
             self.tally.closed += 1;
             let Proposal { incarnation, set, .. } = proposal;
-            self.tell(|| format!("incarnation {} is closed at {set:?}", incarnation.0));
+            self.log(|| format!("incarnation {} is closed at {set:?}", incarnation.0));
             self.finals.push((incarnation, set));
             self.announce();
         }
@@ -138,11 +139,11 @@ impl World<'_> {
             live.records[key] = Rc::default();
         }
         if !void.is_empty() {
-            self.tell(|| format!("node {at} gives up its records of {void:?}"));
+            self.log(|| format!("node {at} gives up its records of {void:?}"));
             self.renew(at);
             let live = &mut self.nodes[at].live;
-            let left = live.records.iter().flat_map(|record| record.siblings());
-            live.seen = Rc::new(left.fold(Seen::new(), |mut seen, sibling| {
+            let remaining = live.records.iter().flat_map(|record| record.siblings());
+            live.seen = Rc::new(remaining.fold(Seen::new(), |mut seen, sibling| {
                 seen.add(sibling.dot);
                 seen
             }));
@@ -151,8 +152,8 @@ impl World<'_> {
         if !void.is_empty() && at != FALLBACK {
             live.awaits = HOMES.into_iter().filter(|&home| home != at).fold(0, |bits, home| bits | 1 << home);
             live.frontier = Frontier::none();
-            let life = self.new_life().0;
-            self.nodes[at].live.life = life;
+            let life = self.new_incarnation().0;
+            self.nodes[at].live.generation = life;
         }
     }
 }

@@ -2,13 +2,13 @@
 //! collection. At the end, an added member must be present unless a client that had seen the addition removed it. The counter must include,
 //! once, each addition that no DEL has seen. Each addition to a key is a different power of 4.
 
-use super::Promise;
+use super::Invariant;
 use super::check::ensure;
 use super::step::Broken;
-use super::world::{HOMES, Held, WRITES_MAX, World};
+use super::world::{ClientContext, HOMES, WRITES_MAX, World};
 use bytes::Bytes;
-use gramme_core::collection::{self, Change, Edit, Edits, Kind, To};
-use gramme_core::counter::whole;
+use gramme_core::collection::{self, Change, Edit, EditOp, Edits, Kind};
+use gramme_core::counter::parse_integer;
 use gramme_core::{Context, Record, Stamp};
 use std::rc::Rc;
 
@@ -28,7 +28,8 @@ impl World<'_> {
             return self.change_stream(at, key);
         }
         let local = self.nodes[at].live.records[key].clone();
-        let held = Held { key, context: Rc::default(), past: self.past_of(&local), of_put: false };
+        let context =
+            ClientContext { key, context: Rc::default(), past: self.past_of(&local), from_put: false };
         let member = 1 + self.rng.below(MEMBERS as u64) as i64;
         let last = self.writes.iter().filter(|write| write.key == key).map(|write| write.adds).max();
         let next = last.filter(|&last| last >= FIRST_SUM).map_or(Some(FIRST_SUM), |last| last.checked_mul(4));
@@ -39,12 +40,12 @@ impl World<'_> {
             9 | 10 => next.filter(|&next| next < i64::MAX / 4).unwrap_or(member),
             _ => 0,
         };
-        let number = self.begin(&held, adds == 0, adds, 0);
+        let number = self.begin(&context, adds == 0, adds, 0);
         let mut sibling = self.sibling(at, number);
         let (name, to) = match adds {
-            FIRST_SUM.. => (SUM, To::Sum(adds)),
-            1.. => (name_of(member), To::Value(Bytes::new())),
-            _ => (name_of(member), To::Gone),
+            FIRST_SUM.. => (SUM, EditOp::Sum(adds)),
+            1.. => (name_of(member), EditOp::Value(Bytes::new())),
+            _ => (name_of(member), EditOp::Remove),
         };
         let edits = Edits { kind: self.kind, clears: false, list: vec![Edit { name, to }] };
         let change = match adds {
@@ -53,7 +54,7 @@ impl World<'_> {
         };
         let written = collection::write(&local, &mut sibling, change, None, self.past(at));
         assert_eq!(written, Ok(true), "every value is of this kind");
-        self.take(at, number, &local, &Context::of(&local, None), sibling);
+        self.coordinate(at, number, &local, &Context::from_record(&local, None), sibling);
     }
 }
 
@@ -67,32 +68,32 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
         return super::streams::check(world, key);
     }
     let shown = |record: &Record| -> Vec<i64> {
-        let members = collection::shown(record, 0);
+        let members = collection::visible(record, 0);
         let names = members.iter().flat_map(|members| members.names()).filter(|name| **name != SUM);
         names
             .map(|name| std::str::from_utf8(name).ok().and_then(|text| text.parse().ok()).unwrap_or(0))
             .collect()
     };
     let sum = |record: &Record| -> i64 {
-        let text = collection::shown(record, 0).and_then(|members| members.get(&SUM));
-        text.map_or(0, |text| whole(&text).expect("a number"))
+        let text = collection::visible(record, 0).and_then(|members| members.get(&SUM));
+        text.map_or(0, |text| parse_integer(&text).expect("a number"))
     };
     let both = |record: &Record| (shown(record), sum(record));
     let all = both(&world.nodes[HOMES[0]].live.records[key]);
     let read = both(&world.read(key, &HOMES).0);
     for at in HOMES {
         let here = both(&world.nodes[at].live.records[key]);
-        ensure(here == all && read == all, Promise::Members, || {
+        ensure(here == all && read == all, Invariant::Members, || {
             format!("key {key}: node {} shows {all:?}, node {at} {here:?}, a read {read:?}", HOMES[0])
         })?;
     }
     let (first, sum) = all;
     let in_key = || world.writes.iter().enumerate().filter(|(_, write)| write.key == key);
-    let was_forgotten = HOMES.iter().any(|&at| world.nodes[at].live.let_go[key] > Stamp::default());
+    let was_forgotten = HOMES.iter().any(|&at| world.nodes[at].live.reclaimed_stamp[key] > Stamp::default());
     for (number, write) in in_key().filter(|(_, write)| write.adds >= FIRST_SUM) {
         let is_deleted = in_key().any(|(_, by)| by.delete && by.past.has(number));
         let (times, least) = (sum / write.adds % 4, i64::from(write.acked && !is_deleted));
-        ensure((least..=1).contains(&times), Promise::CountsOnce, || {
+        ensure((least..=1).contains(&times), Invariant::CountsOnce, || {
             format!("key {key}: {sum} has write {number}, which added {}, {times} times", write.adds)
         })?;
     }
@@ -106,7 +107,7 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
         let least = added().any(|(number, write)| write.acked && !removed(number, false));
         let most = added().any(|(number, _)| !removed(number, true)) || was_forgotten;
         let is_there = first.contains(&member);
-        ensure(is_there >= least && is_there <= most, Promise::Members, || {
+        ensure(is_there >= least && is_there <= most, Invariant::Members, || {
             format!("key {key}: member {member} is there: {is_there}, should be: {least} to {most}")
         })?;
     }

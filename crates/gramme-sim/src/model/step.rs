@@ -1,7 +1,7 @@
 //! The steps of the walk, and how likely each is.
 
-use super::world::{FALLBACK, HOMES, Held, KEYS, NODES, Past, World};
-use super::{Options, Promise, Tally, Violation, check};
+use super::world::{ClientContext, FALLBACK, HOMES, KEYS, NODES, Past, World};
+use super::{Invariant, Options, Tally, Violation, check};
 use gramme_core::Context;
 use std::rc::Rc;
 
@@ -9,9 +9,9 @@ pub(super) fn walk(
     seed: u64,
     steps: usize,
     options: Options,
-    told: Option<&mut Vec<String>>,
+    trace: Option<&mut Vec<String>>,
 ) -> Result<Tally, Violation> {
-    let mut world = World::new(seed, told);
+    let mut world = World::new(seed, trace);
     if options.counts {
         (world.counts, world.clients_retry) = (true, false);
         // Calm walks exercise the rules for counters with many runs. If a process crashes, and one of its messages arrives after the homes
@@ -36,7 +36,7 @@ pub(super) fn walk(
     }
     match world.broken {
         None => Ok(world.tally),
-        Some((promise, what)) => Err(Violation { seed, steps, promise, what }),
+        Some((invariant, detail)) => Err(Violation { seed, steps, invariant, detail }),
     }
 }
 
@@ -46,7 +46,7 @@ impl World<'_> {
             0..=17 => self.client(),
             18..=38 => self.receive(),
             39..=41 => self.lose_a_message(),
-            42..=57 => self.at_a_living_node(|world, at| world.sync(at)),
+            42..=57 => self.at_running_node(|world, at| world.sync(at)),
             58..=69 => self.pull_somewhere(),
             70..=75 => self.report_somewhere(),
             // A home that has silently lost a key still reports that it has seen the key's writes. If the others then get those writes only
@@ -64,7 +64,7 @@ impl World<'_> {
             }
             84..=85 => {
                 let at = self.rng.index(NODES);
-                self.tell(|| format!("node {at} crashes and restarts"));
+                self.log(|| format!("node {at} crashes and restarts"));
                 self.restart(at);
             }
             86 => {
@@ -98,7 +98,7 @@ impl World<'_> {
     /// Lets all running homes report to each other at once what they have seen, and reclaim what they can. If `pulls` is set, they first
     /// pull from each other.
     fn exchange(&mut self, pulls: bool) {
-        let on_its_way = std::mem::take(&mut self.wire);
+        let in_flight = std::mem::take(&mut self.wire);
         let up: Vec<usize> = HOMES.into_iter().filter(|&at| self.nodes[at].alive).collect();
         for phase in [pulls, false] {
             up.iter().for_each(|&at| self.sync(at));
@@ -113,7 +113,7 @@ impl World<'_> {
                 self.deliver(message);
             }
         }
-        self.wire = on_its_way;
+        self.wire = in_flight;
         if self.reclaims {
             up.into_iter().for_each(|at| self.reclaim(at));
         }
@@ -126,7 +126,7 @@ impl World<'_> {
         }
     }
 
-    fn at_a_living_node(&mut self, then: impl FnOnce(&mut Self, usize)) {
+    fn at_running_node(&mut self, then: impl FnOnce(&mut Self, usize)) {
         let at = self.rng.index(NODES);
         if self.nodes[at].alive {
             then(self, at);
@@ -148,27 +148,33 @@ impl World<'_> {
         match self.rng.below(10) {
             0..=1 => {
                 let delete = self.rng.chance(200);
-                let blind = Held { key, context: Rc::default(), past: Past::default(), of_put: false };
+                let blind =
+                    ClientContext { key, context: Rc::default(), past: Past::default(), from_put: false };
                 self.write(at, &blind, delete);
             }
             2..=4 if !self.contexts.is_empty() => {
-                let held = self.contexts[self.rng.index(self.contexts.len())].clone();
+                let context = self.contexts[self.rng.index(self.contexts.len())].clone();
                 let delete = self.rng.chance(400);
-                self.write(at, &held, delete);
+                self.write(at, &context, delete);
             }
             _ => {
                 let mask = self.rng.draw();
-                let mut of: Vec<usize> =
+                let mut nodes: Vec<usize> =
                     (0..NODES).filter(|&i| self.nodes[i].alive && mask >> i & 1 == 1).collect();
-                if of.is_empty() {
-                    of.push(at);
+                if nodes.is_empty() {
+                    nodes.push(at);
                 }
-                let (record, past) = self.read(key, &of);
-                let held = Held { key, context: Rc::new(Context::of(&record, None)), past, of_put: false };
-                self.contexts.push(held.clone());
+                let (record, past) = self.read(key, &nodes);
+                let context = ClientContext {
+                    key,
+                    context: Rc::new(Context::from_record(&record, None)),
+                    past,
+                    from_put: false,
+                };
+                self.contexts.push(context.clone());
                 if self.rng.chance(700) {
                     let delete = self.rng.chance(450);
-                    self.write(at, &held, delete);
+                    self.write(at, &context, delete);
                 }
             }
         }
@@ -221,7 +227,7 @@ impl World<'_> {
         let at = self.rng.index(NODES);
         let backup = if self.rng.chance(500) { self.nodes[at].backup.clone() } else { None };
         self.tally.disk_faults += 1;
-        self.tell(|| format!("node {at} loses its disk; backup: {}", backup.is_some()));
+        self.log(|| format!("node {at} loses its disk; backup: {}", backup.is_some()));
         self.quarantine(at, backup);
     }
 
@@ -235,7 +241,7 @@ impl World<'_> {
         node.live.records[key] = Rc::default();
         node.durable.records[key] = Rc::default();
         self.tally.silent_losses += 1;
-        self.tell(|| format!("node {at} loses key {key} and does not know"));
+        self.log(|| format!("node {at} loses key {key} and does not know"));
     }
 
     /// Destroys the fallback's whole hint store, with its incarnation, when two homes have durably seen everything in
@@ -250,11 +256,11 @@ impl World<'_> {
         let empty = hints.live.records.iter().all(|record| record.is_empty());
         if hints.alive && !empty && HOMES.into_iter().filter(|&at| seen_by(at)).count() >= 2 {
             self.tally.handoffs += 1;
-            self.tell(|| "the fallback has handed over and destroys its hint store".into());
+            self.log(|| "the fallback has handed over and destroys its hint store".into());
             self.drop_hints();
         }
     }
 }
 
 /// A broken invariant, with a description.
-pub(super) type Broken = (Promise, String);
+pub(super) type Broken = (Invariant, String);

@@ -3,14 +3,14 @@
 //!
 //! At the end, each entry must be unread or pending, unless a client acknowledged it, skipped it, or dropped it while it was pending.
 
-use super::Promise;
+use super::Invariant;
 use super::check::ensure;
 use super::step::Broken;
-use super::world::{HOMES, Held, World};
+use super::world::{ClientContext, HOMES, World};
 use bytes::Bytes;
 use gramme_core::collection::entries::{self, Header, Id};
 use gramme_core::collection::groups::{Group, Pending};
-use gramme_core::collection::{self, Change, Edit, Edits, Elements, Kind, To};
+use gramme_core::collection::{self, Change, Edit, EditOp, Edits, Elements, Kind};
 use gramme_core::{Context, Record};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -50,15 +50,16 @@ impl World<'_> {
             self.streams.removed.extend(entries::ids_after(&stored, Id::ZERO));
             self.streams.released.extend(pending_in(&stored));
         }
-        let held = Held { key, context: Rc::default(), past: self.past_of(&local), of_put: false };
-        let number = self.begin(&held, deletes, 0, 0);
+        let context =
+            ClientContext { key, context: Rc::default(), past: self.past_of(&local), from_put: false };
+        let number = self.begin(&context, deletes, 0, 0);
         let mut sibling = self.sibling(at, number);
         let edits = Edits { kind: Kind::Stream, clears: false, list };
         let change =
             if deletes { Change::Replace } else { Change::Edit { edits: &edits, first: 0, expiry: None } };
         let written = collection::write(&local, &mut sibling, change, None, self.past(at));
         assert_eq!(written, Ok(true), "every value is a stream");
-        self.take(at, number, &local, &Context::of(&local, None), sibling);
+        self.coordinate(at, number, &local, &Context::from_record(&local, None), sibling);
     }
 
     /// Returns the edits of a random command that has read one state of a stream, and writes to another.
@@ -84,7 +85,7 @@ impl World<'_> {
                 let first = entries::ids_after(read, Id::ZERO).next();
                 self.streams.removed.extend(first);
                 first
-                    .map(|id| Edit { name: id.name(), to: To::Gone })
+                    .map(|id| Edit { name: id.name(), to: EditOp::Remove })
                     .into_iter()
                     .chain([header.put()])
                     .collect()
@@ -109,14 +110,14 @@ impl World<'_> {
                 let ms = header.last_id.ms.max(number as u64 + self.rng.below(8));
                 let id = Id { ms: ms.max(1), number: number as u64 };
                 self.streams.added.push(id);
-                vec![Edit { name: id.name(), to: To::Value(Bytes::new()) }]
+                vec![Edit { name: id.name(), to: EditOp::Value(Bytes::new()) }]
             }
         }
     }
 }
 
 fn stream_in(record: &Record) -> Arc<Elements> {
-    collection::shown(record, 0).unwrap_or_else(|| Arc::new(Elements::new(Kind::Stream)))
+    collection::visible(record, 0).unwrap_or_else(|| Arc::new(Elements::new(Kind::Stream)))
 }
 
 fn pending_in(stream: &Elements) -> Vec<Id> {
@@ -127,30 +128,30 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let (history, stream) = (&world.streams, stream_in(&world.read(key, &HOMES).0));
     for at in HOMES {
         let is_same = stream_in(&world.nodes[at].live.records[key]).iter().eq(stream.iter());
-        ensure(is_same, Promise::Convergence, || {
+        ensure(is_same, Invariant::Convergence, || {
             format!("key {key}: node {at} has another stream than a read")
         })?;
     }
     let is_acked = |number: usize| world.writes[number].key == key && world.writes[number].acked;
     for id in history.added.iter().filter(|id| is_acked(id.number as usize) && !history.removed.contains(id))
     {
-        ensure(stream.contains(&id.name()), Promise::Members, || format!("key {key}: entry {id} is lost"))?;
+        ensure(stream.contains(&id.name()), Invariant::Members, || format!("key {key}: entry {id} is lost"))?;
     }
     let Some(group) = Group::find(&stream, &GROUP) else { return Ok(()) };
     let (unread, pending): (BTreeSet<Id>, _) = (group.unread(&stream).collect(), pending_in(&stream));
     for id in entries::ids_after(&stream, Id::ZERO) {
         let is_safe = unread.contains(&id) || pending.contains(&id) || history.released.contains(&id);
-        ensure(is_safe, Promise::Delivery, || {
+        ensure(is_safe, Invariant::Delivery, || {
             format!("key {key}: entry {id} reaches no consumer of {group:?}")
         })?;
     }
     for (number, id) in history.delivered.iter().filter(|(number, _)| !history.is_rough && is_acked(*number))
     {
         let again = || format!("key {key}: entry {id} is unread, although write {number} has delivered it");
-        ensure(!unread.contains(id), Promise::Delivery, again)?;
+        ensure(!unread.contains(id), Invariant::Delivery, again)?;
     }
     let owned: usize = group.owners(&stream).map(|(_, count)| count).sum();
-    ensure(owned == pending.len(), Promise::Delivery, || {
+    ensure(owned == pending.len(), Invariant::Delivery, || {
         format!("key {key}: consumers own {owned} of {} pending entries", pending.len())
     })
 }

@@ -4,15 +4,15 @@
 
 mod parts;
 
-pub(super) use parts::{Held, Message, Node, Past, Session, Store, Write};
+pub(super) use parts::{ClientContext, Message, Node, Past, Session, Store, Write};
 
 use super::counts::start;
-use super::{Promise, Tally};
+use super::{Invariant, Tally};
 use crate::world::rng::Rng;
 use bytes::Bytes;
 use gramme_core::closed::{self, Closed};
 use gramme_core::collection::Kind;
-use gramme_core::reclaim::{Arrival, Reply, Settling, admit, fill, is_amnesia, lean, purge};
+use gramme_core::reclaim::{Admission, Reply, Settling, admit, fill, has_lost_data, purge, strip_clock};
 use gramme_core::record::checksum;
 use gramme_core::seen::SeenRow;
 use gramme_core::{
@@ -30,7 +30,7 @@ pub(super) const WRITES_MAX: usize = 64 * PAST_WORDS;
 const PAST_WORDS: usize = 4;
 /// How far one node's time may lag behind another's, and the maximum TTL, in ticks. There is one tick for each attempt at a write.
 const LAG_MAX: u64 = 4;
-const LIFE_MAX: u64 = 24;
+const TTL_MAX: u64 = 24;
 
 pub(super) struct World<'a> {
     pub(super) rng: Rng,
@@ -39,7 +39,7 @@ pub(super) struct World<'a> {
     /// Messages that arrive much later, or never.
     pub(super) late: Vec<Message>,
     pub(super) writes: Vec<Write>,
-    pub(super) contexts: Vec<Held>,
+    pub(super) contexts: Vec<ClientContext>,
     pub(super) tally: Tally,
     /// Whether clients retry writes, however late. They do in half of the walks.
     pub(super) clients_retry: bool,
@@ -57,17 +57,17 @@ pub(super) struct World<'a> {
     /// Whether half of the values expire, and how far each node's time is behind the others'.
     pub(super) expires: bool,
     lags: [u64; NODES],
-    pub(super) broken: Option<(Promise, String)>,
+    pub(super) broken: Option<(Invariant, String)>,
     /// The close of an incarnation that is in progress. `finals` has the final sets of the closed incarnations.
     pub(super) closing: Option<super::ending::Proposal>,
     pub(super) finals: Vec<(Incarnation, SeenRow)>,
-    pub(super) lives: u64,
+    pub(super) incarnations: u64,
     ticks: u64,
-    told: Option<&'a mut Vec<String>>,
+    trace: Option<&'a mut Vec<String>>,
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(seed: u64, told: Option<&'a mut Vec<String>>) -> World<'a> {
+    pub(super) fn new(seed: u64, trace: Option<&'a mut Vec<String>>) -> World<'a> {
         let mut world = World {
             rng: Rng::stream(seed, "walk", 0),
             nodes: Vec::with_capacity(NODES),
@@ -88,31 +88,31 @@ impl<'a> World<'a> {
             broken: None,
             closing: None,
             finals: Vec::new(),
-            lives: 0,
+            incarnations: 0,
             ticks: 0,
-            told,
+            trace,
         };
         world.clients_retry = world.rng.chance(500);
         world.reclaims = world.rng.chance(850);
         world.expires = world.rng.chance(400);
         world.lags = std::array::from_fn(|_| world.rng.below(LAG_MAX));
         for _ in 0..NODES {
-            let store = Store::new(world.new_life());
+            let store = Store::new(world.new_incarnation());
             world.nodes.push(Node { alive: true, live: store.clone(), durable: store, backup: None });
         }
         world
     }
 
-    pub(super) fn tell(&mut self, line: impl FnOnce() -> String) {
-        if let Some(told) = &mut self.told {
-            told.push(line());
+    pub(super) fn log(&mut self, line: impl FnOnce() -> String) {
+        if let Some(trace) = &mut self.trace {
+            trace.push(line());
         }
     }
 
     /// Returns an incarnation that no node has had.
-    pub(super) fn new_life(&mut self) -> Incarnation {
-        self.lives += 1;
-        Incarnation(self.lives)
+    pub(super) fn new_incarnation(&mut self) -> Incarnation {
+        self.incarnations += 1;
+        Incarnation(self.incarnations)
     }
 
     /// Returns the time up to which a node treats values as expired.
@@ -121,19 +121,19 @@ impl<'a> World<'a> {
     }
 
     /// Advances time until every value with a TTL has expired.
-    pub(super) fn pass(&mut self) {
-        self.ticks += LIFE_MAX + 2 * LAG_MAX;
+    pub(super) fn expire_all(&mut self) {
+        self.ticks += TTL_MAX + 2 * LAG_MAX;
     }
 
     /// Returns what a client reads from these nodes: the joined record, and all writes in its past.
-    pub(super) fn read(&self, key: usize, of: &[usize]) -> (Record, Past) {
-        let frontiers: Vec<Frontier> = of.iter().map(|&node| self.nodes[node].live.vouched()).collect();
-        let replies: Vec<Reply<'_>> = of
+    pub(super) fn read(&self, key: usize, nodes: &[usize]) -> (Record, Past) {
+        let frontiers: Vec<Frontier> = nodes.iter().map(|&node| self.nodes[node].live.vouched()).collect();
+        let replies: Vec<Reply<'_>> = nodes
             .iter()
             .zip(&frontiers)
             .map(|(&node, frontier)| Reply { record: &self.nodes[node].live.records[key], frontier })
             .collect();
-        let merged = fill(&replies, self.past(of[0])).record;
+        let merged = fill(&replies, self.past(nodes[0])).record;
         let past = self.past_of(&merged);
         (merged, past)
     }
@@ -149,29 +149,29 @@ impl<'a> World<'a> {
     }
 
     /// Lets a client write at a coordinator, with the context that it holds.
-    pub(super) fn write(&mut self, at: usize, held: &Held, delete: bool) {
+    pub(super) fn write(&mut self, at: usize, context: &ClientContext, delete: bool) {
         if self.writes.len() == WRITES_MAX {
             return;
         }
-        let lives =
-            if self.expires && !delete && self.rng.chance(500) { 1 + self.rng.below(LIFE_MAX) } else { 0 };
-        self.tally.chained += u64::from(held.of_put);
-        let number = self.begin(held, delete, 0, lives);
+        let ttl =
+            if self.expires && !delete && self.rng.chance(500) { 1 + self.rng.below(TTL_MAX) } else { 0 };
+        self.tally.chained += u64::from(context.from_put);
+        let number = self.begin(context, delete, 0, ttl);
         self.attempt(at, number);
     }
 
     /// Records a client's write, and returns its index.
-    pub(super) fn begin(&mut self, held: &Held, delete: bool, adds: i64, lives: u64) -> usize {
+    pub(super) fn begin(&mut self, context: &ClientContext, delete: bool, adds: i64, ttl: u64) -> usize {
         self.tally.writes += 1;
         self.tally.deletes += u64::from(delete);
         self.tally.additions += u64::from(adds > 0);
         self.writes.push(Write {
-            key: held.key,
+            key: context.key,
             delete,
             adds,
-            lives,
-            past: held.past,
-            context: held.context.clone(),
+            ttl,
+            past: context.past,
+            context: context.context.clone(),
             dots: Vec::with_capacity(1),
             coordinators: 0,
             holders: 0,
@@ -182,7 +182,7 @@ impl<'a> World<'a> {
 
     /// Lets a client write the first key without a context.
     pub(super) fn write_blind(&mut self, at: usize) {
-        let blind = Held { key: 0, context: Rc::default(), past: Past::default(), of_put: false };
+        let blind = ClientContext { key: 0, context: Rc::default(), past: Past::default(), from_put: false };
         self.write(at, &blind, false);
     }
 
@@ -197,11 +197,11 @@ impl<'a> World<'a> {
             self.replicate(at, key, &local);
             return;
         }
-        self.take(at, number, &local, &context, sibling);
+        self.coordinate(at, number, &local, &context, sibling);
     }
 
     /// Lets a coordinator store a write in place of what the context covers, and replicate it.
-    pub(super) fn take(
+    pub(super) fn coordinate(
         &mut self,
         at: usize,
         number: usize,
@@ -211,14 +211,14 @@ impl<'a> World<'a> {
     ) {
         let (key, dot) = (self.writes[number].key, sibling.dot);
         if local.clock.last_of(dot.incarnation).is_some_and(|run| run.hi >= dot.n) {
-            let what = format!("key {key}: write {number} would be {dot}, which is already in use");
-            self.broken = Some((Promise::DotsOnce, what));
+            let detail = format!("key {key}: write {number} would be {dot}, which is already in use");
+            self.broken = Some((Invariant::DotsOnce, detail));
             return;
         }
         self.nodes[at].live.n = dot.n;
         let mut record = local.put(context, sibling.clone());
         record.collapse_retries();
-        let record = Rc::new(self.leaner(at, record, local));
+        let record = Rc::new(self.strip(at, record, local));
         let live = &mut self.nodes[at].live;
         Rc::make_mut(&mut live.seen).add(dot);
         live.records[key] = record.clone();
@@ -227,9 +227,9 @@ impl<'a> World<'a> {
         write.coordinators |= 1 << at;
         let mut past = write.past;
         past.add(number);
-        let answer = context.after_put_of(&sibling, NodeId(at as u64 + 1));
-        self.contexts.push(Held { key, context: Rc::new(answer), past, of_put: true });
-        self.tell(|| format!("node {at} takes write {number} of key {key} as {dot}: {}", brief(&record)));
+        let new_context = context.after_put(&sibling, NodeId(at as u64 + 1));
+        self.contexts.push(ClientContext { key, context: Rc::new(new_context), past, from_put: true });
+        self.log(|| format!("node {at} takes write {number} of key {key} as {dot}: {}", brief(&record)));
         self.replicate(at, key, &record);
     }
 
@@ -246,7 +246,7 @@ impl<'a> World<'a> {
             stamp: Stamp::from_ms(self.ticks),
             request: RequestId(number as u128),
             author: NodeId(at as u64 + 1),
-            ttl_ms: self.writes[number].lives,
+            ttl_ms: self.writes[number].ttl,
             content_type: Default::default(),
             meta: Vec::new(),
         }
@@ -275,9 +275,9 @@ impl<'a> World<'a> {
     pub(super) fn merge(&mut self, at: usize, key: usize, record: &Record, stamp: &Frontier) -> bool {
         let mine = self.nodes[at].live.records[key].clone();
         let frontier = self.nodes[at].live.frontier.clone();
-        if is_amnesia(&mine, record, self.nodes[at].live.incarnation, &frontier) {
+        if has_lost_data(&mine, record, self.nodes[at].live.incarnation, &frontier) {
             self.tally.trips += 1;
-            self.tell(|| format!("node {at} trips over key {key}"));
+            self.log(|| format!("node {at} trips over key {key}"));
             self.renew(at);
         }
         let past = self.past(at);
@@ -285,14 +285,14 @@ impl<'a> World<'a> {
         let closed = live.closed.clone();
         let Some(record) = closed.admit(record) else {
             self.tally.void += 1;
-            self.tell(|| format!("node {at} refuses a void state of key {key}"));
+            self.log(|| format!("node {at} refuses a void state of key {key}"));
             return false;
         };
         let admitted = match admit(&mine, record, &frontier, stamp, past) {
-            Arrival::Join(admitted) => admitted,
-            Arrival::Stale => {
+            Admission::Join(admitted) => admitted,
+            Admission::Stale => {
                 self.tally.stale += 1;
-                self.tell(|| format!("node {at} ignores a late state of key {key}: {}", brief(record)));
+                self.log(|| format!("node {at} ignores a late state of key {key}: {}", brief(record)));
                 return true;
             }
         };
@@ -310,8 +310,8 @@ impl<'a> World<'a> {
                 Rc::make_mut(&mut live.seen).add(event);
                 joined = joined.with_event(event);
             }
-            let joined = self.leaner(at, joined, &mine);
-            self.tell(|| format!("node {at} now has, of key {key}: {}", brief(&joined)));
+            let joined = self.strip(at, joined, &mine);
+            self.log(|| format!("node {at} now has, of key {key}: {}", brief(&joined)));
             self.nodes[at].live.records[key] = Rc::new(joined);
             self.check_hidden(at, key, &mine);
         }
@@ -319,9 +319,9 @@ impl<'a> World<'a> {
     }
 
     /// Prunes the clock of a record that a node has changed, as far as its frontier allows.
-    fn leaner(&mut self, at: usize, after: Record, before: &Record) -> Record {
+    fn strip(&mut self, at: usize, after: Record, before: &Record) -> Record {
         let runs = after.clock.span();
-        let after = lean(after, before, &self.nodes[at].live.vouched(), 0);
+        let after = strip_clock(after, before, &self.nodes[at].live.vouched(), 0);
         self.tally.stripped += u64::from(after.clock.span() < runs);
         after
     }
@@ -333,24 +333,24 @@ impl<'a> World<'a> {
         let is_shown = |s: &Sibling| {
             let write = &self.writes[writer_of(s)];
             let at_a_home = write.dots.len() == 1 && write.coordinators >> FALLBACK & 1 == 0;
-            s.stamp < live.let_go[key] && !s.is_dead(u64::MAX) && write.acked && at_a_home
+            s.stamp < live.reclaimed_stamp[key] && !s.is_dead(u64::MAX) && write.acked && at_a_home
         };
         let is_new = |s: &Sibling| before.sibling(s.dot).is_none();
         let faults = self.tally.disk_faults + self.tally.silent_losses + u64::from(self.counts || self.sets);
         let shown = live.records[key].siblings().iter().find(|s| is_new(s) && is_shown(s)).map(writer_of);
         if let Some(shown) = shown.filter(|_| at != FALLBACK && faults == 0) {
-            let what =
+            let detail =
                 format!("key {key}: write {shown} comes to node {at}, which has removed a newer tombstone");
-            self.broken = Some((Promise::HiddenStaysHidden, what));
+            self.broken = Some((Invariant::HiddenStaysHidden, detail));
         }
     }
 
     /// Gives a node a new incarnation, which is durable before its first use.
     pub(super) fn renew(&mut self, at: usize) {
-        let life = self.new_life();
+        let incarnation = self.new_incarnation();
         let node = &mut self.nodes[at];
         for store in [&mut node.live, &mut node.durable] {
-            store.incarnation = life;
+            store.incarnation = incarnation;
             store.n = 0;
         }
     }
@@ -360,10 +360,10 @@ impl<'a> World<'a> {
             Message::Record { to, key, record, stamp } => {
                 if self.nodes[to].alive {
                     self.merge(to, key, &record, &stamp);
-                    self.tell(|| format!("node {to} is sent, for key {key}: {}", brief(&record)));
+                    self.log(|| format!("node {to} is sent, for key {key}: {}", brief(&record)));
                 }
             }
-            Message::Pull { to, from, life, seen, closed } => self.answer(to, from, life, &seen, &closed),
+            Message::Pull { to, from, life, seen, closed } => self.serve_pull(to, from, life, &seen, &closed),
             Message::Pulled { to, from, life, session } => {
                 if self.nodes[to].alive && self.nodes[to].live.incarnation == life {
                     self.take_session(to, from, &session);
@@ -373,8 +373,8 @@ impl<'a> World<'a> {
                 if self.nodes[to].alive {
                     let known = &mut self.nodes[to].live.reported[from];
                     match known {
-                        Some((of, _)) if *of > life => {}
-                        Some((of, before)) if *of == life => *before = before.join(&base),
+                        Some((generation, _)) if *generation > life => {}
+                        Some((generation, before)) if *generation == life => *before = before.join(&base),
                         _ => *known = Some((life, base)),
                     }
                 }
@@ -395,7 +395,7 @@ impl<'a> World<'a> {
         self.wire.push(Message::Pull { to, from, life, seen, closed });
     }
 
-    fn answer(&mut self, at: usize, to: usize, life: Incarnation, seen: &Seen, closed: &Closed) {
+    fn serve_pull(&mut self, at: usize, to: usize, life: Incarnation, seen: &Seen, closed: &Closed) {
         if !self.nodes[at].alive || self.nodes[at].live.is_joining() {
             return;
         }
@@ -408,7 +408,7 @@ impl<'a> World<'a> {
             seen: live.seen.clone(),
             frontier: live.frontier.clone(),
             closed: live.closed.clone(),
-            news: (0..KEYS).filter(|&key| live.records[key].is_news_to(seen)).collect(),
+            news: (0..KEYS).filter(|&key| live.records[key].is_new_to(seen)).collect(),
             records: live.records.clone(),
         };
         self.wire.push(Message::Pulled { to, from: at, life, session: Rc::new(session) });
@@ -416,18 +416,18 @@ impl<'a> World<'a> {
 
     fn take_session(&mut self, at: usize, from: usize, session: &Session) {
         self.learn_ends(at, &session.closed);
-        let mut whole = true;
+        let mut is_complete = true;
         for &key in &session.news {
-            whole &= self.merge(at, key, &session.records[key], &session.frontier);
+            is_complete &= self.merge(at, key, &session.records[key], &session.frontier);
         }
-        if !whole {
+        if !is_complete {
             return; // The node refused a record, so the whole session fails.
         }
         let live = &mut self.nodes[at].live;
         if live.is_joining() {
             for (mine, theirs) in live.records.iter_mut().zip(&session.records) {
-                if let Some(left) = purge(mine, theirs, &session.frontier, &live.frontier) {
-                    *mine = Rc::new(left);
+                if let Some(purged) = purge(mine, theirs, &session.frontier, &live.frontier) {
+                    *mine = Rc::new(purged);
                 }
             }
         }
@@ -435,7 +435,7 @@ impl<'a> World<'a> {
         Rc::make_mut(&mut live.seen).join(&session.seen);
         live.awaits &= !(1 << from);
         self.tally.pulls += 1;
-        self.tell(|| format!("node {at} has pulled from node {from}"));
+        self.log(|| format!("node {at} has pulled from node {from}"));
     }
 
     /// Lets a home report to another what it has durably seen.
@@ -444,7 +444,7 @@ impl<'a> World<'a> {
         if node.live.is_joining() || node.durable.is_joining() {
             return;
         }
-        let (life, base) = (node.durable.life, closed::bases(&node.durable.seen, &node.durable.closed));
+        let (life, base) = (node.durable.generation, closed::bases(&node.durable.seen, &node.durable.closed));
         self.wire.push(Message::Report { to, from, life, base });
     }
 
@@ -454,15 +454,15 @@ impl<'a> World<'a> {
         node.durable = node.live.clone();
         // A record holds a write if it contains that write, or one whose client had seen it. Its clock proves nothing: a home that has
         // silently lost a key may claim to have seen what it has forgotten.
-        let held = node.durable.records.clone().map(|record| {
-            writes_of(&record).fold(Past::default(), |mut held, write| {
-                held.add(write);
-                held.join(&self.writes[write].past);
-                held
+        let stored = node.durable.records.clone().map(|record| {
+            writes_of(&record).fold(Past::default(), |mut past, write| {
+                past.add(write);
+                past.join(&self.writes[write].past);
+                past
             })
         });
         for (number, write) in self.writes.iter_mut().enumerate().filter(|(_, w)| !w.acked) {
-            if held[write.key].has(number) {
+            if stored[write.key].has(number) {
                 write.holders |= 1 << at;
                 write.acked = write.holders & write.coordinators != 0 && write.holders.count_ones() >= 2;
                 self.tally.acked += u64::from(write.acked);
@@ -473,7 +473,7 @@ impl<'a> World<'a> {
     /// Restarts a node from its disk, with a new incarnation.
     pub(super) fn restart(&mut self, at: usize) {
         let mut store = self.nodes[at].durable.clone();
-        store.incarnation = self.new_life();
+        store.incarnation = self.new_incarnation();
         store.n = 0;
         store.settling = Settling::default();
         let node = &mut self.nodes[at];
@@ -487,12 +487,12 @@ impl<'a> World<'a> {
     /// Discards a replica's data, because its disk was lost, replaced with a backup or given up. The replica restarts empty with a new
     /// incarnation. The backup's records are sent to the other homes as late messages.
     pub(super) fn quarantine(&mut self, at: usize, backup: Option<Store>) {
-        let mut store = Store::new(self.new_life());
+        let mut store = Store::new(self.new_incarnation());
         if at != FALLBACK {
             store.awaits =
                 HOMES.into_iter().filter(|&home| home != at).fold(0, |bits, home| bits | 1 << home);
         }
-        store.life = store.incarnation.0;
+        store.generation = store.incarnation.0;
         for (key, record) in backup.iter().flat_map(|b| b.records.iter().enumerate()) {
             for to in HOMES.into_iter().filter(|&to| to != at && !record.is_empty()) {
                 let stamp = Frontier::none();

@@ -7,38 +7,39 @@ use gramme_core::{NodeId, Outcome};
 use std::ops::Range;
 
 /// One client operation: the client and the node, its start and duration in milliseconds, and whether it succeeded.
-struct Asked {
+struct Sample {
     client: usize,
-    by: Option<NodeId>,
+    node: Option<NodeId>,
     at_ms: u64,
     took_ms: f64,
-    answered: bool,
+    succeeded: bool,
 }
 
-fn asked(evidence: &Evidence) -> Vec<Asked> {
-    let of = |client, by, invoked: u64, returned: u64, answered| Asked {
+fn collect_samples(evidence: &Evidence) -> Vec<Sample> {
+    let sample = |client, node, invoked: u64, returned: u64, succeeded| Sample {
         client,
-        by,
+        node,
         at_ms: invoked / 1_000_000,
         took_ms: returned.saturating_sub(invoked) as f64 / 1e6,
-        answered,
+        succeeded,
     };
     let history = &evidence.history;
     let gets = history.gets.iter().map(|get| {
         let coordinator = get.found.as_ref().and_then(|found| found.coordinator).map(|(node, ..)| node);
-        of(get.client, coordinator, get.invoked, get.returned, get.found.is_some())
+        sample(get.client, coordinator, get.invoked, get.returned, get.found.is_some())
     });
     let puts = history.puts.iter().map(|op| {
-        let answered = op.outcome == Outcome::Applied || op.was_unexpected();
+        let succeeded = op.outcome == Outcome::Applied || op.failed_condition();
         let first = op.attempts.first().map(|attempt| attempt.node);
-        of(op.client, first, op.invoked, op.returned.unwrap_or(op.invoked), answered)
+        sample(op.client, first, op.invoked, op.returned.unwrap_or(op.invoked), succeeded)
     });
     gets.chain(puts).collect()
 }
 
-fn p99_ms(asked: &[Asked], within: Range<u64>, but: NodeId) -> f64 {
-    let those = asked.iter().filter(|asked| within.contains(&asked.at_ms) && asked.by != Some(but));
-    let mut took: Vec<f64> = those.map(|asked| asked.took_ms).collect();
+fn p99_ms(sample: &[Sample], within: Range<u64>, excluded: NodeId) -> f64 {
+    let selected =
+        sample.iter().filter(|sample| within.contains(&sample.at_ms) && sample.node != Some(excluded));
+    let mut took: Vec<f64> = selected.map(|sample| sample.took_ms).collect();
     took.sort_by(f64::total_cmp);
     let at = (took.len() * 99 / 100).min(took.len().saturating_sub(1));
     took.get(at).copied().unwrap_or_default()
@@ -47,34 +48,34 @@ fn p99_ms(asked: &[Asked], within: Range<u64>, but: NodeId) -> f64 {
 /// D8: the other nodes have fifteen seconds to notice the slow node. After that, p99 latency may be at most three times what it was before.
 /// Requests that the slow node itself coordinates do not count, because they wait for its disk.
 pub fn slow_node(evidence: &Evidence, facts: &Facts, slow: NodeId, slow_ms: u64) -> Vec<Violation> {
-    let asked = asked(evidence);
+    let samples = collect_samples(evidence);
     let worked_ms = facts.worked_until / 1_000_000;
-    let healthy = p99_ms(&asked, 2_000..slow_ms, slow);
-    let then = p99_ms(&asked, slow_ms + 15_000..worked_ms, slow);
-    let mut found = Vec::new();
-    if then > 3.0 * healthy {
-        let text = format!("clients wait {then:.1} ms beside a slow disk, and {healthy:.1} ms without");
-        found.push(Violation::new("patience", text));
+    let healthy = p99_ms(&samples, 2_000..slow_ms, slow);
+    let degraded = p99_ms(&samples, slow_ms + 15_000..worked_ms, slow);
+    let mut violations = Vec::new();
+    if degraded > 3.0 * healthy {
+        let text = format!("clients wait {degraded:.1} ms beside a slow disk, and {healthy:.1} ms without");
+        violations.push(Violation::new("patience", text));
     }
     if !facts.counts.contains_key("peer degraded") && !facts.counts.contains_key("disk stalled") {
-        found.push(Violation::new("patience", "nobody noticed the slow disk".to_string()));
+        violations.push(Violation::new("patience", "nobody noticed the slow disk".to_string()));
     }
-    found
+    violations
 }
 
 /// D23: from five seconds after an overload, the steady clients must complete at least 95 % as many operations as before it, minus three
 /// standard deviations. Without this margin, one correct run in fourteen would fail.
 pub fn goodput(evidence: &Evidence, overload_ms: Range<u64>) -> Vec<Violation> {
-    let asked = asked(evidence);
-    let answered = |within: Range<u64>| {
-        let those =
-            asked.iter().filter(|asked| asked.client < STEADY_CLIENTS && within.contains(&asked.at_ms));
-        those.filter(|asked| asked.answered).count() as f64
+    let sample = collect_samples(evidence);
+    let successes = |within: Range<u64>| {
+        let selected =
+            sample.iter().filter(|sample| sample.client < STEADY_CLIENTS && within.contains(&sample.at_ms));
+        selected.filter(|sample| sample.succeeded).count() as f64
     };
     let began = overload_ms.end + RECOVERY_MS;
     let lasts_ms = BEFORE_MS.end - BEFORE_MS.start;
-    let before = answered(BEFORE_MS);
-    let after = answered(began..began + lasts_ms);
+    let before = successes(BEFORE_MS);
+    let after = successes(began..began + lasts_ms);
     if after >= 0.95 * before - 3.0 * before.sqrt() {
         return Vec::new();
     }

@@ -1,8 +1,8 @@
 //! A builder for the faults of a scenario. A fault with a duration is added with its start and its end.
 
-use crate::workload::admin::Order;
-use crate::workload::nemesis::{Fault, Timed};
-use crate::workload::options::Knobs;
+use crate::workload::admin::AdminCommand;
+use crate::workload::nemesis::{Fault, TimedFault};
+use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
 use std::ops::Range;
 
@@ -14,33 +14,33 @@ pub struct Script {
     /// How long clients work, in milliseconds.
     pub length_ms: u64,
     /// The options of the run.
-    pub knobs: Knobs,
+    pub options: RunOptions,
     zones: usize,
-    faults: Vec<Timed>,
+    faults: Vec<TimedFault>,
 }
 
 impl Script {
     /// Returns an empty script for a run.
-    pub fn new(seed: u64, knobs: &Knobs) -> Script {
+    pub fn new(seed: u64, options: &RunOptions) -> Script {
         Script {
             rng: Rng::stream(seed, "scenario", 0),
-            hosts: knobs.machines(),
-            length_ms: knobs.length_ms,
-            knobs: knobs.clone(),
-            zones: knobs.zones.max(1),
+            hosts: options.machines(),
+            length_ms: options.length_ms,
+            options: options.clone(),
+            zones: options.zones.max(1),
             faults: Vec::new(),
         }
     }
 
     /// Returns the faults, in order of time.
-    pub fn finish(mut self) -> Vec<Timed> {
+    pub fn finish(mut self) -> Vec<TimedFault> {
         self.faults.sort_by_key(|timed| timed.at_ms);
         self.faults
     }
 
     /// Adds one fault at one time.
     pub fn at(&mut self, at_ms: u64, fault: Fault) {
-        self.faults.push(Timed { at_ms, fault });
+        self.faults.push(TimedFault { at_ms, fault });
     }
 
     pub fn host(&mut self) -> usize {
@@ -108,11 +108,11 @@ impl Script {
     }
 
     /// Lets an administrator stage these changes at a host, and then commit them.
-    pub fn change(&mut self, at_ms: u64, host: usize, orders: &[Order]) {
+    pub fn change(&mut self, at_ms: u64, host: usize, orders: &[AdminCommand]) {
         for &order in orders {
             self.at(at_ms, Fault::Order { host, order });
         }
-        self.at(at_ms + 100, Fault::Order { host, order: Order::Commit });
+        self.at(at_ms + 100, Fault::Order { host, order: AdminCommand::Commit });
     }
 
     /// Freezes a host's process for a while.

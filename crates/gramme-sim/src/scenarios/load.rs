@@ -1,25 +1,25 @@
 //! Scenarios that measure throughput and latency: under load, with a slow disk, and when many keys are deleted
 //! ([`crate::scenarios::expectations`]).
 
-use super::{BEGIN_MS, Scenario, scenario, undemanding};
+use super::{BEGIN_MS, Scenario, default_quorums, scenario};
 use crate::scenarios::expectations;
 use crate::workload::nemesis::Fault;
-use crate::workload::options::Knobs;
-use crate::workload::{Action, Expected, Step, With};
+use crate::workload::options::RunOptions;
+use crate::workload::{Action, ContextSource, Expected, Step};
 use crate::world::node_id;
 use std::ops::Range;
 
 pub(super) const D8: Scenario = Scenario {
-    set: |knobs, _| {
-        (knobs.net.straggler_permille, knobs.disk.sync_us) = (0, 500);
-        (knobs.request_ms, knobs.attempt_ms) = (1000, 300);
-        (knobs.length_ms, knobs.think_ms, knobs.keys) = (40_000, 25, 4);
+    set: |options, _| {
+        (options.net.straggler_permille, options.disk.sync_us) = (0, 500);
+        (options.request_ms, options.attempt_ms) = (1000, 300);
+        (options.length_ms, options.think_ms, options.keys) = (40_000, 25, 4);
         // Use one shard and eight clients, because a node needs a few replies a second from a peer to judge its speed.
-        (knobs.shards, knobs.clients) = (1, 8);
+        (options.shards, options.clients) = (1, 8);
     },
-    shape: |_, clients| clients.iter_mut().flatten().for_each(undemanding),
-    also: |evidence, facts| expectations::slow_node(evidence, facts, node_id(SLOW), SLOW_MS),
-    must: &["peer degraded"],
+    shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
+    extra_check: |evidence, facts| expectations::slow_node(evidence, facts, node_id(SLOW), SLOW_MS),
+    must_cover: &["peer degraded"],
     ..scenario("D8", "one disk is a hundred times slower", |s| {
         s.at(SLOW_MS, Fault::SlowDisk { host: SLOW, factor: 100 });
         s.at(s.length_ms, Fault::SlowDisk { host: SLOW, factor: 1 });
@@ -27,9 +27,9 @@ pub(super) const D8: Scenario = Scenario {
 };
 
 pub(super) const D23: Scenario = Scenario {
-    set: |knobs, _| {
-        (knobs.clients, knobs.think_ms, knobs.length_ms) = (14, 20, 24_000);
-        (knobs.disk.sync_us, knobs.keys, knobs.siblings_max) = (15_000, 4, 8);
+    set: |options, _| {
+        (options.clients, options.think_ms, options.length_ms) = (14, 20, 24_000);
+        (options.disk.sync_us, options.keys, options.siblings_max) = (15_000, 4, 8);
     },
     shape: |_, clients| {
         // Most clients send requests only during the overload.
@@ -47,8 +47,8 @@ pub(super) const D23: Scenario = Scenario {
             steps.extend(again);
         }
     },
-    also: |evidence, _| expectations::goodput(evidence, OVERLOAD_MS),
-    must: &["slice", "pull whole"],
+    extra_check: |evidence, _| expectations::goodput(evidence, OVERLOAD_MS),
+    must_cover: &["slice", "pull whole"],
     ..scenario("D23", "three times the load on slow disks, then an ordinary one", |s| {
         for host in 0..s.hosts {
             s.at(OVERLOAD_MS.start, Fault::SlowDisk { host, factor: 5 });
@@ -58,10 +58,10 @@ pub(super) const D23: Scenario = Scenario {
 };
 
 pub(super) const BULK: Scenario = Scenario {
-    set: |knobs, _| bulk(knobs),
-    shape: |knobs, clients| *clients = bulk_deletes(knobs, None),
-    also: |_, facts| expectations::tombstones_gone(facts, 30_000),
-    must: &["reclaimed"],
+    set: |options, _| bulk(options),
+    shape: |options, clients| *clients = bulk_deletes(options, None),
+    extra_check: |_, facts| expectations::tombstones_gone(facts, 30_000),
+    must_cover: &["reclaimed"],
     ..scenario("bulk", "hundreds of keys are deleted while all nodes are up", |s| {
         // The scenario needs a fault, so one clock is slightly off, which is harmless.
         s.at(BEGIN_MS, Fault::ClockJump { host: 0, by_ms: 100 });
@@ -69,33 +69,33 @@ pub(super) const BULK: Scenario = Scenario {
 };
 
 pub(super) const BULK_AWAY: Scenario = Scenario {
-    set: |knobs, _| bulk(knobs),
-    shape: |knobs, clients| *clients = bulk_deletes(knobs, Some(AWAY)),
-    also: |_, facts| {
+    set: |options, _| bulk(options),
+    shape: |options, clients| *clients = bulk_deletes(options, Some(AWAY)),
+    extra_check: |_, facts| {
         let stayed = expectations::tombstones_stayed(facts);
         stayed.into_iter().chain(expectations::tombstones_gone(facts, 600_000)).collect()
     },
-    must: &["reclaimed"],
+    must_cover: &["reclaimed"],
     ..scenario("bulk-away", "hundreds of keys are deleted while one node is away", |s| {
         s.cut_off(2_000..60_000, &[AWAY], false);
     })
 };
 
 /// Sets up a run with many keys, each written and then deleted.
-fn bulk(knobs: &mut Knobs) {
-    (knobs.keys, knobs.clients, knobs.length_ms) = (100, 4, 8_000);
-    (knobs.conditions, knobs.buffered, knobs.begin_unproven) = (false, false, false);
+fn bulk(options: &mut RunOptions) {
+    (options.keys, options.clients, options.length_ms) = (100, 4, 8_000);
+    (options.conditions, options.buffered, options.begin_unproven) = (false, false, false);
 }
 
 /// Returns the clients' steps: each writes its share of the keys and deletes them, avoiding the host that is away.
-fn bulk_deletes(knobs: &Knobs, away: Option<usize>) -> Vec<Vec<Step>> {
-    let keys = 3 * knobs.keys;
-    let hosts: Vec<usize> = (0..knobs.hosts).filter(|host| Some(*host) != away).collect();
-    let of_client = |client: usize| {
-        let own: Vec<usize> = (0..keys).filter(|key| key % knobs.clients == client).collect();
+fn bulk_deletes(options: &RunOptions, away: Option<usize>) -> Vec<Vec<Step>> {
+    let keys = 3 * options.keys;
+    let hosts: Vec<usize> = (0..options.hosts).filter(|host| Some(*host) != away).collect();
+    let steps_of = |client: usize| {
+        let own: Vec<usize> = (0..keys).filter(|key| key % options.clients == client).collect();
         let step = |at_ms, key: usize, action| Step { at_ms, host: hosts[key % hosts.len()], key, action };
         let put = Action::Put {
-            with: With::Nothing,
+            with: ContextSource::Nothing,
             w: 0,
             pw: 0,
             ttl_ms: 0,
@@ -103,10 +103,11 @@ fn bulk_deletes(knobs: &Knobs, away: Option<usize>) -> Vec<Vec<Step>> {
             buffered: false,
         };
         let puts = own.iter().map(move |&key| step(BEGIN_MS, key, put));
-        let deletes = own.iter().map(|&key| step(DELETES_MS, key, Action::Delete { with: With::Fresh }));
+        let deletes =
+            own.iter().map(|&key| step(DELETES_MS, key, Action::Delete { with: ContextSource::Fresh }));
         puts.chain(deletes).collect()
     };
-    (0..knobs.clients).map(of_client).collect()
+    (0..options.clients).map(steps_of).collect()
 }
 
 /// The host whose disk is slow.

@@ -3,25 +3,25 @@
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::check::redis::TORN;
 use crate::scenarios::faults::Script;
-use crate::workload::admin::Order;
+use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis;
 use crate::workload::nemesis::Fault;
-use crate::workload::options::{Class, Healer, Knobs};
-use crate::workload::redis::RedisKnobs;
+use crate::workload::options::{FaultClass, Healer, RunOptions};
+use crate::workload::redis::RedisOptions;
 use crate::world::rng::Rng;
 use gramme_check::redis::Mix;
 
 pub(super) const HEALTHY: Scenario = Scenario {
-    set: |knobs, rng| healthy(knobs, rng, 2_000, 250),
-    must: &["round wounded", "round ran again"],
+    set: |options, rng| healthy(options, rng, 2_000, 250),
+    must_cover: &["round wounded", "round ran again"],
     ..scenario("redis-healthy", "Redis clients at all nodes race for a few keys", hiccups)
 };
 
 pub(super) const STRINGS: Scenario = Scenario {
-    set: |knobs, rng| {
-        healthy(knobs, rng, 2_000, 500);
-        (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
-        redis(knobs).set_mixes(&[Mix::Registers]);
+    set: |options, rng| {
+        healthy(options, rng, 2_000, 500);
+        (options.n, options.r, options.w) = (3, 0, 0);
+        redis(options).set_mixes(&[Mix::Registers]);
     },
     ..scenario("redis-strings", "plain GET and SET race with transactions whose messages are late", |s| {
         s.at(BEGIN_MS, Fault::Hold { permille: 100, up_to_ms: HICCUP_MS });
@@ -29,48 +29,51 @@ pub(super) const STRINGS: Scenario = Scenario {
 };
 
 pub(super) const SLOW: Scenario = Scenario {
-    set: |knobs, rng| {
-        healthy(knobs, rng, 2_000, 150);
-        redis(knobs).set_mixes(&[Mix::SlowScript]);
+    set: |options, rng| {
+        healthy(options, rng, 2_000, 150);
+        redis(options).set_mixes(&[Mix::SlowScript]);
     },
-    must: &["round on thread"],
+    must_cover: &["round on thread"],
     ..scenario("redis-slow", "a slow script competes with short commands for its keys", hiccups)
 };
 
 pub(super) const RING: Scenario = Scenario {
-    set: |knobs, rng| {
-        healthy(knobs, rng, 4_500, 700);
+    set: |options, rng| {
+        healthy(options, rng, 4_500, 700);
         // A write that needs all homes fails if one of them has moved on to the next layout.
-        (knobs.n, knobs.r, knobs.w, knobs.spares) = (3, 0, 0, 2);
-        knobs.grow_machines(rng);
+        (options.n, options.r, options.w, options.spares) = (3, 0, 0, 2);
+        options.grow_machines(rng);
     },
-    must: &["ring committed", "home came", "home left"],
+    must_cover: &["ring committed", "home came", "home left"],
     ..scenario("redis-ring", "members join, leave and change their weight under Redis clients", |s| {
         hiccups(s);
-        let (spare, member) = (s.knobs.hosts, s.rng.index(s.knobs.hosts));
-        let admin = (member + 1) % s.knobs.hosts;
+        let (spare, member) = (s.options.hosts, s.rng.index(s.options.hosts));
+        let admin = (member + 1) % s.options.hosts;
         let first = match s.rng.below(3) {
-            0 => vec![Order::Join { node: spare, weight: 3 }, Order::Join { node: spare + 1, weight: 2 }],
-            1 => vec![Order::Join { node: spare, weight: 1 }, Order::Leave { node: member }],
-            _ => vec![Order::Replace { old: member, new: spare, force: true }],
+            0 => vec![
+                AdminCommand::Join { node: spare, weight: 3 },
+                AdminCommand::Join { node: spare + 1, weight: 2 },
+            ],
+            1 => vec![AdminCommand::Join { node: spare, weight: 1 }, AdminCommand::Leave { node: member }],
+            _ => vec![AdminCommand::Replace { old: member, new: spare, force: true }],
         };
         s.change(BEGIN_MS, admin, &first);
         let later = s.rng.between(1_500, 3_000);
-        s.change(later, admin, &[Order::Weight { node: admin, weight: 4 }]);
+        s.change(later, admin, &[AdminCommand::Weight { node: admin, weight: 4 }]);
     })
 };
 
 pub(super) const RETURN: Scenario = Scenario {
-    set: |knobs, rng| {
-        healthy(knobs, rng, 2_000, 400);
-        (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
-        redis(knobs).from_ms = RETURN_LOAD_MS;
+    set: |options, rng| {
+        healthy(options, rng, 2_000, 400);
+        (options.n, options.r, options.w) = (3, 0, 0);
+        redis(options).from_ms = RETURN_LOAD_MS;
     },
-    must: &["took over"],
+    must_cover: &["took over"],
     ..scenario("redis-return", "a node that was down returns under Redis clients", |s| {
         hiccups(s);
         let host = s.host();
-        let redis = redis(&mut s.knobs).clone();
+        let redis = redis(&mut s.options).clone();
         // The node starts shortly before a burst, so that it connects to its peers under load.
         let bursts = (redis.until_ms - redis.from_ms) / redis.period_ms;
         let at = redis.from_ms + s.rng.between(1, bursts) * redis.period_ms - s.rng.below(100);
@@ -80,28 +83,28 @@ pub(super) const RETURN: Scenario = Scenario {
 };
 
 pub(super) const RESTART: Scenario = Scenario {
-    set: |knobs, rng| {
-        healthy(knobs, rng, 2_000, 400);
-        (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
+    set: |options, rng| {
+        healthy(options, rng, 2_000, 400);
+        (options.n, options.r, options.w) = (3, 0, 0);
     },
-    must: &["drained"],
+    must_cover: &["drained"],
     ..scenario("redis-restart", "a node stops gracefully under Redis clients, and starts again", |s| {
         hiccups(s);
         let host = s.host();
-        let redis = redis(&mut s.knobs).clone();
+        let redis = redis(&mut s.options).clone();
         let at = redis.from_ms + s.rng.between(1, 2) * redis.period_ms + s.rng.below(20);
         s.at(at, Fault::Drain { host });
     })
 };
 
 pub(super) const HANDOVER: Scenario = Scenario {
-    set: |knobs, rng| {
-        one_burst(knobs, rng);
-        let redis = redis(knobs);
+    set: |options, rng| {
+        one_burst(options, rng);
+        let redis = redis(options);
         redis.set_mixes(&[rng.pick(&[Mix::Registers, Mix::Transfers, Mix::Queue, Mix::Counter])]);
         (redis.burst, redis.is_healthy) = (60, true);
     },
-    must: &["took over"],
+    must_cover: &["took over"],
     ..scenario(
         "redis-handover",
         "a primary stops or returns while its locks are busy and messages are late",
@@ -119,9 +122,9 @@ pub(super) const HANDOVER: Scenario = Scenario {
 };
 
 pub(super) const EVENTS: Scenario = Scenario {
-    set: |knobs, rng| {
-        (RING.set)(knobs, rng);
-        let redis = redis(knobs);
+    set: |options, rng| {
+        (RING.set)(options, rng);
+        let redis = redis(options);
         redis.set_mixes(&[Mix::Lease, rng.pick(&[Mix::Lease, Mix::Registers, Mix::Queue])]);
         redis.notifies = true;
     },
@@ -133,8 +136,8 @@ pub(super) const EVENTS: Scenario = Scenario {
 };
 
 pub(super) const ECHO: Scenario = Scenario {
-    set: |knobs, rng| healthy(knobs, rng, 2_000, 250),
-    must: &["fault: duplicate"],
+    set: |options, rng| healthy(options, rng, 2_000, 250),
+    must_cover: &["fault: duplicate"],
     ..scenario("redis-echo", "messages between nodes arrive twice under Redis clients", |s| {
         let permille = s.rng.pick(&[30, 300]);
         s.at(BEGIN_MS, Fault::Duplicate { permille });
@@ -143,7 +146,7 @@ pub(super) const ECHO: Scenario = Scenario {
 
 pub(super) const KILL: Scenario = Scenario {
     set: one_burst,
-    must: &["change sent again", "kept change sent"],
+    must_cover: &["change sent again", "kept change sent"],
     rare: Some((TORN, 1)),
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
@@ -165,12 +168,12 @@ pub(super) const POWER: Scenario = Scenario {
 };
 
 pub(super) const SPLIT: Scenario = Scenario {
-    set: |knobs, rng| {
-        one_burst(knobs, rng);
+    set: |options, rng| {
+        one_burst(options, rng);
         // With W=1, the isolated node keeps acknowledging writes.
-        (knobs.r, knobs.w) = rng.pick(&[(0, 0), (1, 1)]);
-        knobs.length_ms = BURST_MS + 1_600;
-        (redis(knobs).until_ms, redis(knobs).burst) = (BURST_MS + 1_600, 8);
+        (options.r, options.w) = rng.pick(&[(0, 0), (1, 1)]);
+        options.length_ms = BURST_MS + 1_600;
+        (redis(options).until_ms, redis(options).burst) = (BURST_MS + 1_600, 8);
     },
     ..scenario("redis-split", "one node is cut off or frozen in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
@@ -180,10 +183,10 @@ pub(super) const SPLIT: Scenario = Scenario {
 };
 
 pub(super) const VISITORS: Scenario = Scenario {
-    set: |knobs, rng| {
-        (SPLIT.set)(knobs, rng);
-        (knobs.r, knobs.w) = (1, 1);
-        redis(knobs).set_mixes(&[Mix::Visitors]);
+    set: |options, rng| {
+        (SPLIT.set)(options, rng);
+        (options.r, options.w) = (1, 1);
+        redis(options).set_mixes(&[Mix::Visitors]);
     },
     ..scenario("redis-visitors", "both sides of a network partition add to the same HyperLogLogs", |s| {
         let (host, at) = (s.host(), within_burst(s));
@@ -193,38 +196,40 @@ pub(super) const VISITORS: Scenario = Scenario {
 };
 
 pub(super) const FAULTS: Scenario = Scenario {
-    set: |knobs, rng| {
-        *knobs = Knobs::draw(rng.draw());
+    set: |options, rng| {
+        *options = RunOptions::draw(rng.draw());
         // A node notices a damaged or missing element of a collection only when it reads all of them.
-        knobs.classes.retain(|class| !matches!(class, Class::Rot | Class::SilentLoss | Class::Lies));
-        knobs.classes.push(rng.pick(&[Class::Crash, Class::Cut, Class::Freeze]));
-        without_other_clients(knobs);
-        (knobs.healer, knobs.clients) = (Healer::Exchange, 1);
-        let redis = RedisKnobs::draw(rng, BEGIN_MS, knobs.length_ms, 400);
-        knobs.redis = Some(RedisKnobs { request_ms: knobs.request_ms, is_healthy: false, ..redis });
+        options
+            .classes
+            .retain(|class| !matches!(class, FaultClass::Rot | FaultClass::SilentLoss | FaultClass::Lies));
+        options.classes.push(rng.pick(&[FaultClass::Crash, FaultClass::Cut, FaultClass::Freeze]));
+        without_other_clients(options);
+        (options.healer, options.clients) = (Healer::Exchange, 1);
+        let redis = RedisOptions::draw(rng, BEGIN_MS, options.length_ms, 400);
+        options.redis = Some(RedisOptions { request_ms: options.request_ms, is_healthy: false, ..redis });
     },
-    must: &["took over", "change fenced"],
+    must_cover: &["took over", "change fenced"],
     ..scenario("redis-faults", "Redis clients under the faults and ring changes of an ordinary run", |s| {
-        for timed in nemesis::draw(s.rng.draw(), &s.knobs) {
+        for timed in nemesis::draw(s.rng.draw(), &s.options) {
             s.at(timed.at_ms, timed.fault);
         }
     })
 };
 
 /// Configures a cluster with R + W > N, no straggling messages, and only Redis clients.
-fn healthy(knobs: &mut Knobs, rng: &mut Rng, length_ms: u64, requests: usize) {
-    knobs.hosts = rng.pick(&[3, 3, 4, 5]);
-    knobs.zones = rng.pick(&[1, 3]);
-    (knobs.n, knobs.r, knobs.w) =
+fn healthy(options: &mut RunOptions, rng: &mut Rng, length_ms: u64, requests: usize) {
+    options.hosts = rng.pick(&[3, 3, 4, 5]);
+    options.zones = rng.pick(&[1, 3]);
+    (options.n, options.r, options.w) =
         rng.pick(&[(3, 0, 0), (3, 0, 0), (3, 0, 0), (3, 2, 3), (3, 3, 1), (2, 0, 0), (1, 0, 0)]);
     let offset_ms = rng.pick(&[1, 1, 10, 200]);
-    knobs.wall_offset_ms = (0..knobs.hosts).map(|_| rng.below(offset_ms) as i64).collect();
-    knobs.drift_ppm = (0..knobs.hosts).map(|_| rng.below(40) as i64 - 20).collect();
-    (knobs.net.straggler_permille, knobs.net.closes_in_order) = (0, true);
-    without_other_clients(knobs);
-    (knobs.length_ms, knobs.begin_unproven) = (length_ms, false);
-    knobs.request_ms = gramme_core::limits::REQUEST_MS;
-    knobs.redis = Some(RedisKnobs::draw(rng, BEGIN_MS, length_ms, requests));
+    options.wall_offset_ms = (0..options.hosts).map(|_| rng.below(offset_ms) as i64).collect();
+    options.drift_ppm = (0..options.hosts).map(|_| rng.below(40) as i64 - 20).collect();
+    (options.net.straggler_permille, options.net.closes_in_order) = (0, true);
+    without_other_clients(options);
+    (options.length_ms, options.begin_unproven) = (length_ms, false);
+    options.request_ms = gramme_core::limits::REQUEST_MS;
+    options.redis = Some(RedisOptions::draw(rng, BEGIN_MS, length_ms, requests));
 }
 
 /// Delays some messages in most runs, for several round trips but too briefly for any timeout.
@@ -236,10 +241,10 @@ fn hiccups(s: &mut Script) {
 }
 
 /// Configures clients that send one dense burst of writes whose loss or duplication can be detected.
-fn one_burst(knobs: &mut Knobs, rng: &mut Rng) {
-    healthy(knobs, rng, BURST_MS + 400, 0);
-    (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
-    let redis = redis(knobs);
+fn one_burst(options: &mut RunOptions, rng: &mut Rng) {
+    healthy(options, rng, BURST_MS + 400, 0);
+    (options.n, options.r, options.w) = (3, 0, 0);
+    let redis = redis(options);
     redis.set_mixes(rng.pick(&[
         &[Mix::Journal][..],
         &[Mix::Journal, Mix::Counter],
@@ -252,17 +257,17 @@ fn one_burst(knobs: &mut Knobs, rng: &mut Rng) {
 /// Draws a time at which the first requests of that burst are in flight.
 fn within_burst(s: &mut Script) -> u64 {
     // A request takes a few round trips and a sync.
-    let request_us = 6 * (s.knobs.net.base_us + s.knobs.net.jitter_us) + s.knobs.disk.sync_us;
+    let request_us = 6 * (s.options.net.base_us + s.options.net.jitter_us) + s.options.disk.sync_us;
     BURST_MS + 1 + s.rng.between(request_us, 6 * request_us) / 1000
 }
 
-fn without_other_clients(knobs: &mut Knobs) {
-    (knobs.clients, knobs.fields_clients, knobs.counter_clients, knobs.queue_clients) = (0, 0, 0, 0);
-    knobs.watches = false;
+fn without_other_clients(options: &mut RunOptions) {
+    (options.clients, options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0, 0);
+    options.watches = false;
 }
 
-fn redis(knobs: &mut Knobs) -> &mut RedisKnobs {
-    knobs.redis.as_mut().expect("the scenario has Redis clients")
+fn redis(options: &mut RunOptions) -> &mut RedisOptions {
+    options.redis.as_mut().expect("the scenario has Redis clients")
 }
 
 /// The longest delay of a message in a healthy run.

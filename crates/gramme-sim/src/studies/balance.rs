@@ -56,7 +56,7 @@ pub fn day(seed: u64, runs: usize) -> Vec<Window> {
             for _ in 0..window.requests {
                 let drawn = (rng.draw() >> 11) as f64 / (1u64 << 53) as f64 * sum;
                 let key = weights.partition_point(|&weight| weight < drawn).min(KEYS - 1);
-                ask(&layout, partitions[key], &mut load);
+                add_request(&layout, partitions[key], &mut load);
             }
             window.out_of_balance += out_of_balance(&load) / runs as f64;
         }
@@ -69,7 +69,7 @@ fn partition(rank: usize) -> PartitionId {
     ring::partition_of(&key, PARTITIONS)
 }
 
-fn ask(layout: &Layout, partition: PartitionId, load: &mut [u64]) {
+fn add_request(layout: &Layout, partition: PartitionId, load: &mut [u64]) {
     let homes = layout.homes(partition);
     let members = layout.members().iter().zip(load);
     members.filter(|(member, _)| homes.contains(&member.id)).for_each(|(_, load)| *load += 1);
@@ -97,9 +97,9 @@ pub fn table(day: &[Window]) -> String {
 }
 
 pub fn as_json(day: &[Window]) -> Value {
-    let said =
+    let to_json =
         |window: &Window| json!({"requests": window.requests, "out_of_balance": window.out_of_balance});
-    json!({"nodes": NODES, "threshold": THRESHOLD, "windows": day.iter().map(said).collect::<Vec<_>>()})
+    json!({"nodes": NODES, "threshold": THRESHOLD, "windows": day.iter().map(to_json).collect::<Vec<_>>()})
 }
 
 /// Returns the day as an SVG picture, with the same two curves as the figure.

@@ -1,10 +1,10 @@
 //! Makes a healthy cluster of three nodes serve the same request repeatedly, so that a profiler can count the instructions of one request
 //! across all nodes. `scripts/instructions.py` does that, with valgrind.
 
-use crate::harness::cluster::{Called, Cluster};
-use crate::workload::options::{HOUR_MS, Healer, Knobs};
+use crate::harness::cluster::{CallResult, Cluster};
+use crate::workload::options::{HOUR_MS, Healer, RunOptions};
 use crate::world::log::Trace;
-use crate::world::{Beginning, World};
+use crate::world::{World, WorldOptions};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -52,42 +52,42 @@ pub fn run_cli(arguments: &CostArguments) -> ExitCode {
 
 /// Lets the first node of a cluster serve a request for each of a few keys in turn.
 fn serve(kind: Kind, count: u64) {
-    let mut knobs = Knobs::draw(0);
-    (knobs.hosts, knobs.n, knobs.shards, knobs.spares, knobs.partitions) = (3, 3, 1, 0, 16);
-    (knobs.begin_unproven, knobs.expiry_after_ms, knobs.cache_bytes) = (false, HOUR_MS, 1 << 20);
-    (knobs.wall_offset_ms, knobs.drift_ppm) = (vec![0; 3], vec![0; 3]);
-    (knobs.healer, knobs.audit_ms) = (Healer::Exchange, AUDIT_MS);
-    (knobs.disk.read_waits_permille, knobs.disk.is_log) = (0, false);
-    let world = World::new(Beginning {
+    let mut options = RunOptions::draw(0);
+    (options.hosts, options.n, options.shards, options.spares, options.partitions) = (3, 3, 1, 0, 16);
+    (options.begin_unproven, options.expiry_after_ms, options.cache_bytes) = (false, HOUR_MS, 1 << 20);
+    (options.wall_offset_ms, options.drift_ppm) = (vec![0; 3], vec![0; 3]);
+    (options.healer, options.audit_ms) = (Healer::Exchange, AUDIT_MS);
+    (options.disk.read_waits_permille, options.disk.is_log) = (0, false);
+    let world = World::new(WorldOptions {
         seed: 0,
         schedule: 0,
         hosts: 3,
         shards: 1,
-        net: knobs.net.clone(),
-        disk: knobs.disk.clone(),
+        net: options.net.clone(),
+        disk: options.disk.clone(),
         trace: Trace::Off,
     });
-    let cluster = Cluster::new(world.clone(), &knobs);
+    let cluster = Cluster::new(world.clone(), &options);
     (0..3).for_each(|host| cluster.start(host));
     world.run_until(SETTLED_NS);
-    let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_of(BUCKET) };
+    let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(BUCKET) };
     call(&world, &cluster, Request::SetBucket(BUCKET.to_string(), settings));
     for at in 0..WARM {
-        ask(&world, &cluster, Kind::Put, at);
+        send_request(&world, &cluster, Kind::Put, at);
     }
     for at in 0..count {
-        ask(&world, &cluster, kind, WARM + at);
+        send_request(&world, &cluster, kind, WARM + at);
     }
     world.end();
 }
 
-fn ask(world: &Rc<World>, cluster: &Cluster, kind: Kind, at: u64) {
+fn send_request(world: &Rc<World>, cluster: &Cluster, kind: Kind, at: u64) {
     let key = Key::new(BUCKET, format!("key:{:012}", at % KEYS).as_bytes()).expect("a key");
     let request = match kind {
         Kind::Get => Request::Get(Get::new(key)),
         Kind::Put | Kind::Record => {
-            let name = RequestId(u128::from(at) + 1);
-            Request::Put(Box::new(Put::new(key, Content::Value(value()), name)))
+            let request_id = RequestId(u128::from(at) + 1);
+            Request::Put(Box::new(Put::new(key, Content::Value(value()), request_id)))
         }
     };
     call(world, cluster, request);
@@ -96,10 +96,10 @@ fn ask(world: &Rc<World>, cluster: &Cluster, kind: Kind, at: u64) {
 fn call(world: &Rc<World>, cluster: &Cluster, request: Request) {
     let cluster = cluster.clone();
     let call = Call::new(1000, request);
-    let called = world.run_for(SETTLED_NS, async move { cluster.call(0, call, Box::new(|_, _| {})).await });
+    let result = world.run_for(SETTLED_NS, async move { cluster.call(0, call, Box::new(|_, _| {})).await });
     let failed =
-        !matches!(&called, Some(Called::Answered(response)) if !matches!(response, Response::Failed(_)));
-    assert!(!failed, "a healthy cluster serves every request: {called:?}");
+        !matches!(&result, Some(CallResult::Answered(response)) if !matches!(response, Response::Failed(_)));
+    assert!(!failed, "a healthy cluster serves every request: {result:?}");
 }
 
 fn change_record(count: u64) {
@@ -118,7 +118,7 @@ fn change_record(count: u64) {
             content_type: Bytes::new(),
             meta: Vec::new(),
         };
-        here = here.put(&Context::of(&here, None), sibling);
+        here = here.put(&Context::from_record(&here, None), sibling);
         let sent = decode_record(&encode_record(&here)).expect("what was just encoded decodes");
         there = there.join(&sent);
     }

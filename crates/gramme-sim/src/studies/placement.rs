@@ -36,7 +36,7 @@ pub const TOLERANCE: f64 = 0.03;
 const STRATEGY_2_PARTITIONS: usize = 1024;
 const GROWN_FROM: usize = 10;
 /// The number of runs for Gramme's own placement. The results hardly differ, because only the node ids are random.
-const OURS: usize = 3;
+const GRAMME_RUNS: usize = 3;
 
 /// The mean and standard deviation of many runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -68,26 +68,27 @@ pub fn figure(seed: u64, runs: usize) -> Vec<Point> {
 
 fn point(seed: u64, runs: usize, metadata: usize) -> Point {
     let runs = if metadata < 4000 { runs } else { runs.div_ceil(4) };
-    let over = |runs: usize, name: &str, efficiency: &dyn Fn(&mut Rng) -> f64| {
+    let measure = |runs: usize, name: &str, efficiency: &dyn Fn(&mut Rng) -> f64| {
         let stream = |run: usize| Rng::stream(seed, name, (metadata * 1000 + run) as u64);
         spread(&(0..runs.max(1)).map(|run| efficiency(&mut stream(run))).collect::<Vec<_>>())
     };
     let strategies = [
-        over(runs, "strategy 1", &|rng| strategy_1(rng, metadata)),
-        over(runs, "strategy 2", &|rng| strategy_2(rng, metadata)),
-        over(runs, "strategy 3", &|rng| strategy_3(rng, metadata)),
+        measure(runs, "strategy 1", &|rng| strategy_1(rng, metadata)),
+        measure(runs, "strategy 2", &|rng| strategy_2(rng, metadata)),
+        measure(runs, "strategy 3", &|rng| strategy_3(rng, metadata)),
     ];
     // No value 60 * 2^k is a power of two, so Gramme uses 64 * 2^k, which is 7 % more.
     let partitions = Some(metadata.next_power_of_two()).filter(|&partitions| partitions <= PARTITIONS_MAX);
-    let first =
-        partitions.map(|q| over(OURS.min(runs), "first", &|rng| efficiency_of(&first(rng, NODES, q))));
-    let grown = partitions.map(|q| over(OURS.min(runs), "grown", &|rng| efficiency_of(&grown(rng, q))));
+    let first = partitions
+        .map(|q| measure(GRAMME_RUNS.min(runs), "first", &|rng| efficiency_of(&first(rng, NODES, q))));
+    let grown =
+        partitions.map(|q| measure(GRAMME_RUNS.min(runs), "grown", &|rng| efficiency_of(&grown(rng, q))));
     Point { metadata, strategies, partitions, first, grown }
 }
 
-fn spread(of: &[f64]) -> Spread {
-    let mean = of.iter().sum::<f64>() / of.len() as f64;
-    let square = of.iter().map(|one| (one - mean).powi(2)).sum::<f64>() / of.len() as f64;
+fn spread(samples: &[f64]) -> Spread {
+    let mean = samples.iter().sum::<f64>() / samples.len() as f64;
+    let square = samples.iter().map(|one| (one - mean).powi(2)).sum::<f64>() / samples.len() as f64;
     Spread { mean, deviation: square.sqrt() }
 }
 
@@ -189,7 +190,7 @@ fn efficiency_of(layout: &Layout) -> f64 {
 }
 
 /// Returns the strategies whose means differ from the figure by more than [`TOLERANCE`], as (strategy, metadata).
-pub fn off(points: &[Point]) -> Vec<(usize, usize)> {
+pub fn outliers(points: &[Point]) -> Vec<(usize, usize)> {
     let mut off = Vec::new();
     for (at, point) in points.iter().enumerate() {
         for (strategy, row) in FIGURE.iter().enumerate() {
@@ -209,12 +210,12 @@ pub fn table(points: &[Point]) -> String {
         text.push_str(&format!("\n{name:<9}"));
         points.iter().enumerate().for_each(|(at, point)| text.push_str(&format!("{:>11}", cell(at, point))));
     };
-    let said = |spread: Spread| format!("{:.2}±{:.2}", spread.mean, spread.deviation);
+    let render = |spread: Spread| format!("{:.2}±{:.2}", spread.mean, spread.deviation);
     for (strategy, paper) in FIGURE.iter().enumerate() {
         row(&format!("S{} paper", strategy + 1), &|at, _| format!("{:.2}", f64::from(paper[at]) / 100.0));
-        row(&format!("S{} here", strategy + 1), &|_, point| said(point.strategies[strategy]));
+        row(&format!("S{} here", strategy + 1), &|_, point| render(point.strategies[strategy]));
     }
-    let maybe = |spread: Option<Spread>| spread.map_or_else(|| "-".to_string(), said);
+    let maybe = |spread: Option<Spread>| spread.map_or_else(|| "-".to_string(), render);
     row("gramme Q", &|_, point| point.partitions.map_or_else(|| "-".to_string(), |q| q.to_string()));
     row("at once", &|_, point| maybe(point.first));
     row("grown", &|_, point| maybe(point.grown));
@@ -223,7 +224,7 @@ pub fn table(points: &[Point]) -> String {
 }
 
 pub fn as_json(points: &[Point]) -> Value {
-    let said = |spread: Spread| json!({"mean": spread.mean, "deviation": spread.deviation});
+    let to_json = |spread: Spread| json!({"mean": spread.mean, "deviation": spread.deviation});
     let rows: Vec<Value> = points
         .iter()
         .enumerate()
@@ -231,14 +232,14 @@ pub fn as_json(points: &[Point]) -> Value {
             json!({
                 "metadata": point.metadata,
                 "paper": FIGURE.map(|row| f64::from(row[at]) / 100.0),
-                "strategies": point.strategies.map(said),
+                "strategies": point.strategies.map(to_json),
                 "partitions": point.partitions,
-                "first": point.first.map(said),
-                "grown": point.grown.map(said),
+                "first": point.first.map(to_json),
+                "grown": point.grown.map(to_json),
             })
         })
         .collect();
-    json!({"nodes": NODES, "copies": COPIES, "points": rows, "off": off(points)})
+    json!({"nodes": NODES, "copies": COPIES, "points": rows, "off": outliers(points)})
 }
 
 /// Returns the figure as an SVG picture. Lines show the means of the runs here, and circles show the paper's figure.
@@ -294,8 +295,8 @@ pub fn svg(points: &[Point]) -> String {
         let means = points.iter().map(|point| point.strategies[strategy].mean).enumerate().collect();
         line(strategy, name, COLOURS[strategy], means);
     }
-    let ours = |of: fn(&Point) -> Option<Spread>| {
-        points.iter().enumerate().filter_map(|(at, point)| Some((at, of(point)?.mean))).collect()
+    let ours = |column: fn(&Point) -> Option<Spread>| {
+        points.iter().enumerate().filter_map(|(at, point)| Some((at, column(point)?.mean))).collect()
     };
     line(3, "gramme: the first layout", COLOURS[3], ours(|point| point.first));
     line(4, "gramme: grown from 10 members by 20 plans", COLOURS[4], ours(|point| point.grown));
@@ -334,7 +335,7 @@ mod tests {
     #[test]
     fn figure_8_comes_out_again_and_ours_is_above_it() {
         let points = figure(0, 50);
-        assert_eq!(off(&points), [], "\n{}", table(&points));
+        assert_eq!(outliers(&points), [], "\n{}", table(&points));
         for (at, point) in points.iter().enumerate() {
             let [one, _, three] = point.strategies;
             assert!(three.mean > one.mean, "strategy 3 is better than 1 at {}", point.metadata);

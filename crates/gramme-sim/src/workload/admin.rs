@@ -6,18 +6,18 @@
 //!
 //! The administrators do not check whether a command makes sense. Nodes must decline what cannot be done.
 
-use crate::harness::cluster::{Called, Cluster};
-use crate::workload::nemesis::{BEGIN_MS, Fault, Timed};
-use crate::workload::options::Knobs;
+use crate::harness::cluster::{CallResult, Cluster};
+use crate::workload::nemesis::{BEGIN_MS, Fault, TimedFault};
+use crate::workload::options::RunOptions;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
-use gramme_node::request::{Call, Request, Response, Wanted};
+use gramme_node::request::{Call, ChangeRequest, Request, Response};
 use serde::{Deserialize, Serialize};
 
 /// An admin command. Machines are identified by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum AdminCommand {
     /// Stages the join of a machine.
     Join { node: usize, weight: u32 },
     /// Stages the departure of a member, which hands over its data.
@@ -47,32 +47,36 @@ pub enum Order {
     Abort,
 }
 
-impl Order {
+impl AdminCommand {
     /// Returns the request for this command, or `None` for a commit, which needs the hash of the current plan.
     fn request(self) -> Option<Request> {
         let wanted = match self {
-            Order::Join { node, weight } => {
-                Wanted::Join { node: name(node), weight: Some(weight), zone: None }
+            AdminCommand::Join { node, weight } => {
+                ChangeRequest::Join { node: name(node), weight: Some(weight), zone: None }
             }
-            Order::Leave { node } => Wanted::Leave { node: name(node), lost: false },
-            Order::Lost { node } => Wanted::Leave { node: name(node), lost: true },
-            Order::Replace { old, new, force } => Wanted::Replace { old: name(old), new: name(new), force },
-            Order::Weight { node, weight } => Wanted::Weight { node: name(node), weight },
-            Order::Zone { node, zone } => Wanted::Zone { node: name(node), zone: format!("z{zone}") },
-            Order::Unstage => return Some(Request::Unstage),
-            Order::Abort => return Some(Request::Abort),
-            Order::Commit | Order::Force => return None,
+            AdminCommand::Leave { node } => ChangeRequest::Leave { node: name(node), lost: false },
+            AdminCommand::Lost { node } => ChangeRequest::Leave { node: name(node), lost: true },
+            AdminCommand::Replace { old, new, force } => {
+                ChangeRequest::Replace { old: name(old), new: name(new), force }
+            }
+            AdminCommand::Weight { node, weight } => ChangeRequest::Weight { node: name(node), weight },
+            AdminCommand::Zone { node, zone } => {
+                ChangeRequest::Zone { node: name(node), zone: format!("z{zone}") }
+            }
+            AdminCommand::Unstage => return Some(Request::Unstage),
+            AdminCommand::Abort => return Some(Request::Abort),
+            AdminCommand::Commit | AdminCommand::Force => return None,
         };
         Some(Request::Stage(wanted))
     }
 
     /// Returns the event that the log counts once a node has executed the command.
-    fn counted(self) -> &'static str {
+    fn event_name(self) -> &'static str {
         match self {
-            Order::Commit => "ring committed",
-            Order::Force => "ring forced",
-            Order::Abort => "ring aborted",
-            Order::Unstage => "ring unstaged",
+            AdminCommand::Commit => "ring committed",
+            AdminCommand::Force => "ring forced",
+            AdminCommand::Abort => "ring aborted",
+            AdminCommand::Unstage => "ring unstaged",
             _ => "ring staged",
         }
     }
@@ -80,23 +84,23 @@ impl Order {
 
 /// Sends a command to a host, and retries for a while if the node declines. If the host does not respond, the next attempt goes to the next
 /// host.
-pub async fn carry_out(cluster: Cluster, first: usize, order: Order) {
+pub async fn execute(cluster: Cluster, first: usize, command: AdminCommand) {
     let world = cluster.world().clone();
-    let until = world.now() + INSIST_MS * 1_000_000;
+    let until = world.now() + RETRY_MS * 1_000_000;
     let mut host = first;
     loop {
-        let answer = give(&cluster, host, order).await;
-        world.note("order", host as u64, 0, || format!("{order:?} at {}: {answer:?}", name(host)));
-        match answer {
-            Given::Done => {
-                world.log.borrow_mut().count(order.counted());
-                if matches!(order, Order::Commit | Order::Force | Order::Abort) {
+        let result = attempt(&cluster, host, command).await;
+        world.note("order", host as u64, 0, || format!("{command:?} at {}: {result:?}", name(host)));
+        match result {
+            CommandResult::Done => {
+                world.log.borrow_mut().count(command.event_name());
+                if matches!(command, AdminCommand::Commit | AdminCommand::Force | AdminCommand::Abort) {
                     world.log.borrow_mut().count(CHANGED);
                 }
                 return;
             }
-            Given::Declined(_) => world.log.borrow_mut().count("ring declined"),
-            Given::Nobody => host = (host + 1) % world.host_count(),
+            CommandResult::Declined(_) => world.log.borrow_mut().count("ring declined"),
+            CommandResult::NoResponse => host = (host + 1) % world.host_count(),
         }
         if world.now() >= until {
             return;
@@ -107,139 +111,140 @@ pub async fn carry_out(cluster: Cluster, first: usize, order: Order) {
 
 /// The result of one attempt at a command.
 #[derive(Debug)]
-enum Given {
+enum CommandResult {
     Done,
     Declined(#[allow(dead_code, reason = "for the log")] String),
-    Nobody,
+    NoResponse,
 }
 
-async fn give(cluster: &Cluster, host: usize, order: Order) -> Given {
-    let request = match order.request() {
+async fn attempt(cluster: &Cluster, host: usize, command: AdminCommand) -> CommandResult {
+    let request = match command.request() {
         Some(request) => request,
-        None => match ask(cluster, host, Request::Plan).await {
-            Some(Response::Planned(planned)) if order == Order::Force => {
+        None => match call(cluster, host, Request::Plan).await {
+            Some(Response::Planned(planned)) if command == AdminCommand::Force => {
                 Request::ForceCommit(planned.plan.hash())
             }
             Some(Response::Planned(planned)) => Request::Commit(planned.plan.hash()),
-            Some(Response::Declined(why)) => return Given::Declined(why),
-            _ => return Given::Nobody,
+            Some(Response::Declined(reason)) => return CommandResult::Declined(reason),
+            _ => return CommandResult::NoResponse,
         },
     };
-    match ask(cluster, host, request).await {
-        Some(Response::Ring(_) | Response::Committed(_)) => Given::Done,
-        Some(Response::Declined(why)) => Given::Declined(why),
-        _ => Given::Nobody,
+    match call(cluster, host, request).await {
+        Some(Response::Ring(_) | Response::Committed(_)) => CommandResult::Done,
+        Some(Response::Declined(reason)) => CommandResult::Declined(reason),
+        _ => CommandResult::NoResponse,
     }
 }
 
-async fn ask(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
+async fn call(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
     match cluster.call(host, Call::new(1_000, request), Box::new(|_, _| {})).await {
-        Called::Answered(response) => Some(response),
-        Called::Unreachable | Called::Broken => None,
+        CallResult::Answered(response) => Some(response),
+        CallResult::Unreachable | CallResult::Broken => None,
     }
 }
 
 /// Generates the admin commands, and picks the host that is destroyed, for a run in which the ring changes.
-pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Timed> {
-    if knobs.spares == 0 {
+pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
+    if options.spares == 0 {
         return Vec::new();
     }
-    let mut it = Drawing { rng: Rng::stream(seed, "admin", 0), knobs, orders: Vec::new(), doomed: None };
-    let mut at = BEGIN_MS + it.rng.below(600);
-    while at < knobs.length_ms {
-        it.episode(at);
-        at += it.rng.between(200, 1_800);
+    let mut generator =
+        Generator { rng: Rng::stream(seed, "admin", 0), options, faults: Vec::new(), doomed: None };
+    let mut at = BEGIN_MS + generator.rng.below(600);
+    while at < options.length_ms {
+        generator.episode(at);
+        at += generator.rng.between(200, 1_800);
     }
-    it.orders
+    generator.faults
 }
 
-struct Drawing<'a> {
+struct Generator<'a> {
     rng: Rng,
-    knobs: &'a Knobs,
-    orders: Vec<Timed>,
+    options: &'a RunOptions,
+    faults: Vec<TimedFault>,
     /// The host that is destroyed, if there is one.
     doomed: Option<usize>,
 }
 
-impl Drawing<'_> {
+impl Generator<'_> {
     fn episode(&mut self, at: u64) {
-        if self.knobs.loses_node && self.doomed.is_none() && self.rng.chance(350) {
-            return self.doom(at);
+        if self.options.loses_node && self.doomed.is_none() && self.rng.chance(350) {
+            return self.destroy_member(at);
         }
         match self.rng.below(20) {
             0 | 1 => {
                 let host = self.machine();
-                self.order(at, host, Order::Abort);
+                self.schedule(at, host, AdminCommand::Abort);
             }
             2 => {
                 let host = self.machine();
-                self.order(at, host, Order::Unstage);
+                self.schedule(at, host, AdminCommand::Unstage);
             }
             // Two administrators send commands at the same time.
             3..=5 => {
                 for _ in 0..2 {
                     let host = self.machine();
-                    let wish = self.wish();
-                    self.order(at, host, wish);
-                    self.order(at + 40, host, Order::Commit);
+                    let change = self.random_change();
+                    self.schedule(at, host, change);
+                    self.schedule(at + 40, host, AdminCommand::Commit);
                 }
             }
             _ => {
                 let host = self.machine();
                 for _ in 0..self.rng.between(1, 3) {
-                    let wish = self.wish();
-                    self.order(at, host, wish);
+                    let change = self.random_change();
+                    self.schedule(at, host, change);
                 }
                 let later = self.rng.between(20, 400);
                 let host = if self.rng.chance(700) { host } else { self.machine() };
-                self.order(at + later, host, Order::Commit);
+                self.schedule(at + later, host, AdminCommand::Commit);
             }
         }
     }
 
     /// Destroys a member. Some time later an administrator replaces it or declares it lost.
-    fn doom(&mut self, at: u64) {
-        let node = self.rng.index(self.knobs.hosts);
+    fn destroy_member(&mut self, at: u64) {
+        let node = self.rng.index(self.options.hosts);
         self.doomed = Some(node);
-        self.orders.push(Timed { at_ms: at, fault: Fault::Destroy { host: node } });
+        self.faults.push(TimedFault { at_ms: at, fault: Fault::Destroy { host: node } });
         let later = at + self.rng.between(300, 2_500);
         let host = self.machine();
         let new = self.spare();
-        let order = match self.rng.chance(700) {
-            true => Order::Replace { old: node, new, force: false },
-            false => Order::Lost { node },
+        let command = match self.rng.chance(700) {
+            true => AdminCommand::Replace { old: node, new, force: false },
+            false => AdminCommand::Lost { node },
         };
-        self.order(later, host, order);
-        self.order(later + 5_000, host, Order::Commit);
-        self.order(later + 7_500, host, Order::Commit);
+        self.schedule(later, host, command);
+        self.schedule(later + 5_000, host, AdminCommand::Commit);
+        self.schedule(later + 7_500, host, AdminCommand::Commit);
     }
 
-    fn wish(&mut self) -> Order {
+    fn random_change(&mut self) -> AdminCommand {
         let (node, weight) = (self.machine(), self.rng.pick(&[1, 1, 2, 3]));
         match self.rng.below(20) {
-            0..=7 => Order::Join { node: self.spare(), weight },
-            8..=12 => Order::Leave { node },
-            13..=15 => Order::Replace { old: node, new: self.spare(), force: self.rng.chance(900) },
-            16..=18 => Order::Weight { node, weight },
-            _ => Order::Zone { node, zone: self.rng.index(3) },
+            0..=7 => AdminCommand::Join { node: self.spare(), weight },
+            8..=12 => AdminCommand::Leave { node },
+            13..=15 => AdminCommand::Replace { old: node, new: self.spare(), force: self.rng.chance(900) },
+            16..=18 => AdminCommand::Weight { node, weight },
+            _ => AdminCommand::Zone { node, zone: self.rng.index(3) },
         }
     }
 
     fn machine(&mut self) -> usize {
-        self.rng.index(self.knobs.machines())
+        self.rng.index(self.options.machines())
     }
 
     fn spare(&mut self) -> usize {
-        self.knobs.hosts + self.rng.index(self.knobs.spares)
+        self.options.hosts + self.rng.index(self.options.spares)
     }
 
-    fn order(&mut self, at_ms: u64, host: usize, order: Order) {
-        self.orders.push(Timed { at_ms, fault: Fault::Order { host, order } });
+    fn schedule(&mut self, at_ms: u64, host: usize, schedule: AdminCommand) {
+        self.faults.push(TimedFault { at_ms, fault: Fault::Order { host, order: schedule } });
     }
 }
 
 /// The name under which the log counts every committed or aborted change of the ring.
 pub const CHANGED: &str = "ring changed";
 /// How long an administrator retries a command, in milliseconds.
-const INSIST_MS: u64 = 6_000;
+const RETRY_MS: u64 = 6_000;
 const PAUSE_MS: u64 = 400;

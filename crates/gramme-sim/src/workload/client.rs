@@ -2,10 +2,10 @@
 //! out or fails, it tries one other node with the same request id. It records everything in the history.
 
 use crate::check::history::Waited;
-use crate::check::history::{Attempt, DoneSeen, Found, GetOp, History, ListOp, PutOp};
-use crate::harness::cluster::{Called, Cluster, Heard};
-use crate::workload::options::Knobs;
-use crate::workload::{Action, Expected, LWW, Step, With};
+use crate::check::history::{Attempt, GetOp, GetResponse, History, ListOp, PutOp, PutResponse};
+use crate::harness::cluster::{CallResult, Cluster, OnResponse};
+use crate::workload::options::RunOptions;
+use crate::workload::{Action, ContextSource, Expected, LWW, Step};
 use crate::world::node_id;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
@@ -23,16 +23,16 @@ use std::rc::Rc;
 pub struct Client {
     number: usize,
     cluster: Cluster,
-    knobs: Knobs,
+    options: RunOptions,
     keys: Rc<Vec<Key>>,
     history: Rc<RefCell<History>>,
-    held: BTreeMap<usize, Held>,
+    known: BTreeMap<usize, KeyState>,
     writes: u64,
 }
 
 /// What a client knows of a key from its last read or write.
 #[derive(Clone, Default)]
-struct Held {
+struct KeyState {
     context: Context,
     /// The clock of everything that the client has really seen: the clock of its last read, plus the dots of its own writes since then.
     shown: Clock,
@@ -44,7 +44,7 @@ struct Held {
 
 /// The options of a write; by default it is a delete.
 #[derive(Clone, Copy, Default)]
-struct How {
+struct WriteOptions {
     /// The TTL of the value (0 for none), or `None` for a delete.
     ttl_ms: Option<u64>,
     w: Option<Level>,
@@ -55,7 +55,7 @@ struct How {
 }
 
 /// The result of an attempt, as the client sees it.
-pub(crate) enum Attempted {
+pub(crate) enum AttemptResult {
     Answered(Response),
     Unreachable,
     /// The attempt timed out, or its connection broke.
@@ -67,11 +67,11 @@ impl Client {
     pub fn new(
         number: usize,
         cluster: Cluster,
-        knobs: &Knobs,
+        options: &RunOptions,
         keys: Rc<Vec<Key>>,
         history: Rc<RefCell<History>>,
     ) -> Client {
-        Client { number, cluster, knobs: knobs.clone(), keys, history, held: BTreeMap::new(), writes: 0 }
+        Client { number, cluster, options: options.clone(), keys, history, known: BTreeMap::new(), writes: 0 }
     }
 
     /// Takes the steps, one after the other.
@@ -80,32 +80,32 @@ impl Client {
             Sleep::until(self.cluster.world().clone(), step.at_ms * 1_000_000).await;
             match step.action {
                 Action::Get { r, pr } => {
-                    self.get(step.host, step.key, self.level(r, self.knobs.r), pr, None).await;
+                    self.get(step.host, step.key, self.level(r, self.options.r), pr, None).await;
                 }
                 Action::SessionGet => {
-                    let min = self.held.get(&step.key).map(|held| held.context.clone());
+                    let min = self.known.get(&step.key).map(|state| state.context.clone());
                     self.get(step.host, step.key, None, 0, min).await;
                 }
                 Action::Put { with, w, pw, ttl_ms, expect, buffered } => {
-                    let held = self.context(step, with).await;
-                    let w = self.level(w, self.knobs.w);
-                    let how = How { ttl_ms: Some(ttl_ms), w, pw, expect, buffered };
-                    self.put(step.host, step.key, held, how).await;
+                    let state = self.context(step, with).await;
+                    let w = self.level(w, self.options.w);
+                    let write_options = WriteOptions { ttl_ms: Some(ttl_ms), w, pw, expect, buffered };
+                    self.put(step.host, step.key, state, write_options).await;
                 }
                 Action::Delete { with } => {
-                    let held = self.context(step, with).await;
-                    self.put(step.host, step.key, held, How::default()).await;
+                    let state = self.context(step, with).await;
+                    self.put(step.host, step.key, state, WriteOptions::default()).await;
                 }
                 Action::List { keys_max, values } => self.list(step.host, step.key, keys_max, values).await,
             }
         }
     }
 
-    async fn context(&mut self, step: Step, with: With) -> Option<Held> {
-        if with == With::Fresh {
-            self.get(step.host, step.key, self.level(0, self.knobs.r), 0, None).await?;
+    async fn context(&mut self, step: Step, with: ContextSource) -> Option<KeyState> {
+        if with == ContextSource::Fresh {
+            self.get(step.host, step.key, self.level(0, self.options.r), 0, None).await?;
         }
-        if with == With::Nothing { None } else { self.held.get(&step.key).cloned() }
+        if with == ContextSource::Nothing { None } else { self.known.get(&step.key).cloned() }
     }
 
     /// Reads a key, and keeps the context of the response.
@@ -118,33 +118,33 @@ impl Client {
         min: Option<Context>,
     ) -> Option<Got> {
         let invoked = self.now();
-        let of = self.keys[key].clone();
-        let get = Get { key: of.clone(), r, pr, min: min.clone(), explain: false };
-        let shard = ring::partition_of(&of, self.knobs.partitions).0 as usize % self.knobs.shards;
-        let lives = || (0..self.knobs.machines()).map(|host| self.cluster.world().boot_of(host));
-        let before: Vec<Option<u32>> = lives().collect();
+        let full_key = self.keys[key].clone();
+        let get = Get { key: full_key.clone(), r, pr, min: min.clone(), explain: false };
+        let shard = ring::partition_of(&full_key, self.options.partitions).0 as usize % self.options.shards;
+        let boots = || (0..self.options.machines()).map(|host| self.cluster.world().boot_of(host));
+        let before: Vec<Option<u32>> = boots().collect();
         let (answered, found) = match self.call_one(host, Request::Get(get)).await {
             Some((host, Response::Got(got))) => (Some(host), Some(*got)),
             _ => (None, None),
         };
-        let life = answered.and_then(|host| before[host].filter(|_| lives().nth(host) == Some(before[host])));
-        let coordinator = answered.zip(life).map(|(host, life)| (node_id(host), life, shard));
+        let boot = answered.and_then(|host| before[host].filter(|_| boots().nth(host) == Some(before[host])));
+        let coordinator = answered.zip(boot).map(|(host, boot)| (node_id(host), boot, shard));
         let before = if let Some(got) = &found {
             let live = got.record.siblings().iter().map(|s| s.request).collect();
             let tag = Some(got.record.tag());
-            let held = Held { context: got.context.clone(), shown: got.record.clock.clone(), live, tag };
-            self.held.insert(key, held)
+            let state = KeyState { context: got.context.clone(), shown: got.record.clock.clone(), live, tag };
+            self.known.insert(key, state)
         } else {
-            self.held.get(&key).cloned()
+            self.known.get(&key).cloned()
         };
         self.history.borrow_mut().gets.push(GetOp {
             client: self.number,
-            key: of,
-            held: before.filter(|_| min.is_some()).unwrap_or_default().live,
+            key: full_key,
+            last_seen: before.filter(|_| min.is_some()).unwrap_or_default().live,
             min: min.map(|min| min.clock),
             invoked,
             returned: self.now(),
-            found: found.as_ref().map(|got| Found {
+            found: found.as_ref().map(|got| GetResponse {
                 record: got.record.clone(),
                 context: got.context.clock.clone(),
                 acks: got.acks,
@@ -155,8 +155,8 @@ impl Client {
         found
     }
 
-    async fn put(&mut self, host: usize, key: usize, held: Option<Held>, how: How) {
-        let How { ttl_ms, w, pw, expect, buffered } = how;
+    async fn put(&mut self, host: usize, key: usize, state: Option<KeyState>, write_options: WriteOptions) {
+        let WriteOptions { ttl_ms, w, pw, expect, buffered } = write_options;
         self.writes += 1;
         let content = match ttl_ms {
             Some(_) => Content::Value(self.value()),
@@ -165,7 +165,7 @@ impl Client {
         let request = RequestId(((self.number as u128 + 1) << 64) | u128::from(self.writes));
         let put = Put {
             ttl_ms: ttl_ms.filter(|&ttl| ttl > 0),
-            context: held.as_ref().map(|held| held.context.clone()),
+            context: state.as_ref().map(|state| state.context.clone()),
             w,
             pw,
             buffered: buffered.then_some(true),
@@ -174,42 +174,44 @@ impl Client {
                 Expected::Absent => Some(Expect::Absent),
                 Expected::Present => Some(Expect::Present),
                 Expected::Tag => {
-                    Some(Expect::Tag(held.as_ref().and_then(|held| held.tag).unwrap_or(UNUSED_TAG)))
+                    Some(Expect::Tag(state.as_ref().and_then(|state| state.tag).unwrap_or(UNUSED_TAG)))
                 }
             },
             ..Put::new(self.keys[key].clone(), content, request)
         };
-        let at = self.begin(&put, held.as_ref());
+        let at = self.begin(&put, state.as_ref());
         let done = self.attempts(host, put, at).await;
         let returned = self.now();
-        if how.expect != Expected::Anything {
-            let refused = self.history.borrow().puts[at].was_unexpected();
-            let what = match (&done, refused) {
+        if write_options.expect != Expected::Anything {
+            let refused = self.history.borrow().puts[at].failed_condition();
+            let event = match (&done, refused) {
                 (Some(_), _) if expect == Expected::Tag => "tag matched",
                 (None, true) if expect == Expected::Tag => "tag differed",
                 (Some(_), _) => "condition held",
                 (None, true) => "condition refused",
                 (None, false) => "condition unknown",
             };
-            self.cluster.world().log.borrow_mut().count(what);
+            self.cluster.world().log.borrow_mut().count(event);
         }
         // If a retry finds its first attempt overwritten, the response names no version to continue from, and the client must read again.
         if done.as_ref().is_some_and(|done| done.dot.n == 0) {
-            self.held.remove(&key);
+            self.known.remove(&key);
         } else if let Some(done) = &done {
-            let mut shown = held.unwrap_or_default().shown;
+            let mut shown = state.unwrap_or_default().shown;
             // Such a write may also have replaced siblings that its client had not seen. The response's context says which.
             if self.history.borrow().puts[at].supersedes {
                 shown.join(&done.context.clock);
             }
             shown.add_dot(done.dot);
-            self.held
-                .insert(key, Held { context: done.context.clone(), shown, live: vec![request], tag: None });
+            self.known.insert(
+                key,
+                KeyState { context: done.context.clone(), shown, live: vec![request], tag: None },
+            );
         }
         self.history.borrow_mut().puts[at].returned = Some(returned);
     }
 
-    fn begin(&self, put: &Put, held: Option<&Held>) -> usize {
+    fn begin(&self, put: &Put, state: Option<&KeyState>) -> usize {
         let lww = put.key.bucket() == LWW;
         let mut history = self.history.borrow_mut();
         history.puts.push(PutOp {
@@ -219,10 +221,10 @@ impl Client {
             content: put.op.content(),
             expect: put.expect,
             sent: put.context.as_ref().map(|context| context.clock.clone()),
-            shown: held.map(|held| held.shown.clone()).unwrap_or_default(),
+            shown: state.map(|state| state.shown.clone()).unwrap_or_default(),
             // Without a context, a write to an `lww` bucket, a delete or a conditional write replaces what its
             // coordinator finds.
-            supersedes: held.is_none() && (lww || put.op.is_delete() || put.expect.is_some()),
+            supersedes: state.is_none() && (lww || put.op.is_delete() || put.expect.is_some()),
             ttl_ms: put.ttl_ms.unwrap_or_default(),
             invoked: self.now(),
             returned: None,
@@ -237,11 +239,11 @@ impl Client {
     /// more node.
     async fn attempts(&self, host: usize, mut put: Put, at: usize) -> Option<Box<Done>> {
         for nth in 0..ATTEMPTS_MAX {
-            let host = (host + nth) % self.knobs.machines();
+            let host = (host + nth) % self.options.machines();
             let number = self.attempt_begins(at, host);
             let history = self.history.clone();
             let world = self.cluster.world().clone();
-            let heard = Box::new(move |waited: Waited, response: &Response| {
+            let on_response = Box::new(move |waited: Waited, response: &Response| {
                 let mut history = history.borrow_mut();
                 let attempt = &mut history.puts[at].attempts[number];
                 (attempt.waited, attempt.ended) = (waited, Some(world.now()));
@@ -254,26 +256,28 @@ impl Client {
                     _ => (None, None),
                 };
             });
-            match self.attempt(host, Request::Put(Box::new(put.clone())), heard).await {
-                Attempted::Answered(Response::Done(done)) => {
-                    let seen = DoneSeen {
+            match self.attempt(host, Request::Put(Box::new(put.clone())), on_response).await {
+                AttemptResult::Answered(Response::Done(done)) => {
+                    let response = PutResponse {
                         dot: done.dot,
                         clock: done.context.clock.clone(),
                         acks: done.acks,
                         buffered: done.buffered,
                     };
                     let mut history = self.history.borrow_mut();
-                    (history.puts[at].outcome, history.puts[at].done) = (Outcome::Applied, Some(seen));
+                    (history.puts[at].outcome, history.puts[at].done) = (Outcome::Applied, Some(response));
                     return Some(done);
                 }
-                Attempted::Answered(Response::Failed(failure)) => {
-                    self.learn(at, failure.outcome);
+                AttemptResult::Answered(Response::Failed(failure)) => {
+                    self.record_outcome(at, failure.outcome);
                     if !failure.reason.retryable() {
                         return None;
                     }
                 }
-                Attempted::Answered(_) | Attempted::Unknown => self.learn(at, Outcome::MaybeApplied),
-                Attempted::Unreachable => {
+                AttemptResult::Answered(_) | AttemptResult::Unknown => {
+                    self.record_outcome(at, Outcome::MaybeApplied)
+                }
+                AttemptResult::Unreachable => {
                     let ended = Some(self.now());
                     let attempt = &mut self.history.borrow_mut().puts[at].attempts[number];
                     (attempt.outcome, attempt.ended) = (Some(Outcome::NotApplied), ended);
@@ -298,7 +302,7 @@ impl Client {
         attempts.len() - 1
     }
 
-    fn learn(&self, at: usize, outcome: Outcome) {
+    fn record_outcome(&self, at: usize, outcome: Outcome) {
         let mut history = self.history.borrow_mut();
         let op = &mut history.puts[at];
         op.outcome = op.outcome.max(outcome);
@@ -309,13 +313,13 @@ impl Client {
         let mut after = None;
         for _ in 0..PAGES_MAX {
             let page = ListPage {
-                partition: ring::partition_of(key, self.knobs.partitions),
+                partition: ring::partition_of(key, self.options.partitions),
                 bucket: key.bucket().to_string(),
                 prefix: Bytes::from_static(b"key-"),
                 after: after.clone(),
                 keys_max,
                 values,
-                r: self.level(0, self.knobs.r),
+                r: self.level(0, self.options.r),
             };
             let listed = match self.call(host, Request::List(page)).await {
                 Some(Response::Listed(listed)) => Some(listed),
@@ -344,18 +348,18 @@ impl Client {
     /// Like `call`, but also returns the host that responded.
     async fn call_one(&self, host: usize, request: Request) -> Option<(usize, Response)> {
         for nth in 0..ATTEMPTS_MAX {
-            let host = (host + nth) % self.knobs.machines();
+            let host = (host + nth) % self.options.machines();
             match self.attempt(host, request.clone(), Box::new(|_, _| {})).await {
-                Attempted::Answered(Response::Failed(failure)) if failure.reason.retryable() => {}
-                Attempted::Answered(response) => return Some((host, response)),
-                Attempted::Unreachable | Attempted::Unknown => {}
+                AttemptResult::Answered(Response::Failed(failure)) if failure.reason.retryable() => {}
+                AttemptResult::Answered(response) => return Some((host, response)),
+                AttemptResult::Unreachable | AttemptResult::Unknown => {}
             }
         }
         None
     }
 
-    async fn attempt(&self, host: usize, request: Request, heard: Heard) -> Attempted {
-        attempt(&self.cluster, &self.knobs, host, request, heard).await
+    async fn attempt(&self, host: usize, request: Request, on_response: OnResponse) -> AttemptResult {
+        attempt(&self.cluster, &self.options, host, request, on_response).await
     }
 
     /// Returns a value that nobody else writes, with a varying length.
@@ -365,8 +369,8 @@ impl Client {
         value.into()
     }
 
-    fn level(&self, own: u8, of_run: u8) -> Option<Level> {
-        level(own).or(level(of_run))
+    fn level(&self, own: u8, default: u8) -> Option<Level> {
+        level(own).or(level(default))
     }
 
     fn now(&self) -> u64 {
@@ -377,30 +381,30 @@ impl Client {
 /// Sends a request to one node, and waits for the run's attempt timeout.
 pub(crate) async fn attempt(
     cluster: &Cluster,
-    knobs: &Knobs,
+    options: &RunOptions,
     host: usize,
     request: Request,
-    heard: Heard,
-) -> Attempted {
-    let called = pin!(cluster.call(host, Call::new(knobs.request_ms, request), heard));
-    let patience = pin!(Sleep::span(cluster.world().clone(), knobs.attempt_ms * 1_000_000));
-    match select(called, patience).await {
-        Either::Left((Called::Answered(response), _)) => Attempted::Answered(response),
-        Either::Left((Called::Unreachable, _)) => Attempted::Unreachable,
-        Either::Left((Called::Broken, _)) | Either::Right(_) => Attempted::Unknown,
+    on_response: OnResponse,
+) -> AttemptResult {
+    let call = pin!(cluster.call(host, Call::new(options.request_ms, request), on_response));
+    let timeout = pin!(Sleep::span(cluster.world().clone(), options.attempt_ms * 1_000_000));
+    match select(call, timeout).await {
+        Either::Left((CallResult::Answered(response), _)) => AttemptResult::Answered(response),
+        Either::Left((CallResult::Unreachable, _)) => AttemptResult::Unreachable,
+        Either::Left((CallResult::Broken, _)) | Either::Right(_) => AttemptResult::Unknown,
     }
 }
 
 /// Like [`attempt`], for a client that needs only the response, if there is one.
 pub(crate) async fn response_to(
     cluster: &Cluster,
-    knobs: &Knobs,
+    options: &RunOptions,
     host: usize,
     request: Request,
 ) -> Option<Response> {
-    match attempt(cluster, knobs, host, request, Box::new(|_, _| {})).await {
-        Attempted::Answered(response) => Some(response),
-        Attempted::Unreachable | Attempted::Unknown => None,
+    match attempt(cluster, options, host, request, Box::new(|_, _| {})).await {
+        AttemptResult::Answered(response) => Some(response),
+        AttemptResult::Unreachable | AttemptResult::Unknown => None,
     }
 }
 

@@ -6,7 +6,7 @@ use crate::check::history::{Addition, History};
 use crate::harness::cluster::Cluster;
 use crate::workload::LWW;
 use crate::workload::client::{level, response_to};
-use crate::workload::options::Knobs;
+use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use gramme_core::record::Content;
@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 pub struct CounterClient {
     cluster: Cluster,
-    knobs: Knobs,
+    options: RunOptions,
     history: Rc<RefCell<History>>,
     rng: Rng,
     last_request: u128,
@@ -34,21 +34,21 @@ impl CounterClient {
         number: usize,
         seed: u64,
         cluster: Cluster,
-        knobs: &Knobs,
+        options: &RunOptions,
         history: Rc<RefCell<History>>,
     ) -> CounterClient {
         let (rng, last_request) =
             (Rng::stream(seed, "counter", number as u64), (FIRST_CLIENT + number as u128) << 64);
-        CounterClient { cluster, knobs: knobs.clone(), history, rng, last_request }
+        CounterClient { cluster, options: options.clone(), history, rng, last_request }
     }
 
     /// Changes the counter until the workload ends.
     pub async fn run(mut self) {
         loop {
             // The additions last until about the end.
-            let think_ns = self.rng.below(self.knobs.length_ms / ADDITIONS_MAX as u64) * 1_000_000;
+            let think_ns = self.rng.below(self.options.length_ms / ADDITIONS_MAX as u64) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), think_ns).await;
-            if self.cluster.world().now() > self.knobs.length_ms * 1_000_000 {
+            if self.cluster.world().now() > self.options.length_ms * 1_000_000 {
                 return;
             }
             if self.rng.chance(250) { self.add().await } else { self.persist().await }
@@ -61,7 +61,7 @@ impl CounterClient {
             return;
         }
         let (by, invoked) = (1 << (2 * at), self.cluster.world().now());
-        let named = self.knobs.counter_named && self.rng.chance(500);
+        let named = self.options.counter_named && self.rng.chance(500);
         let attempts = if named { 2 } else { 1 };
         self.history.borrow_mut().additions.push(Addition {
             by,
@@ -89,9 +89,9 @@ impl CounterClient {
 
     /// Reads the counter at one node, and writes it without a time to live at another one, which may lag.
     async fn persist(&mut self) {
-        let get = Get { r: level(self.knobs.r), ..Get::new(counter_key()) };
+        let get = Get { r: level(self.options.r), ..Get::new(counter_key()) };
         let Some(Response::Got(mut got)) = self.send(Request::Get(get)).await else { return };
-        got.record.show(got.now_ms);
+        got.record.resolve(got.now_ms);
         let Some(last) = got.record.last_written() else { return };
         let op = match &last.content {
             Content::Value(value) => Op::SetTtl { stamp: last.stamp, value: value.clone() },
@@ -103,11 +103,11 @@ impl CounterClient {
 
     fn put(&mut self, op: Op) -> Put {
         self.last_request += 1;
-        Put { w: level(self.knobs.w), ..Put::with_op(counter_key(), op, RequestId(self.last_request)) }
+        Put { w: level(self.options.w), ..Put::with_op(counter_key(), op, RequestId(self.last_request)) }
     }
 
     async fn send(&mut self, request: Request) -> Option<Response> {
-        response_to(&self.cluster, &self.knobs, self.rng.index(self.knobs.machines()), request).await
+        response_to(&self.cluster, &self.options, self.rng.index(self.options.machines()), request).await
     }
 }
 

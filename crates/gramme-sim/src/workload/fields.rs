@@ -6,11 +6,11 @@ use crate::check::history::{FieldsOp, History};
 use crate::harness::cluster::Cluster;
 use crate::workload::LWW;
 use crate::workload::client::{level, response_to};
-use crate::workload::options::Knobs;
+use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Edits, Expected, Kind, To, shown};
+use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind, visible};
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::{Context, Key, Outcome, RequestId};
 use gramme_node::request::{Get, Request, Response};
@@ -21,7 +21,7 @@ use std::rc::Rc;
 pub struct FieldsClient {
     number: usize,
     cluster: Cluster,
-    knobs: Knobs,
+    options: RunOptions,
     history: Rc<RefCell<History>>,
     rng: Rng,
     writes: u32,
@@ -29,7 +29,7 @@ pub struct FieldsClient {
 }
 
 /// How a change depends on the state that its client has read.
-enum Over {
+enum Precondition {
     Anything,
     Seen(Context),
     /// Like `Seen`, and the change deletes the whole hash.
@@ -53,22 +53,22 @@ impl FieldsClient {
         number: usize,
         seed: u64,
         cluster: Cluster,
-        knobs: &Knobs,
+        options: &RunOptions,
         history: Rc<RefCell<History>>,
     ) -> FieldsClient {
         let rng = Rng::stream(seed, "fields", number as u64);
-        FieldsClient { number, cluster, knobs: knobs.clone(), history, rng, writes: 0, sums: 0 }
+        FieldsClient { number, cluster, options: options.clone(), history, rng, writes: 0, sums: 0 }
     }
 
     /// Changes the hash until the workload ends.
     pub async fn run(mut self) {
         loop {
-            let think_ns = self.rng.spread(2 * self.knobs.think_ms) * 1_000_000;
+            let think_ns = self.rng.spread(2 * self.options.think_ms) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), think_ns).await;
-            if self.cluster.world().now() > self.knobs.length_ms * 1_000_000 {
+            if self.cluster.world().now() > self.options.length_ms * 1_000_000 {
                 return;
             }
-            let host = self.rng.index(self.knobs.machines());
+            let host = self.rng.index(self.options.machines());
             match self.rng.below(10) {
                 0..=6 => self.set(host).await,
                 7 => self.remove(host).await,
@@ -79,7 +79,7 @@ impl FieldsClient {
     }
 
     fn kind(&self) -> Kind {
-        Kind::ALL[self.knobs.fields_kind % 4]
+        Kind::ALL[self.options.fields_kind % 4]
     }
 
     async fn set(&mut self, host: usize) {
@@ -91,21 +91,21 @@ impl FieldsClient {
         };
         // Some names are too long for the key of a row.
         let name = |n: u32| format!("{number}-{n}{}", ".".repeat(if n % 100 == 99 { 600 } else { 0 }));
-        let edit = |n| Edit { name: name(n).into(), to: To::Value(text(n)) };
+        let edit = |n| Edit { name: name(n).into(), to: EditOp::Value(text(n)) };
         let list = (first..first + FIELDS).map(edit).collect();
-        self.change(host, list, Over::Anything).await;
+        self.change(host, list, Precondition::Anything).await;
     }
 
     /// Reads the hash, and removes one field that it has, or sometimes all.
     async fn remove(&mut self, host: usize) {
-        let get = Get { r: level(self.knobs.r), ..Get::new(hash()) };
+        let get = Get { r: level(self.options.r), ..Get::new(hash()) };
         let Some(Response::Got(got)) = self.attempt(host, Request::Get(get)).await else { return };
-        let Some(fields) = shown(&got.record, 0) else { return };
-        let gone = |name: &Bytes| Edit { name: name.clone(), to: To::Gone };
-        let way = if self.knobs.fields_cleared { self.rng.below(8) } else { 7 };
-        if way == 0 {
+        let Some(fields) = visible(&got.record, 0) else { return };
+        let gone = |name: &Bytes| Edit { name: name.clone(), to: EditOp::Remove };
+        let choice = if self.options.fields_cleared { self.rng.below(8) } else { 7 };
+        if choice == 0 {
             let set = fields.names().filter(|name| !name.starts_with(b"sum"));
-            return self.change(host, set.map(gone).collect(), Over::All(got.context)).await;
+            return self.change(host, set.map(gone).collect(), Precondition::All(got.context)).await;
         }
         let own = format!("{}-", self.number);
         let names: Vec<&Bytes> = fields.names().filter(|name| name.starts_with(own.as_bytes())).collect();
@@ -115,38 +115,38 @@ impl FieldsClient {
                 clears: false,
                 list: vec![gone(names[self.rng.index(names.len())])],
             };
-            let over = if way < 4 {
-                Over::Same(Expected::of(Some(&fields), &edits, None))
+            let precondition = if choice < 4 {
+                Precondition::Same(Expected::new(Some(&fields), &edits, None))
             } else {
-                Over::Seen(got.context)
+                Precondition::Seen(got.context)
             };
-            self.change(host, edits.list, over).await;
+            self.change(host, edits.list, precondition).await;
         }
     }
 
     async fn add(&mut self, host: usize) {
         if self.sums < SUMS_MAX {
             self.sums += 1;
-            let to = To::Sum(1 << (2 * (self.sums - 1)));
-            self.change(host, vec![Edit { name: sum_of(self.number), to }], Over::Anything).await;
+            let to = EditOp::Sum(1 << (2 * (self.sums - 1)));
+            self.change(host, vec![Edit { name: sum_of(self.number), to }], Precondition::Anything).await;
         }
     }
 
     /// Sends a change, and retries at another node unless it was acknowledged. Additions are never retried.
-    async fn change(&mut self, host: usize, list: Vec<Edit>, over: Over) {
+    async fn change(&mut self, host: usize, list: Vec<Edit>, precondition: Precondition) {
         self.writes += 1;
         let request = RequestId(((FIRST + self.number as u128) << 64) | u128::from(self.writes));
-        let attempts = if list.iter().any(|edit| matches!(edit.to, To::Sum(_))) { 1 } else { 2 };
-        let (clears, w) = (matches!(over, Over::All(_)), level(self.knobs.w));
+        let attempts = if list.iter().any(|edit| matches!(edit.to, EditOp::Sum(_))) { 1 } else { 2 };
+        let (clears, w) = (matches!(precondition, Precondition::All(_)), level(self.options.w));
         let op = match clears {
             true => Op::Delete { collection: Some(self.kind()) },
             false => Op::edit(Edits { kind: self.kind(), clears: false, list: list.clone() }),
         };
         let mut put = Put { w, ..Put::with_op(hash(), op, request) };
-        match over {
-            Over::Anything => {}
-            Over::Seen(context) | Over::All(context) => put.context = Some(context),
-            Over::Same(expected) => put.expect = Some(Expect::Elements(expected)),
+        match precondition {
+            Precondition::Anything => {}
+            Precondition::Seen(context) | Precondition::All(context) => put.context = Some(context),
+            Precondition::Same(expected) => put.expect = Some(Expect::Elements(expected)),
         }
         let invoked = self.cluster.world().now();
         let op = FieldsOp {
@@ -162,7 +162,7 @@ impl FieldsClient {
         let at = self.history.borrow().fields.len();
         self.history.borrow_mut().fields.push(op);
         for nth in 0..attempts {
-            let (host, began) = ((host + nth) % self.knobs.machines(), self.cluster.world().now());
+            let (host, began) = ((host + nth) % self.options.machines(), self.cluster.world().now());
             let outcome = match self.attempt(host, Request::Put(Box::new(put.clone()))).await {
                 Some(Response::Done(_)) => Outcome::Applied,
                 Some(Response::Failed(failure)) => failure.outcome,
@@ -174,7 +174,7 @@ impl FieldsClient {
             let late = if op.is_single && outcome == Outcome::Applied {
                 0
             } else {
-                2 * self.knobs.request_ms * 1_000_000
+                2 * self.options.request_ms * 1_000_000
             };
             op.clears_until = clears.then_some(op.returned + late);
             let known = &mut op.outcome;
@@ -187,7 +187,7 @@ impl FieldsClient {
     }
 
     async fn attempt(&self, host: usize, request: Request) -> Option<Response> {
-        response_to(&self.cluster, &self.knobs, host, request).await
+        response_to(&self.cluster, &self.options, host, request).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! The final requests, after the clients have finished: a read of every key, a listing of every bucket, and the bucket settings.
 
-use crate::harness::cluster::{Called, Cluster};
+use crate::harness::cluster::{CallResult, Cluster};
 use crate::workload::OWN;
-use crate::workload::options::Knobs;
+use crate::workload::options::RunOptions;
 use crate::world::timer::Sleep;
 use crate::world::{host_of, name};
 use bytes::Bytes;
@@ -14,18 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Sends the final requests of a run. Simulated time passes meanwhile.
-pub struct Asker<'a> {
+pub struct FinalReader<'a> {
     pub cluster: &'a Cluster,
     pub layout: Arc<Layout>,
     /// The members of that layout, which get the requests.
     pub hosts: Vec<usize>,
     /// The options of the run.
-    pub knobs: &'a Knobs,
+    pub options: &'a RunOptions,
     /// Every key that clients use.
     pub keys: &'a [Key],
 }
 
-impl Asker<'_> {
+impl FinalReader<'_> {
     /// Reads every key once from all its homes. Returns the keys that could not be read, with the reason. It waits
     /// before each read, because while a slow disk still repairs the last key, coordinators may avoid its host for a
     /// moment.
@@ -33,8 +33,8 @@ impl Asker<'_> {
         let mut unread = Vec::new();
         for key in 0..self.keys.len() {
             self.pause();
-            if let Err(why) = self.read_one(key) {
-                unread.push((self.keys[key].clone(), why));
+            if let Err(reason) = self.read_one(key) {
+                unread.push((self.keys[key].clone(), reason));
             }
         }
         unread
@@ -44,16 +44,16 @@ impl Asker<'_> {
     /// read is refused; the home is repaired in both cases. Such a home is not used as the coordinator, because it would not count its own
     /// reply.
     fn read_one(&self, key: usize) -> Result<(), String> {
-        let homes = self.layout.homes(ring::partition_of(&self.keys[key], self.knobs.partitions));
+        let homes = self.layout.homes(ring::partition_of(&self.keys[key], self.options.partitions));
         let unprovable = homes.iter().any(|&home| host_of(home).is_some_and(|h| self.cluster.was_wiped(h)));
         let mut last = "no node could be asked".to_string();
-        let sound: Vec<usize> =
+        let intact: Vec<usize> =
             self.hosts.iter().copied().filter(|&host| !self.cluster.was_wiped(host)).collect();
         for attempt in 0..READ_ATTEMPTS {
-            let host = sound[(key + attempt) % sound.len()];
+            let host = intact[(key + attempt) % intact.len()];
             let get =
                 Get { key: self.keys[key].clone(), r: Some(Level::All), pr: 0, min: None, explain: true };
-            match self.ask(host, Request::Get(get)) {
+            match self.call(host, Request::Get(get)) {
                 Some(Response::Got(_)) => return Ok(()),
                 Some(Response::Failed(failure))
                     if unprovable && matches!(failure.reason, Reason::Unavailable | Reason::Unproven(_)) =>
@@ -75,11 +75,11 @@ impl Asker<'_> {
 
     /// Returns the settings of one bucket as each host reports them.
     pub fn settings(&self) -> BTreeMap<String, Vec<BucketSettings>> {
-        let of_host = |host| match self.ask(host, Request::Bucket(OWN.to_string())) {
+        let settings_at = |host| match self.call(host, Request::Bucket(OWN.to_string())) {
             Some(Response::Bucket(settings)) => Some(settings),
             _ => None,
         };
-        let all = self.hosts.iter().copied().filter_map(of_host).collect();
+        let all = self.hosts.iter().copied().filter_map(settings_at).collect();
         BTreeMap::from([(OWN.to_string(), all)])
     }
 
@@ -91,7 +91,7 @@ impl Asker<'_> {
 
     fn list_bucket(&self, bucket: &str) -> Option<Vec<Bytes>> {
         let mut keys = Vec::new();
-        for partition in 0..self.knobs.partitions {
+        for partition in 0..self.options.partitions {
             let mut after = None;
             loop {
                 let page = ListPage {
@@ -103,15 +103,15 @@ impl Asker<'_> {
                     values: false,
                     r: None,
                 };
-                let answers = self.hosts.iter().map(|&host| self.ask(host, Request::List(page.clone())));
-                let listed = answers.flatten().find_map(|answer| match answer {
+                let responses = self.hosts.iter().map(|&host| self.call(host, Request::List(page.clone())));
+                let listed = responses.flatten().find_map(|response| match response {
                     Response::Listed(listed) => Some(listed),
                     _ => None,
                 });
                 let listed = match listed {
                     Some(listed) => listed,
                     // The reply of a wiped home proves nothing, and with N=2 no other home can replace it.
-                    None if self.knobs.n < 3 => return Some(keys),
+                    None if self.options.n < 3 => return Some(keys),
                     None => return None,
                 };
                 keys.extend(listed.entries.into_iter().map(|(key, _)| key));
@@ -127,13 +127,13 @@ impl Asker<'_> {
     /// Makes every shard scrub all its rows. Returns a description of each shard whose stored Merkle trees were wrong, or that did not
     /// finish.
     pub fn verify_trees(&self) -> Vec<String> {
-        let shards = || self.hosts.iter().flat_map(|&host| (0..self.knobs.shards).map(move |s| (host, s)));
+        let shards = || self.hosts.iter().flat_map(|&host| (0..self.options.shards).map(move |s| (host, s)));
         for (host, shard) in shards() {
-            self.ask_shard(host, shard, Request::Verify(None));
+            self.call_shard(host, shard, Request::Verify(None));
         }
         let mut wrong = Vec::new();
         for (host, shard) in shards() {
-            let Some(verify) = (0..VERIFY_LOOKS).find_map(|_| self.verified(host, shard)) else {
+            let Some(verify) = (0..VERIFY_POLLS).find_map(|_| self.verified(host, shard)) else {
                 wrong.push(format!("shard {shard} of {} did not reread what it holds", name(host)));
                 continue;
             };
@@ -148,7 +148,7 @@ impl Asker<'_> {
 
     /// Returns the result of a shard's scrub if it has finished; otherwise waits for a while.
     fn verified(&self, host: usize, shard: usize) -> Option<Verify> {
-        let verify = match self.ask_shard(host, shard, Request::Repair) {
+        let verify = match self.call_shard(host, shard, Request::Repair) {
             Some(Response::Repair(status)) => status.verify.filter(|verify| !verify.running),
             _ => None,
         };
@@ -159,26 +159,26 @@ impl Asker<'_> {
         verify
     }
 
-    fn ask(&self, host: usize, request: Request) -> Option<Response> {
-        let shard = request.shard(self.knobs.partitions, self.knobs.shards);
-        self.ask_shard(host, shard, request)
+    fn call(&self, host: usize, request: Request) -> Option<Response> {
+        let shard = request.shard(self.options.partitions, self.options.shards);
+        self.call_shard(host, shard, request)
     }
 
-    fn ask_shard(&self, host: usize, shard: usize, request: Request) -> Option<Response> {
+    fn call_shard(&self, host: usize, shard: usize, request: Request) -> Option<Response> {
         let cluster = self.cluster.clone();
-        let call = Call::new(ASK_MS, request);
-        let asked = async move { cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await };
-        match self.cluster.world().run_for(2 * ASK_MS * 1_000_000, asked) {
-            Some(Called::Answered(response)) => Some(response),
+        let call = Call::new(REQUEST_MS, request);
+        let future = async move { cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await };
+        match self.cluster.world().run_for(2 * REQUEST_MS * 1_000_000, future) {
+            Some(CallResult::Answered(response)) => Some(response),
             _ => None,
         }
     }
 }
 
-const ASK_MS: u64 = 1_000;
+const REQUEST_MS: u64 = 1_000;
 /// The time between two checks of whether a shard has finished its scrub.
 const VERIFY_NS: u64 = 1_000_000_000;
-const VERIFY_LOOKS: usize = 30;
+const VERIFY_POLLS: usize = 30;
 /// The time between two attempts to read a key.
 const PAUSE_NS: u64 = 150_000_000;
 const READ_ATTEMPTS: usize = 6;

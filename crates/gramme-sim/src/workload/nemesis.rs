@@ -5,14 +5,14 @@
 //! rows, and outages are short, with pauses between them.
 
 use crate::workload::admin;
-use crate::workload::admin::Order;
-use crate::workload::options::{Class, Knobs};
+use crate::workload::admin::AdminCommand;
+use crate::workload::options::{FaultClass, RunOptions};
 use crate::world::rng::Rng;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timed {
+pub struct TimedFault {
     /// When the fault happens, in simulated milliseconds.
     pub at_ms: u64,
     pub fault: Fault,
@@ -136,7 +136,7 @@ pub enum Fault {
     Order {
         host: usize,
         /// The admin command.
-        order: Order,
+        order: AdminCommand,
     },
     /// Writes to a disk fail, or succeed again.
     ReadOnly {
@@ -179,25 +179,25 @@ impl Fault {
             Fault::Stall { stalled: true, .. } => "fault: stall",
             Fault::ReadOnly { read_only: true, .. } => "fault: read-only",
             Fault::Destroy { .. } => "fault: destroyed",
-            Fault::Order { order: Order::Commit | Order::Force, .. } => admin::CHANGED,
+            Fault::Order { order: AdminCommand::Commit | AdminCommand::Force, .. } => admin::CHANGED,
             _ => return None,
         })
     }
 }
 
 /// Generates the faults of a run, sorted by time.
-pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Timed> {
+pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
     let mut plan = Plan {
         rng: Rng::stream(seed, "nemesis", 0),
-        hosts: knobs.machines(),
-        loser: Rng::stream(seed, "loser", 0).index(knobs.machines()),
+        hosts: options.machines(),
+        lossy_host: Rng::stream(seed, "loser", 0).index(options.machines()),
         faults: Vec::new(),
     };
     let mut at_ms = BEGIN_MS + plan.rng.below(400);
     let mut spent = BTreeSet::new();
-    while at_ms < knobs.length_ms {
-        let class = plan.rng.pick(&knobs.classes);
-        let is_once = matches!(class, Class::Wipe | Class::SilentLoss | Class::Lies);
+    while at_ms < options.length_ms {
+        let class = plan.rng.pick(&options.classes);
+        let is_once = matches!(class, FaultClass::Wipe | FaultClass::SilentLoss | FaultClass::Lies);
         if !is_once || spent.insert(class) {
             plan.episode(class, at_ms);
         }
@@ -205,9 +205,9 @@ pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Timed> {
     }
     let rng = &mut Rng::stream(seed, "clocks", 0);
     if rng.chance(CLOCKS_PERMILLE) {
-        plan.clocks(rng, knobs.length_ms);
+        plan.clocks(rng, options.length_ms);
     }
-    plan.faults.extend(admin::draw(seed, knobs));
+    plan.faults.extend(admin::draw(seed, options));
     plan.faults.sort_by_key(|timed| timed.at_ms);
     plan.faults
 }
@@ -216,31 +216,31 @@ struct Plan {
     rng: Rng,
     hosts: usize,
     /// The only host whose disk may lose or damage anything.
-    loser: usize,
-    faults: Vec<Timed>,
+    lossy_host: usize,
+    faults: Vec<TimedFault>,
 }
 
 impl Plan {
-    fn episode(&mut self, class: Class, at: u64) {
+    fn episode(&mut self, class: FaultClass, at: u64) {
         let host = self.rng.index(self.hosts);
         match class {
-            Class::Crash if self.rng.chance(200) => self.add(at, Fault::Drain { host }),
-            Class::Crash => {
+            FaultClass::Crash if self.rng.chance(200) => self.add(at, Fault::Drain { host }),
+            FaultClass::Crash => {
                 let off = self.rng.chance(400);
                 self.add(at, if off { Fault::PowerOff { host } } else { Fault::Crash { host } });
                 let down = self.rng.between(20, 1_200);
                 self.add(at + down, Fault::Start { host });
             }
-            Class::PowerLoss => {
+            FaultClass::PowerLoss => {
                 self.add(at, Fault::PowerLoss);
                 for host in 0..self.hosts {
                     let down = self.rng.between(10, 500);
                     self.add(at + down, Fault::Start { host });
                 }
             }
-            Class::Cut => self.cut(at),
-            Class::Weather => self.weather(at),
-            Class::Slow => {
+            FaultClass::Cut => self.cut(at),
+            FaultClass::Weather => self.network_fault(at),
+            FaultClass::Slow => {
                 let lasts = self.rng.between(200, 1_500);
                 let factor = self.rng.pick(&[5, 30, 100]);
                 if self.rng.chance(500) {
@@ -251,35 +251,35 @@ impl Plan {
                     self.add(at + lasts, Fault::SlowDisk { host, factor: 1 });
                 }
             }
-            Class::DiskFault => self.disk_fault(at, host),
-            Class::ReadError => {
+            FaultClass::DiskFault => self.disk_fault(at, host),
+            FaultClass::ReadError => {
                 let permille = self.rng.pick(&[50, 300, 1000]);
                 let lasts = self.rng.between(100, 1_000);
                 self.add(at, Fault::ReadErrors { host, permille });
                 self.add(at + lasts, Fault::ReadErrors { host, permille: 0 });
             }
-            Class::Wipe => {
-                let host = self.loser;
+            FaultClass::Wipe => {
+                let host = self.lossy_host;
                 self.add(at, Fault::Wipe { host });
                 let down = self.rng.between(20, 800);
                 self.add(at + down, Fault::Start { host });
             }
-            Class::Freeze => {
+            FaultClass::Freeze => {
                 let lasts = self.rng.between(600, 2_500);
                 self.add(at, Fault::Freeze { host });
                 self.add(at + lasts, Fault::Thaw { host });
             }
-            Class::ClockJump => {
+            FaultClass::ClockJump => {
                 let by_ms = self.rng.between(0, 1_200_000) as i64 - 600_000;
                 self.add(at, Fault::ClockJump { host, by_ms });
             }
-            Class::Rot => (0..self.rng.between(1, 4)).for_each(|_| {
+            FaultClass::Rot => (0..self.rng.between(1, 4)).for_each(|_| {
                 let later = self.rng.below(1_000);
-                self.add(at + later, Fault::Rot { host: self.loser });
+                self.add(at + later, Fault::Rot { host: self.lossy_host });
             }),
-            Class::SilentLoss => self.add(at, Fault::SilentLoss { host: self.loser }),
-            Class::Lies => {
-                let host = self.loser;
+            FaultClass::SilentLoss => self.add(at, Fault::SilentLoss { host: self.lossy_host }),
+            FaultClass::Lies => {
+                let host = self.lossy_host;
                 self.add(at, Fault::Lies { host, lies: true });
                 let off_at = at + self.rng.between(100, 1_000);
                 self.add(off_at, Fault::PowerOff { host });
@@ -287,12 +287,12 @@ impl Plan {
                 let down = self.rng.between(20, 800);
                 self.add(off_at + down, Fault::Start { host });
             }
-            Class::Stall if self.rng.chance(300) => {
+            FaultClass::Stall if self.rng.chance(300) => {
                 let lasts = self.rng.between(50, 1_500);
                 self.add(at, Fault::ReadOnly { host, read_only: true });
                 self.add(at + lasts, Fault::ReadOnly { host, read_only: false });
             }
-            Class::Stall => {
+            FaultClass::Stall => {
                 let lasts = self.rng.pick(&[300, 1_000, 1_000, 3_000, 6_000]);
                 self.add(at, Fault::Stall { host, stalled: true });
                 self.add(at + lasts, Fault::Stall { host, stalled: false });
@@ -306,8 +306,8 @@ impl Plan {
         if rng.chance(600) {
             let days = rng.between(1, 40) as i64 * if rng.chance(500) { DAY_MS } else { -DAY_MS };
             self.add(BEGIN_MS, Fault::ClockJump { host, by_ms: days });
-            let set_right = rng.between(BEGIN_MS, length_ms);
-            self.add(set_right, Fault::ClockJump { host, by_ms: -days });
+            let corrected_at = rng.between(BEGIN_MS, length_ms);
+            self.add(corrected_at, Fault::ClockJump { host, by_ms: -days });
         }
         // A node that has just connected to its peers has not measured their clocks yet, and cannot correct its own.
         let mut at = BEGIN_MS + MEASURED_MS;
@@ -332,8 +332,8 @@ impl Plan {
         let one_way = self.rng.chance(400);
         let side: Vec<bool> = match shape {
             0 => {
-                let lonely = self.rng.index(self.hosts);
-                (0..self.hosts).map(|host| host == lonely).collect()
+                let isolated = self.rng.index(self.hosts);
+                (0..self.hosts).map(|host| host == isolated).collect()
             }
             _ => (0..self.hosts).map(|_| self.rng.chance(500)).collect(),
         };
@@ -353,7 +353,7 @@ impl Plan {
         }
     }
 
-    fn weather(&mut self, at: u64) {
+    fn network_fault(&mut self, at: u64) {
         let lasts = self.rng.between(300, 2_000);
         match self.rng.below(4) {
             0 => {
@@ -397,7 +397,7 @@ impl Plan {
     }
 
     fn add(&mut self, at_ms: u64, fault: Fault) {
-        self.faults.push(Timed { at_ms, fault });
+        self.faults.push(TimedFault { at_ms, fault });
     }
 }
 
@@ -429,15 +429,18 @@ mod tests {
     #[test]
     fn a_plan_empties_at_most_one_directory_and_is_in_order() {
         for seed in 0..300 {
-            let knobs = Knobs::draw(seed);
-            let plan = draw(seed, &knobs);
+            let options = RunOptions::draw(seed);
+            let plan = draw(seed, &options);
             assert!(plan.windows(2).all(|pair| pair[0].at_ms <= pair[1].at_ms));
             let wiped = plan.iter().filter(|timed| matches!(timed.fault, Fault::Wipe { .. })).count();
             assert!(wiped <= 1, "seed {seed}");
-            assert!(wiped == 0 || (knobs.n > 1 && knobs.w != 1), "seed {seed}: a single copy would be lost");
+            assert!(
+                wiped == 0 || (options.n > 1 && options.w != 1),
+                "seed {seed}: a single copy would be lost"
+            );
             let losers: BTreeSet<usize> = plan.iter().filter_map(|timed| loser_of(timed.fault)).collect();
             assert!(losers.len() <= 1, "seed {seed}: {losers:?} would lose more than one copy");
-            assert!(losers.is_empty() || (knobs.n > 1 && knobs.w != 1), "seed {seed}");
+            assert!(losers.is_empty() || (options.n > 1 && options.w != 1), "seed {seed}");
         }
     }
 }

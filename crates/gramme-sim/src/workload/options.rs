@@ -3,7 +3,7 @@
 //! This is swarm testing: each seed has different hosts, limits and kinds of faults, so that no kind of fault hides the effects of another.
 
 use crate::workload::Mix;
-use crate::workload::redis::RedisKnobs;
+use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
 use crate::world::net::NetProfile;
 use crate::world::rng::Rng;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The options of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Knobs {
+pub struct RunOptions {
     /// The number of hosts that are members at the beginning.
     pub hosts: usize,
     /// N, the number of copies of each partition.
@@ -56,7 +56,7 @@ pub struct Knobs {
     /// nothing.
     pub begin_unproven: bool,
     /// The kinds of faults that may happen.
-    pub classes: Vec<Class>,
+    pub classes: Vec<FaultClass>,
     /// What makes the homes equal after the faults.
     #[serde(default)]
     pub healer: Healer,
@@ -117,7 +117,7 @@ pub struct Knobs {
     pub watches: bool,
     /// The Redis clients, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub redis: Option<RedisKnobs>,
+    pub redis: Option<RedisOptions>,
 }
 
 /// What makes the homes of a key equal after the faults.
@@ -131,7 +131,7 @@ pub enum Healer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Class {
+pub enum FaultClass {
     /// A process is killed and started again.
     Crash,
     /// The power of the whole cluster fails.
@@ -161,52 +161,57 @@ pub enum Class {
 }
 
 /// The common kinds of faults.
-pub const CLASSES: [Class; 10] = [
-    Class::Crash,
-    Class::PowerLoss,
-    Class::Cut,
-    Class::Weather,
-    Class::Slow,
-    Class::DiskFault,
-    Class::ReadError,
-    Class::Wipe,
-    Class::Freeze,
-    Class::ClockJump,
+pub const CLASSES: [FaultClass; 10] = [
+    FaultClass::Crash,
+    FaultClass::PowerLoss,
+    FaultClass::Cut,
+    FaultClass::Weather,
+    FaultClass::Slow,
+    FaultClass::DiskFault,
+    FaultClass::ReadError,
+    FaultClass::Wipe,
+    FaultClass::Freeze,
+    FaultClass::ClockJump,
 ];
 
-impl Class {
+impl FaultClass {
     /// Whether this fault makes one disk lose data, so that a write with a single copy may be lost.
-    pub fn loses(self) -> bool {
-        matches!(self, Class::Wipe | Class::Rot | Class::SilentLoss | Class::Lies)
+    pub fn loses_data(self) -> bool {
+        matches!(self, FaultClass::Wipe | FaultClass::Rot | FaultClass::SilentLoss | FaultClass::Lies)
     }
 }
 
-impl Knobs {
-    pub fn draw(seed: u64) -> Knobs {
+impl RunOptions {
+    pub fn draw(seed: u64) -> RunOptions {
         let rng = &mut Rng::stream(seed, "knobs", 0);
         let hosts = rng.pick(&[3, 3, 4, 5, 5]);
         let n = rng.pick(&[3, 3, 3, 3, 3, 3, 2, 1]).min(hosts);
-        let mut classes: Vec<Class> = CLASSES.into_iter().filter(|_| rng.chance(350)).collect();
+        let mut classes: Vec<FaultClass> = CLASSES.into_iter().filter(|_| rng.chance(350)).collect();
         // With N=1, a wiped disk loses data forever, whatever the nodes do.
         if n == 1 {
-            classes.retain(|class| *class != Class::Wipe);
+            classes.retain(|class| *class != FaultClass::Wipe);
         }
         let more = &mut Rng::stream(seed, "more classes", 0);
-        let seldom = [(Class::Stall, 200), (Class::Rot, 250), (Class::SilentLoss, 30), (Class::Lies, 40)];
+        let seldom = [
+            (FaultClass::Stall, 200),
+            (FaultClass::Rot, 250),
+            (FaultClass::SilentLoss, 30),
+            (FaultClass::Lies, 40),
+        ];
         for (class, permille) in seldom {
-            if more.chance(permille) && (n > 1 || class == Class::Stall) {
+            if more.chance(permille) && (n > 1 || class == FaultClass::Stall) {
                 classes.push(class);
             }
         }
         if classes.is_empty() {
-            classes.push(Class::Crash);
+            classes.push(FaultClass::Crash);
         }
-        let loses = classes.iter().any(|class| class.loses());
+        let loses = classes.iter().any(|class| class.loses_data());
         let quorum = n / 2 + 1;
         let own_levels = rng.chance(300);
         let w_min = if loses { 2 } else { 1 };
         let wild_clocks = rng.chance(400);
-        let mut knobs = Knobs {
+        let mut options = RunOptions {
             hosts,
             n,
             partitions: rng.pick(&[4, 8, 16]),
@@ -267,17 +272,17 @@ impl Knobs {
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
             redis: None,
         };
-        knobs.draw_ring(seed, loses);
-        knobs.draw_fields(seed);
+        options.draw_ring(seed, loses);
+        options.draw_fields(seed);
         if Rng::stream(seed, "counter knobs", 0).chance(COUNTER_PERMILLE) {
-            knobs.counter_clients = 2;
+            options.counter_clients = 2;
         }
         // With `Healer::Reads`, the checkers read the disks only once, when the tombstone of an expired value may not have reached all
         // homes.
-        if knobs.healer == Healer::Reads {
-            knobs.expiry_after_ms = HOUR_MS;
+        if options.healer == Healer::Reads {
+            options.expiry_after_ms = HOUR_MS;
         }
-        knobs
+        options
     }
 
     /// Enables ring changes in some runs.
@@ -301,7 +306,8 @@ impl Knobs {
     /// whole collection, so the disks of these runs never lose single rows.
     fn draw_fields(&mut self, seed: u64) {
         let rng = &mut Rng::stream(seed, "fields knobs", 0);
-        let loses_rows = |class: &Class| matches!(class, Class::Rot | Class::SilentLoss | Class::Lies);
+        let loses_rows =
+            |class: &FaultClass| matches!(class, FaultClass::Rot | FaultClass::SilentLoss | FaultClass::Lies);
         if rng.chance(FIELDS_PERMILLE) && !self.classes.iter().any(loses_rows) {
             (self.fields_clients, self.fields_kind, self.fields_cleared) = (2, rng.index(4), rng.chance(500));
         }
@@ -323,8 +329,8 @@ impl Knobs {
     }
 
     /// Whether a node or a disk may be lost, so that a write with a single copy may be lost.
-    pub fn loses(&self) -> bool {
-        self.loses_node || self.classes.iter().any(|class| class.loses())
+    pub fn may_lose_data(&self) -> bool {
+        self.loses_node || self.classes.iter().any(|class| class.loses_data())
     }
 
     /// Whether nodes replace expired values with tombstones during the run.
@@ -334,8 +340,8 @@ impl Knobs {
 
     /// Returns the maximum number of steps of one client.
     pub fn steps_max(&self) -> usize {
-        let of_length = self.length_ms as usize / 30;
-        (if self.clients > CROWD { 2 * STEPS_MAX } else { STEPS_MAX }).max(of_length)
+        let by_length = self.length_ms as usize / 30;
+        (if self.clients > OVERLOAD_CLIENTS { 2 * STEPS_MAX } else { STEPS_MAX }).max(by_length)
     }
 }
 
@@ -367,4 +373,4 @@ pub const HOUR_MS: u64 = 3_600_000;
 const LOG_PERMILLE: u32 = 300;
 const STEPS_MAX: usize = 160;
 /// A run with more clients than this is meant to overload the cluster.
-const CROWD: usize = 8;
+const OVERLOAD_CLIENTS: usize = 8;

@@ -7,11 +7,11 @@ use crate::check::history::History;
 use crate::harness::cluster::Cluster;
 use crate::workload::LWW;
 use crate::workload::client::{level, response_to};
-use crate::workload::options::Knobs;
+use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Edits, Elements, Expected, Kind, To, entries, items, shown};
+use gramme_core::collection::{Edit, EditOp, Edits, Elements, Expected, Kind, entries, items, visible};
 use gramme_core::{Incarnation, Key, Outcome, RequestId};
 use gramme_node::request::{Get, Got, Request, Response};
 use gramme_wire::{Expect, Op, Put, Reason};
@@ -60,7 +60,7 @@ pub fn queue_key() -> Key {
 pub struct QueueClient {
     number: usize,
     cluster: Cluster,
-    knobs: Knobs,
+    options: RunOptions,
     history: Rc<RefCell<History>>,
     rng: Rng,
     writes: u32,
@@ -71,20 +71,20 @@ impl QueueClient {
         number: usize,
         seed: u64,
         cluster: Cluster,
-        knobs: &Knobs,
+        options: &RunOptions,
         history: Rc<RefCell<History>>,
     ) -> QueueClient {
         let rng = Rng::stream(seed, "queue", number as u64);
-        QueueClient { number, cluster, knobs: knobs.clone(), history, rng, writes: 0 }
+        QueueClient { number, cluster, options: options.clone(), history, rng, writes: 0 }
     }
 
     /// Pushes and pops until the workload ends.
     pub async fn run(mut self) {
-        while self.writes < WRITES_MAX && self.cluster.world().now() < self.knobs.length_ms * 1_000_000 {
-            let host = self.rng.index(self.knobs.machines());
-            let get = Get { r: level(self.knobs.r), ..Get::new(queue_key()) };
-            let response = response_to(&self.cluster, &self.knobs, host, Request::Get(get)).await;
-            let pause_ns = self.rng.spread(2 * self.knobs.think_ms) * 1_000_000;
+        while self.writes < WRITES_MAX && self.cluster.world().now() < self.options.length_ms * 1_000_000 {
+            let host = self.rng.index(self.options.machines());
+            let get = Get { r: level(self.options.r), ..Get::new(queue_key()) };
+            let response = response_to(&self.cluster, &self.options, host, Request::Get(get)).await;
+            let pause_ns = self.rng.spread(2 * self.options.think_ms) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), pause_ns + 1_000_000).await;
             if let Some(Response::Got(got)) = response {
                 self.step(host, &got).await;
@@ -94,8 +94,8 @@ impl QueueClient {
 
     async fn step(&mut self, host: usize, got: &Got) {
         self.writes += 1;
-        let kind = if self.knobs.queue_is_stream { Kind::Stream } else { Kind::List };
-        let queue = shown(&got.record, 0).unwrap_or_else(|| Elements::new(kind).into());
+        let kind = if self.options.queue_is_stream { Kind::Stream } else { Kind::List };
+        let queue = visible(&got.record, 0).unwrap_or_else(|| Elements::new(kind).into());
         let value = Bytes::from(format!("item {}-{}", self.number, self.writes));
         // A stream keeps its last entry, so that its ids keep increasing.
         let can_pop = queue.len() > usize::from(kind == Kind::Stream);
@@ -106,7 +106,7 @@ impl QueueClient {
             let name = entries::last_id(&queue).next().expect("ids are small").name();
             let is_new = got.record.siblings().is_empty();
             let expect = if is_new { Expect::Absent } else { Expect::Tag(got.record.tag()) };
-            let edits = edits_of(kind, &name, To::Value(value.clone()));
+            let edits = edits_of(kind, &name, EditOp::Value(value.clone()));
             self.send(host, QueueAction::Append, edits, value, Some(expect)).await;
         } else {
             let name_at = |index| queue.at(index).map(|(name, _)| name);
@@ -115,7 +115,7 @@ impl QueueClient {
                 true => items::before(name_at(0).as_deref(), unique),
                 false => items::after(name_at(queue.len().saturating_sub(1)).as_deref(), unique),
             };
-            let edits = edits_of(kind, &name, To::Value(value.clone()));
+            let edits = edits_of(kind, &name, EditOp::Value(value.clone()));
             self.send(host, QueueAction::Push, edits, value, None).await;
         }
     }
@@ -126,8 +126,8 @@ impl QueueClient {
             false => (QueueAction::PopBack, queue.len() - 1, -1),
         };
         let (name, value) = queue.at(position).expect("the queue is not empty");
-        let edits = edits_of(queue.kind(), &name, To::Gone);
-        let expect = Expect::Elements(Expected::of(Some(queue), &edits, Some(index)));
+        let edits = edits_of(queue.kind(), &name, EditOp::Remove);
+        let expect = Expect::Elements(Expected::new(Some(queue), &edits, Some(index)));
         self.send(host, action, edits, value, Some(expect)).await;
     }
 
@@ -143,7 +143,7 @@ impl QueueClient {
         let request = RequestId(((FIRST_CLIENT + self.number as u128) << 64) | u128::from(self.writes));
         let name = edits.list[0].name.clone();
         let put =
-            Put { expect, w: level(self.knobs.w), ..Put::with_op(queue_key(), Op::edit(edits), request) };
+            Put { expect, w: level(self.options.w), ..Put::with_op(queue_key(), Op::edit(edits), request) };
         let world = self.cluster.world();
         let (outcome, invoked) = (Outcome::MaybeApplied, world.now());
         let op = QueueOp {
@@ -158,7 +158,7 @@ impl QueueClient {
         };
         let at = self.history.borrow().queue.len();
         self.history.borrow_mut().queue.push(op);
-        let response = response_to(&self.cluster, &self.knobs, host, Request::Put(Box::new(put))).await;
+        let response = response_to(&self.cluster, &self.options, host, Request::Put(Box::new(put))).await;
         let op = &mut self.history.borrow_mut().queue[at];
         op.returned = world.now();
         match response {
@@ -183,7 +183,7 @@ impl QueueClient {
     }
 }
 
-fn edits_of(kind: Kind, name: &Bytes, to: To) -> Edits {
+fn edits_of(kind: Kind, name: &Bytes, to: EditOp) -> Edits {
     Edits { kind, clears: false, list: vec![Edit { name: name.clone(), to }] }
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The Redis clients of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RedisKnobs {
+pub struct RedisOptions {
     pub clients: usize,
     /// The names of the mixes that the clients draw from.
     pub mixes: Vec<String>,
@@ -38,14 +38,14 @@ pub struct RedisKnobs {
     pub notifies: bool,
 }
 
-impl RedisKnobs {
+impl RedisOptions {
     /// Generates clients that work from `from_ms` to `until_ms`, and send about `requests` requests in total.
-    pub fn draw(rng: &mut Rng, from_ms: u64, until_ms: u64, requests: usize) -> RedisKnobs {
+    pub fn draw(rng: &mut Rng, from_ms: u64, until_ms: u64, requests: usize) -> RedisOptions {
         let clients = rng.between(3, 7) as usize;
         let burst = rng.pick(&[3, 8, 20]);
         let bursts = (requests / clients / burst).max(1) as u64;
         let mixes = (0..rng.pick(&[1, 1, 2, 3])).map(|_| rng.pick(&Mix::ALL).as_str().to_owned()).collect();
-        RedisKnobs {
+        RedisOptions {
             clients,
             mixes,
             from_ms,

@@ -1,8 +1,8 @@
 //! A client that waits for changes of the keys that other clients write, as a long poll over HTTP or a BLPOP does.
 
 use crate::check::history::History;
-use crate::harness::cluster::{Called, Cluster};
-use crate::workload::options::Knobs;
+use crate::harness::cluster::{CallResult, Cluster};
+use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use futures_util::future::{Either, select};
@@ -22,7 +22,7 @@ pub struct IdleWatch {
 
 pub struct Watcher {
     cluster: Cluster,
-    knobs: Knobs,
+    options: RunOptions,
     keys: Rc<Vec<Key>>,
     history: Rc<RefCell<History>>,
     rng: Rng,
@@ -32,20 +32,20 @@ impl Watcher {
     pub fn new(
         seed: u64,
         cluster: Cluster,
-        knobs: &Knobs,
+        options: &RunOptions,
         keys: Rc<Vec<Key>>,
         history: Rc<RefCell<History>>,
     ) -> Watcher {
-        Watcher { cluster, knobs: knobs.clone(), keys, history, rng: Rng::stream(seed, "watcher", 0) }
+        Watcher { cluster, options: options.clone(), keys, history, rng: Rng::stream(seed, "watcher", 0) }
     }
 
     /// Watches one key after another, each at some node, until the workload ends.
     pub async fn run(mut self) {
         let world = self.cluster.world().clone();
-        while world.now() < self.knobs.length_ms * 1_000_000 {
-            Sleep::span(world.clone(), (1 + self.rng.spread(self.knobs.think_ms)) * 1_000_000).await;
+        while world.now() < self.options.length_ms * 1_000_000 {
+            Sleep::span(world.clone(), (1 + self.rng.spread(self.options.think_ms)) * 1_000_000).await;
             let key = self.keys[self.rng.index(self.keys.len())].clone();
-            let host = self.rng.index(self.knobs.machines());
+            let host = self.rng.index(self.options.machines());
             // No record has the tag 0, so the first watch returns the current tag at once.
             let Some(tag) = self.watch(host, &key, 0).await else { continue };
             let invoked = world.now();
@@ -67,7 +67,7 @@ impl Watcher {
         let called = pin!(self.cluster.call(host, call, Box::new(|_, _| {})));
         let timeout = pin!(Sleep::span(self.cluster.world().clone(), 2 * WATCH_MS * 1_000_000));
         match select(called, timeout).await {
-            Either::Left((Called::Answered(Response::Watched(tag)), _)) if tag != 0 => Some(tag),
+            Either::Left((CallResult::Answered(Response::Watched(tag)), _)) if tag != 0 => Some(tag),
             _ => None,
         }
     }

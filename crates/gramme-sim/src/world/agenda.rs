@@ -1,6 +1,6 @@
 //! The events that are scheduled, in order of time. Events for the same time keep the order in which they were added.
 
-use crate::world::net::{Flight, Later};
+use crate::world::net::{Flight, NetEvent};
 use crate::world::timer::Timers;
 use bytes::Bytes;
 use gramme_node::Fact;
@@ -17,12 +17,12 @@ pub(crate) struct Agenda {
 }
 
 /// An event that can be scheduled.
-pub(crate) enum Happening {
+pub(crate) enum ScheduledEvent {
     /// A timer fires. The numbers are its slot and its generation.
     Timer(usize, u64),
     Frame(Flight, Bytes),
     /// A host notices the end of a connection, or two hosts try to connect.
-    Net(Later),
+    Net(NetEvent),
     /// A sync of a host's disk ends.
     Synced {
         host: usize,
@@ -43,44 +43,44 @@ pub(crate) enum Happening {
 struct Entry {
     at: u64,
     seq: u64,
-    what: Happening,
+    event: ScheduledEvent,
 }
 
 impl Agenda {
     /// Schedules an event for the true time `at`.
-    pub(crate) fn add(&mut self, at: u64, what: Happening) {
+    pub(crate) fn add(&mut self, at: u64, event: ScheduledEvent) {
         self.seq += 1;
-        self.heap.push(Reverse(Entry { at, seq: self.seq, what }));
+        self.heap.push(Reverse(Entry { at, seq: self.seq, event }));
     }
 
     /// Drops the frames from one host to another that were sent after all that have arrived.
     pub(crate) fn drop_last_frames(&mut self, from: usize, to: usize) {
         let arrived = self.arrived.get(&(from, to)).copied().unwrap_or(0);
         self.heap.retain(|Reverse(entry)| {
-            let is_of_link =
-                matches!(&entry.what, Happening::Frame(flight, _) if (flight.from, flight.to) == (from, to));
-            !is_of_link || entry.seq < arrived
+            let is_on_link =
+                matches!(&entry.event, ScheduledEvent::Frame(flight, _) if (flight.from, flight.to) == (from, to));
+            !is_on_link || entry.seq < arrived
         });
     }
 
     /// Removes the earliest event up to `until` and returns it with its time. Drops cancelled timers on the way.
-    pub(crate) fn next_before(&mut self, until: u64, timers: &Timers) -> Option<(u64, Happening)> {
+    pub(crate) fn next_before(&mut self, until: u64, timers: &Timers) -> Option<(u64, ScheduledEvent)> {
         loop {
             let Reverse(next) = self.heap.peek()?;
-            let cancelled = match next.what {
-                Happening::Timer(slot, generation) => !timers.is_set(slot, generation),
+            let cancelled = match next.event {
+                ScheduledEvent::Timer(slot, generation) => !timers.is_set(slot, generation),
                 _ => false,
             };
             if !cancelled && next.at > until {
                 return None;
             }
             let Reverse(entry) = self.heap.pop()?;
-            if let Happening::Frame(flight, _) = &entry.what {
+            if let ScheduledEvent::Frame(flight, _) = &entry.event {
                 let newest = self.arrived.entry((flight.from, flight.to)).or_default();
                 *newest = entry.seq.max(*newest);
             }
             if !cancelled {
-                return Some((entry.at, entry.what));
+                return Some((entry.at, entry.event));
             }
         }
     }

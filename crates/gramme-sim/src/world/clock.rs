@@ -24,17 +24,17 @@ pub struct HostClock {
 impl HostClock {
     /// Returns what the monotonic clock shows at a true time, both in nanoseconds.
     pub fn mono(&self, now: u64) -> u64 {
-        let lived = i128::from(now.saturating_sub(self.since));
-        self.shown + (lived * i128::from(MILLION + self.mono_ppm) / i128::from(MILLION)) as u64
+        let elapsed = i128::from(now.saturating_sub(self.since));
+        self.shown + (elapsed * i128::from(MILLION + self.mono_ppm) / i128::from(MILLION)) as u64
     }
 
     /// Returns the first true time at which the monotonic clock shows at least `mono`.
     pub fn when(&self, mono: u64) -> u64 {
         let rate = i128::from(MILLION + self.mono_ppm);
         let to_go = mono.saturating_sub(self.shown);
-        let lived = (i128::from(to_go) * i128::from(MILLION) + rate - 1) / rate;
-        let lived = u64::try_from(lived).unwrap_or(FAR);
-        self.since.saturating_add(lived.min(FAR))
+        let elapsed = (i128::from(to_go) * i128::from(MILLION) + rate - 1) / rate;
+        let elapsed = u64::try_from(elapsed).unwrap_or(FAR);
+        self.since.saturating_add(elapsed.min(FAR))
     }
 
     /// Returns what the wall clock shows at a true time, in milliseconds since 1970.
@@ -58,7 +58,7 @@ impl HostClock {
     }
 
     /// Ends a pause. The clocks continue as if no time had passed.
-    pub fn go_on(&mut self, now: u64) {
+    pub fn resume(&mut self, now: u64) {
         let Some(paused_at) = self.paused_at.take() else { return };
         let lost = now - paused_at;
         self.since += lost;
@@ -81,7 +81,7 @@ mod tests {
     fn a_paused_machine_finds_no_gap_on_any_of_its_clocks() {
         let mut clock = HostClock { paused_at: Some(2_000_000_000), ..HostClock::default() };
         let before = (clock.mono(2_000_000_000), clock.wall_ms(2_000_000_000));
-        clock.go_on(9_000_000_000);
+        clock.resume(9_000_000_000);
         assert_eq!((clock.mono(9_000_000_000), clock.wall_ms(9_000_000_000)), before);
     }
 

@@ -16,7 +16,7 @@
 mod crash;
 mod harm;
 
-use crate::world::net::Bites;
+use crate::world::net::FaultCounts;
 use crate::world::rng::Rng;
 use bytes::Bytes;
 use gramme_core::Clock;
@@ -55,7 +55,7 @@ pub struct Condition {
     pub read_errors_permille: u32,
     pub next_sync_fails: bool,
     /// The remaining space in bytes, if the disk is full.
-    pub room: Option<i64>,
+    pub free_bytes: Option<i64>,
     /// How many commits per thousand are refused because the disk is busy.
     pub busy_permille: u32,
     /// Whether the disk is stalled, so that no sync or read completes.
@@ -67,10 +67,10 @@ pub struct Condition {
 }
 
 /// The channel through which a commit gets its result.
-pub type Answer = oneshot::Sender<Result<(), EngineError>>;
+pub type CommitSender = oneshot::Sender<Result<(), EngineError>>;
 
 /// Results that must be sent to their commits.
-pub type Due = Vec<(Answer, Result<(), EngineError>)>;
+pub type CommitResults = Vec<(CommitSender, Result<(), EngineError>)>;
 
 pub struct Disk {
     rng: Rng,
@@ -80,8 +80,8 @@ pub struct Disk {
     rows: BTreeMap<Bytes, Bytes>,
     /// The log with the same rows, if there is one, and its random numbers.
     log: Option<BrittleLog>,
-    coins: Rng,
-    waiting: VecDeque<(Batch, Option<Answer>)>,
+    log_rng: Rng,
+    waiting: VecDeque<(Batch, Option<CommitSender>)>,
     /// How many of the waiting batches the current sync includes.
     syncing: usize,
     poisoned: bool,
@@ -95,7 +95,7 @@ pub struct Disk {
     lied: Vec<(Bytes, Option<Bytes>)>,
     stats: Stats,
     /// How often each kind of fault took effect.
-    pub bites: Bites,
+    pub fault_counts: FaultCounts,
     /// The clock of everything that was ever durable here, by key; `None` if the run does not need it.
     pub witness: Option<BTreeMap<Bytes, Clock>>,
 }
@@ -106,7 +106,7 @@ impl Default for Condition {
             slow: 1,
             read_errors_permille: 0,
             next_sync_fails: false,
-            room: None,
+            free_bytes: None,
             busy_permille: 0,
             stalled: false,
             read_only: false,
@@ -119,8 +119,8 @@ impl Disk {
     pub fn new(seed: u64, host: usize, profile: DiskProfile) -> Disk {
         Disk {
             rng: Rng::stream(seed, "disk", host as u64),
-            log: profile.is_log.then(BrittleLog::begin),
-            coins: Rng::stream(seed, "log", host as u64),
+            log: profile.is_log.then(BrittleLog::create),
+            log_rng: Rng::stream(seed, "log", host as u64),
             profile,
             condition: Condition::default(),
             rows: BTreeMap::new(),
@@ -132,76 +132,77 @@ impl Disk {
             garbled: BTreeSet::new(),
             lied: Vec::new(),
             stats: Stats::default(),
-            bites: Bites::new(),
+            fault_counts: FaultCounts::new(),
             witness: None,
         }
     }
 
     /// Adds a batch to the queue. `Ok(Some(ns))` means that a sync begins, which ends in that many nanoseconds.
-    pub fn append(&mut self, batch: Batch, answer: Answer) -> Result<Option<u64>, EngineError> {
+    pub fn append(&mut self, batch: Batch, sender: CommitSender) -> Result<Option<u64>, EngineError> {
         if self.poisoned {
             return Err(EngineError::Poisoned("an earlier sync failed".to_string()));
         }
         if self.condition.read_only {
-            self.bite("fault: read-only");
+            self.count_fault("fault: read-only");
             self.poisoned = true;
             return Err(EngineError::Poisoned("read-only file system".to_string()));
         }
-        if self.condition.room.is_some_and(|room| self.growth(&batch) > room) {
-            self.bite("fault: full");
+        if self.condition.free_bytes.is_some_and(|free| self.growth(&batch) > free) {
+            self.count_fault("fault: full");
             return Err(EngineError::Full);
         }
         if self.rng.chance(self.condition.busy_permille) {
-            self.bite("fault: busy");
+            self.count_fault("fault: busy");
             return Err(EngineError::Busy);
         }
-        self.waiting.push_back((batch, Some(answer)));
+        self.waiting.push_back((batch, Some(sender)));
         Ok(self.begin_sync())
     }
 
     /// Fills the disk, or frees space on it. A full disk may have a reserve left.
     pub fn fill(&mut self, full: bool) {
-        let reserve = self.coins.pick(&[0, SHORT_BYTES / 10, SHORT_BYTES - 1]);
-        self.condition.room = full.then_some(reserve);
+        let reserve = self.log_rng.pick(&[0, SHORT_BYTES / 10, SHORT_BYTES - 1]);
+        self.condition.free_bytes = full.then_some(reserve);
     }
 
     /// Whether callers should write only what frees space.
-    pub fn is_short_of_room(&self) -> bool {
-        self.condition.room.is_some_and(|room| room < SHORT_BYTES)
+    pub fn is_low_on_space(&self) -> bool {
+        self.condition.free_bytes.is_some_and(|free| free < SHORT_BYTES)
     }
 
     /// Returns by how many bytes a batch grows the rows.
     fn growth(&self, batch: &Batch) -> i64 {
-        let held = |key: &Bytes| self.rows.get(key).map_or(0, |value| (key.len() + value.len()) as i64);
-        let of = |change: &Change| match change {
-            Change::Set(key, value) => (key.len() + value.len()) as i64 - held(key),
-            Change::Remove(key) => -held(key),
+        let stored_size =
+            |key: &Bytes| self.rows.get(key).map_or(0, |value| (key.len() + value.len()) as i64);
+        let growth_of = |change: &Change| match change {
+            Change::Set(key, value) => (key.len() + value.len()) as i64 - stored_size(key),
+            Change::Remove(key) => -stored_size(key),
         };
-        batch.changes.iter().map(of).sum()
+        batch.changes.iter().map(growth_of).sum()
     }
 
     /// Ends the current sync: its batches are durable, or the sync has failed. Returns the results for the waiting
     /// commits and, if another sync begins, in how many nanoseconds that one ends.
-    pub fn end_sync(&mut self) -> (Due, Option<u64>) {
+    pub fn end_sync(&mut self) -> (CommitResults, Option<u64>) {
         if self.condition.stalled {
-            self.bite("fault: stall");
+            self.count_fault("fault: stall");
             return (Vec::new(), Some(STALL_NS));
         }
         let count = std::mem::take(&mut self.syncing);
         if std::mem::take(&mut self.condition.next_sync_fails) {
             self.poisoned = true;
-            self.bite("fault: sync error");
+            self.count_fault("fault: sync error");
             if let Some(log) = &mut self.log {
                 log.append(&self.waiting.iter().take(count).map(|(batch, _)| batch).collect::<Vec<_>>());
                 log.fail_sync();
                 self.not_synced = Some(count);
             }
-            let failed = self.waiting.iter_mut().filter_map(|(_, answer)| answer.take());
-            let told =
-                failed.map(|answer| (answer, Err(EngineError::Poisoned("the sync failed".to_string()))));
-            return (told.collect(), None);
+            let failed = self.waiting.iter_mut().filter_map(|(_, sender)| sender.take());
+            let results =
+                failed.map(|sender| (sender, Err(EngineError::Poisoned("the sync failed".to_string()))));
+            return (results.collect(), None);
         }
-        let mut told = Vec::with_capacity(count);
+        let mut results = Vec::with_capacity(count);
         if !self.condition.lies {
             self.lied.clear();
         }
@@ -209,21 +210,21 @@ impl Disk {
         if let Some(log) = &mut self.log {
             log.append(&done.iter().map(|(batch, _)| batch).collect::<Vec<_>>());
             log.sync();
-            if self.coins.chance(CLEANS_PERMILLE) {
-                log.clean();
+            if self.log_rng.chance(COMPACTION_PERMILLE) {
+                log.compact();
             }
         }
-        for (batch, answer) in done {
+        for (batch, sender) in done {
             if self.condition.lies {
                 let before = batch.changes.iter().map(|change| change.key());
                 self.lied.extend(before.map(|key| (key.clone(), self.rows.get(key).cloned())));
             }
             self.store(&batch);
-            told.extend(answer.map(|answer| (answer, Ok(()))));
+            results.extend(sender.map(|sender| (sender, Ok(()))));
         }
         self.stats.batches += count as u64;
         self.stats.syncs += 1;
-        (told, self.begin_sync())
+        (results, self.begin_sync())
     }
 
     /// Returns a value as a reader sees it.
@@ -260,7 +261,7 @@ impl Disk {
         self.read_error("a page")?;
         let mut page = Page::default();
         let mut page_bytes = 0;
-        for (key, value) in self.shown(&scan.prefix) {
+        for (key, value) in self.visible_rows(&scan.prefix) {
             if scan.after.as_ref().is_some_and(|after| key <= *after) {
                 continue;
             }
@@ -282,12 +283,12 @@ impl Disk {
     /// its start rather than at its end.
     pub fn read_wait(&mut self) -> (Option<u64>, bool) {
         if self.condition.stalled {
-            self.bite("fault: stall");
+            self.count_fault("fault: stall");
             return (Some(STALL_NS), false);
         }
         let waits = self.rng.chance(self.profile.read_waits_permille) || self.condition.slow > 1;
         if self.condition.slow > 1 {
-            self.bite("fault: slow disk");
+            self.count_fault("fault: slow disk");
         }
         let ns = self.rng.spread(self.profile.read_us.max(1)) * 1000 * u64::from(self.condition.slow);
         (waits.then_some(ns), self.rng.chance(500))
@@ -320,7 +321,7 @@ impl Disk {
         }
         self.syncing = self.waiting.len();
         if self.condition.slow > 1 {
-            self.bite("fault: slow disk");
+            self.count_fault("fault: slow disk");
         }
         Some(self.rng.spread(self.profile.sync_us.max(1)) * 1000 * u64::from(self.condition.slow))
     }
@@ -329,23 +330,23 @@ impl Disk {
         if !self.rng.chance(self.condition.read_errors_permille) {
             return Ok(());
         }
-        self.bite("fault: read error");
+        self.count_fault("fault: read error");
         Err(EngineError::Io(format!("input/output error in {what}")))
     }
 
     fn store(&mut self, batch: &Batch) {
         let growth = self.growth(batch);
-        self.condition.room = self.condition.room.map(|room| room - growth);
+        self.condition.free_bytes = self.condition.free_bytes.map(|free| free - growth);
         for change in &batch.changes {
             self.rotten.remove(change.key());
             self.garbled.remove(change.key());
             apply_one(&mut self.rows, change);
         }
-        self.see(batch);
+        self.update_witness(batch);
     }
 
     /// Adds the clocks of records that have just become durable to the witness.
-    fn see(&mut self, batch: &Batch) {
+    fn update_witness(&mut self, batch: &Batch) {
         let Some(witness) = &mut self.witness else { return };
         for change in &batch.changes {
             let Change::Set(row, value) = change else { continue };
@@ -360,11 +361,11 @@ impl Disk {
         }
     }
 
-    fn bite(&mut self, what: &'static str) {
-        *self.bites.entry(what).or_default() += 1;
+    fn count_fault(&mut self, kind: &'static str) {
+        *self.fault_counts.entry(kind).or_default() += 1;
     }
 
-    fn shown(&self, prefix: &Bytes) -> BTreeMap<Bytes, Bytes> {
+    fn visible_rows(&self, prefix: &Bytes) -> BTreeMap<Bytes, Bytes> {
         let safe = self.rows.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
         let mut rows: BTreeMap<Bytes, Bytes> =
             safe.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -380,7 +381,7 @@ impl Disk {
 /// A full disk accepts all writes again once this many bytes are free.
 const SHORT_BYTES: i64 = 2000;
 /// After how many syncs per thousand the log takes a compaction step.
-const CLEANS_PERMILLE: u32 = 300;
+const COMPACTION_PERMILLE: u32 = 300;
 /// The time after which a sync or a read of a stalled disk tries again.
 const STALL_NS: u64 = 250_000_000;
 

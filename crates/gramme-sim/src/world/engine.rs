@@ -32,11 +32,11 @@ impl SimEngine {
         if self.is_closed() {
             return Err(EngineError::Closed);
         }
-        let (answer, asked) = oneshot::channel();
-        if let Some(delay) = self.world.with_disk(self.host, |disk| disk.append(batch, answer))? {
+        let (sender, receiver) = oneshot::channel();
+        if let Some(delay) = self.world.with_disk(self.host, |disk| disk.append(batch, sender))? {
             self.world.sync_ends(delay, self.host, self.boot);
         }
-        Ok(asked)
+        Ok(receiver)
     }
 
     async fn read<T>(
@@ -66,21 +66,21 @@ impl Engine for SimEngine {
         self.read(|disk| disk.get(key)).await
     }
 
-    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {
         (!self.is_closed() && self.world.with_disk(self.host, |disk| disk.knows_absent(key))).then_some(None)
     }
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
-        let asked = self.append(batch);
-        async move { asked?.await.unwrap_or(Err(EngineError::Closed)) }
+        let receiver = self.append(batch);
+        async move { receiver?.await.unwrap_or(Err(EngineError::Closed)) }
     }
 
     async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
         self.read(|disk| disk.scan(&scan)).await
     }
 
-    fn is_short_of_room(&self) -> bool {
-        self.world.with_disk(self.host, |disk| disk.is_short_of_room())
+    fn is_low_on_space(&self) -> bool {
+        self.world.with_disk(self.host, |disk| disk.is_low_on_space())
     }
 
     fn stats(&self) -> Stats {

@@ -61,7 +61,7 @@ impl Runtime for SimEnv {
         if !self.is_alive() {
             return 0;
         }
-        self.world.hosts.borrow_mut()[self.host].shards[self.shard].chance.draw()
+        self.world.hosts.borrow_mut()[self.host].shards[self.shard].rng.draw()
     }
 
     fn sleep_until(&self, at: Mono) -> Task {
@@ -103,15 +103,15 @@ impl Runtime for SimEnv {
         Poll::Ready(())
     }
 
-    fn tell_shards(&self, fact: Fact) {
+    fn notify_shards(&self, fact: Fact) {
         let others = (0..self.world.shards()).filter(|&shard| shard != self.shard);
-        others.for_each(|shard| self.tell_shard(shard, fact.clone()));
+        others.for_each(|shard| self.notify_shard(shard, fact.clone()));
     }
 
-    fn tell_shard(&self, shard: usize, fact: Fact) {
+    fn notify_shard(&self, shard: usize, fact: Fact) {
         if self.is_alive() {
-            let delay = self.world.hosts.borrow_mut()[self.host].shards[self.shard].chance.below(200_000);
-            self.world.tell_later(delay, self.host, self.boot, shard, fact);
+            let delay = self.world.hosts.borrow_mut()[self.host].shards[self.shard].rng.below(200_000);
+            self.world.deliver_later(delay, self.host, self.boot, shard, fact);
         }
     }
 
@@ -134,23 +134,24 @@ impl Runtime for SimEnv {
     }
 
     /// Ends connections with peers that were removed from the cluster. All other peers may connect.
-    fn ring_is(&self, ring: std::sync::Arc<gramme_node::Ring>) {
+    fn set_ring(&self, ring: std::sync::Arc<gramme_node::Ring>) {
         if self.is_alive() {
             let gone: Vec<usize> = ring.decommissioned.iter().filter_map(|&node| host_of(node)).collect();
             self.world.with_net(|net| net.shut_out(self.host, &gone));
             if let Some(server) = self.world.server() {
-                server.ring_is(self.host, &ring);
+                server.on_ring_change(self.host, &ring);
             }
         }
     }
 
     fn probe(&self, probe: Probe) {
-        let what = coverage::name_of(&probe);
+        let event = coverage::name_of(&probe);
         if probe == Probe::StoreBroken && self.is_alive() {
             self.world.hosts.borrow_mut()[self.host].broken = true;
         }
-        self.world
-            .note("probe", self.host as u64, what.len() as u64, || format!("{}: {probe:?}", name(self.host)));
-        self.world.log.borrow_mut().count(what);
+        self.world.note("probe", self.host as u64, event.len() as u64, || {
+            format!("{}: {probe:?}", name(self.host))
+        });
+        self.world.log.borrow_mut().count(event);
     }
 }

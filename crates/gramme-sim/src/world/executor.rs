@@ -66,17 +66,17 @@ struct Slot {
     name: &'static str,
     /// None while the task is being polled.
     task: Option<Task>,
-    alarm: Option<Arc<Alarm>>,
+    waker: Option<Arc<TaskWaker>>,
 }
 
 /// The waker of one task: it puts the task on the ready list.
-struct Alarm {
+struct TaskWaker {
     id: TaskId,
     queued: AtomicBool,
     queue: Arc<Queue>,
 }
 
-impl Wake for Alarm {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -103,14 +103,14 @@ impl Executor {
     pub fn spawn(&self, owner: Owner, name: &'static str, task: Task) {
         let mut slots = self.slots.borrow_mut();
         let at = self.free.borrow_mut().pop().unwrap_or_else(|| {
-            slots.push(Slot { generation: 0, owner, name, task: None, alarm: None });
+            slots.push(Slot { generation: 0, owner, name, task: None, waker: None });
             slots.len() - 1
         });
         let slot = &mut slots[at];
         let id = (at, slot.generation);
-        let alarm = Arc::new(Alarm { id, queued: AtomicBool::new(false), queue: self.queue.clone() });
-        (slot.owner, slot.name, slot.task, slot.alarm) = (owner, name, Some(task), Some(alarm.clone()));
-        alarm.wake();
+        let waker = Arc::new(TaskWaker { id, queued: AtomicBool::new(false), queue: self.queue.clone() });
+        (slot.owner, slot.name, slot.task, slot.waker) = (owner, name, Some(task), Some(waker.clone()));
+        waker.wake();
     }
 
     /// Takes a random task off the ready list; returns `None` if all tasks wait.
@@ -137,10 +137,10 @@ impl Executor {
 
     /// Polls a task that was taken off the ready list.
     pub fn poll(&self, ready: Ready) -> Polled {
-        let Some((mut task, alarm)) = self.begin(&ready) else { return Polled::Fine };
+        let Some((mut task, task_waker)) = self.begin(&ready) else { return Polled::Fine };
         self.polls.set(self.polls.get() + 1);
-        alarm.queued.store(false, Ordering::Relaxed);
-        let waker = Waker::from(alarm);
+        task_waker.queued.store(false, Ordering::Relaxed);
+        let waker = Waker::from(task_waker);
         let mut context = Context::from_waker(&waker);
         let polled = catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(&mut context)));
         match polled {
@@ -171,14 +171,14 @@ impl Executor {
 
     /// Removes and returns all tasks with such an owner. The caller drops them when it holds no borrow.
     #[must_use = "the tasks are to be dropped outside every borrow"]
-    pub fn take_away(&self, is_owner: impl Fn(Owner) -> bool) -> Vec<Task> {
+    pub fn remove_tasks(&self, is_owner: impl Fn(Owner) -> bool) -> Vec<Task> {
         let mut taken = Vec::new();
         let mut slots = self.slots.borrow_mut();
         for (at, slot) in slots.iter_mut().enumerate() {
             if slot.task.is_some() && is_owner(slot.owner) {
                 taken.extend(slot.task.take());
                 slot.generation += 1;
-                slot.alarm = None;
+                slot.waker = None;
                 self.free.borrow_mut().push(at);
             }
         }
@@ -190,16 +190,16 @@ impl Executor {
         self.polls.get()
     }
 
-    fn begin(&self, ready: &Ready) -> Option<(Task, Arc<Alarm>)> {
+    fn begin(&self, ready: &Ready) -> Option<(Task, Arc<TaskWaker>)> {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.get_mut(ready.id.0).filter(|slot| slot.generation == ready.id.1)?;
-        Some((slot.task.take()?, slot.alarm.clone()?))
+        Some((slot.task.take()?, slot.waker.clone()?))
     }
 
     fn retire(&self, at: usize) {
         let mut slots = self.slots.borrow_mut();
         slots[at].generation += 1;
-        slots[at].alarm = None;
+        slots[at].waker = None;
         self.free.borrow_mut().push(at);
     }
 }
@@ -217,14 +217,14 @@ mod tests {
 
     fn run(executor: &Executor, seed: u64) -> Vec<Polled> {
         let mut rng = Rng::stream(seed, "scheduler", 0);
-        let mut troubles = Vec::new();
+        let mut panics = Vec::new();
         while let Some(ready) = executor.next_ready(&mut rng) {
             match executor.poll(ready) {
                 Polled::Fine => {}
-                trouble => troubles.push(trouble),
+                panicked => panics.push(panicked),
             }
         }
-        troubles
+        panics
     }
 
     fn order_of(seed: u64) -> Vec<u32> {
@@ -251,11 +251,8 @@ mod tests {
         let seen = done.clone();
         executor.spawn(Owner::Harness, "faulty", Box::pin(async { panic!("of three nodes none") }));
         executor.spawn(Owner::Harness, "sound", Box::pin(async move { seen.set(true) }));
-        let troubles = run(&executor, 3);
-        assert_eq!(
-            troubles,
-            [Polled::Panicked { name: "faulty", message: "of three nodes none".to_string() }]
-        );
+        let panics = run(&executor, 3);
+        assert_eq!(panics, [Polled::Panicked { name: "faulty", message: "of three nodes none".to_string() }]);
         assert!(done.get());
     }
 
@@ -275,7 +272,7 @@ mod tests {
             }),
         );
         run(&executor, 1);
-        drop(executor.take_away(|owner| owner == mine));
+        drop(executor.remove_tasks(|owner| owner == mine));
         assert!(wake.send(()).is_err(), "the sleeper and its end of the channel are gone");
         executor.spawn(Owner::Harness, "newcomer", Box::pin(async {}));
         assert_eq!(run(&executor, 1), []);

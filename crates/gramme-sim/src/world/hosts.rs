@@ -24,18 +24,18 @@ impl World {
     pub fn start(&self, host: usize) -> u32 {
         let boot = {
             let mut hosts = self.hosts.borrow_mut();
-            let it = &mut hosts[host];
-            it.boot += 1;
-            (it.up, it.frozen, it.listening, it.broken) = (true, false, false, false);
-            it.refuses = false;
-            it.clock.start(self.now());
-            let (boot, shards) = (it.boot, self.shards);
+            let machine = &mut hosts[host];
+            machine.boot += 1;
+            (machine.up, machine.frozen, machine.listening, machine.broken) = (true, false, false, false);
+            machine.refuses = false;
+            machine.clock.start(self.now());
+            let (boot, shards) = (machine.boot, self.shards);
             let stream = |shard| ((host as u64) << 48) | ((shard as u64) << 32) | u64::from(boot);
-            it.shards = (0..shards)
+            machine.shards = (0..shards)
                 .map(|shard| Shard {
                     inbox: VecDeque::new(),
                     reader: None,
-                    chance: Rng::stream(self.seed, "app", stream(shard)),
+                    rng: Rng::stream(self.seed, "app", stream(shard)),
                 })
                 .collect();
             boot
@@ -49,27 +49,27 @@ impl World {
         self.hosts.borrow_mut()[host].listening = true;
         self.note("listen", host as u64, 0, || name(host));
         let consequences = self.net.borrow_mut().started(host);
-        self.follow(consequences);
+        self.apply_consequences(consequences);
     }
 
     /// Stops a host without warning. With `silently` the power fails, and peers notice only that the host is silent.
     pub fn crash(&self, host: usize, silently: bool) {
-        let (boot, answers, shards) = {
+        let (boot, senders, shards) = {
             let mut hosts = self.hosts.borrow_mut();
-            let it = &mut hosts[host];
-            if !it.up {
+            let machine = &mut hosts[host];
+            if !machine.up {
                 return;
             }
-            (it.up, it.frozen, it.refuses) = (false, false, !silently);
-            it.parked.clear();
-            (it.boot, it.disk.crash(silently), std::mem::take(&mut it.shards))
+            (machine.up, machine.frozen, machine.refuses) = (false, false, !silently);
+            machine.parked.clear();
+            (machine.boot, machine.disk.crash(silently), std::mem::take(&mut machine.shards))
         };
         self.note("crash", host as u64, silently.into(), || format!("{} is gone", name(host)));
         let owner = Owner::Host { host, boot };
-        let tasks = self.executor.take_away(|whose| whose == owner);
-        drop((tasks, answers, shards));
+        let tasks = self.executor.remove_tasks(|task_owner| task_owner == owner);
+        drop((tasks, senders, shards));
         let consequences = self.net.borrow_mut().stopped(host, silently);
-        self.follow(consequences);
+        self.apply_consequences(consequences);
     }
 
     /// Loses the last frames from one host to another, as if they were still in the buffers of a process that dies.
@@ -99,7 +99,7 @@ impl World {
         let parked = {
             let mut hosts = self.hosts.borrow_mut();
             hosts[host].frozen = false;
-            hosts[host].clock.go_on(self.now());
+            hosts[host].clock.resume(self.now());
             std::mem::take(&mut hosts[host].parked)
         };
         self.note("thaw", host as u64, 0, || name(host));

@@ -49,13 +49,13 @@ impl Log {
     }
 
     /// Counts one more event of this name.
-    pub fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+    pub fn count(&mut self, event: &'static str) {
+        *self.counts.entry(event).or_default() += 1;
     }
 
     /// Counts `count` more events of this name.
-    pub fn count_many(&mut self, what: &'static str, many: u64) {
-        *self.counts.entry(what).or_default() += many;
+    pub fn count_many(&mut self, event: &'static str, count: u64) {
+        *self.counts.entry(event).or_default() += count;
     }
 
     /// Returns how often each event was counted.

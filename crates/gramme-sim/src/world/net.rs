@@ -34,15 +34,15 @@ impl NetProfile {
 
 /// The faults of the whole network that are in effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct NetFaults {
     /// How many frames per thousand are lost.
     pub loss_permille: u32,
     /// How many frames per thousand arrive twice.
     pub duplicate_permille: u32,
     /// How many frames per thousand are delayed.
-    pub held_permille: u32,
+    pub delayed_permille: u32,
     /// The longest delay, in milliseconds.
-    pub held_ms: u64,
+    pub delay_max_ms: u64,
     /// How many frames per thousand find the sender's queue full.
     pub refused_permille: u32,
     /// How many times the usual latency is added to every frame.
@@ -50,7 +50,7 @@ pub struct Weather {
 }
 
 /// How often each kind of fault took effect, by the names of [`crate::workload::nemesis::Fault::kind`].
-pub type Bites = std::collections::BTreeMap<&'static str, u64>;
+pub type FaultCounts = std::collections::BTreeMap<&'static str, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flight {
@@ -63,7 +63,7 @@ pub struct Flight {
 
 /// An event that the network schedules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Later {
+pub enum NetEvent {
     /// `host` notices that its connection to `peer` has ended.
     Notice {
         host: usize,
@@ -77,7 +77,7 @@ pub enum Later {
 
 /// A change of a connection, which a host learns of at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum LinkChange {
     /// `host` has a connection to `peer`.
     Up(usize, usize),
     /// `host` has no connection to `peer` any more.
@@ -90,16 +90,16 @@ pub enum Told {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consequences {
     /// The changes to report to hosts, in order.
-    pub told: Vec<Told>,
+    pub changes: Vec<LinkChange>,
     /// The events to schedule, each with its delay in nanoseconds.
-    pub later: Vec<(u64, Later)>,
+    pub later: Vec<(u64, NetEvent)>,
 }
 
 /// The state of the network.
 pub struct Net {
     rng: Rng,
     profile: NetProfile,
-    weather: Weather,
+    faults: NetFaults,
     hosts: usize,
     pairs: Vec<Pair>,
     cut: Vec<bool>,
@@ -108,7 +108,7 @@ pub struct Net {
     slow: Vec<u32>,
     connections: u64,
     /// How often each kind of fault took effect.
-    pub bites: Bites,
+    pub fault_counts: FaultCounts,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -125,14 +125,14 @@ impl Net {
         Net {
             rng: Rng::stream(seed, "net", 0),
             profile,
-            weather: Weather::default(),
+            faults: NetFaults::default(),
             hosts,
             pairs: vec![Pair::default(); hosts * hosts],
             cut: vec![false; hosts * hosts],
             shut: vec![false; hosts * hosts],
             slow: vec![1; hosts],
             connections: 0,
-            bites: Bites::new(),
+            fault_counts: FaultCounts::new(),
         }
     }
 
@@ -140,30 +140,30 @@ impl Net {
     /// it arrives; `None` if the frame does not leave the sender.
     pub fn send(&mut self, from: usize, to: usize) -> Option<(u64, Vec<u64>)> {
         let pair = self.pairs[self.pair(from, to)];
-        let refused = self.rng.chance(self.weather.refused_permille);
+        let refused = self.rng.chance(self.faults.refused_permille);
         if refused {
-            self.bite("fault: queue full");
+            self.count_fault("fault: queue full");
         }
         if from == to || refused || !pair.believed[side(from, to)] {
             return None;
         }
         let mut arrivals = Vec::with_capacity(1);
         if self.is_cut(from, to) {
-            self.bite("fault: cut");
-        } else if self.rng.chance(self.weather.loss_permille) {
-            self.bite("fault: loss");
+            self.count_fault("fault: cut");
+        } else if self.rng.chance(self.faults.loss_permille) {
+            self.count_fault("fault: loss");
         } else {
             arrivals.push(self.delay(from, to));
         }
-        if !arrivals.is_empty() && self.rng.chance(self.weather.duplicate_permille) {
-            self.bite("fault: duplicate");
+        if !arrivals.is_empty() && self.rng.chance(self.faults.duplicate_permille) {
+            self.count_fault("fault: duplicate");
             let echo = self.rng.pick(&[0, 0, 1, 20]) * 1_000_000;
             arrivals.push(self.delay(from, to) + echo);
         }
-        if self.weather.held_permille > 0 && self.rng.chance(self.weather.held_permille) {
-            self.bite("fault: held back");
-            let held = self.rng.below(self.weather.held_ms.max(1)) * 1_000_000;
-            arrivals.last_mut().into_iter().for_each(|arrival| *arrival += held);
+        if self.faults.delayed_permille > 0 && self.rng.chance(self.faults.delayed_permille) {
+            self.count_fault("fault: held back");
+            let extra_delay = self.rng.below(self.faults.delay_max_ms.max(1)) * 1_000_000;
+            arrivals.last_mut().into_iter().for_each(|arrival| *arrival += extra_delay);
         }
         Some((pair.number, arrivals))
     }
@@ -174,7 +174,7 @@ impl Net {
         let Flight { from, to, connection } = flight;
         let mut consequences = Consequences::default();
         if self.is_cut(from, to) {
-            self.bite("fault: cut");
+            self.count_fault("fault: cut");
             return (false, consequences);
         }
         let pair = self.pairs[self.pair(from, to)];
@@ -182,7 +182,7 @@ impl Net {
         let refutable = pair.number == connection && pair.believed[side(from, to)];
         if !known && refutable && !self.is_cut(to, from) {
             let delay = self.delay(to, from);
-            consequences.later.push((delay, Later::Notice { host: from, peer: to, number: connection }));
+            consequences.later.push((delay, NetEvent::Notice { host: from, peer: to, number: connection }));
         }
         (known, consequences)
     }
@@ -196,10 +196,10 @@ impl Net {
             return consequences;
         }
         self.pairs[at].believed[side(host, peer)] = false;
-        consequences.told.push(Told::Down(host, peer));
+        consequences.changes.push(LinkChange::Down(host, peer));
         if pair.believed[side(peer, host)] && !self.is_cut(host, peer) {
             let delay = self.delay(host, peer);
-            consequences.later.push((delay, Later::Notice { host: peer, peer: host, number }));
+            consequences.later.push((delay, NetEvent::Notice { host: peer, peer: host, number }));
         }
         self.redial(host, peer, &mut consequences);
         consequences
@@ -217,12 +217,12 @@ impl Net {
         if self.is_shut(a, b) {
             let hears = |&(host, peer): &(usize, usize)| self.shut[peer * self.hosts + host];
             let refused = [(a, b), (b, a)].into_iter().filter(hears);
-            consequences.told.extend(refused.map(|(host, peer)| Told::Refused(host, peer)));
+            consequences.changes.extend(refused.map(|(host, peer)| LinkChange::Refused(host, peer)));
             return consequences;
         }
         let is_cut = self.is_cut(a, b) || self.is_cut(b, a);
         if is_cut {
-            self.bite("fault: cut");
+            self.count_fault("fault: cut");
         }
         if !able || is_cut {
             self.redial(a, b, &mut consequences);
@@ -230,12 +230,12 @@ impl Net {
         }
         for (host, peer) in [(a, b), (b, a)] {
             if pair.believed[side(host, peer)] {
-                consequences.told.push(Told::Down(host, peer));
+                consequences.changes.push(LinkChange::Down(host, peer));
             }
         }
         self.connections += 1;
         self.pairs[at] = Pair { number: self.connections, believed: [true, true], dialling: false };
-        consequences.told.extend([Told::Up(a, b), Told::Up(b, a)]);
+        consequences.changes.extend([LinkChange::Up(a, b), LinkChange::Up(b, a)]);
         consequences
     }
 
@@ -255,7 +255,7 @@ impl Net {
             if shuts && self.pairs[at].believed[side(host, peer)] {
                 let number = self.pairs[at].number;
                 let noticed = self.notice(host, peer, number);
-                consequences.told.extend(noticed.told);
+                consequences.changes.extend(noticed.changes);
                 consequences.later.extend(noticed.later);
             } else if before && !shuts {
                 self.redial(host, peer, &mut consequences);
@@ -295,7 +295,7 @@ impl Net {
                 if self.profile.closes_in_order {
                     delay = delay.max(self.profile.latency_max_us() * 1000 + 1);
                 }
-                consequences.later.push((delay, Later::Notice { host: peer, peer: host, number }));
+                consequences.later.push((delay, NetEvent::Notice { host: peer, peer: host, number }));
             }
         }
         consequences
@@ -311,7 +311,7 @@ impl Net {
         for (host, peer) in [(from, to), (to, from)] {
             if self.rng.chance(500) {
                 let delay = self.silence();
-                consequences.later.push((delay, Later::Notice { host, peer, number }));
+                consequences.later.push((delay, NetEvent::Notice { host, peer, number }));
             }
         }
         consequences
@@ -326,7 +326,7 @@ impl Net {
     pub fn mend_all(&mut self) {
         self.cut.fill(false);
         self.slow.fill(1);
-        self.weather = Weather::default();
+        self.faults = NetFaults::default();
     }
 
     /// Stops generating stragglers.
@@ -335,12 +335,12 @@ impl Net {
     }
 
     /// Changes the faults of the whole network.
-    pub fn set_weather(&mut self, change: impl FnOnce(&mut Weather)) {
-        change(&mut self.weather);
+    pub fn set_faults(&mut self, change: impl FnOnce(&mut NetFaults)) {
+        change(&mut self.faults);
     }
 
-    pub fn weather(&self) -> Weather {
-        self.weather
+    pub fn faults(&self) -> NetFaults {
+        self.faults
     }
 
     /// Makes frames from and to a host take `factor` times as long.
@@ -356,23 +356,23 @@ impl Net {
         }
         let slow = self.slow[from].max(self.slow[to]);
         if slow > 1 {
-            self.bite("fault: slow node");
+            self.count_fault("fault: slow node");
         }
-        if self.weather.slower_by > 0 {
-            self.bite("fault: slow network");
+        if self.faults.slower_by > 0 {
+            self.count_fault("fault: slow network");
         }
-        us * 1000 * u64::from(slow) * u64::from(1 + self.weather.slower_by)
+        us * 1000 * u64::from(slow) * u64::from(1 + self.faults.slower_by)
     }
 
-    fn bite(&mut self, what: &'static str) {
-        *self.bites.entry(what).or_default() += 1;
+    fn count_fault(&mut self, kind: &'static str) {
+        *self.fault_counts.entry(kind).or_default() += 1;
     }
 
     fn redial(&mut self, a: usize, b: usize, consequences: &mut Consequences) {
         let at = self.pair(a, b);
         if !std::mem::replace(&mut self.pairs[at].dialling, true) {
             let delay = self.rng.between(5_000_000, 150_000_000);
-            consequences.later.push((delay, Later::Dial(a, b)));
+            consequences.later.push((delay, NetEvent::Dial(a, b)));
         }
     }
 
@@ -419,7 +419,7 @@ mod tests {
     fn without_a_connection_nothing_leaves() {
         let mut net = net();
         assert_eq!(net.send(0, 1), None);
-        assert_eq!(net.dial(0, 1, true).told, [Told::Up(0, 1), Told::Up(1, 0)]);
+        assert_eq!(net.dial(0, 1, true).changes, [LinkChange::Up(0, 1), LinkChange::Up(1, 0)]);
         assert!(net.send(0, 1).is_some_and(|(_, arrivals)| arrivals.len() == 1));
         assert_eq!(net.send(0, 2), None);
     }
@@ -440,10 +440,10 @@ mod tests {
         let mut net = net();
         net.dial(0, 1, true);
         let (connection, _) = net.send(0, 1).expect("the connection is open");
-        assert_eq!(net.notice(1, 0, connection).told, [Told::Down(1, 0)]);
+        assert_eq!(net.notice(1, 0, connection).changes, [LinkChange::Down(1, 0)]);
         let (delivered, consequences) = net.arrive(Flight { from: 0, to: 1, connection });
         assert!(!delivered);
-        let heard = Later::Notice { host: 0, peer: 1, number: connection };
+        let heard = NetEvent::Notice { host: 0, peer: 1, number: connection };
         assert!(consequences.later.iter().any(|(_, later)| *later == heard), "the sender hears of it");
     }
 
@@ -453,7 +453,10 @@ mod tests {
         net.dial(0, 1, true);
         let (old, _) = net.send(0, 1).expect("the connection is open");
         net.stopped(1, true);
-        assert_eq!(net.dial(0, 1, true).told, [Told::Down(0, 1), Told::Up(0, 1), Told::Up(1, 0)]);
+        assert_eq!(
+            net.dial(0, 1, true).changes,
+            [LinkChange::Down(0, 1), LinkChange::Up(0, 1), LinkChange::Up(1, 0)]
+        );
         let (new, _) = net.send(0, 1).expect("the connection is open");
         assert_ne!(old, new);
         assert!(!net.arrive(Flight { from: 0, to: 1, connection: old }).0);

@@ -6,13 +6,13 @@
 
 /// Returns the least key in `(from, end)` from which the binary search can read, if any. With several damaged blocks it may skip readable
 /// rows between them, so the caller must not conclude that a missing row does not exist.
-pub(crate) fn first_readable(from: &[u8], end: &[u8], reads: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
+pub(crate) fn first_readable(from: &[u8], end: &[u8], can_read: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
     let common = from.iter().zip(end).take_while(|(a, b)| a == b).count();
     let length = common + 1 + PRECISION_BYTES;
     let (mut bad, mut good) = (digits(from, length), digits(end, length));
     let mut found = None;
     while let Some(middle) = between(&bad, &good) {
-        if reads(&middle) {
+        if can_read(&middle) {
             found = Some(middle.clone());
             good = middle;
         } else {

@@ -23,7 +23,7 @@
 //! CLEAN, 32 bytes, big-endian: "GRAMCLEN"  u64 number of the last journal  u64 its length  u64 XXH3-64 of the first 24
 //! ```
 
-use crate::directory::{OpenError, lacks_room, refused, sync_directory};
+use crate::directory::{OpenError, io_error, is_out_of_space, sync_directory};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
@@ -35,32 +35,32 @@ pub struct JournalCheck {
     /// Whether the store had been closed cleanly.
     pub was_clean: bool,
     /// Bytes of a torn last group that were truncated.
-    pub cut_bytes: u64,
+    pub truncated_bytes: u64,
 }
 
 /// Checks the journals of the database in `store/fjall`, truncates a torn last group, and makes sure that the other groups are on disk.
 pub(crate) fn check(store: &Path, database: &Path) -> Result<JournalCheck, OpenError> {
     let clean = read_clean_mark(store)?;
     let journals = journals_of(database)?;
-    let (mut cut_bytes, ends) = cut_torn_group(store, &journals, clean)?;
+    let (mut truncated_bytes, ends) = truncate_torn_group(store, &journals, clean)?;
     if clean.is_none() {
         for ((_, path), end) in journals.iter().zip(ends) {
-            match write_last_groups_again(path, end) {
+            match rewrite_last_groups(path, end) {
                 // Drop what is only in the page cache, so that the store can still open for reads.
-                Err(e) if lacks_room(&e) => {
-                    forget_cached(path).map_err(|e| refused(path, &e))?;
-                    cut_bytes += cut_torn_group(store, &journals, clean)?.0;
+                Err(e) if is_out_of_space(&e) => {
+                    drop_page_cache(path).map_err(|e| io_error(path, &e))?;
+                    truncated_bytes += truncate_torn_group(store, &journals, clean)?.0;
                 }
-                written => written.map_err(|e| refused(path, &e))?,
+                written => written.map_err(|e| io_error(path, &e))?,
             }
         }
     }
-    Ok(JournalCheck { was_clean: clean.is_some(), cut_bytes })
+    Ok(JournalCheck { was_clean: clean.is_some(), truncated_bytes })
 }
 
 /// Refuses damaged journals, and truncates a torn last group. Returns the torn group's size, and where the intact groups of each journal
 /// end.
-fn cut_torn_group(
+fn truncate_torn_group(
     store: &Path,
     journals: &[(u64, PathBuf)],
     clean: Option<(u64, u64)>,
@@ -69,43 +69,43 @@ fn cut_torn_group(
     let mut seqno = None;
     let mut torn: Option<(&Path, Extent)> = None;
     for (index, (number, path)) in journals.iter().enumerate() {
-        let extent = extent_of(path, &mut seqno).map_err(|e| refused(path, &e))?;
-        ends.push(extent.whole);
+        let extent = extent_of(path, &mut seqno).map_err(|e| io_error(path, &e))?;
+        ends.push(extent.intact);
         let damage = |path: &Path, cause: &str, at: u64| {
             let cause = format!("{} {cause} at byte {at}", path.display());
             Err(OpenError::Corrupt { path: store.to_owned(), cause })
         };
         if let Some((torn_path, torn_extent)) = torn
-            && extent != (Extent { whole: 0, rest: 0 })
+            && extent != (Extent { intact: 0, rest: 0 })
         {
-            return damage(torn_path, "is unreadable, with a journal after it,", torn_extent.whole);
+            return damage(torn_path, "is unreadable, with a journal after it,", torn_extent.intact);
         }
         if let Some((clean_number, clean_length)) = clean
             && index + 1 == journals.len()
-            && (*number, extent.whole, extent.rest) != (clean_number, clean_length, 0)
+            && (*number, extent.intact, extent.rest) != (clean_number, clean_length, 0)
         {
             let cause = format!("should be whole up to byte {clean_length}, and is unreadable");
-            return damage(path, &cause, extent.whole);
+            return damage(path, &cause, extent.intact);
         }
         if extent.rest > 0 {
-            if holds_whole_group(path, extent.whole).map_err(|e| refused(path, &e))? {
-                return damage(path, "is unreadable, with whole groups after that,", extent.whole);
+            if has_intact_group(path, extent.intact).map_err(|e| io_error(path, &e))? {
+                return damage(path, "is unreadable, with whole groups after that,", extent.intact);
             }
             torn = Some((path, extent));
         }
     }
-    let cut_bytes = torn.map_or(0, |(_, extent)| extent.rest);
+    let truncated_bytes = torn.map_or(0, |(_, extent)| extent.rest);
     if let Some((path, extent)) = torn {
-        cut(path, extent.whole).map_err(|e| refused(path, &e))?;
+        truncate(path, extent.intact).map_err(|e| io_error(path, &e))?;
     }
-    Ok((cut_bytes, ends))
+    Ok((truncated_bytes, ends))
 }
 
 /// Rewrites the last groups of a journal unchanged, and syncs it. `end` is where they end.
-fn write_last_groups_again(path: &Path, end: u64) -> io::Result<()> {
+fn rewrite_last_groups(path: &Path, end: u64) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let mut chunk = vec![0; READ_BYTES];
-    for at in (end.saturating_sub(WRITTEN_AGAIN_BYTES)..end).step_by(READ_BYTES) {
+    for at in (end.saturating_sub(REWRITE_BYTES)..end).step_by(READ_BYTES) {
         let chunk = &mut chunk[..READ_BYTES.min((end - at) as usize)];
         file.read_exact_at(chunk, at)?;
         file.write_all_at(chunk, at)?;
@@ -114,7 +114,7 @@ fn write_last_groups_again(path: &Path, end: u64) -> io::Result<()> {
 }
 
 /// Evicts a file from the page cache, so that the next reads come from the disk.
-fn forget_cached(path: &Path) -> io::Result<()> {
+fn drop_page_cache(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     file.sync_all()?;
     Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?)
@@ -123,17 +123,17 @@ fn forget_cached(path: &Path) -> io::Result<()> {
 /// Durably writes the `CLEAN` file, which says that the store was closed with everything synced.
 pub(crate) fn write_clean_mark(store: &Path, database: &Path) -> Result<(), OpenError> {
     let Some((number, path)) = journals_of(database)?.pop() else { return Ok(()) };
-    let extent = extent_of(&path, &mut None).map_err(|e| refused(&path, &e))?;
+    let extent = extent_of(&path, &mut None).map_err(|e| io_error(&path, &e))?;
     if extent.rest > 0 {
         return Ok(());
     }
     let mark = store.join("CLEAN");
     let write = || {
         let mut file = File::create(&mark)?;
-        file.write_all(&clean_bytes(number, extent.whole))?;
+        file.write_all(&clean_bytes(number, extent.intact))?;
         file.sync_all()
     };
-    write().map_err(|e| refused(&mark, &e))?;
+    write().map_err(|e| io_error(&mark, &e))?;
     sync_directory(store)
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn remove_clean_mark(store: &Path) -> Result<(), OpenError> {
     match fs::remove_file(&mark) {
         Ok(()) => sync_directory(store),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(e) => Err(refused(&mark, &e)),
+        Err(e) => Err(io_error(&mark, &e)),
     }
 }
 
@@ -154,7 +154,7 @@ fn read_clean_mark(store: &Path) -> Result<Option<(u64, u64)>, OpenError> {
     let bytes = match fs::read(&mark) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(refused(&mark, &e)),
+        Err(e) => return Err(io_error(&mark, &e)),
     };
     let Ok(bytes) = <[u8; CLEAN_BYTES]>::try_from(bytes) else { return Ok(None) };
     let word = |from: usize| bytes[from..from + 8].try_into().map_or(0, u64::from_be_bytes);
@@ -178,10 +178,10 @@ fn journals_of(database: &Path) -> Result<Vec<(u64, PathBuf)>, OpenError> {
     let entries = match fs::read_dir(database) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(journals),
-        Err(e) => return Err(refused(database, &e)),
+        Err(e) => return Err(io_error(database, &e)),
     };
     for entry in entries {
-        let path = entry.map_err(|e| refused(database, &e))?.path();
+        let path = entry.map_err(|e| io_error(database, &e))?.path();
         let number =
             path.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(".jnl"));
         if let Some(number) = number.and_then(|digits| digits.parse().ok()) {
@@ -195,22 +195,22 @@ fn journals_of(database: &Path) -> Result<Vec<(u64, PathBuf)>, OpenError> {
 /// How many bytes of a journal are intact groups, and how many follow up to its last nonzero byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Extent {
-    whole: u64,
+    intact: u64,
     rest: u64,
 }
 
 fn extent_of(path: &Path, seqno: &mut Option<u64>) -> io::Result<Extent> {
     let mut reader = Counted { inner: BufReader::with_capacity(READ_BYTES, File::open(path)?), read: 0 };
-    let mut whole = 0;
+    let mut intact = 0;
     while let Some(found) = read_group(&mut reader)? {
         if seqno.is_some_and(|before| found <= before) {
             break;
         }
         *seqno = Some(found);
-        whole = reader.read;
+        intact = reader.read;
     }
     let mut file = reader.inner.into_inner();
-    Ok(Extent { whole, rest: length_without_zeros(&mut file, whole)? })
+    Ok(Extent { intact, rest: length_without_zeros(&mut file, intact)? })
 }
 
 /// Reads one group and returns its sequence number, or `None` if there is no intact group.
@@ -272,7 +272,7 @@ fn hash_through(reader: &mut impl Read, checksum: &mut Xxh3, mut length: u64) ->
 }
 
 /// Whether an intact group starts at or after `from`. The caller stopped at `from`, so a readable group right there is out of order.
-fn holds_whole_group(path: &Path, from: u64) -> io::Result<bool> {
+fn has_intact_group(path: &Path, from: u64) -> io::Result<bool> {
     let mut file = File::open(path)?;
     let length = length_without_zeros(&mut file, from)?;
     file.seek(SeekFrom::Start(from))?;
@@ -303,7 +303,7 @@ fn length_without_zeros(file: &mut File, from: u64) -> io::Result<u64> {
     }
 }
 
-fn cut(path: &Path, length: u64) -> io::Result<()> {
+fn truncate(path: &Path, length: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(length)?;
     file.sync_all()
@@ -331,7 +331,7 @@ const END_MAGIC: [u8; 4] = [b'F', b'J', b'L', 3];
 const CLEAN_BYTES: usize = 32;
 const READ_BYTES: usize = 256 << 10;
 /// More than one sync covers, unless a single batch is larger than what a node sends.
-const WRITTEN_AGAIN_BYTES: u64 = 32 << 20;
+const REWRITE_BYTES: u64 = 32 << 20;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)] // a test's unwrap is its assertion
@@ -342,29 +342,29 @@ mod tests {
     fn the_golden_clean_mark_is_read_and_written() {
         let golden = include_bytes!("../../tests/golden/CLEAN-1");
         assert_eq!(clean_bytes(7, 123_456), *golden);
-        let place = tempfile::tempdir().unwrap();
-        fs::write(place.path().join("CLEAN"), golden).unwrap();
-        assert_eq!(read_clean_mark(place.path()).unwrap(), Some((7, 123_456)));
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("CLEAN"), golden).unwrap();
+        assert_eq!(read_clean_mark(dir.path()).unwrap(), Some((7, 123_456)));
     }
 
     #[test]
     fn a_garbled_clean_mark_proves_nothing() {
-        let place = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for bit in 0..CLEAN_BYTES * 8 {
             let mut bytes = clean_bytes(7, 123_456);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            fs::write(place.path().join("CLEAN"), bytes).unwrap();
-            assert_eq!(read_clean_mark(place.path()).unwrap(), None, "bit {bit}");
+            fs::write(dir.path().join("CLEAN"), bytes).unwrap();
+            assert_eq!(read_clean_mark(dir.path()).unwrap(), None, "bit {bit}");
         }
-        fs::write(place.path().join("CLEAN"), b"").unwrap();
-        assert_eq!(read_clean_mark(place.path()).unwrap(), None);
+        fs::write(dir.path().join("CLEAN"), b"").unwrap();
+        assert_eq!(read_clean_mark(dir.path()).unwrap(), None);
     }
 
     /// After a failed sync, the last group may exist only in the page cache.
     #[test]
     fn after_a_crash_the_end_of_a_journal_is_written_again_and_after_a_clean_close_not() {
-        let place = tempfile::tempdir().unwrap();
-        let (database, journal) = (place.path().join("fjall"), place.path().join("fjall/0.jnl"));
+        let dir = tempfile::tempdir().unwrap();
+        let (database, journal) = (dir.path().join("fjall"), dir.path().join("fjall/0.jnl"));
         fs::create_dir(&database).unwrap();
         let mut group = vec![TAG_START, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, TAG_END];
         group.extend(xxh3_64(b"").to_le_bytes());
@@ -373,12 +373,12 @@ mod tests {
         let is_written = || {
             let long_ago = std::time::SystemTime::UNIX_EPOCH;
             File::options().write(true).open(&journal).unwrap().set_modified(long_ago).unwrap();
-            check(place.path(), &database).unwrap();
+            check(dir.path(), &database).unwrap();
             assert_eq!(fs::read(&journal).unwrap(), group);
             fs::metadata(&journal).unwrap().modified().unwrap() != long_ago
         };
         assert!(is_written());
-        write_clean_mark(place.path(), &database).unwrap();
+        write_clean_mark(dir.path(), &database).unwrap();
         assert!(!is_written());
     }
 

@@ -10,7 +10,7 @@
 //!                            24  1  zero
 //! ```
 
-use crate::directory::{OpenError, refused};
+use crate::directory::{OpenError, io_error};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -22,15 +22,15 @@ pub(crate) fn check(store: &Path, database: &Path) -> Result<(), OpenError> {
     let entries = match fs::read_dir(&keyspaces) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(refused(&keyspaces, &e)),
+        Err(e) => return Err(io_error(&keyspaces, &e)),
     };
     for entry in entries {
-        let keyspace = entry.map_err(|e| refused(&keyspaces, &e))?.path();
+        let keyspace = entry.map_err(|e| io_error(&keyspaces, &e))?.path();
         let current = keyspace.join("current");
         let pointer = match fs::read(&current) {
             Ok(pointer) => pointer,
             Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-            Err(e) => return Err(refused(&current, &e)),
+            Err(e) => return Err(io_error(&current, &e)),
         };
         let damaged = |cause: &str| OpenError::Corrupt {
             path: store.to_owned(),
@@ -43,7 +43,7 @@ pub(crate) fn check(store: &Path, database: &Path) -> Result<(), OpenError> {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 return Err(damaged("names a list of tables that is not there"));
             }
-            Err(e) => return Err(refused(&list, &e)),
+            Err(e) => return Err(io_error(&list, &e)),
         };
         if xxh3_128(&bytes) != checksum {
             return Err(damaged("and its list of tables do not belong together"));

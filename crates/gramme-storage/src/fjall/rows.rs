@@ -4,8 +4,8 @@ use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
 use crate::fjall::FjallOptions;
 use crate::fjall::damage::first_readable;
-use crate::fjall::merging::{DATABASE_MERGES_FROM, Guard, Merging};
-use crate::fjall::stored_options::put_off_merging;
+use crate::fjall::merging::{Compaction, DATABASE_L0_THRESHOLD, Guard};
+use crate::fjall::stored_options::set_l0_threshold;
 use crate::read_pool::Tables;
 use ::fjall::compaction::Leveled;
 use ::fjall::{Database, Keyspace, KeyspaceCreateOptions, LsmError, Readable};
@@ -27,11 +27,11 @@ pub(crate) struct Rows {
 pub(crate) fn open_rows(
     options: &FjallOptions,
     database_path: &Path,
-    merging: &Arc<Merging>,
+    compaction: &Arc<Compaction>,
 ) -> Result<Rows, OpenError> {
     let open = || {
-        put_off_merging(database_path, DATABASE_MERGES_FROM)?;
-        let guard = Arc::new(Guard(merging.clone()));
+        set_l0_threshold(database_path, DATABASE_L0_THRESHOLD)?;
+        let guard = Arc::new(Guard(compaction.clone()));
         let database = Database::builder(database_path)
             .manual_journal_persist(true)
             .cache_size(options.cache_bytes)
@@ -44,7 +44,7 @@ pub(crate) fn open_rows(
             KeyspaceCreateOptions::default()
                 .manual_journal_persist(true)
                 .max_memtable_size(options.memtable_bytes)
-                .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(DATABASE_MERGES_FROM)))
+                .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(DATABASE_L0_THRESHOLD)))
         };
         let keyspace = database.keyspace("rows", create)?;
         Ok(Rows { database, keyspace })

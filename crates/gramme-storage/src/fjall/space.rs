@@ -28,12 +28,12 @@ impl Space {
 
     /// Returns how many bytes of rows may be written. If the free space is unknown there is no limit: on a really full disk the write
     /// itself fails.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn available_bytes(&self) -> u64 {
         self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(self.floor_bytes))
     }
 
     /// Whether only the reserve is free.
-    pub(crate) fn is_short(&self) -> bool {
+    pub(crate) fn is_low(&self) -> bool {
         self.free_bytes().is_some_and(|free| free < self.reserve_bytes)
     }
 }

@@ -14,27 +14,27 @@ use lsm_tree::{Config, Guard, SequenceNumberCounter};
 use std::path::Path;
 
 /// Sets the database's own level 0 compaction threshold to `tables`, in every keyspace. The database must be closed.
-pub(crate) fn put_off_merging(database: &Path, tables: u8) -> Result<(), LsmError> {
+pub(crate) fn set_l0_threshold(database: &Path, tables: u8) -> Result<(), LsmError> {
     let path = database.join("keyspaces/0");
     if !path.join("current").exists() {
         return Ok(());
     }
     let seqno = SequenceNumberCounter::default();
     let options = Config::new(path, seqno.clone(), SequenceNumberCounter::default()).open()?;
-    let mut others = Vec::new();
+    let mut outdated = Vec::new();
     for row in options.prefix(b"c", SeqNo::MAX, None) {
         let (key, value) = row.into_inner()?;
         if key.ends_with(OPTION) && *value != [tables] {
-            others.push(key);
+            outdated.push(key);
         }
     }
-    if others.is_empty() {
+    if outdated.is_empty() {
         return Ok(());
     }
     // The new rows need a higher sequence number than all old ones, so that they win.
     seqno.set(options.get_highest_seqno().map_or(0, |highest| highest + 1));
     let mut rows = options.ingestion()?;
-    for key in others {
+    for key in outdated {
         rows.write(key, [tables])?;
     }
     rows.finish()
@@ -50,10 +50,10 @@ mod tests {
 
     #[test]
     fn a_store_of_the_first_release_keeps_its_rows_and_merges_no_more_by_itself() {
-        let place = tempfile::tempdir().unwrap();
-        put_off_merging(place.path(), 30).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        set_l0_threshold(dir.path(), 30).unwrap();
         let threshold = || {
-            let database = Database::builder(place.path()).open().unwrap();
+            let database = Database::builder(dir.path()).open().unwrap();
             let rows = database.keyspace("rows", KeyspaceCreateOptions::default).unwrap();
             let options = rows.config.compaction_strategy.get_config();
             let threshold = options.into_iter().find(|(name, _)| **name == *OPTION).unwrap().1;
@@ -64,7 +64,7 @@ mod tests {
         rows.insert("k", "v").unwrap();
         drop(rows);
         for _ in 0..2 {
-            put_off_merging(place.path(), 30).unwrap();
+            set_l0_threshold(dir.path(), 30).unwrap();
             let (after, row, _) = threshold();
             assert_eq!((after, row), (vec![30], Some(b"v".to_vec())));
         }

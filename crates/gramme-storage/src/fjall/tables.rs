@@ -2,7 +2,7 @@
 //!
 //! This module uses hidden parts of fjall's API, so Cargo.toml pins fjall's version.
 
-use crate::fjall::merging::{MERGES_FROM, TABLE_BYTES};
+use crate::fjall::merging::{L0_THRESHOLD, TABLE_BYTES};
 use crate::fjall::rows::Rows;
 use ::fjall::compaction::Leveled;
 use ::fjall::{AbstractTree, LsmError};
@@ -25,48 +25,50 @@ impl Rows {
 
     /// Compacts the tables that the database's own strategy chooses, if any. After an error all tables are unchanged, but unused files of
     /// new tables may remain.
-    pub(crate) fn merge_once(&self) -> Result<(), LsmError> {
-        self.merge_by(Leveled::default().with_l0_threshold(MERGES_FROM).with_table_target_size(TABLE_BYTES))
+    pub(crate) fn compact_once(&self) -> Result<(), LsmError> {
+        self.compact_by(
+            Leveled::default().with_l0_threshold(L0_THRESHOLD).with_table_target_size(TABLE_BYTES),
+        )
     }
 
     /// Like [`Rows::compact_once`], but pushes nearly all rows down to the last level, where each is stored only once.
-    pub(crate) fn merge_down_once(&self) -> Result<(), LsmError> {
+    pub(crate) fn compact_down_once(&self) -> Result<(), LsmError> {
         let levels = Leveled::default().with_l0_threshold(1).with_level_ratio_policy(vec![1.0]);
-        self.merge_by(levels.with_table_target_size(TABLE_BYTES / 4))
+        self.compact_by(levels.with_table_target_size(TABLE_BYTES / 4))
     }
 
     /// Runs a major compaction, unless each row is already stored only once. It needs as much free space as all rows take.
-    pub(crate) fn merge_all(&self) -> Result<(), LsmError> {
+    pub(crate) fn compact_all(&self) -> Result<(), LsmError> {
         if self.keyspace.tree.current_version().iter_levels().filter(|level| !level.is_empty()).count() < 2 {
             return Ok(());
         }
-        let merge = || self.keyspace.tree.major_compact(TABLE_BYTES, self.seen_by_all());
-        catch_unwind(AssertUnwindSafe(merge)).unwrap_or(Err(LsmError::Unrecoverable))
+        let compact = || self.keyspace.tree.major_compact(TABLE_BYTES, self.gc_watermark());
+        catch_unwind(AssertUnwindSafe(compact)).unwrap_or(Err(LsmError::Unrecoverable))
     }
 
-    fn merge_by(&self, levels: Leveled) -> Result<(), LsmError> {
-        let merge = || self.keyspace.tree.compact(Arc::new(levels), self.seen_by_all());
-        catch_unwind(AssertUnwindSafe(merge)).unwrap_or(Err(LsmError::Unrecoverable))
+    fn compact_by(&self, levels: Leveled) -> Result<(), LsmError> {
+        let compact = || self.keyspace.tree.compact(Arc::new(levels), self.gc_watermark());
+        catch_unwind(AssertUnwindSafe(compact)).unwrap_or(Err(LsmError::Unrecoverable))
     }
 
     /// The sequence number below which no snapshot needs older rows.
-    fn seen_by_all(&self) -> u64 {
+    fn gc_watermark(&self) -> u64 {
         self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc()
     }
 
     /// Removes the files of compacted tables. The database keeps old lists of tables, and so the tables, for snapshots that may still be
     /// open. It checks whether it still needs them only when a memtable is full, which never happens on a node without writes, and after
     /// every [`SNAPSHOTS_PER_GC`] closed snapshots. So this function opens and closes that many.
-    pub(crate) fn let_go_of_merged_tables(&self) {
+    pub(crate) fn remove_obsolete_tables(&self) {
         let tree = &self.keyspace.tree;
         if tree.version_free_list_len() == 0 {
             return;
         }
-        for _ in 0..SNAPSHOTS_BETWEEN_LOOKS {
+        for _ in 0..SNAPSHOTS_PER_GC {
             drop(self.database.snapshot());
         }
         // If a file cannot be removed, the next call in a second tries again.
-        let _ = tree.get_version_history_lock().maintenance(self.keyspace.path(), self.seen_by_all());
+        let _ = tree.get_version_history_lock().maintenance(self.keyspace.path(), self.gc_watermark());
     }
 
     /// Removes the unused files that an aborted compaction left in this range of table numbers, and returns whether all are gone. It
@@ -92,4 +94,4 @@ impl Rows {
 
 /// After this many closed snapshots, fjall checks which old lists of tables it still needs: see `close_raw` in its
 /// `snapshot_tracker.rs`.
-const SNAPSHOTS_BETWEEN_LOOKS: usize = 10_000;
+const SNAPSHOTS_PER_GC: usize = 10_000;

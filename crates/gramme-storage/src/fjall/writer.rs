@@ -3,7 +3,7 @@
 use crate::committer::{Fault, Log, NotAppended};
 use crate::engine::{Batch, Change};
 use crate::fjall::FjallOptions;
-use crate::fjall::merging::{Merging, NEW_TABLES_MAX};
+use crate::fjall::merging::{Compaction, L0_TABLES_MAX};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The committer's write handle to the database.
 pub(crate) struct Writer {
     rows: Rows,
-    merging: Arc<Merging>,
+    compaction: Arc<Compaction>,
     /// The writer rotates the memtable when it is larger than this.
     memtable_bytes: u64,
     /// The size of the memtable after the last append.
@@ -20,8 +20,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(rows: Rows, merging: Arc<Merging>, options: &FjallOptions) -> Writer {
-        Writer { rows, merging, memtable_bytes: options.memtable_bytes, written_bytes: 0 }
+    pub(crate) fn new(rows: Rows, compaction: Arc<Compaction>, options: &FjallOptions) -> Writer {
+        Writer { rows, compaction, memtable_bytes: options.memtable_bytes, written_bytes: 0 }
     }
 
     /// Rotates the memtable if it is too large. The database leaves this to its one thread, and sends that thread a request after every
@@ -30,7 +30,7 @@ impl Writer {
         let before =
             std::mem::replace(&mut self.written_bytes, self.rows.keyspace.tree.active_memtable().size());
         if self.written_bytes < before {
-            self.merging.call();
+            self.compaction.notify();
         }
         if before > self.memtable_bytes && self.written_bytes > before {
             self.rows.keyspace.rotate_memtable()?;
@@ -40,21 +40,22 @@ impl Writer {
 }
 
 impl Log for Writer {
-    fn room(&mut self, bytes: usize) -> usize {
-        if self.merging.waits_for_room() && self.rows.keyspace.l0_table_count() >= NEW_TABLES_MAX {
+    fn available_bytes(&mut self, bytes: usize) -> usize {
+        if self.compaction.waits_for_space() && self.rows.keyspace.l0_table_count() >= L0_TABLES_MAX {
             return 0;
         }
-        usize::try_from(self.merging.space.room()).map_or(bytes, |room| room.min(bytes))
+        usize::try_from(self.compaction.space.available_bytes())
+            .map_or(bytes, |available| available.min(bytes))
     }
 
-    fn is_short_of_room(&mut self) -> bool {
-        self.merging.space.is_short()
+    fn is_low_on_space(&mut self) -> bool {
+        self.compaction.space.is_low()
     }
 
     /// Appends the changes as one fjall batch.
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let changes = last_changes(batches);
-        self.merging.written.fetch_add(changes.len() as u64, Relaxed);
+        self.compaction.written.fetch_add(changes.len() as u64, Relaxed);
         let mut rows = OwnedWriteBatch::with_capacity(self.rows.database.clone(), changes.len());
         for change in changes {
             match change {
@@ -75,7 +76,7 @@ impl Log for Writer {
 
     /// Checks whether the database has failed in the background, which it reports only on a write. Also publishes a new sequence number,
     /// since the database removes compacted tables only once there is a newer number than theirs.
-    fn look_after(&mut self, _: impl Fn() -> bool) -> Result<(), Fault> {
+    fn maintain(&mut self, _: impl Fn() -> bool) -> Result<(), Fault> {
         self.rows.database.persist(PersistMode::Buffer).map_err(|e| write_fault(&e))?;
         let supervisor = &self.rows.database.supervisor;
         supervisor.snapshot_tracker.publish(supervisor.seqno.next());

@@ -24,7 +24,7 @@ pub struct BrittleLog {
     shared: Arc<Shared<Brittle>>,
     writer: Writer<Brittle>,
     /// The segment that is being compacted.
-    cleaning: Option<Arc<Segment<BrittleFile>>>,
+    compacting: Option<Arc<Segment<BrittleFile>>>,
     /// The segment and offset at which the last group starts.
     last_group: (u32, u64),
 }
@@ -33,7 +33,7 @@ pub struct BrittleLog {
 pub(super) const SIZES: Sizes = Sizes { min: 2048, max: 8192, dead_min: 0 };
 
 impl BrittleLog {
-    pub fn begin() -> BrittleLog {
+    pub fn create() -> BrittleLog {
         BrittleLog::open(Brittle::default())
     }
 
@@ -41,7 +41,7 @@ impl BrittleLog {
         match open(disk.clone(), 0, SIZES) {
             Ok((shared, writer)) => {
                 let last_group = (shared.segments.newest().unwrap_or(0), 0);
-                BrittleLog { disk, shared, writer, cleaning: None, last_group }
+                BrittleLog { disk, shared, writer, compacting: None, last_group }
             }
             Err(refusal) => panic!("a log with no other fault than a crash was refused: {refusal:?}"),
         }
@@ -80,18 +80,21 @@ impl BrittleLog {
     }
 
     /// Takes one compaction step, as the compaction thread does while the writer continues. Returns whether a segment was freed.
-    pub fn clean(&mut self) -> bool {
+    pub fn compact(&mut self) -> bool {
         let mut is_done = false;
-        match &self.cleaning {
+        match &self.compacting {
             None => {
-                self.cleaning = self.shared.next_to_clean();
-                if let Some(segment) = &self.cleaning {
-                    assert!(self.shared.gather(segment).expect("all records can be read"), "the log is open");
+                self.compacting = self.shared.next_to_compact();
+                if let Some(segment) = &self.compacting {
+                    assert!(
+                        self.shared.queue_live_records(segment).expect("all records can be read"),
+                        "the log is open"
+                    );
                 }
             }
             Some(segment) if self.shared.moves.is_empty() && self.writer.has_moved_all() => {
                 is_done = self.shared.retire(segment).expect("the disk takes writes");
-                self.cleaning = self.cleaning.take().filter(|_| !is_done);
+                self.compacting = self.compacting.take().filter(|_| !is_done);
             }
             Some(_) => {}
         }
@@ -110,9 +113,9 @@ impl BrittleLog {
     pub fn flip(&mut self, key: &[u8], in_key: bool) {
         let (place, file) = self.find_old(key);
         let at = place.at as usize + if in_key { RECORD_BYTES } else { place.len as usize - 1 };
-        file.with(|held| {
-            held.shown[at] ^= 1;
-            held.durable[at] ^= 1;
+        file.with(|state| {
+            state.visible[at] ^= 1;
+            state.durable[at] ^= 1;
         });
     }
 
@@ -125,9 +128,9 @@ impl BrittleLog {
         }
         let segment = self.shared.segments.get(place.segment).expect("the index names segments that exist");
         let at = place.at as usize + RECORD_BYTES;
-        segment.file.with(|held| {
-            held.shown[at..at + key.len()].iter_mut().for_each(|byte| *byte ^= 0x5a);
-            held.durable[at..at + key.len()].iter_mut().for_each(|byte| *byte ^= 0x5a);
+        segment.file.with(|state| {
+            state.visible[at..at + key.len()].iter_mut().for_each(|byte| *byte ^= 0x5a);
+            state.durable[at..at + key.len()].iter_mut().for_each(|byte| *byte ^= 0x5a);
         });
         true
     }
@@ -137,9 +140,9 @@ impl BrittleLog {
     pub fn lose_sector(&mut self, key: &[u8]) {
         let (place, file) = self.find_old(key);
         let sector = place.at as usize / SECTOR;
-        let is_second = sector == 0 && self.disk.files().values().any(|held| held.unreadable.contains(&0));
+        let is_second = sector == 0 && self.disk.files().values().any(|state| state.unreadable.contains(&0));
         if !is_second && self.shared.segments.newest() != Some(place.segment) {
-            file.with(|held| held.unreadable.insert(sector));
+            file.with(|state| state.unreadable.insert(sector));
         }
     }
 
@@ -153,15 +156,15 @@ impl BrittleLog {
 
     /// Returns all rows that can be read.
     pub fn rows(&self) -> BTreeMap<Bytes, Bytes> {
-        self.look().into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+        self.read_all().into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
 
     /// Returns the keys of all rows that cannot be read.
     pub fn damaged(&self) -> BTreeSet<Bytes> {
-        self.look().into_iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key).collect()
+        self.read_all().into_iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key).collect()
     }
 
-    fn look(&self) -> BTreeMap<Bytes, Option<Bytes>> {
+    fn read_all(&self) -> BTreeMap<Bytes, Option<Bytes>> {
         let value = |key: &[u8]| match self.shared.get(key) {
             Ok(value) => Some(value.expect("the index has it")),
             Err(EngineError::Corrupt(_)) => None,
@@ -175,13 +178,13 @@ impl BrittleLog {
 /// A disk that loses any part of what was not synced when the power fails.
 #[derive(Clone, Default)]
 pub(super) struct Brittle {
-    pub(super) files: Arc<Mutex<BTreeMap<String, Held>>>,
+    pub(super) files: Arc<Mutex<BTreeMap<String, FileState>>>,
     /// The bytes that all files may have together; 0 for no limit.
     pub(super) size: Arc<AtomicU64>,
     /// Whether `size` is a quota, which the free bytes do not show.
     pub(super) has_quota: Arc<AtomicBool>,
     /// Whether the disk copies on write, so that even an overwrite needs new blocks.
-    pub(super) copies: Arc<AtomicBool>,
+    pub(super) copies_on_write: Arc<AtomicBool>,
     /// Whether the next sync fails. As on Linux, readers then still see the data, but it is never written back.
     pub(super) fails: Arc<AtomicBool>,
     pub(super) read_bytes: Arc<AtomicU64>,
@@ -190,9 +193,9 @@ pub(super) struct Brittle {
 
 /// A file's durable bytes, the bytes that readers see, and the unsynced writes.
 #[derive(Clone, Default)]
-pub(super) struct Held {
+pub(super) struct FileState {
     pub(super) durable: Vec<u8>,
-    pub(super) shown: Vec<u8>,
+    pub(super) visible: Vec<u8>,
     unsynced: Vec<(usize, Vec<u8>)>,
     unreadable: BTreeSet<usize>,
     is_removed: bool,
@@ -204,46 +207,50 @@ pub(super) struct BrittleFile(Brittle, String);
 const SECTOR: usize = 512;
 
 impl Brittle {
-    pub(super) fn files(&self) -> MutexGuard<'_, BTreeMap<String, Held>> {
+    pub(super) fn files(&self) -> MutexGuard<'_, BTreeMap<String, FileState>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn check_room(&self, len: u64) -> io::Result<()> {
-        let is_full = self.left().is_some_and(|left| left < len);
+    fn check_space(&self, len: u64) -> io::Result<()> {
+        let is_full = self.remaining_bytes().is_some_and(|left| left < len);
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     /// Returns how many bytes may still be written, if there is a limit.
-    fn left(&self) -> Option<u64> {
+    fn remaining_bytes(&self) -> Option<u64> {
         let size = self.size.load(Relaxed);
-        let used: u64 =
-            self.files().values().filter(|held| !held.is_removed).map(|held| held.shown.len() as u64).sum();
+        let used: u64 = self
+            .files()
+            .values()
+            .filter(|state| !state.is_removed)
+            .map(|state| state.visible.len() as u64)
+            .sum();
         (size > 0).then(|| size.saturating_sub(used))
     }
 
     /// Simulates a power failure: each unsynced sector may be left in any of its versions.
     pub(super) fn crash(&self, mut coin: impl FnMut() -> bool) {
         let mut files = self.files();
-        for held in files.values_mut() {
-            for (at, bytes) in std::mem::take(&mut held.unsynced) {
+        for state in files.values_mut() {
+            for (at, bytes) in std::mem::take(&mut state.unsynced) {
                 let mut from = at;
                 while from < at + bytes.len() {
                     let to = ((from / SECTOR + 1) * SECTOR).min(at + bytes.len());
                     if coin() {
-                        held.durable[from..to].copy_from_slice(&bytes[from - at..to - at]);
+                        state.durable[from..to].copy_from_slice(&bytes[from - at..to - at]);
                     }
                     from = to;
                 }
             }
-            held.shown = held.durable.clone();
-            held.is_removed &= coin();
+            state.visible = state.durable.clone();
+            state.is_removed &= coin();
         }
-        files.retain(|_, held| !held.is_removed);
+        files.retain(|_, state| !state.is_removed);
     }
 }
 
 impl BrittleFile {
-    fn with<T>(&self, work: impl FnOnce(&mut Held) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut FileState) -> T) -> T {
         work(self.0.files().get_mut(&self.1).expect("an open file"))
     }
 }
@@ -252,43 +259,43 @@ impl Disk for Brittle {
     type File = BrittleFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
-        Ok(self.files().iter().filter(|(_, held)| !held.is_removed).map(|(name, _)| name.clone()).collect())
+        Ok(self.files().iter().filter(|(_, state)| !state.is_removed).map(|(name, _)| name.clone()).collect())
     }
 
     fn open(&self, name: &str) -> io::Result<BrittleFile> {
-        let is_there = self.files().get(name).is_some_and(|held| !held.is_removed);
+        let is_there = self.files().get(name).is_some_and(|state| !state.is_removed);
         let file = is_there.then(|| BrittleFile(self.clone(), name.to_owned()));
         file.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let held = Held { durable: bytes.to_vec(), shown: bytes.to_vec(), ..Held::default() };
-        self.files().insert(name.to_owned(), held);
+        let state = FileState { durable: bytes.to_vec(), visible: bytes.to_vec(), ..FileState::default() };
+        self.files().insert(name.to_owned(), state);
         Ok(())
     }
 
     fn create(&self, name: &str, len: u64) -> io::Result<BrittleFile> {
-        self.check_room(len)?;
+        self.check_space(len)?;
         let zeros = vec![0; len as usize];
-        let held = Held { durable: zeros.clone(), shown: zeros, ..Held::default() };
-        self.files().insert(name.to_owned(), held);
+        let state = FileState { durable: zeros.clone(), visible: zeros, ..FileState::default() };
+        self.files().insert(name.to_owned(), state);
         self.open(name)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut files = self.files();
-        let held = files.get_mut(name).filter(|held| !held.is_removed).ok_or(io::ErrorKind::NotFound)?;
-        held.is_removed = true;
+        let state = files.get_mut(name).filter(|state| !state.is_removed).ok_or(io::ErrorKind::NotFound)?;
+        state.is_removed = true;
         Ok(())
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        self.files().retain(|_, held| !held.is_removed);
+        self.files().retain(|_, state| !state.is_removed);
         Ok(())
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        self.left().filter(|_| !self.has_quota.load(Relaxed))
+        self.remaining_bytes().filter(|_| !self.has_quota.load(Relaxed))
     }
 
     fn salt(&self) -> u64 {
@@ -300,18 +307,18 @@ impl DiskFile for BrittleFile {
     const BLOCK_BYTES: u64 = SECTOR as u64;
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.with(|held| held.shown.len() as u64))
+        Ok(self.with(|state| state.visible.len() as u64))
     }
 
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         self.0.read_bytes.fetch_add(bytes.len() as u64, Relaxed);
-        self.with(|held| {
+        self.with(|state| {
             let sectors = at as usize / SECTOR..(at as usize + bytes.len()).div_ceil(SECTOR);
-            if held.unreadable.range(sectors).next().is_some() {
+            if state.unreadable.range(sectors).next().is_some() {
                 return Err(Errno::IO.into());
             }
-            let shown = held.shown.get(at as usize..at as usize + bytes.len());
-            bytes.copy_from_slice(shown.ok_or(io::ErrorKind::UnexpectedEof)?);
+            let visible = state.visible.get(at as usize..at as usize + bytes.len());
+            bytes.copy_from_slice(visible.ok_or(io::ErrorKind::UnexpectedEof)?);
             Ok(())
         })
     }
@@ -321,29 +328,29 @@ impl DiskFile for BrittleFile {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        if self.0.copies.load(Relaxed) {
-            self.0.check_room(bytes.len() as u64)?;
+        if self.0.copies_on_write.load(Relaxed) {
+            self.0.check_space(bytes.len() as u64)?;
         }
-        self.with(|held| {
+        self.with(|state| {
             let (at, end) = (at as usize, at as usize + bytes.len());
             let sectors = at / SECTOR..end.div_ceil(SECTOR);
-            let sector_end = |sector: usize| ((sector + 1) * SECTOR).min(held.shown.len());
+            let sector_end = |sector: usize| ((sector + 1) * SECTOR).min(state.visible.len());
             let is_part = |sector: &usize| sector * SECTOR < at || sector_end(*sector) > end;
-            if held.unreadable.range(sectors.clone()).any(is_part) {
+            if state.unreadable.range(sectors.clone()).any(is_part) {
                 return Err(Errno::IO.into()); // A partial write must first read the rest of the sector.
             }
-            held.unreadable.retain(|sector| !sectors.contains(sector));
-            held.shown[at..end].copy_from_slice(bytes);
-            held.unsynced.push((at, bytes.to_vec()));
+            state.unreadable.retain(|sector| !sectors.contains(sector));
+            state.visible[at..end].copy_from_slice(bytes);
+            state.unsynced.push((at, bytes.to_vec()));
             Ok(())
         })
     }
 
     fn sync(&self) -> io::Result<()> {
         let fails = self.0.fails.swap(false, Relaxed);
-        self.with(|held| {
-            for (at, bytes) in held.unsynced.drain(..).filter(|_| !fails) {
-                held.durable[at..at + bytes.len()].copy_from_slice(&bytes);
+        self.with(|state| {
+            for (at, bytes) in state.unsynced.drain(..).filter(|_| !fails) {
+                state.durable[at..at + bytes.len()].copy_from_slice(&bytes);
             }
         });
         if fails { Err(Errno::IO.into()) } else { Ok(()) }

@@ -15,7 +15,7 @@ use super::index::Place;
 use super::moves::Move;
 use super::sectors::read_around;
 use super::segments::{FIRST_GROUP_AT, Segment};
-use super::walk::Walk;
+use super::walk::GroupReader;
 use crate::engine::Change;
 use bytes::Bytes;
 use std::io;
@@ -29,42 +29,42 @@ const SEGMENTS_MIN: usize = 4;
 
 impl<D: Disk> Shared<D> {
     /// Returns the segment to compact, if the log has too much dead data, or if the disk is nearly full and compaction would free space.
-    pub(super) fn next_to_clean(&self) -> Option<Arc<Segment<D::File>>> {
+    pub(super) fn next_to_compact(&self) -> Option<Arc<Segment<D::File>>> {
         let (live, dead) = self.segments.bytes();
         let is_long = self.segments.count() > SEGMENTS_MIN && dead > live.max(self.segments.sizes.dead_min);
-        let gives_room = || dead > 2 * self.segments.len_in(live) && !self.has_room(self.reserve_bytes);
+        let frees_space = || dead > 2 * self.segments.len_in(live) && !self.has_space(self.reserve_bytes);
         // The writer may still be appending to the only segment.
-        let may_go = self.segments.count() > 1 && (is_long || gives_room());
-        if may_go { self.segments.oldest() } else { None }
+        let should_compact = self.segments.count() > 1 && (is_long || frees_space());
+        if should_compact { self.segments.oldest() } else { None }
     }
 
     /// Whether another segment fits on the disk without using the reserve.
-    pub(super) fn has_room(&self, reserve_bytes: u64) -> bool {
-        !self.segments.found_no_room.load(Relaxed) && self.says_room(reserve_bytes)
+    pub(super) fn has_space(&self, reserve_bytes: u64) -> bool {
+        !self.segments.last_create_failed.load(Relaxed) && self.reports_space(reserve_bytes)
     }
 
     /// Like [`Self::has_space`], but goes only by the free space that the file system reports.
-    fn says_room(&self, reserve_bytes: u64) -> bool {
+    fn reports_space(&self, reserve_bytes: u64) -> bool {
         self.free_bytes().is_none_or(|free| free >= reserve_bytes.saturating_add(self.segments.wanted_len()))
     }
 
     /// Ensures that there is a spare file for a group of this length. Returns `false` if the disk has no space for one.
-    pub(super) fn provide(&self, len: u64) -> bool {
+    pub(super) fn ensure_spare(&self, len: u64) -> bool {
         if self.segments.has_spare(len) {
             return true;
         }
         let needed = (FIRST_GROUP_AT + len).max(self.segments.wanted_len());
-        let has_room = self.free_bytes().is_none_or(|free| free >= needed);
-        let made = if has_room { self.segments.make_spare(needed).ok() } else { None };
+        let has_space = self.free_bytes().is_none_or(|free| free >= needed);
+        let made = if has_space { self.segments.make_spare(needed).ok() } else { None };
         let is_made = made.is_some();
         self.segments.spares().extend(made);
         is_made
     }
 
     /// Queues a segment's live records for the writer, except damaged ones. Returns `false` if the store was closed.
-    pub(super) fn gather(&self, segment: &Segment<D::File>) -> io::Result<bool> {
-        let mut walk = Walk::synced(segment, segment.begin(), segment.synced());
-        while let Some(group) = walk.next()? {
+    pub(super) fn queue_live_records(&self, segment: &Segment<D::File>) -> io::Result<bool> {
+        let mut groups = GroupReader::synced(segment, segment.begin(), segment.synced());
+        while let Some(group) = groups.next()? {
             for (at, record) in group.records() {
                 let place = Place {
                     segment: segment.number,
@@ -86,22 +86,23 @@ impl<D: Disk> Shared<D> {
     /// Recycles a segment as a spare file, if all its live records are durable elsewhere. If damaged ones remain, queues them for the
     /// writer and returns `false`.
     pub(super) fn retire(&self, segment: &Arc<Segment<D::File>>) -> io::Result<bool> {
-        let counts = segment.live.load(Relaxed) > 0;
-        let left = if counts { self.index.lying_in(segment.number) } else { Vec::new() };
-        for (key, from) in &left {
-            let record = self.save_record(segment, key.as_slice(), *from)?;
+        let has_live_records = segment.live.load(Relaxed) > 0;
+        let remaining =
+            if has_live_records { self.index.keys_in_segment(segment.number) } else { Vec::new() };
+        for (key, from) in &remaining {
+            let record = self.salvage_record(segment, key.as_slice(), *from)?;
             if !self.moves.add(Move { key: key.as_slice().into(), from: Some(*from), record }) {
                 return Ok(false);
             }
         }
-        if left.is_empty() {
+        if remaining.is_empty() {
             self.segments.retire(segment, SPARES)?;
         }
-        Ok(left.is_empty())
+        Ok(remaining.is_empty())
     }
 
     /// Returns the record to write for a damaged row: an intact one if the value is still readable, or else one marked as lost.
-    fn save_record(&self, segment: &Segment<D::File>, key: &[u8], place: Place) -> io::Result<Vec<u8>> {
+    fn salvage_record(&self, segment: &Segment<D::File>, key: &[u8], place: Place) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; place.len as usize];
         read_around(&segment.file, &mut bytes, u64::from(place.at))?;
         let mut record = Vec::new();
@@ -122,7 +123,7 @@ impl<D: Disk> Shared<D> {
             return;
         }
         for segment in self.segments.without_hint(with_last) {
-            if !self.has_room(self.reserve_bytes) {
+            if !self.has_space(self.reserve_bytes) {
                 return;
             }
             let end = segment.synced();
@@ -135,8 +136,8 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Creates spare files while there are too few and the disk has space.
-    pub(super) fn stock_up(&self) {
-        while self.segments.spares().len() < SPARES && self.says_room(self.reserve_bytes) {
+    pub(super) fn create_spares(&self) {
+        while self.segments.spares().len() < SPARES && self.reports_space(self.reserve_bytes) {
             let Ok(spare) = self.segments.make_spare(self.segments.wanted_len()) else { return };
             self.segments.spares().push(spare);
         }

@@ -20,7 +20,7 @@ type Files = Vec<(String, Vec<u8>)>;
 
 /// The files of a log with several segments, some with hint files.
 fn files() -> Files {
-    let mut log = BrittleLog::begin();
+    let mut log = BrittleLog::create();
     for round in 0..60u8 {
         let mut batch = Batch::new();
         for n in 0..3 {
@@ -29,9 +29,9 @@ fn files() -> Files {
         batch.remove(vec![0, 1, round % 40]);
         log.append(&[&batch]);
         log.sync();
-        log.clean();
+        log.compact();
     }
-    log.disk.files().iter().map(|(name, held)| (name.clone(), held.shown.clone())).collect()
+    log.disk.files().iter().map(|(name, state)| (name.clone(), state.visible.clone())).collect()
 }
 
 fn disk_of(files: &Files) -> Brittle {
@@ -45,7 +45,7 @@ fn disk_of(files: &Files) -> Brittle {
 /// Opens the log and writes to it. Returns whether it opened.
 fn serves(disk: &Brittle) -> bool {
     let (key, value) = (vec![0, 9, 9], vec![7; 100]);
-    let bytes: usize = disk.files().values().map(|held| held.shown.len()).sum();
+    let bytes: usize = disk.files().values().map(|state| state.visible.len()).sum();
     let opened = open(disk.clone(), 0, SIZES);
     let read = disk.read_bytes.load(Relaxed);
     assert!(read <= READ_TIMES_MAX * bytes as u64, "{read} bytes were read to open files of {bytes}");
@@ -70,7 +70,7 @@ fn damage(files: &Files, ending: &str, reseal: fn(&mut [u8]), check: impl Fn(&st
     assert!(!valid.is_empty(), "the log has files with the ending {ending}");
     for (damaged, bytes) in [&valid[0], &valid[valid.len() - 1]] {
         let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_max;
-        Samples { reseal, allocated, ..Samples::of(std::slice::from_ref(bytes)) }.damage(|input| {
+        Samples { reseal, allocated, ..Samples::new(std::slice::from_ref(bytes)) }.damage(|input| {
             let bytes_of = |(name, bytes): &'_ (String, Vec<u8>)| {
                 if name == damaged { input.to_vec() } else { bytes.clone() }
             };
@@ -92,7 +92,7 @@ fn damaged_segments() {
 #[test]
 fn rows_of_sound_groups_outlive_damage_to_others() {
     let files: Files = files().into_iter().filter(|(name, _)| name.ends_with(".log")).collect();
-    let (sound, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
+    let (intact, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
     let heads = |bytes: &[u8]| bytes.windows(4).filter(|four| four == b"GRPS").count();
     let rows = Cell::new(0);
     damage(
@@ -105,11 +105,12 @@ fn rows_of_sound_groups_outlive_damage_to_others() {
             // Skip inputs in which the damage has duplicated a group.
             let Some(disk) = opened.filter(|_| heads(input) <= heads(before)) else { return };
             let (shared, _) = open(disk.clone(), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
-            for key in sound.index.keys() {
-                let place = sound.index.get(key.as_slice()).expect("the key was listed");
-                let segment = sound.segments.get(place.segment).expect("the index names segments that exist");
-                if segment.name != name || holds(input, group_of(before, place.at as usize)) {
-                    let (found, wanted) = (shared.get(key.as_slice()), sound.get(key.as_slice()));
+            for key in intact.index.keys() {
+                let place = intact.index.get(key.as_slice()).expect("the key was listed");
+                let segment =
+                    intact.segments.get(place.segment).expect("the index names segments that exist");
+                if segment.name != name || contains_bytes(input, group_of(before, place.at as usize)) {
+                    let (found, wanted) = (shared.get(key.as_slice()), intact.get(key.as_slice()));
                     assert_eq!(found, wanted, "{:?} in {}", key.as_slice(), segment.name);
                     rows.set(rows.get() + 1);
                 }
@@ -136,7 +137,7 @@ fn group_of(segment: &[u8], record: usize) -> &[u8] {
     }
 }
 
-fn holds(bytes: &[u8], piece: &[u8]) -> bool {
+fn contains_bytes(bytes: &[u8], piece: &[u8]) -> bool {
     bytes.windows(piece.len()).any(|window| window == piece)
 }
 

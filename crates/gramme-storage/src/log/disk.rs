@@ -67,10 +67,10 @@ impl Disk for Directory {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
         let filled = (|| {
             // Fail early if there is no space. Some file systems do not support this call.
-            if let Err(lack @ (Errno::NOSPC | Errno::DQUOT)) =
+            if let Err(errno @ (Errno::NOSPC | Errno::DQUOT)) =
                 fallocate(&file, FallocateFlags::empty(), 0, len)
             {
-                return Err(lack.into());
+                return Err(errno.into());
             }
             for at in (0..len).step_by(ZEROS.len()) {
                 file.write_all_at(&ZEROS[..(len - at).min(ZEROS.len() as u64) as usize], at)?;

@@ -8,18 +8,18 @@ use super::hint;
 use super::recover::Refusal;
 use super::sectors::is_unreadable;
 use super::segments::{Segment, Spare, write_header};
-use super::walk::Walk;
+use super::walk::GroupReader;
 
 pub(super) struct Files<F> {
     /// Oldest first.
-    pub(super) segments: Vec<Found<F>>,
+    pub(super) segments: Vec<SegmentFile<F>>,
     pub(super) spares: Vec<Spare<F>>,
     /// Files with neither a header nor a hint file: usually spares, but one may be the newest segment.
     pub(super) unknown: Vec<Spare<F>>,
     pub(super) next_name: u64,
 }
 
-pub(super) struct Found<F> {
+pub(super) struct SegmentFile<F> {
     pub(super) number: u64,
     /// `None` if the header is damaged. It then follows from the previous segment's groups.
     pub(super) first_group: Option<u64>,
@@ -52,7 +52,13 @@ pub(super) fn find<D: Disk>(disk: &D) -> Result<Files<D::File>, Refusal> {
         match Header::decode(&header).or_else(mend) {
             Some(Header { number: 0, .. }) => files.spares.push(file),
             Some(Header { number, first_group, salt }) => {
-                files.segments.push(Found { number, first_group: Some(first_group), end: 0, salt, file });
+                files.segments.push(SegmentFile {
+                    number,
+                    first_group: Some(first_group),
+                    end: 0,
+                    salt,
+                    file,
+                });
             }
             // A crash interrupted the creation of the file.
             None if !is_lost && header == [0; HEADER_BYTES] && !names.contains(&hint::name_of(name)) => {
@@ -64,29 +70,38 @@ pub(super) fn find<D: Disk>(disk: &D) -> Result<Files<D::File>, Refusal> {
     for file in headless {
         match hint::read_any(disk, &file.name, file.len) {
             Some((salt, hints)) => {
-                files.segments.push(Found { number: 0, first_group: None, end: hints.end.next, salt, file });
+                files.segments.push(SegmentFile {
+                    number: 0,
+                    first_group: None,
+                    end: hints.end.next,
+                    salt,
+                    file,
+                });
             }
             None => files.unknown.push(file),
         }
     }
-    number(&mut files)?;
-    let of_segment = |hint: &String| files.segments.iter().any(|one| hint::name_of(&one.file.name) == *hint);
-    let is_left = |name: &&String| name.ends_with(NEW) || name.ends_with(".hint") && !of_segment(name);
-    for name in names.iter().filter(is_left) {
+    assign_numbers(&mut files)?;
+    let belongs_to_segment =
+        |hint: &String| files.segments.iter().any(|segment| hint::name_of(&segment.file.name) == *hint);
+    let is_leftover =
+        |name: &&String| name.ends_with(NEW) || name.ends_with(".hint") && !belongs_to_segment(name);
+    for name in names.iter().filter(is_leftover) {
         disk.remove(name)?;
     }
     Ok(files)
 }
 
 /// Sorts the segments, and assigns the missing numbers to those without a header.
-fn number<F>(files: &mut Files<F>) -> Result<(), Refusal> {
+fn assign_numbers<F>(files: &mut Files<F>) -> Result<(), Refusal> {
     let segments = &mut files.segments;
     segments.sort_by_key(|segment| (segment.first_group.unwrap_or(segment.end), segment.number));
-    let whole = segments.iter().position(|segment| segment.first_group.is_some()).unwrap_or(segments.len());
-    let mut oldest: Vec<Found<F>> = segments.drain(..whole).collect();
+    let first_intact =
+        segments.iter().position(|segment| segment.first_group.is_some()).unwrap_or(segments.len());
+    let mut oldest: Vec<SegmentFile<F>> = segments.drain(..first_intact).collect();
     let next = segments.first().map(|next| (next.number, next.first_group));
     if let Some(before) = oldest.pop_if(|before| next.is_some_and(|(_, first)| first == Some(before.end))) {
-        segments.insert(0, Found { number: next.map_or(0, |(next, _)| next - 1), ..before });
+        segments.insert(0, SegmentFile { number: next.map_or(0, |(next, _)| next - 1), ..before });
         if let Some(lost) = oldest.pop() {
             return Err(Refusal::Damaged(format!("{} has no header", lost.file.name)));
         }
@@ -104,5 +119,5 @@ fn number<F>(files: &mut Files<F>) -> Result<(), Refusal> {
 /// Whether a file without a header could be the next segment, which would start with group `next_group`.
 pub(super) fn may_follow<F: DiskFile>(file: Spare<F>, next_group: u64) -> std::io::Result<bool> {
     let segment = Segment::new(0, Header { number: 0, first_group: next_group, salt: 0 }, file);
-    Walk::new(&segment, segment.begin(), None).has_later_heads()
+    GroupReader::new(&segment, segment.begin(), None).has_later_heads()
 }

@@ -58,8 +58,8 @@ impl Header {
     /// Returns `None` if the bytes are not a valid header.
     pub(super) fn decode(bytes: &[u8]) -> Option<Header> {
         let header = bytes.get(..HEADER_BYTES)?;
-        let is_sound = header[..8] == MAGIC && u64_at(header, 32) == xxh3_64(&header[..32]);
-        is_sound.then(|| Header {
+        let is_valid = header[..8] == MAGIC && u64_at(header, 32) == xxh3_64(&header[..32]);
+        is_valid.then(|| Header {
             number: u64_at(header, 8),
             first_group: u64_at(header, 16),
             salt: u64_at(header, 24),
@@ -81,14 +81,14 @@ pub(super) fn change_one<T>(
     read: impl Fn(&[u8]) -> Option<T>,
 ) -> Option<T> {
     for at in range {
-        let was = bytes[at];
+        let original = bytes[at];
         for change in changes.clone() {
-            bytes[at] = was ^ change;
+            bytes[at] = original ^ change;
             if let Some(found) = read(bytes) {
                 return Some(found);
             }
         }
-        bytes[at] = was;
+        bytes[at] = original;
     }
     None
 }
@@ -133,8 +133,8 @@ pub(super) fn write_lost(out: &mut Vec<u8>, key: &[u8]) {
 /// damaged.
 pub(super) fn value_in(record: &[u8], key: &[u8]) -> Option<Range<usize>> {
     let value = RECORD_BYTES + key.len()..record.len();
-    let is_sound = low_half(record.get(value.clone())?) == u32_at(record, 4);
-    is_sound.then_some(value)
+    let is_valid = low_half(record.get(value.clone())?) == u32_at(record, 4);
+    is_valid.then_some(value)
 }
 
 /// Begins a group in `out`, which must be empty.
@@ -173,12 +173,12 @@ pub(super) fn group_head(bytes: &[u8]) -> Option<GroupHead> {
 }
 
 /// Whether `bytes` starts with an intact group.
-pub(super) fn is_whole(bytes: &[u8], head: GroupHead, salt: u64) -> bool {
+pub(super) fn is_intact(bytes: &[u8], head: GroupHead, salt: u64) -> bool {
     bytes.get(..head.len).is_some_and(|group| u64_at(group, 16) == group_sum(group, salt))
 }
 
 /// Whether these bytes are the intact group with this number, ignoring the length and number stored in its head.
-pub(super) fn is_whole_as(bytes: &[u8], group: u64, salt: u64) -> bool {
+pub(super) fn is_intact_as(bytes: &[u8], group: u64, salt: u64) -> bool {
     let seed = xxh3_64_with_seed(&head_of(bytes.len(), group), salt);
     u64_at(bytes, 16) == xxh3_64_with_seed(&bytes[GROUP_BYTES..], seed)
 }
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(bytes.len(), GROUP_BYTES + changes().iter().map(size_of).sum::<usize>());
         let head = group_head(&bytes).expect("a group");
         assert_eq!(head, GroupHead { number: 42, len: bytes.len() });
-        assert!(is_whole(&bytes, head, 7) && !is_whole(&bytes, head, 8), "a group belongs to its segment");
+        assert!(is_intact(&bytes, head, 7) && !is_intact(&bytes, head, 8), "a group belongs to its segment");
         let mut at = GROUP_BYTES;
         for change in changes() {
             let record = Record::read(&bytes, at).expect("a record");
@@ -284,7 +284,7 @@ mod tests {
             let mut rotten = bytes.clone();
             rotten[bit / 8] ^= 1 << (bit % 8);
             let is_seen =
-                group_head(&rotten).is_none_or(|head| head.number != 42 || !is_whole(&rotten, head, 7));
+                group_head(&rotten).is_none_or(|head| head.number != 42 || !is_intact(&rotten, head, 7));
             assert!(is_seen, "bit {bit}");
         }
     }

@@ -7,7 +7,7 @@ use super::Shared;
 use super::disk::{Disk, DiskFile};
 use super::format::{GROUP_BYTES, RECORD_BYTES};
 use super::segments::{End, FIRST_GROUP_AT, Segment};
-use super::walk::Walk;
+use super::walk::GroupReader;
 use std::io;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,7 +19,7 @@ const SUM_BYTES: usize = 8;
 const REMOVED: u32 = u32::MAX;
 
 /// A record of a segment, without its value.
-pub(super) struct Hinted<'a> {
+pub(super) struct HintEntry<'a> {
     pub(super) key: &'a [u8],
     pub(super) at: u32,
     /// The length of the record, or `None` if the row was removed.
@@ -44,24 +44,24 @@ pub(super) fn write<D: Disk>(shared: &Shared<D>, segment: &Segment<D::File>, end
     let former = read(disk, segment).filter(|former| former.end.next <= end.next);
     let (mut bytes, from) =
         former.map_or_else(|| (vec![0; HEAD_BYTES], segment.begin()), |former| (former.bytes, former.end));
-    let mut walk = Walk::synced(segment, from, end);
+    let mut groups = GroupReader::synced(segment, from, end);
     let mut lost = None;
-    while let Some(group) = walk.next()? {
+    while let Some(group) = groups.next()? {
         for (at, record) in group.records() {
             let len = record.value.as_ref().map(|_| (record.end - at) as u32);
             add(&mut bytes, &group.bytes[record.key.clone()], group.at as u32 + at as u32, len);
         }
-        if group.lacks_some() {
+        if group.has_losses() {
             lost.get_or_insert(group.at);
         }
     }
     if let Some(at) = lost {
         // The lost records may include removals, so older versions of their rows could reappear.
-        if !shared.has_told(segment.salt, at) {
+        if !shared.ensure_reported(segment.salt, at) {
             return Ok(false);
         }
         // The index still knows the rows whose keys are lost.
-        let known = shared.index.lying_in(segment.number);
+        let known = shared.index.keys_in_segment(segment.number);
         let durable = known.iter().filter(|(_, place)| u64::from(place.at) < end.at);
         durable.for_each(|(key, place)| add(&mut bytes, key.as_slice(), place.at, Some(place.len)));
     }
@@ -96,17 +96,17 @@ pub(super) fn read_any<D: Disk>(disk: &D, name: &str, segment_len: u64) -> Optio
     file.read_at(&mut bytes, 0).ok()?;
     let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     let body = len.checked_sub(SUM_BYTES).filter(|body| *body >= HEAD_BYTES)?;
-    let is_sound = bytes[..8] == MAGIC && word(body)? == xxh3_64(&bytes[..body]);
+    let is_valid = bytes[..8] == MAGIC && word(body)? == xxh3_64(&bytes[..body]);
     let (salt, end) = (word(8)?, End { at: word(16)?, next: word(24)? });
     bytes.truncate(body);
     let hints = Hints { bytes, end };
-    (is_sound && end.at <= segment_len && hints.records().all(|hinted| hinted.lies_before(end)))
+    (is_valid && end.at <= segment_len && hints.records().all(|entry| entry.fits_before(end)))
         .then_some((salt, hints))
 }
 
-impl Hinted<'_> {
+impl HintEntry<'_> {
     /// Whether a record with this key and length fits at its offset, before `end`. The checksum alone does not prove that.
-    fn lies_before(&self, end: End) -> bool {
+    fn fits_before(&self, end: End) -> bool {
         let (at, least) = (u64::from(self.at), RECORD_BYTES + self.key.len());
         let len = self.len.map_or(least, |len| len as usize);
         at >= FIRST_GROUP_AT + GROUP_BYTES as u64 && len >= least && at + len as u64 <= end.at
@@ -115,14 +115,14 @@ impl Hinted<'_> {
 
 impl Hints {
     /// Returns the records of the segment, in order.
-    pub(super) fn records(&self) -> impl Iterator<Item = Hinted<'_>> {
+    pub(super) fn records(&self) -> impl Iterator<Item = HintEntry<'_>> {
         let mut rest = &self.bytes[HEAD_BYTES..];
         std::iter::from_fn(move || {
             let (head, after) = rest.split_at_checked(ENTRY_BYTES)?;
             let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
             let key;
             (key, rest) = after.split_at_checked(usize::from(u16::from_le_bytes([head[8], head[9]])))?;
-            Some(Hinted { key, at: number(0), len: Some(number(4)).filter(|len| *len != REMOVED) })
+            Some(HintEntry { key, at: number(0), len: Some(number(4)).filter(|len| *len != REMOVED) })
         })
     }
 }

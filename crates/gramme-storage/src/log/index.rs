@@ -47,20 +47,20 @@ impl Index {
 
     #[cfg(any(test, feature = "brittle"))]
     pub(super) fn keys(&self) -> Vec<Key> {
-        let of_slot = |slot: &Slot| -> Vec<Key> {
+        let slot_keys = |slot: &Slot| -> Vec<Key> {
             slot.0.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
         };
-        self.slots.iter().flat_map(of_slot).collect()
+        self.slots.iter().flat_map(slot_keys).collect()
     }
 
     /// Returns the keys whose latest value is in this segment. Scans the whole index.
-    pub(super) fn lying_in(&self, segment: u32) -> Vec<(Key, Place)> {
-        let of_slot = |slot: &Slot| -> Vec<(Key, Place)> {
+    pub(super) fn keys_in_segment(&self, segment: u32) -> Vec<(Key, Place)> {
+        let slot_keys = |slot: &Slot| -> Vec<(Key, Place)> {
             let keys = slot.0.lock().unwrap_or_else(PoisonError::into_inner);
             let found = keys.iter().filter(|(_, place)| place.segment == segment);
             found.map(|(key, place)| (key.clone(), *place)).collect()
         };
-        self.slots.iter().flat_map(of_slot).collect()
+        self.slots.iter().flat_map(slot_keys).collect()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Place> {

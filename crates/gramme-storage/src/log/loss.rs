@@ -34,17 +34,21 @@ impl Losses {
     }
 
     /// Writes the loss row, unless it already reports these losses.
-    pub(super) fn tell<D: Disk>(mut self, shared: &Shared<D>, writer: &mut Writer<D>) -> Result<(), Refusal> {
+    pub(super) fn report<D: Disk>(
+        mut self,
+        shared: &Shared<D>,
+        writer: &mut Writer<D>,
+    ) -> Result<(), Refusal> {
         if self.groups.is_empty() {
             return Ok(());
         }
         let value = value_of(&self.groups);
-        if !shared.tells(&value) {
+        if !shared.loss_row_equals(&value) {
             let mut batch = Batch::new();
             batch.set(&LOSS_ROW[..], value.clone());
             match writer.append(&[&batch]) {
                 Ok(()) => writer.sync().map_err(|fault| io::Error::other(fault.0))?,
-                Err(NotAppended::NoRoom) => self.unsaved = Some(value),
+                Err(NotAppended::NoSpace) => self.unsaved = Some(value),
                 Err(NotAppended::Fault(fault)) => return Err(io::Error::other(fault.0).into()),
             }
         }
@@ -56,12 +60,12 @@ impl Losses {
 
 impl<D: Disk> Shared<D> {
     /// Whether the loss in this damaged group has been durably reported. If not, queues the report for the writer.
-    pub(super) fn has_told(&self, salt: u64, at: u64) -> bool {
+    pub(super) fn ensure_reported(&self, salt: u64, at: u64) -> bool {
         if self.losses.get().is_some_and(|losses| losses.groups.contains(&(salt, at))) {
             return true;
         }
         let value = value_of(&[(salt, at)]);
-        if self.tells(&value) {
+        if self.loss_row_equals(&value) {
             let place = self.index.get(&LOSS_ROW);
             let synced = place.and_then(|place| Some(self.segments.get(place.segment)?.synced().at));
             return synced.zip(place).is_some_and(|(synced, place)| u64::from(place.at) < synced);
@@ -73,8 +77,8 @@ impl<D: Disk> Shared<D> {
         false
     }
 
-    fn tells(&self, value: &Bytes) -> bool {
-        matches!(Tables::get(self, &LOSS_ROW), Ok(Some(told)) if told == *value)
+    fn loss_row_equals(&self, value: &Bytes) -> bool {
+        matches!(Tables::get(self, &LOSS_ROW), Ok(Some(stored)) if stored == *value)
     }
 }
 

@@ -61,7 +61,7 @@ impl Moves {
     }
 
     /// Requeues records that could not be written. `count` is how many had been taken.
-    pub(super) fn give_back(&self, records: Vec<Move>, count: usize) {
+    pub(super) fn requeue(&self, records: Vec<Move>, count: usize) {
         let mut state = self.state();
         state.taken -= count;
         state.waiting_bytes += records.iter().map(|record| record.record.len()).sum::<usize>();

@@ -11,16 +11,16 @@ use bytes::Bytes;
 use std::ops::Bound;
 
 /// The result of reading a record.
-enum Found {
+enum RecordRead {
     Value(Bytes),
     /// The bytes at that location are not the expected record: it has moved, or is damaged.
-    Other(Bytes),
+    Mismatch(Bytes),
     /// The bytes are not in the page cache, and the caller does not want to wait for the disk.
-    Away,
+    NotCached,
 }
 
 /// How many times a reader looks up a record that keeps moving.
-const LOOKS: usize = 8;
+const LOOKUPS_MAX: usize = 8;
 
 impl<D: Disk> Shared<D> {
     /// Reads a row from the page cache, or returns `None` if that would wait for the disk.
@@ -30,23 +30,23 @@ impl<D: Disk> Shared<D> {
 
     /// Reads a row. A record that was moved or overwritten in the meantime is looked up again. If the index still points to the same
     /// location, the record is damaged; if only its key is, the value is still returned.
-    fn look_up(&self, key: &[u8], cached: bool) -> Option<Result<Option<Bytes>, EngineError>> {
-        if let Some(told) = self.losses.get().and_then(|losses| losses.unsaved.as_ref())
+    fn look_up(&self, key: &[u8], cached_only: bool) -> Option<Result<Option<Bytes>, EngineError>> {
+        if let Some(report) = self.losses.get().and_then(|losses| losses.unsaved.as_ref())
             && key == LOSS_ROW
         {
-            return Some(Ok(Some(told.clone())));
+            return Some(Ok(Some(report.clone())));
         }
         let mut last: Option<(Place, Bytes)> = None;
-        for _ in 0..LOOKS {
+        for _ in 0..LOOKUPS_MAX {
             let Some(place) = self.index.get(key) else { return Some(Ok(None)) };
             if let Some((_, record)) = last.as_ref().filter(|(before, _)| *before == place) {
                 let value = value_in(record, key).map(|value| record.slice(value));
                 return Some(value.map_or_else(|| Err(self.damaged(place)), |value| Ok(Some(value))));
             }
-            match self.read(key, place, cached) {
-                Ok(Found::Value(value)) => return Some(Ok(Some(value))),
-                Ok(Found::Away) => return None,
-                Ok(Found::Other(record)) => last = Some((place, record)),
+            match self.read(key, place, cached_only) {
+                Ok(RecordRead::Value(value)) => return Some(Ok(Some(value))),
+                Ok(RecordRead::NotCached) => return None,
+                Ok(RecordRead::Mismatch(record)) => last = Some((place, record)),
                 Err(e) => return Some(Err(EngineError::Io(e.to_string()))),
             }
         }
@@ -58,19 +58,24 @@ impl<D: Disk> Shared<D> {
         EngineError::Corrupt(format!("{name}, {} bytes from byte {}", place.len, place.at))
     }
 
-    fn read(&self, key: &[u8], place: Place, cached: bool) -> std::io::Result<Found> {
-        let Some(segment) = self.segments.get(place.segment) else { return Ok(Found::Other(Bytes::new())) };
+    fn read(&self, key: &[u8], place: Place, cached_only: bool) -> std::io::Result<RecordRead> {
+        let Some(segment) = self.segments.get(place.segment) else {
+            return Ok(RecordRead::Mismatch(Bytes::new()));
+        };
         let mut bytes = vec![0; place.len as usize];
         if !segment.file.read_cached(&mut bytes, u64::from(place.at)) {
-            if cached {
-                return Ok(Found::Away);
+            if cached_only {
+                return Ok(RecordRead::NotCached);
             }
             read_around(&segment.file, &mut bytes, u64::from(place.at))?;
         }
         let record = Record::read(&bytes, 0)
             .filter(|record| bytes[record.key.clone()] == *key && record.verifies(&bytes));
         let (value, bytes) = (record.and_then(|record| record.value), Bytes::from(bytes));
-        Ok(value.map_or_else(|| Found::Other(bytes.clone()), |value| Found::Value(bytes.slice(value))))
+        Ok(value.map_or_else(
+            || RecordRead::Mismatch(bytes.clone()),
+            |value| RecordRead::Value(bytes.slice(value)),
+        ))
     }
 }
 
@@ -112,7 +117,7 @@ impl<D: Disk> Tables for Shared<D> {
                 continue;
             }
             let value = match self.read(&key, place, false) {
-                Ok(Found::Value(value)) => Ok(Some(value)),
+                Ok(RecordRead::Value(value)) => Ok(Some(value)),
                 Ok(_) => Tables::get(self, &key),
                 Err(e) => Err(EngineError::Io(e.to_string())),
             };

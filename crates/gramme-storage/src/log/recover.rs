@@ -11,9 +11,9 @@ use super::loss::Losses;
 use super::moves::Moves;
 use super::sectors::{read_around, write_around};
 use super::segments::{End, SPARE, Segment, Segments, Sizes, write_header};
-use super::walk::Walk;
+use super::walk::GroupReader;
 use super::writer::Writer;
-use crate::directory::lacks_room;
+use crate::directory::is_out_of_space;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,8 +46,8 @@ pub(super) fn open<D: Disk>(
         moves: Moves::default(),
         reserve_bytes,
         losses: OnceLock::new(),
-        work: Mutex::new(false),
-        work_came: Condvar::new(),
+        is_closed: Mutex::new(false),
+        wakeup: Condvar::new(),
     });
     // A crash may have brought back files that were removed.
     spares.sort_by_key(|spare| std::cmp::Reverse(spare.len));
@@ -57,7 +57,7 @@ pub(super) fn open<D: Disk>(
     for spare in spares {
         // After a failed sync, the disk may still have the file's old segment header; see `rewrite_tail`.
         match write_header(&spare.file, spare.len, SPARE).and_then(|()| spare.file.sync()) {
-            Err(e) if lacks_room(&e) => shared.segments.disk.remove(&spare.name)?,
+            Err(e) if is_out_of_space(&e) => shared.segments.disk.remove(&spare.name)?,
             written => {
                 written?;
                 shared.segments.spares().push(spare);
@@ -83,16 +83,17 @@ pub(super) fn open<D: Disk>(
             segment.file.sync()?;
         }
         shared.segments.add(segment.clone());
-        last_group = read(&shared, &segment, next.and_then(|(_, first_group)| first_group), &mut losses)?;
+        last_group =
+            index_segment(&shared, &segment, next.and_then(|(_, first_group)| first_group), &mut losses)?;
         last = Some(segment);
     }
     // A new log starts at a random group number, so that no client can write a value that looks like a later group.
     let mut next_group = 1 + (shared.segments.disk.salt() >> 1);
     let (mut end, mut write_first) = (None, None);
     if let Some(segment) = last {
-        match write_again(&segment, last_group.clone()) {
+        match rewrite_tail(&segment, last_group.clone()) {
             // Everything is readable, but no group may be appended until the rewrite succeeds.
-            Err(e) if lacks_room(&e) => write_first = Some(last_group),
+            Err(e) if is_out_of_space(&e) => write_first = Some(last_group),
             written => written?,
         }
         next_group = segment.synced().next;
@@ -106,7 +107,7 @@ pub(super) fn open<D: Disk>(
         shared.segments.disk.remove(&name)?;
     }
     let mut writer = Writer::new(shared.clone(), end, next_group, write_first)?;
-    losses.tell(&shared, &mut writer)?;
+    losses.report(&shared, &mut writer)?;
     Ok((shared, writer))
 }
 
@@ -115,7 +116,7 @@ pub(super) fn open<D: Disk>(
 ///
 /// Also overwrites the head of a group that a crash has torn. The next group may have the same bytes in some sectors, since compaction
 /// moves the same records again. If that group were torn too, it could complete the old one.
-pub(super) fn write_again<F: DiskFile>(segment: &Segment<F>, last_group: Range<u64>) -> io::Result<()> {
+pub(super) fn rewrite_tail<F: DiskFile>(segment: &Segment<F>, last_group: Range<u64>) -> io::Result<()> {
     let after = segment.len.saturating_sub(last_group.end).min(GROUP_BYTES as u64);
     let mut bytes = vec![0; (last_group.end - last_group.start + after) as usize];
     let group = bytes.len() - after as usize;
@@ -127,7 +128,7 @@ pub(super) fn write_again<F: DiskFile>(segment: &Segment<F>, last_group: Range<u
 
 /// Indexes a segment from its hint file, and from the groups that the hint file does not cover. Returns the byte range of the last group
 /// that it read. `until` is the number of the next segment's first group.
-fn read<D: Disk>(
+fn index_segment<D: Disk>(
     shared: &Shared<D>,
     segment: &Segment<D::File>,
     until: Option<u64>,
@@ -142,21 +143,21 @@ fn read<D: Disk>(
     let mut from = segment.begin();
     let hints = hint::read(&shared.segments.disk, segment);
     if let Some(hints) = hints.filter(|hints| until.is_none_or(|until| hints.end.next <= until)) {
-        hints.records().for_each(|hinted| note(hinted.key, hinted.at, hinted.len));
+        hints.records().for_each(|entry| note(entry.key, entry.at, entry.len));
         segment.hinted.store(hints.end.next, Relaxed);
         from = hints.end;
     }
-    let mut walk = Walk::new(segment, from, until);
-    while let Some(group) = walk.next()? {
+    let mut groups = GroupReader::new(segment, from, until);
+    while let Some(group) = groups.next()? {
         for (at, record) in group.records() {
             let len = record.value.as_ref().map(|_| (record.end - at) as u32);
             note(&group.bytes[record.key.clone()], group.at as u32 + at as u32, len);
         }
-        if group.lacks_some() {
+        if group.has_losses() {
             losses.add(&segment.name, segment.salt, group.at);
         }
     }
-    segment.note_synced(End { at: walk.at, next: walk.next });
-    segment.used.store(walk.at, Relaxed);
-    Ok(walk.last)
+    segment.note_synced(End { at: groups.at, next: groups.next });
+    segment.used.store(groups.at, Relaxed);
+    Ok(groups.last)
 }

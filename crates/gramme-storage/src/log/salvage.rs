@@ -11,7 +11,7 @@
 //! | nothing | everything up to the next intact group is lost |
 
 use super::format::{
-    GROUP_BYTES, RECORD_BYTES, Record, change_one, claimed_len, group_head, head_sum, is_whole_as,
+    GROUP_BYTES, RECORD_BYTES, Record, change_one, claimed_len, group_head, head_sum, is_intact_as,
 };
 use std::iter::successors;
 
@@ -27,19 +27,19 @@ pub(super) struct Damaged {
 
 /// What could be salvaged from damaged groups.
 #[derive(Default)]
-pub(super) struct Saved {
+pub(super) struct Salvaged {
     /// Where each record begins, and its parts.
     pub(super) records: Vec<(usize, Record)>,
     /// Whether records are missing.
-    pub(super) lacks_some: bool,
+    pub(super) has_losses: bool,
     /// The end of the last record that was found.
     pub(super) end: usize,
 }
 
 impl Damaged {
     /// Reads the groups, correcting keys and lengths in `bytes` where possible.
-    pub(super) fn save(&self, bytes: &mut [u8]) -> Saved {
-        let mut saved = Saved::default();
+    pub(super) fn salvage(&self, bytes: &mut [u8]) -> Salvaged {
+        let mut salvaged = Salvaged::default();
         let (mut group, mut number) = (0, self.first);
         loop {
             let is_last = number + 1 >= self.next;
@@ -52,16 +52,16 @@ impl Damaged {
             };
             while at != end && !follows(bytes, at) {
                 let Some((next, record)) = next_record(bytes, at) else {
-                    (saved.lacks_some, saved.end) = (true, at.min(end));
-                    return saved;
+                    (salvaged.has_losses, salvaged.end) = (true, at.min(end));
+                    return salvaged;
                 };
-                saved.lacks_some |= record.is_none();
-                saved.records.extend(record.map(|record| (at, record)));
+                salvaged.has_losses |= record.is_none();
+                salvaged.records.extend(record.map(|record| (at, record)));
                 at = next;
             }
-            saved.end = at;
+            salvaged.end = at;
             if at == end {
-                return saved;
+                return salvaged;
             }
             (group, number) = (at, number + 1);
         }
@@ -71,9 +71,10 @@ impl Damaged {
     /// that length makes the checksum match.
     fn end_of(&self, bytes: &[u8], group: usize) -> usize {
         let claimed = claimed_len(bytes, group);
-        let is_near = |len: usize| is_one_byte((len as u32).to_le_bytes(), (claimed as u32).to_le_bytes());
+        let is_near =
+            |len: usize| differs_in_one_byte((len as u32).to_le_bytes(), (claimed as u32).to_le_bytes());
         let ends =
-            |at: &usize| is_near(at - group) && is_whole_as(&bytes[group..*at], self.next - 1, self.salt);
+            |at: &usize| is_near(at - group) && is_intact_as(&bytes[group..*at], self.next - 1, self.salt);
         let record_end = |at: &usize| Record::read(bytes, *at).map(|record| record.end);
         let first = Some(group + GROUP_BYTES).filter(|at| *at <= bytes.len());
         successors(first, record_end).find(ends).unwrap_or((group + claimed).min(bytes.len()))
@@ -94,9 +95,9 @@ fn mend(bytes: &mut [u8], at: usize) -> Option<Record> {
     let head = bytes.get(at..at + RECORD_BYTES)?;
     let (sum, key_len) = ([head[0], head[1], head[2], head[3]], [head[8], head[9]]);
     if let Some(record) = Record::claimed(bytes, at) {
-        let right = head_sum(bytes, at, &record);
-        if is_one_byte(sum, right) && record.verifies(bytes) {
-            bytes[at..at + 4].copy_from_slice(&right);
+        let expected = head_sum(bytes, at, &record);
+        if differs_in_one_byte(sum, expected) && record.verifies(bytes) {
+            bytes[at..at + 4].copy_from_slice(&expected);
             return Some(record);
         }
     }
@@ -117,7 +118,7 @@ fn mend(bytes: &mut [u8], at: usize) -> Option<Record> {
     }
 }
 
-fn is_one_byte<const N: usize>(one: [u8; N], other: [u8; N]) -> bool {
+fn differs_in_one_byte<const N: usize>(one: [u8; N], other: [u8; N]) -> bool {
     one.iter().zip(other).filter(|(one, other)| *one != other).count() == 1
 }
 

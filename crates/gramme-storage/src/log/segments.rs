@@ -5,7 +5,7 @@ use super::format::{HEADER_BYTES, Header};
 use super::hint;
 use super::index::Place;
 use super::sectors::write_around;
-use crate::directory::lacks_room;
+use crate::directory::is_out_of_space;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -88,7 +88,7 @@ pub(super) struct Segments<D: Disk> {
     spares: Mutex<Vec<Spare<D::File>>>,
     next_name: AtomicU64,
     /// Whether creating the last file failed. A quota can cause that even when the disk reports free space.
-    pub(super) found_no_room: AtomicBool,
+    pub(super) last_create_failed: AtomicBool,
     pub(super) sizes: Sizes,
 }
 
@@ -120,7 +120,7 @@ impl<D: Disk> Segments<D> {
             segments: RwLock::default(),
             spares: Mutex::default(),
             next_name: AtomicU64::new(next_name),
-            found_no_room: AtomicBool::new(false),
+            last_create_failed: AtomicBool::new(false),
             sizes,
         }
     }
@@ -168,8 +168,8 @@ impl<D: Disk> Segments<D> {
     pub(super) fn bytes(&self) -> (u64, u64) {
         let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
         segments.values().fold((0, 0), |(live, dead), segment| {
-            let counts = segment.live.load(Relaxed);
-            (live + counts, dead + segment.used.load(Relaxed).saturating_sub(counts))
+            let segment_live = segment.live.load(Relaxed);
+            (live + segment_live, dead + segment.used.load(Relaxed).saturating_sub(segment_live))
         })
     }
 
@@ -198,7 +198,7 @@ impl<D: Disk> Segments<D> {
             let marked = write_header(&file, len, SPARE);
             marked.inspect_err(|_| _ = self.disk.remove(&name)).map(|()| file)
         });
-        self.found_no_room.store(made.is_err(), Relaxed);
+        self.last_create_failed.store(made.is_err(), Relaxed);
         made.map(|file| Spare { name, file, len })
     }
 
@@ -233,15 +233,15 @@ impl<D: Disk> Segments<D> {
         // The hint file may not exist, and one that stays behind is harmless.
         let _ = self.disk.remove(&hint::name_of(&segment.name));
         let marked = write_header(&segment.file, segment.len, SPARE).and_then(|()| segment.file.sync());
-        let must_go = marked.as_ref().is_err_and(lacks_room);
-        if must_go {
+        let must_remove = marked.as_ref().is_err_and(is_out_of_space);
+        if must_remove {
             self.disk.remove(&segment.name)?;
             self.disk.sync_names()?;
         } else {
             marked?;
         }
         self.segments.write().unwrap_or_else(PoisonError::into_inner).remove(&segment.number);
-        if must_go {
+        if must_remove {
             return Ok(());
         }
         let mut spares = self.spares();

@@ -23,7 +23,7 @@ fn open_on(disk: &Brittle) -> (Arc<Shared<Brittle>>, Writer<Brittle>) {
     open(disk.clone(), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"))
 }
 
-fn change(random: &mut fastrand::Rng) -> Batch {
+fn random_batch(random: &mut fastrand::Rng) -> Batch {
     let mut batch = Batch::new();
     for _ in 0..random.usize(1..4) {
         let key = vec![0, random.u8(0..3), random.u8(0..20)];
@@ -46,31 +46,34 @@ fn apply(rows: &mut Rows, batch: &Batch) {
 }
 
 /// Writes, compacts and crashes at random. Returns how many segments were compacted.
-fn story(seed: u64) -> u32 {
+fn random_run(seed: u64) -> u32 {
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut log = BrittleLog::begin();
-    let (mut durable, mut cleaned) = (Rows::new(), 0);
+    let mut log = BrittleLog::create();
+    let (mut durable, mut compacted) = (Rows::new(), 0);
     for life in 0..6 {
-        let mut shown = durable.clone();
+        let mut visible = durable.clone();
         for _ in 0..random.usize(0..120) {
-            let batches: Vec<Batch> = (0..random.usize(0..3)).map(|_| change(&mut random)).collect();
+            let batches: Vec<Batch> = (0..random.usize(0..3)).map(|_| random_batch(&mut random)).collect();
             if random.u8(0..3) == 0 {
-                cleaned += u32::from(log.clean());
+                compacted += u32::from(log.compact());
             }
             log.append(&batches.iter().collect::<Vec<_>>());
-            batches.iter().for_each(|batch| apply(&mut shown, batch));
+            batches.iter().for_each(|batch| apply(&mut visible, batch));
             if random.u8(0..20) == 0 {
                 break; // The power fails before the sync.
             }
             log.sync();
-            durable = shown.clone();
+            durable = visible.clone();
         }
         log.crash(|| random.bool());
         let found = log.rows();
-        assert!(found == durable || found == shown, "seed {seed}, life {life}: half a group, or an old one");
+        assert!(
+            found == durable || found == visible,
+            "seed {seed}, life {life}: half a group, or an old one"
+        );
         durable = found;
     }
-    cleaned
+    compacted
 }
 
 /// Two groups start with the same record, and both are torn. The remains of the second must not complete the first.
@@ -84,7 +87,7 @@ fn a_torn_group_does_not_come_back() {
     };
     let mut random = fastrand::Rng::with_seed(1);
     for round in 0..2_000 {
-        let mut log = BrittleLog::begin();
+        let mut log = BrittleLog::create();
         log.append(&[&group(1)]);
         log.crash(|| random.bool());
         let before = log.rows();
@@ -101,24 +104,24 @@ fn a_torn_group_does_not_come_back() {
 #[test]
 fn after_a_crash_a_log_has_all_that_was_synced_and_no_half_a_group() {
     let seeds = std::env::var("GRAMME_LOG_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(300);
-    let cleaned: u32 = (0..seeds).map(story).sum();
-    assert!(u64::from(cleaned) > seeds, "only {cleaned} segments were cleaned");
+    let compacted: u32 = (0..seeds).map(random_run).sum();
+    assert!(u64::from(compacted) > seeds, "only {compacted} segments were cleaned");
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-fn options(place: &tempfile::TempDir) -> LogOptions {
-    LogOptions { reserve_bytes: 0, dead_bytes_min: 0, ..LogOptions::new(place.path()) }
+fn options(dir: &tempfile::TempDir) -> LogOptions {
+    LogOptions { reserve_bytes: 0, dead_bytes_min: 0, ..LogOptions::new(dir.path()) }
 }
 
 #[test]
 fn the_log_engine_conforms() {
-    let mut places = Vec::new();
+    let mut dirs = Vec::new();
     let mut fresh = || {
-        places.push(tempfile::tempdir().unwrap());
-        LogEngine::open(options(places.last().unwrap())).unwrap()
+        dirs.push(tempfile::tempdir().unwrap());
+        LogEngine::open(options(dirs.last().unwrap())).unwrap()
     };
     let engines: Vec<LogEngine> = (0..7).map(|_| fresh()).collect();
     let next = std::cell::RefCell::new(engines.into_iter());
@@ -127,22 +130,22 @@ fn the_log_engine_conforms() {
 
 #[test]
 fn a_log_knows_without_a_read_that_a_row_is_absent() {
-    let place = tempfile::tempdir().unwrap();
-    let (engine, row) = (LogEngine::open(options(&place)).unwrap(), &b"\0\0row"[..]);
-    assert_eq!(Engine::at_hand(&engine, row), Some(None));
+    let dir = tempfile::tempdir().unwrap();
+    let (engine, row) = (LogEngine::open(options(&dir)).unwrap(), &b"\0\0row"[..]);
+    assert_eq!(Engine::get_cached(&engine, row), Some(None));
     let (mut set, mut remove) = (Batch::new(), Batch::new());
     set.set(row, &b"value"[..]);
     remove.remove(row);
     block_on(Engine::commit(&engine, set)).unwrap();
-    assert_eq!(Engine::at_hand(&engine, row), None);
+    assert_eq!(Engine::get_cached(&engine, row), None);
     block_on(Engine::commit(&engine, remove)).unwrap();
-    assert_eq!(Engine::at_hand(&engine, row), Some(None));
+    assert_eq!(Engine::get_cached(&engine, row), Some(None));
 }
 
 #[test]
 fn a_log_that_is_overwritten_for_long_stays_short() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(options(&place)).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = LogEngine::open(options(&dir)).unwrap();
     let row = |at: u32| [&b"\0\x01"[..], &at.to_be_bytes()].concat();
     block_on(async {
         for round in 0..40u8 {
@@ -151,7 +154,7 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
             engine.commit(batch).await.unwrap();
         }
         // Wait until there is nothing left to compact.
-        while engine.store.shared.next_to_clean().is_some() {
+        while engine.store.shared.next_to_compact().is_some() {
             engine.commit(Batch::new()).await.unwrap();
             tokio::task::yield_now().await;
         }
@@ -160,18 +163,18 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
         }
     });
     engine.close();
-    let files = std::fs::read_dir(place.path().join("log"))
+    let files = std::fs::read_dir(dir.path().join("log"))
         .unwrap()
         .map(|file| file.unwrap().metadata().unwrap().len());
     assert!(files.sum::<u64>() < 10 << 20, "20 MB were written, and half a megabyte counts");
-    let engine = LogEngine::open(options(&place)).unwrap();
+    let engine = LogEngine::open(options(&dir)).unwrap();
     assert_eq!(block_on(engine.get(&row(7))).unwrap().as_deref(), Some(&[39; 1000][..]));
 }
 
 #[test]
 fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(LogOptions { dead_bytes_min: 8 << 20, ..options(&place) }).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = LogEngine::open(LogOptions { dead_bytes_min: 8 << 20, ..options(&dir) }).unwrap();
     let overwrite = |times| {
         for _ in 0..times {
             let mut batch = Batch::new();
@@ -180,13 +183,13 @@ fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
         }
     };
     overwrite(7);
-    assert!(engine.store.shared.next_to_clean().is_none(), "6 MiB do not count any more");
+    assert!(engine.store.shared.next_to_compact().is_none(), "6 MiB do not count any more");
     assert!(
         engine.store.shared.segments.count() > 4,
         "a log this long is cleaned if it need not leave 8 MiB alone"
     );
     overwrite(20);
-    while engine.store.shared.next_to_clean().is_some() {
+    while engine.store.shared.next_to_compact().is_some() {
         block_on(engine.commit(Batch::new())).unwrap();
     }
     let (live, dead) = engine.store.shared.segments.bytes();
@@ -196,8 +199,8 @@ fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
 /// Sizing segments by live data alone would give a hundred files to a store of a few constantly overwritten rows.
 #[test]
 fn a_tiny_store_has_few_files() {
-    let place = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(LogOptions { dead_bytes_min: 128 << 20, ..options(&place) }).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let engine = LogEngine::open(LogOptions { dead_bytes_min: 128 << 20, ..options(&dir) }).unwrap();
     for _ in 0..60 {
         let mut batch = Batch::new();
         batch.set(&b"\0\x01k"[..], vec![7; 1 << 20]);
@@ -233,9 +236,9 @@ fn on_a_full_disk_a_log_is_cleaned_before_half_of_it_is_overwritten() {
         batch.set(vec![0, 1, at], vec![at; 200]);
         writer.append(&[&batch]).unwrap();
     }
-    assert!(shared.next_to_clean().is_none(), "there is room");
+    assert!(shared.next_to_compact().is_none(), "there is room");
     disk.size.store(1, std::sync::atomic::Ordering::Relaxed);
-    assert!(shared.next_to_clean().is_some());
+    assert!(shared.next_to_compact().is_some());
 }
 
 /// Otherwise a compaction with much to move would stall all writes for a tenth of a second, every second.
@@ -248,10 +251,10 @@ fn while_a_batch_waits_the_writer_does_not_go_on_moving() {
         writer.append(&[&batch]).unwrap();
         writer.sync().unwrap();
     }
-    assert!(shared.gather(&shared.segments.oldest().expect("the first segment")).unwrap());
-    writer.look_after(|| false).unwrap();
+    assert!(shared.queue_live_records(&shared.segments.oldest().expect("the first segment")).unwrap());
+    writer.maintain(|| false).unwrap();
     assert!(!shared.moves.is_empty(), "the batch comes first");
-    writer.look_after(|| true).unwrap();
+    writer.maintain(|| true).unwrap();
     assert!(shared.moves.is_empty());
 }
 
@@ -260,6 +263,6 @@ fn while_a_batch_waits_the_writer_does_not_go_on_moving() {
 fn a_group_that_fits_does_not_wait_for_a_spare_file() {
     let (shared, mut writer) = open_on(&Brittle::default());
     shared.segments.spares().clear();
-    assert_eq!(writer.room(100), 100);
+    assert_eq!(writer.available_bytes(100), 100);
     assert!(shared.segments.spares().is_empty(), "the cleaner makes one");
 }

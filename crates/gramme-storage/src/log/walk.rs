@@ -1,8 +1,8 @@
 //! Reads the groups of a segment in order, salvaging damaged ones.
 
 use super::disk::DiskFile;
-use super::format::{GROUP_BYTES, GroupHead, Record, group_head, is_whole};
-use super::salvage::{Damaged, Saved};
+use super::format::{GROUP_BYTES, GroupHead, Record, group_head, is_intact};
+use super::salvage::{Damaged, Salvaged};
 use super::sectors::read_around;
 use super::segments::{End, Segment};
 use std::io;
@@ -13,10 +13,10 @@ use std::ops::Range;
 const WINDOW_BYTES: usize = 1 << 20;
 /// The most that [`GroupReader::find_later`] reads to distinguish groups from values that look like groups, as a multiple of the segment's
 /// length.
-const LOOKS_MAX: u64 = 4;
+const SEARCH_BUDGET_FACTOR: u64 = 4;
 
 /// A cursor over the groups of a segment.
-pub(super) struct Walk<'a, F> {
+pub(super) struct GroupReader<'a, F> {
     file: &'a F,
     salt: u64,
     len: u64,
@@ -30,7 +30,7 @@ pub(super) struct Walk<'a, F> {
     /// The number of the first group of the next segment, if there is one.
     until: Option<u64>,
     /// How many more bytes [`GroupReader::find_later`] may spend on false matches.
-    looks: u64,
+    search_budget: u64,
     window: Vec<u8>,
     window_at: u64,
 }
@@ -41,16 +41,16 @@ pub(super) struct Group<'a> {
     /// The group's bytes, with damaged keys corrected.
     pub(super) bytes: &'a [u8],
     /// What could be salvaged, if the group is damaged.
-    pub(super) saved: Option<Saved>,
+    pub(super) salvaged: Option<Salvaged>,
 }
 
 impl Group<'_> {
     /// Returns where each record begins, and its parts.
     pub(super) fn records(&self) -> impl Iterator<Item = (usize, Record)> {
-        let mut saved = self.saved.as_ref().map(|saved| saved.records.iter());
+        let mut salvaged = self.salvaged.as_ref().map(|salvaged| salvaged.records.iter());
         let mut next = GROUP_BYTES;
-        iter::from_fn(move || match &mut saved {
-            Some(saved) => saved.next().cloned(),
+        iter::from_fn(move || match &mut salvaged {
+            Some(salvaged) => salvaged.next().cloned(),
             None => {
                 let at = next;
                 let record = Record::read(self.bytes, at)?;
@@ -61,15 +61,15 @@ impl Group<'_> {
     }
 
     /// Whether records with unknown keys were lost.
-    pub(super) fn lacks_some(&self) -> bool {
-        self.saved.as_ref().is_some_and(|saved| saved.lacks_some)
+    pub(super) fn has_losses(&self) -> bool {
+        self.salvaged.as_ref().is_some_and(|salvaged| salvaged.has_losses)
     }
 }
 
-impl<'a, F: DiskFile> Walk<'a, F> {
+impl<'a, F: DiskFile> GroupReader<'a, F> {
     /// Starts reading at `from`. `until` is the number of the next segment's first group, if there is one.
-    pub(super) fn new(segment: &'a Segment<F>, from: End, until: Option<u64>) -> Walk<'a, F> {
-        Walk {
+    pub(super) fn new(segment: &'a Segment<F>, from: End, until: Option<u64>) -> GroupReader<'a, F> {
+        GroupReader {
             file: &segment.file,
             salt: segment.salt,
             len: segment.len,
@@ -78,15 +78,15 @@ impl<'a, F: DiskFile> Walk<'a, F> {
             last: from.at..from.at,
             has_end: false,
             until,
-            looks: LOOKS_MAX * segment.len,
+            search_budget: SEARCH_BUDGET_FACTOR * segment.len,
             window: Vec::new(),
             window_at: 0,
         }
     }
 
     /// Reads the groups of an open log between these positions, all of which were synced. Their records may be damaged.
-    pub(super) fn synced(segment: &'a Segment<F>, from: End, to: End) -> Walk<'a, F> {
-        Walk { has_end: true, len: to.at, ..Walk::new(segment, from, Some(to.next)) }
+    pub(super) fn synced(segment: &'a Segment<F>, from: End, to: End) -> GroupReader<'a, F> {
+        GroupReader { has_end: true, len: to.at, ..GroupReader::new(segment, from, Some(to.next)) }
     }
 
     /// Returns the next group. Returns `None` at the end of the segment, and where a crash has torn the last group of the log.
@@ -96,14 +96,14 @@ impl<'a, F: DiskFile> Walk<'a, F> {
             return Ok(None);
         }
         let Some(head) = self.head_at(at, self.next)? else { return self.next_damaged() };
-        if !self.is_whole_at(at, head)? {
+        if !self.is_intact_at(at, head)? {
             return self.next_damaged();
         }
         let begin = self.fill(at, head.len)?;
         self.at = at + head.len as u64;
         self.last = at..self.at;
         self.next += 1;
-        Ok(Some(Group { at, bytes: &self.window[begin..begin + head.len], saved: None }))
+        Ok(Some(Group { at, bytes: &self.window[begin..begin + head.len], salvaged: None }))
     }
 
     /// Salvages the groups up to the next intact one. Returns `None` if no group follows, which means that a crash tore the last one.
@@ -122,11 +122,11 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         let bytes = &mut self.window[begin..begin + len];
         let has_end = later.is_some() || self.has_end;
         let damaged = Damaged { salt: self.salt, first: self.next, next, has_end };
-        let saved = damaged.save(bytes);
-        self.at = if has_end { end } else { at + saved.end as u64 };
+        let salvaged = damaged.salvage(bytes);
+        self.at = if has_end { end } else { at + salvaged.end as u64 };
         self.last = at..self.at;
         self.next = next;
-        Ok(Some(Group { at, bytes: &self.window[begin..begin + len], saved: Some(saved) }))
+        Ok(Some(Group { at, bytes: &self.window[begin..begin + len], salvaged: Some(salvaged) }))
     }
 
     /// Searches for the next intact group after the last one that was read. If there is one, the bytes in between were damaged, not torn by
@@ -137,13 +137,13 @@ impl<'a, F: DiskFile> Walk<'a, F> {
     /// [`SEARCH_BUDGET_FACTOR`].
     fn find_later(&mut self) -> io::Result<Option<End>> {
         let mut at = self.at + 1;
-        while self.looks > 0
+        while self.search_budget > 0
             && let Some((at_head, head)) = self.find_later_head(at)?
         {
-            if self.is_whole_at(at_head, head)? {
+            if self.is_intact_at(at_head, head)? {
                 return Ok(Some(End { at: at_head, next: head.number }));
             }
-            self.looks = self.looks.saturating_sub(head.len as u64);
+            self.search_budget = self.search_budget.saturating_sub(head.len as u64);
             at = at_head + 1;
         }
         Ok(None)
@@ -170,9 +170,9 @@ impl<'a, F: DiskFile> Walk<'a, F> {
     /// Returns the first offset from `at` on that looks like the head of a group.
     fn find_head(&mut self, mut at: u64) -> io::Result<Option<(u64, GroupHead)>> {
         while at + GROUP_BYTES as u64 <= self.len {
-            let held = (self.window_at + self.window.len() as u64).saturating_sub(at.max(self.window_at));
-            let is_held = at >= self.window_at && held >= GROUP_BYTES as u64;
-            let len = if is_held { held } else { (self.len - at).min(WINDOW_BYTES as u64) } as usize;
+            let buffered = (self.window_at + self.window.len() as u64).saturating_sub(at.max(self.window_at));
+            let is_buffered = at >= self.window_at && buffered >= GROUP_BYTES as u64;
+            let len = if is_buffered { buffered } else { (self.len - at).min(WINDOW_BYTES as u64) } as usize;
             let begin = self.fill(at, len)?;
             let window = &self.window[begin..begin + len];
             let found = (0..=len - GROUP_BYTES).find_map(|from| Some((from, group_head(&window[from..])?)));
@@ -193,12 +193,12 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         Ok(head.filter(|head| head.number == number && at + head.len as u64 <= self.len))
     }
 
-    fn is_whole_at(&mut self, at: u64, head: GroupHead) -> io::Result<bool> {
+    fn is_intact_at(&mut self, at: u64, head: GroupHead) -> io::Result<bool> {
         if at + head.len as u64 > self.len {
             return Ok(false);
         }
         let begin = self.fill(at, head.len)?;
-        Ok(is_whole(&self.window[begin..], head, self.salt))
+        Ok(is_intact(&self.window[begin..], head, self.salt))
     }
 
     /// Loads this range into the window, and returns its offset there.

@@ -6,10 +6,10 @@ use super::disk::{Disk, DiskFile};
 use super::format::{GROUP_BYTES, Header, begin_group, end_group, size_of, write_record};
 use super::index::{Locked, Place};
 use super::moves::Move;
-use super::recover::write_again;
+use super::recover::rewrite_tail;
 use super::segments::{End, FIRST_GROUP_AT, Segment, write_header};
 use crate::committer::{Fault, Log, NotAppended};
-use crate::directory::lacks_room;
+use crate::directory::is_out_of_space;
 use crate::engine::{Batch, Change};
 use std::io;
 use std::ops::Range;
@@ -26,7 +26,7 @@ pub(super) struct Writer<D: Disk> {
     group: u64,
     is_synced: bool,
     /// The last group, if it must be rewritten before another may follow ([`rewrite_tail`]).
-    write_first: Option<Range<u64>>,
+    must_rewrite: Option<Range<u64>>,
     /// The moved records that are appended and not synced.
     moved: usize,
     bytes: Vec<u8>,
@@ -35,7 +35,7 @@ pub(super) struct Writer<D: Disk> {
 /// Each group includes at least this many bytes of the records that wait to be moved, if there are any.
 const MOVED_BYTES_MIN: usize = 128 << 10;
 /// How many bytes of records are moved per second while there are no writes.
-const MOVED_AT_REST: usize = 16 << 20;
+const IDLE_MOVED_BYTES_MAX: usize = 16 << 20;
 
 impl<D: Disk> Writer<D> {
     /// Returns a writer that continues after the log's last group. `last` is the last segment and its end, if there is one.
@@ -43,13 +43,13 @@ impl<D: Disk> Writer<D> {
         shared: Arc<Shared<D>>,
         last: Option<(Arc<Segment<D::File>>, u64)>,
         group: u64,
-        write_first: Option<Range<u64>>,
+        must_rewrite: Option<Range<u64>>,
     ) -> io::Result<Writer<D>> {
         let (segment, at) = match last {
             Some(last) => last,
             None => (begin_segment(&shared, 1, group, 0)?, FIRST_GROUP_AT),
         };
-        Ok(Writer { shared, segment, at, group, is_synced: true, write_first, moved: 0, bytes: Vec::new() })
+        Ok(Writer { shared, segment, at, group, is_synced: true, must_rewrite, moved: 0, bytes: Vec::new() })
     }
 
     /// Whether all records that this writer has moved are durable.
@@ -62,15 +62,15 @@ impl<D: Disk> Writer<D> {
     fn write(&mut self, batches: &[&Batch]) -> io::Result<()> {
         let changes = || batches.iter().flat_map(|batch| &batch.changes);
         let written: usize = changes().map(size_of).sum();
-        let left = self.segment.len.saturating_sub(self.at) as usize;
-        if GROUP_BYTES + written > left {
+        let remaining = self.segment.len.saturating_sub(self.at) as usize;
+        if GROUP_BYTES + written > remaining {
             self.begin_next((GROUP_BYTES + written) as u64)?;
         }
-        if let Some(last_group) = self.write_first.clone() {
-            write_again(&self.segment, last_group)?;
-            self.write_first = None;
+        if let Some(last_group) = self.must_rewrite.clone() {
+            rewrite_tail(&self.segment, last_group)?;
+            self.must_rewrite = None;
         }
-        let mut moves = self.moves_beside(written)?;
+        let mut moves = self.take_moves(written)?;
         let taken = moves.len();
         // Skip records that have been overwritten in the meantime.
         moves.retain(|record| record.from.is_none() || self.shared.index.get(&record.key) == record.from);
@@ -89,12 +89,12 @@ impl<D: Disk> Writer<D> {
         let padded = (self.at + len).next_multiple_of(D::File::BLOCK_BYTES).min(self.segment.len);
         self.bytes.resize((padded - self.at) as usize, 0);
         if let Err(e) = self.segment.file.write_at(&self.bytes, self.at) {
-            self.write_first = Some(self.at..self.at);
-            self.shared.moves.give_back(moves, taken);
+            self.must_rewrite = Some(self.at..self.at);
+            self.shared.moves.requeue(moves, taken);
             return Err(e);
         }
         self.is_synced = false;
-        self.enter(&moves, changes());
+        self.update_index(&moves, changes());
         self.at += len;
         self.group += 1;
         self.segment.used.store(self.at, Relaxed);
@@ -104,22 +104,22 @@ impl<D: Disk> Writer<D> {
 
     /// Takes some records to move, as many as fit into a group with `written` bytes of changes. If the group has no changes, starts the
     /// next segment where needed, provided that the disk has space.
-    fn moves_beside(&mut self, written: usize) -> io::Result<Vec<Move>> {
+    fn take_moves(&mut self, written: usize) -> io::Result<Vec<Move>> {
         let wanted = written.max(MOVED_BYTES_MIN);
-        let left = |writer: &Self| (writer.segment.len - writer.at) as usize - GROUP_BYTES - written;
-        let moves = self.shared.moves.take(wanted, left(self));
+        let remaining = |writer: &Self| (writer.segment.len - writer.at) as usize - GROUP_BYTES - written;
+        let moves = self.shared.moves.take(wanted, remaining(self));
         let Some(next) = self.shared.moves.next_len().filter(|_| moves.is_empty() && written == 0) else {
             return Ok(moves);
         };
-        if !self.shared.provide((next + GROUP_BYTES) as u64) {
+        if !self.shared.ensure_spare((next + GROUP_BYTES) as u64) {
             return Ok(moves);
         }
         self.begin_next((next + GROUP_BYTES) as u64)?;
-        Ok(self.shared.moves.take(wanted, left(self)))
+        Ok(self.shared.moves.take(wanted, remaining(self)))
     }
 
     /// Points the index at the records of the group that was just written.
-    fn enter<'a>(&self, moves: &[Move], changes: impl Iterator<Item = &'a Change>) {
+    fn update_index<'a>(&self, moves: &[Move], changes: impl Iterator<Item = &'a Change>) {
         let moved = moves.iter().map(|record| (&record.key[..], record.record.len(), true));
         let changed =
             changes.map(|change| (&change.key()[..], size_of(change), matches!(change, Change::Set(..))));
@@ -158,21 +158,21 @@ impl<D: Disk> Writer<D> {
             self.segment.number.checked_add(1).ok_or_else(|| io::Error::other("the log is used up"))?;
         self.segment = begin_segment(&self.shared, number, self.group, len)?;
         self.at = FIRST_GROUP_AT;
-        (self.is_synced, self.write_first) = (false, None);
-        self.shared.wake_cleaner();
+        (self.is_synced, self.must_rewrite) = (false, None);
+        self.shared.wake_compactor();
         Ok(())
     }
 
     /// Whether there is another file for a group of this length, with space for compaction after that.
-    fn can_go_on(&self, len: u64) -> bool {
+    fn can_start_segment(&self, len: u64) -> bool {
         let (shared, segments) = (&self.shared, &self.shared.segments);
-        let leaves_room = || segments.spares().len() > 1 || shared.has_room(0);
-        shared.provide(len) && (leaves_room() || segments.has_spare(len + self.to_move()))
+        let leaves_space = || segments.spares().len() > 1 || shared.has_space(0);
+        shared.ensure_spare(len) && (leaves_space() || segments.has_spare(len + self.bytes_to_move()))
     }
 
     /// How many bytes compaction must append before it can free the oldest segment.
-    fn to_move(&self) -> u64 {
-        let live = self.shared.next_to_clean().map_or(0, |segment| segment.live.load(Relaxed));
+    fn bytes_to_move(&self) -> u64 {
+        let live = self.shared.next_to_compact().map_or(0, |segment| segment.live.load(Relaxed));
         // The heads of groups take a little more.
         live + live / 1024 + GROUP_BYTES as u64
     }
@@ -199,32 +199,36 @@ fn begin_segment<D: Disk>(
 
 impl<D: Disk> Log for Writer<D> {
     /// If the only free space is in the log's own files, some of it is kept for compaction.
-    fn room(&mut self, bytes: usize) -> usize {
+    fn available_bytes(&mut self, bytes: usize) -> usize {
         let len = (bytes + GROUP_BYTES) as u64;
-        let left = self.segment.len.saturating_sub(self.at);
-        if len > left && self.can_go_on(len) {
+        let remaining = self.segment.len.saturating_sub(self.at);
+        if len > remaining && self.can_start_segment(len) {
             return bytes;
         }
         // This group needs no spare file, so leave its creation to the compaction thread. Creating it here would stall all writes.
-        let goes_on = !self.shared.segments.spares().is_empty() || self.shared.has_room(0);
-        let kept = if goes_on { 0 } else { Some(self.to_move()).filter(|kept| *kept <= left).unwrap_or(0) };
-        let room = (left - kept).saturating_sub(GROUP_BYTES as u64);
-        usize::try_from(room).map_or(bytes, |room| room.min(bytes))
+        let can_continue = !self.shared.segments.spares().is_empty() || self.shared.has_space(0);
+        let kept = if can_continue {
+            0
+        } else {
+            Some(self.bytes_to_move()).filter(|kept| *kept <= remaining).unwrap_or(0)
+        };
+        let available = (remaining - kept).saturating_sub(GROUP_BYTES as u64);
+        usize::try_from(available).map_or(bytes, |available| available.min(bytes))
     }
 
     /// A lack of space first shows in spare files that cannot be created.
-    fn is_short_of_room(&mut self) -> bool {
-        self.shared.segments.spares().len() < SPARES && !self.shared.has_room(self.shared.reserve_bytes)
+    fn is_low_on_space(&mut self) -> bool {
+        self.shared.segments.spares().len() < SPARES && !self.shared.has_space(self.shared.reserve_bytes)
     }
 
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let mut written = self.write(batches);
         // On a copy-on-write file system, spare files only waste space.
-        if written.as_ref().is_err_and(lacks_room) && self.shared.segments.drop_spares() {
+        if written.as_ref().is_err_and(is_out_of_space) && self.shared.segments.drop_spares() {
             written = self.write(batches);
         }
         written.map_err(|e| {
-            if lacks_room(&e) { NotAppended::NoRoom } else { NotAppended::Fault(Fault(e.to_string())) }
+            if is_out_of_space(&e) { NotAppended::NoSpace } else { NotAppended::Fault(Fault(e.to_string())) }
         })
     }
 
@@ -235,14 +239,14 @@ impl<D: Disk> Log for Writer<D> {
     }
 
     /// Moves records while there are no writes.
-    fn look_after(&mut self, is_idle: impl Fn() -> bool) -> Result<(), Fault> {
+    fn maintain(&mut self, is_idle: impl Fn() -> bool) -> Result<(), Fault> {
         let mut moved = 0;
-        while moved < MOVED_AT_REST && !self.shared.moves.is_empty() && is_idle() {
+        while moved < IDLE_MOVED_BYTES_MAX && !self.shared.moves.is_empty() && is_idle() {
             let before = (self.group, self.at);
             match self.append(&[]) {
                 Err(NotAppended::Fault(fault)) => return Err(fault),
                 Ok(()) if self.group > before.0 => {}
-                Ok(()) | Err(NotAppended::NoRoom) => break,
+                Ok(()) | Err(NotAppended::NoSpace) => break,
             }
             self.sync()?;
             moved += self.at.saturating_sub(before.1) as usize;

@@ -3,8 +3,8 @@
 use super::Op;
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
-use gramme_core::collection::{self, Edit, Expected, To};
-use gramme_core::counter::NoSum;
+use gramme_core::collection::{self, Edit, EditOp, Expected};
+use gramme_core::counter::IncrementError;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
 use gramme_core::limits::elements_ms;
 use gramme_core::notifications::Event;
@@ -102,36 +102,37 @@ impl Put {
     fn edited(&self) -> (usize, usize) {
         let list = self.op.edits().map_or(&[][..], |edits| &edits.list);
         let bytes_of =
-            |edit: &Edit| edit.name.len() + if let To::Value(value) = &edit.to { value.len() } else { 0 };
+            |edit: &Edit| edit.name.len() + if let EditOp::Value(value) = &edit.to { value.len() } else { 0 };
         (list.len(), list.iter().map(bytes_of).sum())
     }
 
     /// Whether the record satisfies this write's condition, if it has one.
-    pub fn finds_as_expected(&self, record: &Record, mode: Mode, now_ms: u64) -> bool {
+    pub fn condition_holds(&self, record: &Record, mode: Mode, now_ms: u64) -> bool {
         let tagged = |tag| !record.siblings().is_empty() && record.tag() == tag;
         self.expect.is_none_or(|expect| match expect {
-            Expect::Absent => !record.shows_a_value(mode, now_ms),
-            Expect::Present => record.shows_a_value(mode, now_ms),
+            Expect::Absent => !record.has_visible_value(mode, now_ms),
+            Expect::Present => record.has_visible_value(mode, now_ms),
             Expect::Tag(tag) => tagged(tag),
             Expect::NotTag(tag) => !tagged(tag),
             Expect::Elements(expected) => {
-                let held = collection::shown(record, now_ms);
-                self.op.edits().is_some_and(|edits| expected.holds(held.as_deref(), edits))
+                let current = collection::visible(record, now_ms);
+                self.op.edits().is_some_and(|edits| expected.holds(current.as_deref(), edits))
             }
         })
     }
 
     /// Looks for this write in a record and returns its dot. Returns the default dot if the write was overwritten and the
     /// record only remembers its request id, and `None` if the record does not know the write.
-    pub fn made_in(&self, record: &Record) -> Option<Dot> {
+    pub fn find_in(&self, record: &Record) -> Option<Dot> {
         let sum = checksum(&self.op.content());
         // The coordinator of an edit has stored the whole collection, which this node may not know.
-        let is_it = |checksum: u64| self.op.is_for_collection() || checksum == sum;
+        let is_this_write = |checksum: u64| self.op.is_for_collection() || checksum == sum;
         match record.sibling_of(self.request) {
-            Some(sibling) if is_it(sibling.checksum) => Some(sibling.dot),
+            Some(sibling) if is_this_write(sibling.checksum) => Some(sibling.dot),
             _ => {
-                let is_it = |spent: Spent| spent.request == self.request && is_it(spent.checksum);
-                record.spent().iter().any(is_it).then(Dot::default)
+                let is_this_write =
+                    |spent: Spent| spent.request == self.request && is_this_write(spent.checksum);
+                record.spent().iter().any(is_this_write).then(Dot::default)
             }
         }
     }
@@ -229,8 +230,8 @@ impl Failure {
     }
 
     /// Returns the failure for an invalid request.
-    pub fn invalid(what: impl ToString) -> Failure {
-        Failure::not_applied(Reason::Invalid(what.to_string()))
+    pub fn invalid(message: impl ToString) -> Failure {
+        Failure::not_applied(Reason::Invalid(message.to_string()))
     }
 }
 
@@ -286,7 +287,7 @@ pub enum Reason {
     /// The key's value has the wrong type for the operation.
     WrongType,
     /// An addition failed: the value is not an integer, the sum overflows, or the counter is at a limit.
-    NoSum(NoSum),
+    NoSum(IncrementError),
     /// This node is not a home of the key, or is shutting down.
     Unsuitable,
     /// The condition of a conditional write does not hold.
@@ -402,7 +403,7 @@ impl fmt::Display for Reason {
                 )
             }
             Reason::Disk(cause) | Reason::OutOfMemory(cause) => write!(f, "{cause}"),
-            Reason::Invalid(what) => write!(f, "{what}"),
+            Reason::Invalid(message) => write!(f, "{message}"),
             Reason::WrongType => {
                 write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")
             }

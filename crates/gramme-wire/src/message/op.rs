@@ -1,7 +1,7 @@
 //! The operation of a client's write, and what the coordinator must know about each kind.
 
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::hlc::Stamp;
 use gramme_core::record::Content;
 
@@ -88,7 +88,7 @@ impl Op {
                 true
             }
             Op::Add { named, .. } => *named,
-            Op::Edit { edits, .. } => !edits.list.iter().any(|edit| matches!(edit.to, To::Sum(_))),
+            Op::Edit { edits, .. } => !edits.list.iter().any(|edit| matches!(edit.to, EditOp::Sum(_))),
         }
     }
 
@@ -109,7 +109,7 @@ impl Op {
     pub fn removes_elements(&self) -> bool {
         match self {
             Op::Delete { collection } => collection.is_some(),
-            Op::Edit { edits, .. } => edits.list.iter().any(|edit| edit.to == To::Gone),
+            Op::Edit { edits, .. } => edits.list.iter().any(|edit| edit.to == EditOp::Remove),
             Op::Set(_) | Op::AddRegisters(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Add { .. } => {
                 false
             }
@@ -169,7 +169,8 @@ impl From<Content> for Op {
             Content::Value(value) => Op::Set(value),
             Content::Tombstone => Op::Delete { collection: None },
             Content::Elements(elements) => {
-                let set = |(name, value): (&Bytes, Bytes)| Edit { name: name.clone(), to: To::Value(value) };
+                let set =
+                    |(name, value): (&Bytes, Bytes)| Edit { name: name.clone(), to: EditOp::Value(value) };
                 Op::edit(Edits {
                     kind: elements.kind(),
                     clears: true,

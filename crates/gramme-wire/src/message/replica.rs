@@ -27,7 +27,7 @@ pub struct Digest {
 
 /// A node's reply to a request for the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct TimeReport {
     /// The node's wall clock, in Unix milliseconds.
     pub wall_ms: u64,
     /// The node's estimate of cluster time, if it has ever been sure of it.
@@ -68,7 +68,7 @@ pub struct Remembered {
 
 /// Which of the sender's stores of a partition a pull session reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PullOf {
+pub enum PullSource {
     Home,
     /// The hints that a fallback keeps.
     Hints,

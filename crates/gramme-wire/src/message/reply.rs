@@ -1,6 +1,6 @@
 //! All replies between nodes.
 
-use super::{Compared, Done, Entry, Failure, Generation, PullPage, Told};
+use super::{Compared, Done, Entry, Failure, Generation, PullPage, TimeReport};
 use crate::transact::Latest;
 use bytes::Bytes;
 use gramme_core::closed::Closed;
@@ -71,7 +71,7 @@ pub enum PeerReply {
     /// Reply to `Ping`.
     Ping {
         /// The replying node's wall clock and cluster time.
-        told: Told,
+        time: TimeReport,
     },
     /// Reply to `TreeNodes`.
     TreeNodes {

@@ -1,7 +1,7 @@
 //! All requests between nodes: which node sends each one, when and why. Read this file for an introduction to the
 //! protocol.
 
-use super::{Digest, Generation, PullOf, Put, Reconcile, TreeRoot};
+use super::{Digest, Generation, PullSource, Put, Reconcile, TreeRoot};
 use crate::transact::Transact;
 use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
@@ -149,7 +149,7 @@ pub enum PeerRequest {
         /// What the requester has durably seen; a full session ignores it.
         seen: Seen,
         /// Which of the receiver's stores of the partition the session reads.
-        of: PullOf,
+        source: PullSource,
         /// Whether to send all records, even those that the requester has seen, because it is being refilled.
         full: bool,
     },

@@ -8,8 +8,8 @@ use crate::outgoing::FrameWriter;
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::codec::{BadBytes, Reader, read_clock, write_clock};
-use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
-use gramme_core::counter::{self, NoSum};
+use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind};
+use gramme_core::counter::{self, IncrementError};
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
 use gramme_core::notifications::Event;
@@ -123,7 +123,7 @@ fn read_op(r: &mut Source<'_>, value: Option<Bytes>) -> Result<Op, WireError> {
         return Ok(Op::AddRegisters(value.ok_or(BadBytes::Malformed)?));
     }
     if adds != ADDS_NOTHING {
-        let expected_sum = value.and_then(|text| counter::whole(&text));
+        let expected_sum = value.and_then(|text| counter::parse_integer(&text));
         return Ok(Op::Add { by: r.r.u64()? as i64, named: adds == ADDS_NAMED, sets_ttl, expected_sum });
     }
     let edits = if r.r.remaining() > 0 { read_edits(r)? } else { None };
@@ -144,12 +144,12 @@ fn write_edits(w: &mut FrameWriter<'_>, edits: &Edits) {
     for Edit { name, to } in &edits.list {
         w.slice(name);
         match to {
-            To::Gone => w.u8(0),
-            To::Value(value) => {
+            EditOp::Remove => w.u8(0),
+            EditOp::Value(value) => {
                 w.u8(1);
                 w.slice(value);
             }
-            To::Sum(by) => {
+            EditOp::Sum(by) => {
                 w.u8(2);
                 w.u64(*by as u64);
             }
@@ -162,15 +162,15 @@ fn read_edits(r: &mut Source<'_>) -> Result<Option<Edits>, WireError> {
     if letter == NO_COLLECTION {
         return Ok(None);
     }
-    let (kind, clears) = (Kind::of_letter(letter)?, r.flag()?);
+    let (kind, clears) = (Kind::from_letter(letter)?, r.flag()?);
     let count = r.r.count_of(EDIT_BYTES_MIN)?;
     let mut list = Vec::with_capacity(count);
     for _ in 0..count {
         let name = r.bytes()?;
         let to = match r.r.u8()? {
-            0 => To::Gone,
-            1 => To::Value(r.bytes()?),
-            2 => To::Sum(r.r.u64()? as i64),
+            0 => EditOp::Remove,
+            1 => EditOp::Value(r.bytes()?),
+            2 => EditOp::Sum(r.r.u64()? as i64),
             _ => return Err(BadBytes::Malformed.into()),
         };
         list.push(Edit { name, to });
@@ -296,21 +296,21 @@ pub(super) fn read_failure(r: &mut Source<'_>) -> Result<Failure, WireError> {
 }
 
 pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
-    let plain = |w: &mut FrameWriter<'_>, tag| {
+    let tag_only = |w: &mut FrameWriter<'_>, tag| {
         w.u8(tag);
         w.varint(0);
     };
     match reason {
-        Reason::Unavailable => plain(w, 1),
-        Reason::Stale => plain(w, 2),
-        Reason::Overloaded => plain(w, 3),
-        Reason::Frozen => plain(w, 4),
-        Reason::TooLate => plain(w, 5),
+        Reason::Unavailable => tag_only(w, 1),
+        Reason::Stale => tag_only(w, 2),
+        Reason::Overloaded => tag_only(w, 3),
+        Reason::Frozen => tag_only(w, 4),
+        Reason::TooLate => tag_only(w, 5),
         Reason::TooManySiblings(count) | Reason::SiblingsTooLarge(count) => {
             w.u8(6);
             w.slice(&count.to_le_bytes());
         }
-        Reason::ContextRequired => plain(w, 7),
+        Reason::ContextRequired => tag_only(w, 7),
         Reason::ValueTooLarge { bytes, max } => {
             w.u8(8);
             w.varint(16);
@@ -321,21 +321,21 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(9);
             w.slice(cause.as_bytes());
         }
-        Reason::Invalid(what) => {
+        Reason::Invalid(message) => {
             w.u8(10);
-            w.slice(what.as_bytes());
+            w.slice(message.as_bytes());
         }
         Reason::WrongType | Reason::NoSum(_) => {
             w.u8(10);
             w.slice(reason.to_string().as_bytes());
         }
-        Reason::Unsuitable => plain(w, 11),
-        Reason::Unexpected => plain(w, 12),
-        Reason::HintsFull => plain(w, 13),
-        Reason::Void => plain(w, 14),
-        Reason::StaleLayout => plain(w, 17),
-        Reason::Damaged => plain(w, 15),
-        Reason::Locked => plain(w, 20),
+        Reason::Unsuitable => tag_only(w, 11),
+        Reason::Unexpected => tag_only(w, 12),
+        Reason::HintsFull => tag_only(w, 13),
+        Reason::Void => tag_only(w, 14),
+        Reason::StaleLayout => tag_only(w, 17),
+        Reason::Damaged => tag_only(w, 15),
+        Reason::Locked => tag_only(w, 20),
         Reason::Unproven(nodes) => {
             w.u8(18);
             w.slice(&nodes.to_le_bytes());
@@ -380,7 +380,12 @@ pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
 
 /// Some reasons share their tag with `Invalid`, and are distinguished by their text.
 fn parse_invalid(text: String) -> Reason {
-    let no_sums = [NoSum::NoInteger, NoSum::Overflow, NoSum::Full, NoSum::Names];
+    let no_sums = [
+        IncrementError::NotAnInteger,
+        IncrementError::Overflow,
+        IncrementError::Full,
+        IncrementError::TooManyNames,
+    ];
     let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]);
     typed.find(|reason| reason.to_string() == text).unwrap_or(Reason::Invalid(text))
 }
@@ -410,8 +415,8 @@ fn read_context(r: &mut Source<'_>) -> Result<Context, WireError> {
             request: RequestId(r.r.u128()?),
             checksum: r.r.u64()?,
             stamp: Stamp(r.r.u64()?),
-            turn: 0,
-            shown: true,
+            sequence: 0,
+            was_read: true,
         });
     }
     Ok(Context { clock, preferred, requests })

@@ -95,7 +95,7 @@ fields! { value, w, r;
     Stamp: w.u64(value.0), Stamp(r.r.u64()?);
     PartitionId: w.u16(value.0), PartitionId(r.u16()?);
     Level: w.u8(value.to_byte()), Level::from_byte(r.r.u8()?)?;
-    Kind: w.u8(value.letter()), Kind::of_letter(r.r.u8()?)?;
+    Kind: w.u8(value.letter()), Kind::from_letter(r.r.u8()?)?;
     Clock: w.core(|w| write_clock(w, value)), read_clock(&mut r.r)?;
     Seen: w.core(|w| write_seen(w, value)), r.seen()?;
     Reason: write_reason(w, value), read_reason(r)?;

@@ -6,8 +6,8 @@ use super::reconcile::read_reconcile;
 use super::source::Source;
 use super::tags::*;
 use crate::frame::WireError;
-use crate::message::{Body, Entry, PeerReply, PeerRequest, Told};
-use crate::message::{Compared, Difference, Digest, PullOf, PullPage, Pulled, Remembered, TreeRoot};
+use crate::message::{Body, Entry, PeerReply, PeerRequest, TimeReport};
+use crate::message::{Compared, Difference, Digest, PullPage, PullSource, Pulled, Remembered, TreeRoot};
 use bytes::Bytes;
 use gramme_core::bucket::read_bucket_fact;
 use gramme_core::closed::read_closed;
@@ -109,7 +109,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         }
         PULL => PeerRequest::Pull {
             generation: r.generation()?,
-            of: read_pull_of(r)?,
+            source: read_pull_source(r)?,
             full: r.flag()?,
             seen: r.seen()?,
         },
@@ -161,7 +161,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
             let (complete, entries, more, frontier) = read_page(r)?;
             PeerReply::Copy { complete, entries, more, frontier, seen }
         }
-        PONG => PeerReply::Ping { told: read_told(r)? },
+        PONG => PeerReply::Ping { time: read_time_report(r)? },
         TREE_NODES_REPLY => {
             let depth = r.r.u8()?;
             let count = r.r.count(TREE_NODES_MAX * FAN_OUT)?;
@@ -240,8 +240,8 @@ fn read_numbers(r: &mut Source<'_>, max: usize) -> Result<Vec<u32>, BadBytes> {
     (0..count).map(|_| r.r.u32()).collect()
 }
 
-fn read_told(r: &mut Source<'_>) -> Result<Told, BadBytes> {
-    Ok(Told { wall_ms: r.r.u64()?, agreed_ms: Some(r.r.u64()?).filter(|&ms| ms > 0) })
+fn read_time_report(r: &mut Source<'_>) -> Result<TimeReport, BadBytes> {
+    Ok(TimeReport { wall_ms: r.r.u64()?, agreed_ms: Some(r.r.u64()?).filter(|&ms| ms > 0) })
 }
 
 fn read_fence(r: &mut Source<'_>) -> Result<u64, BadBytes> {
@@ -261,11 +261,11 @@ fn read_base(r: &mut Source<'_>) -> Result<Option<u64>, BadBytes> {
     if r.r.remaining() > 0 && r.flag()? { r.r.u64().map(Some) } else { Ok(None) }
 }
 
-fn read_pull_of(r: &mut Source<'_>) -> Result<PullOf, BadBytes> {
+fn read_pull_source(r: &mut Source<'_>) -> Result<PullSource, BadBytes> {
     match r.r.u8()? {
-        0 => Ok(PullOf::Home),
-        1 => Ok(PullOf::Hints),
-        2 => Ok(PullOf::FormerHome),
+        0 => Ok(PullSource::Home),
+        1 => Ok(PullSource::Hints),
+        2 => Ok(PullSource::FormerHome),
         _ => Err(BadBytes::Malformed),
     }
 }

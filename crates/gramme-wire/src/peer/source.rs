@@ -10,7 +10,7 @@ use gramme_core::seen::{Seen, read_seen};
 /// A reader together with its buffer, so that values can be slices of that buffer.
 pub(super) struct Source<'a> {
     pub(super) r: Reader<'a>,
-    pub(super) whole: &'a Bytes,
+    pub(super) buffer: &'a Bytes,
 }
 
 impl Source<'_> {
@@ -23,7 +23,7 @@ impl Source<'_> {
     }
 
     pub(super) fn bytes(&mut self) -> Result<Bytes, BadBytes> {
-        self.r.bytes_of(self.whole)
+        self.r.bytes_of(self.buffer)
     }
 
     /// Reads a four-byte length, and runs `read` on that many bytes.
@@ -32,8 +32,8 @@ impl Source<'_> {
         read: impl FnOnce(&mut Source<'_>) -> Result<T, WireError>,
     ) -> Result<T, WireError> {
         let len = self.r.u32()? as usize;
-        let whole = &self.whole.slice_ref(self.r.raw(len)?);
-        read(&mut Source { r: Reader::new(whole), whole })
+        let buffer = &self.buffer.slice_ref(self.r.raw(len)?);
+        read(&mut Source { r: Reader::new(buffer), buffer })
     }
 
     pub(super) fn optional_bytes(&mut self) -> Result<Option<Bytes>, BadBytes> {

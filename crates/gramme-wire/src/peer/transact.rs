@@ -72,7 +72,7 @@ impl Field for Command {
         let (database, words, script) = Field::read(r)?;
         let (declared_only, may_publish, query_replies) = Field::read(r)?;
         let command = Command { database, words, script, declared_only, may_publish, query_replies };
-        let is_sound = usize::from(command.database) < DATABASES && !command.words.is_empty();
-        if is_sound { Ok(command) } else { Err(WireError::Malformed) }
+        let is_valid = usize::from(command.database) < DATABASES && !command.words.is_empty();
+        if is_valid { Ok(command) } else { Err(WireError::Malformed) }
     }
 }

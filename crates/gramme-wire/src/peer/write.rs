@@ -5,7 +5,7 @@ use super::field::Field;
 use super::reconcile::{tag_of_reconcile, write_reconcile};
 use super::tags::*;
 use crate::message::{
-    Body, Compared, Difference, Entry, Generation, PeerReply, PeerRequest, PullOf, PullPage, Remembered,
+    Body, Compared, Difference, Entry, Generation, PeerReply, PeerRequest, PullPage, PullSource, Remembered,
 };
 use crate::outgoing::FrameWriter;
 use bytes::Bytes;
@@ -120,7 +120,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             if let Some(home) = hint_for {
                 w.u64(home.0);
             }
-            frontier_of(w, stamp);
+            put_frontier(w, stamp);
             w.u8((*buffered).into());
             let after = after.as_ref().or((!changes.is_empty()).then_some(&NO_MARK));
             match after {
@@ -188,7 +188,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.u64(digest.seen);
             }
         }
-        PeerRequest::Pull { generation, seen, of, full } => {
+        PeerRequest::Pull { generation, seen, source: of, full } => {
             write_generation(w, *generation);
             w.u8(pull_byte(*of));
             w.u8((*full).into());
@@ -224,19 +224,19 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         PeerReply::Read { complete, record, frontier } => {
             w.u8((!*complete).into());
             write_optional_bytes(w, record.as_ref());
-            frontier_of(w, frontier);
+            put_frontier(w, frontier);
         }
         PeerReply::Changed { record, changes, frontier } => {
             w.bytes(record);
             w.bytes(changes);
-            frontier_of(w, frontier);
+            put_frontier(w, frontier);
         }
         PeerReply::Fetch { page } => w.bytes(page),
         PeerReply::Confirmed { is_durable } => is_durable.write(w),
         PeerReply::Checked { latest } => latest.write(w),
         PeerReply::Watched { tag } => w.u64(*tag),
         PeerReply::Same | PeerReply::Unknown | PeerReply::Merge => {}
-        PeerReply::Ping { told } => {
+        PeerReply::Ping { time: told } => {
             w.u64(told.wall_ms);
             w.u64(told.agreed_ms.unwrap_or(0));
         }
@@ -281,15 +281,15 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             write_generation(w, *generation);
             w.u32(*unreadable);
             write_optional_bytes(w, next.as_ref().map(Key::joined));
-            frontier_of(w, frontier);
+            put_frontier(w, frontier);
             w.u8(sigma.is_some().into());
             if let Some(sigma) = sigma {
                 w.core(|w| write_seen(w, sigma));
             }
             w.varint(pulled.len() as u64);
-            for one in pulled {
-                w.bytes(one.key.joined());
-                w.bytes(&one.record);
+            for item in pulled {
+                w.bytes(item.key.joined());
+                w.bytes(&item.record);
             }
         }
         PeerReply::Offer { covered } => w.u8((*covered).into()),
@@ -330,14 +330,14 @@ fn write_compared(w: &mut FrameWriter<'_>, compared: &Compared) {
     w.u8(remembered.is_some().into());
     if let Some(Remembered { generation, bases }) = remembered {
         w.u64(*generation);
-        frontier_of(w, bases);
+        put_frontier(w, bases);
     }
 }
 
 fn write_page(w: &mut FrameWriter<'_>, complete: bool, entries: &[Entry], more: bool, frontier: &Frontier) {
     w.u8((!complete).into());
     w.u8(more.into());
-    frontier_of(w, frontier);
+    put_frontier(w, frontier);
     w.varint(entries.len() as u64);
     for entry in entries {
         w.bytes(&entry.key);
@@ -357,7 +357,7 @@ fn write_optional_bytes(w: &mut FrameWriter<'_>, bytes: Option<&Bytes>) {
     }
 }
 
-fn frontier_of(w: &mut FrameWriter<'_>, frontier: &Frontier) {
+fn put_frontier(w: &mut FrameWriter<'_>, frontier: &Frontier) {
     if frontier.is_none() { w.varint(0) } else { w.core(|w| write_frontier(w, frontier)) }
 }
 
@@ -380,11 +380,11 @@ fn write_mark(w: &mut FrameWriter<'_>, mark: Option<&Mark>) {
     }
 }
 
-fn pull_byte(of: PullOf) -> u8 {
-    match of {
-        PullOf::Home => 0,
-        PullOf::Hints => 1,
-        PullOf::FormerHome => 2,
+fn pull_byte(source: PullSource) -> u8 {
+    match source {
+        PullSource::Home => 0,
+        PullSource::Hints => 1,
+        PullSource::FormerHome => 2,
     }
 }
 

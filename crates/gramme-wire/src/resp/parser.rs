@@ -14,15 +14,15 @@ use gramme_core::limits::{
 /// The parser state of one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
-    stranger: bool,
+    unauthenticated: bool,
     /// The largest command that the node's memory limit allows, if there is one.
-    affordable_bytes: Option<usize>,
+    command_bytes_max: Option<usize>,
     /// How many bytes of the current command have been parsed; 0 between commands.
     at: usize,
     /// How many bytes after `at` the parser has searched for a line end.
     searched: usize,
     /// How many arguments of the current command are still missing; 0 between commands.
-    lacking: usize,
+    args_missing: usize,
     /// The announced length of the argument at `at`.
     bulk_len: Option<usize>,
     /// The arguments so far, as start and length in the buffer.
@@ -36,13 +36,13 @@ impl Parser {
     }
 
     /// Sets whether the client has yet to authenticate. Then it may send at most 10 arguments of 16 KiB.
-    pub fn set_stranger(&mut self, stranger: bool) {
-        self.stranger = stranger;
+    pub fn set_unauthenticated(&mut self, unauthenticated: bool) {
+        self.unauthenticated = unauthenticated;
     }
 
     /// Lowers the size limit for commands, for a node with little memory.
-    pub fn set_affordable_bytes(&mut self, bytes: usize) {
-        self.affordable_bytes = Some(bytes);
+    pub fn set_command_bytes_max(&mut self, bytes: usize) {
+        self.command_bytes_max = Some(bytes);
     }
 
     /// Takes the next complete command off the front of `buf`, or returns `None` if more bytes are needed. The caller may only append to
@@ -50,7 +50,7 @@ impl Parser {
     /// caller must send the error and close the connection.
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
-            if self.lacking == 0 {
+            if self.args_missing == 0 {
                 match buf.first() {
                     None => return Ok(None),
                     Some(b'*') => match self.begin(buf)? {
@@ -59,7 +59,7 @@ impl Parser {
                             self.at = 0;
                             continue;
                         }
-                        Some(count) => self.lacking = count,
+                        Some(count) => self.args_missing = count,
                         None => return Ok(None),
                     },
                     Some(_) => match self.inline(buf)? {
@@ -85,7 +85,7 @@ impl Parser {
         if count > RESP_ARGS_MAX as i64 {
             return Err(ProtocolError::MultibulkLength);
         }
-        if self.stranger && count > STRANGER_ARGS_MAX {
+        if self.unauthenticated && count > UNAUTHENTICATED_ARGS_MAX {
             return Err(ProtocolError::UnauthenticatedMultibulkLength);
         }
         Ok(Some(usize::try_from(count).unwrap_or(0)))
@@ -93,7 +93,7 @@ impl Parser {
 
     /// Reads arguments until the command is complete (`true`) or the buffer ends (`false`).
     fn fill(&mut self, buf: &BytesMut) -> Result<bool, ProtocolError> {
-        while self.lacking > 0 {
+        while self.args_missing > 0 {
             let len = match self.bulk_len {
                 Some(len) => len,
                 None => match self.bulk(buf)? {
@@ -108,7 +108,7 @@ impl Parser {
             self.args.push((self.at as u32, len as u32));
             self.at += len + 2;
             self.bulk_len = None;
-            self.lacking -= 1;
+            self.args_missing -= 1;
         }
         Ok(true)
     }
@@ -122,13 +122,13 @@ impl Parser {
             return Err(ProtocolError::ExpectedBulk(first));
         }
         let len = number(&line[1..]).ok_or(ProtocolError::BulkLength)?;
-        if self.stranger && len > STRANGER_BULK_BYTES_MAX {
+        if self.unauthenticated && len > UNAUTHENTICATED_BULK_BYTES_MAX {
             return Err(ProtocolError::UnauthenticatedBulkLength);
         }
         match usize::try_from(len) {
             Ok(len) if len > RESP_BULK_BYTES_MAX => Err(ProtocolError::BulkTooLarge(len as u64)),
             Ok(len) if self.at + len + 2 > RESP_COMMAND_BYTES_MAX => Err(ProtocolError::CommandBytes),
-            Ok(len) => match self.affordable_bytes {
+            Ok(len) => match self.command_bytes_max {
                 Some(max) if self.at + len + 2 > max => Err(ProtocolError::Unaffordable(max)),
                 _ => Ok(Some(len)),
             },
@@ -140,16 +140,16 @@ impl Parser {
     fn line<'b>(
         &mut self,
         buf: &'b BytesMut,
-        endless: ProtocolError,
+        too_long: ProtocolError,
     ) -> Result<Option<&'b [u8]>, ProtocolError> {
         let start = self.at;
         let from = start + self.searched;
         let Some(len) = buf[from..].iter().position(|&b| b == b'\r').map(|at| from + at - start) else {
             self.searched = buf.len() - start;
-            return if self.searched > RESP_INLINE_BYTES_MAX { Err(endless) } else { Ok(None) };
+            return if self.searched > RESP_INLINE_BYTES_MAX { Err(too_long) } else { Ok(None) };
         };
         if len > RESP_INLINE_BYTES_MAX {
-            return Err(endless);
+            return Err(too_long);
         }
         self.searched = len;
         if buf.len() < start + len + 2 {
@@ -165,8 +165,8 @@ impl Parser {
         let Some(len) = buf[self.searched..].iter().position(|&b| b == b'\n').map(|at| self.searched + at)
         else {
             self.searched = buf.len();
-            let endless = self.searched > RESP_INLINE_BYTES_MAX;
-            return if endless { Err(ProtocolError::InlineLine) } else { Ok(None) };
+            let too_long = self.searched > RESP_INLINE_BYTES_MAX;
+            return if too_long { Err(ProtocolError::InlineLine) } else { Ok(None) };
         };
         if len > RESP_INLINE_BYTES_MAX {
             return Err(ProtocolError::InlineLine);
@@ -210,8 +210,8 @@ fn number(digits: &[u8]) -> Option<i64> {
 }
 
 /// What a client may send before AUTH, as in Redis.
-const STRANGER_ARGS_MAX: i64 = 10;
-const STRANGER_BULK_BYTES_MAX: i64 = 16 << 10;
+const UNAUTHENTICATED_ARGS_MAX: i64 = 10;
+const UNAUTHENTICATED_BULK_BYTES_MAX: i64 = 16 << 10;
 /// The capacity that `args` keeps between commands.
 const IDLE_ARGS_MAX: usize = 1024;
 

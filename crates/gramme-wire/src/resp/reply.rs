@@ -116,7 +116,7 @@ impl Reply {
             Reply::Integer(value) => replies.integer(*value),
             Reply::Boolean(value) => replies.boolean(*value),
             Reply::Double(value) => replies.double(&double_text(*value)),
-            Reply::Counted(_, answer) => answer.write(replies),
+            Reply::Counted(_, reply) => reply.write(replies),
             Reply::Simple(text) => replies.simple(text),
             Reply::Status(text) => replies.simple(text),
             Reply::Value(value) => replies.value(value),
@@ -140,26 +140,26 @@ impl Reply {
                 write_pairs(pairs, false, replies);
             }
             Reply::Pairs(pairs) => {
-                let are_apart = replies.version() == Version::Resp3;
-                replies.array(if are_apart { pairs.len() } else { 2 * pairs.len() });
-                write_pairs(pairs, are_apart, replies);
+                let nested = replies.version() == Version::Resp3;
+                replies.array(if nested { pairs.len() } else { 2 * pairs.len() });
+                write_pairs(pairs, nested, replies);
             }
             Reply::ByKey(pairs) => {
-                let are_apart = replies.version() == Version::Resp2;
-                if are_apart {
+                let nested = replies.version() == Version::Resp2;
+                if nested {
                     replies.array(pairs.len())
                 } else {
                     replies.map(pairs.len())
                 }
-                write_pairs(pairs, are_apart, replies);
+                write_pairs(pairs, nested, replies);
             }
             Reply::Push(items) => {
                 replies.push(items.len());
                 items.iter().for_each(|item| item.write(replies));
             }
-            Reply::Several(answers) => answers.iter().for_each(|answer| answer.write(replies)),
+            Reply::Several(parts) => parts.iter().for_each(|part| part.write(replies)),
             Reply::Error(text) => replies.error(text),
-            Reply::Unsupported(why) => replies.error(&format!("ERR {why}")),
+            Reply::Unsupported(message) => replies.error(&format!("ERR {message}")),
             Reply::Failed(failure) => replies.error(&failed_text(failure)),
         }
     }
@@ -179,9 +179,9 @@ impl Reply {
     }
 }
 
-fn write_pairs(pairs: &[(Reply, Reply)], are_apart: bool, replies: &mut Replies<'_>) {
+fn write_pairs(pairs: &[(Reply, Reply)], nested: bool, replies: &mut Replies<'_>) {
     for (name, value) in pairs {
-        if are_apart {
+        if nested {
             replies.array(2);
         }
         name.write(replies);
@@ -192,10 +192,10 @@ fn write_pairs(pairs: &[(Reply, Reply)], are_apart: bool, replies: &mut Replies<
 /// Formats a failure as a Redis error. Clients retry automatically on `TRYAGAIN`, so that code is used only if nothing was changed and a
 /// later attempt may succeed.
 fn failed_text(failure: &Failure) -> String {
-    let again = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
+    let can_retry = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
     let code = match failure.reason {
         Reason::OutOfMemory(_) => "OOM",
-        _ if again => "TRYAGAIN",
+        _ if can_retry => "TRYAGAIN",
         _ => "ERR",
     };
     format!("{code} {failure} (outcome={})", failure.outcome)

@@ -164,12 +164,16 @@ impl Watched {
     /// Reads an executor's reply to WATCH of these keys. Returns `None` if the reply is an error.
     pub fn from_reply(keys: &[Key], reply: &Reply) -> Option<Vec<Watched>> {
         let Reply::Array(items) = reply else { return None };
-        let one = |(key, item): (&Key, &Reply)| {
+        let parse_item = |(key, item): (&Key, &Reply)| {
             let Reply::Array(pair) = item else { return None };
             let [Reply::Boolean(has_value), tag] = &pair[..] else { return None };
             let tag = if let Reply::Integer(tag) = tag { Some(*tag as u64) } else { None };
             Some(Watched { key: key.clone(), has_value: *has_value, tag })
         };
-        keys.iter().zip(items).map(one).collect::<Option<Vec<_>>>().filter(|all| all.len() == keys.len())
+        keys.iter()
+            .zip(items)
+            .map(parse_item)
+            .collect::<Option<Vec<_>>>()
+            .filter(|all| all.len() == keys.len())
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 const SECRET: [u8; 16] = *b"sixteen secrets!";
 
 fn samples(valid: &[Vec<u8>]) -> Samples<'_> {
-    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::of(valid) }
+    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::new(valid) }
 }
 
 /// Samples whose frame lengths and checksums are fixed up after the damage.
@@ -89,18 +89,18 @@ fn hello(node: u64) -> Hello {
 
 #[test]
 fn damaged_handshakes() {
-    let said = |say: &dyn Fn(&mut BytesMut)| {
+    let capture = |write: &dyn Fn(&mut BytesMut)| {
         let mut out = BytesMut::new();
-        say(&mut out);
+        write(&mut out);
         out
     };
     let read = |mut bytes: BytesMut| FrameReader::with_max(HELLO_BYTES_MAX).next(&mut bytes).ok().flatten();
     let nobody = BTreeSet::new();
-    let first = said(&|out| _ = Dialer::start(hello(1), out));
+    let first = capture(&|out| _ = Dialer::start(hello(1), out));
     let frame = read(first.clone()).unwrap();
-    let welcome = said(&|out| _ = accept(&hello(2), &frame, &nobody, &SECRET, out));
-    let met = accept(&hello(2), &frame, &nobody, &SECRET, &mut BytesMut::new()).unwrap();
-    let proof = said(&|out| met.remember(Some(StoreId(7)), out));
+    let welcome = capture(&|out| _ = accept(&hello(2), &frame, &nobody, &SECRET, out));
+    let handshake = accept(&hello(2), &frame, &nobody, &SECRET, &mut BytesMut::new()).unwrap();
+    let proof = capture(&|out| handshake.remember(Some(StoreId(7)), out));
     let valid = [first.to_vec(), welcome.to_vec(), proof.to_vec()];
     frames(&valid).damage(|input| {
         let Some(frame) = read(BytesMut::from(input)) else { return false };
@@ -108,18 +108,18 @@ fn damaged_handshakes() {
         // Feed the frame to each step of each side. Every error must have a message.
         let accepted = accept(&hello(2), &frame, &nobody, &SECRET, &mut out).map(drop);
         let welcomed = Dialer::start(hello(1), &mut out).take_welcome(&frame, &nobody, &SECRET).map(drop);
-        let remembered = met.take_remembered(&frame).map(drop);
+        let remembered = handshake.take_remembered(&frame).map(drop);
         let all = [accepted, welcomed, remembered];
-        assert!(all.iter().filter_map(|step| step.as_ref().err()).all(|why| !why.to_string().is_empty()));
+        assert!(all.iter().filter_map(|step| step.as_ref().err()).all(|error| !error.to_string().is_empty()));
         true
     });
 }
 
 type Read = (Vec<Vec<Bytes>>, Option<ProtocolError>);
 
-fn read_in_pieces(input: &[u8], piece_bytes: usize, is_stranger: bool) -> Read {
+fn read_in_pieces(input: &[u8], piece_bytes: usize, unauthenticated: bool) -> Read {
     let (mut parser, mut buf, mut commands) = (Parser::new(), BytesMut::new(), Vec::new());
-    parser.set_stranger(is_stranger);
+    parser.set_unauthenticated(unauthenticated);
     for piece in input.chunks(piece_bytes) {
         buf.extend_from_slice(piece);
         loop {
@@ -160,10 +160,14 @@ fn damaged_redis_commands_read_the_same_in_pieces_as_whole() {
         b"\\x",
     ];
     Samples { words: &words, ..samples(&valid) }.damage(|input| {
-        for is_stranger in [false, true] {
-            let whole = read_in_pieces(input, input.len().max(1), is_stranger);
+        for unauthenticated in [false, true] {
+            let whole = read_in_pieces(input, input.len().max(1), unauthenticated);
             let piece_bytes = 1 + input.len() % 7;
-            assert_eq!(read_in_pieces(input, piece_bytes, is_stranger), whole, "in pieces of {piece_bytes}");
+            assert_eq!(
+                read_in_pieces(input, piece_bytes, unauthenticated),
+                whole,
+                "in pieces of {piece_bytes}"
+            );
         }
         let (commands, error) = read_in_pieces(input, input.len().max(1), false);
         !commands.is_empty() && error.is_none()

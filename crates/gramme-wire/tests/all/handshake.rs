@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use gramme_core::context::Secret;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use gramme_wire::hello::{
-    Broken, Dialer, EXTENDS, HELLO_BYTES_MAX, Hello, Met, Negotiated, accept, check_hello,
+    Dialer, EXTENDS, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, Negotiated, accept, check_hello,
 };
 use gramme_wire::{Frame, FrameReader, Kind, Refusal, WireError};
 use proptest::prelude::*;
@@ -45,9 +45,9 @@ fn one_frame(mut bytes: BytesMut) -> Frame {
     frame
 }
 
-fn said(say: impl FnOnce(&mut BytesMut)) -> BytesMut {
+fn capture(write: impl FnOnce(&mut BytesMut)) -> BytesMut {
     let mut out = BytesMut::new();
-    say(&mut out);
+    write(&mut out);
     out
 }
 
@@ -58,7 +58,7 @@ fn dial(mine: Hello) -> (Dialer, Frame) {
 }
 
 /// Both sides after Hello and Welcome.
-fn meet(dialing: Hello, accepting: &Hello) -> Result<(Met, Met), Broken> {
+fn meet(dialing: Hello, accepting: &Hello) -> Result<(Handshake, Handshake), HandshakeError> {
     let (dialer, first) = dial(dialing);
     let mut out = BytesMut::new();
     let accepted = accept(accepting, &first, &decommissioned(), &SECRET, &mut out)?;
@@ -73,16 +73,16 @@ fn two_nodes_meet_and_tell_what_they_remember() {
     assert_eq!(accepted.peer, hello(1));
     assert_eq!(dialed.agreed, Negotiated { protocol: 1, features: 0b11 });
 
-    let proof = one_frame(said(|out| dialed.remember(Some(StoreId(0x77)), out)));
+    let proof = one_frame(capture(|out| dialed.remember(Some(StoreId(0x77)), out)));
     assert_eq!(accepted.take_remembered(&proof), Ok(Some(StoreId(0x77))));
-    let ready = one_frame(said(|out| accepted.remember(None, out)));
+    let ready = one_frame(capture(|out| accepted.remember(None, out)));
     assert_eq!(dialed.take_remembered(&ready), Ok(None));
 }
 
 #[test]
 fn the_handshake_of_the_first_release_opens_for_ever() {
     let (dialer, first) = dial(hello(1));
-    let hello_bytes = said(|out| {
+    let hello_bytes = capture(|out| {
         Dialer::start(hello(1), out);
     });
     let mut welcome = BytesMut::new();
@@ -91,8 +91,8 @@ fn the_handshake_of_the_first_release_opens_for_ever() {
     let current = [
         ("hello".to_owned(), hello_bytes.to_vec()),
         ("welcome".to_owned(), welcome.to_vec()),
-        ("proof".to_owned(), said(|out| dialed.remember(Some(StoreId(0x52)), out)).to_vec()),
-        ("ready".to_owned(), said(|out| accepted.remember(None, out)).to_vec()),
+        ("proof".to_owned(), capture(|out| dialed.remember(Some(StoreId(0x52)), out)).to_vec()),
+        ("ready".to_owned(), capture(|out| accepted.remember(None, out)).to_vec()),
     ];
     let committed = golden("handshake.txt", &current);
     let frame = |at: usize| one_frame(BytesMut::from(&committed[at].1[..]));
@@ -105,13 +105,13 @@ fn the_handshake_of_the_first_release_opens_for_ever() {
 #[test]
 fn refusals_of_the_first_release_are_understood_for_ever() {
     let named = |(number, refusal): (usize, &Refusal)| {
-        (format!("refusal_{number}"), said(|out| refusal.encode(out)).to_vec())
+        (format!("refusal_{number}"), capture(|out| refusal.encode(out)).to_vec())
     };
     let current: Vec<_> = refusals().iter().enumerate().map(named).collect();
     for ((name, bytes), refusal) in golden_names("refusals.txt", &current).into_iter().zip(refusals()) {
         let frame = one_frame(BytesMut::from(&bytes[..]));
-        let broken = dial(hello(1)).0.take_welcome(&frame, &decommissioned(), &SECRET).unwrap_err();
-        assert_eq!(broken, Broken::RefusedByPeer(refusal), "{name}");
+        let error = dial(hello(1)).0.take_welcome(&frame, &decommissioned(), &SECRET).unwrap_err();
+        assert_eq!(error, HandshakeError::RefusedByPeer(refusal), "{name}");
     }
 }
 
@@ -176,11 +176,11 @@ fn a_stranger_is_told_why_it_is_refused() {
             "one node runs a release before 5feb7bb, and the other works only with 5feb7bb and newer ones: upgrade the older node to 5feb7bb first, see docs/upgrade.md",
         ),
     ];
-    for (who, theirs, refusal, sentence) in cases {
+    for (who, theirs, refusal, message) in cases {
         assert_eq!(check_hello(&mine, &theirs, &decommissioned()), Err(refusal.clone()), "{who}");
-        assert!(refusal.to_string().ends_with(sentence), "{who}: {refusal}");
-        let Err(Broken::Refused(told)) = meet(theirs, &mine) else { panic!("{who} got through") };
-        assert_eq!(told, refusal);
+        assert!(refusal.to_string().ends_with(message), "{who}: {refusal}");
+        let Err(HandshakeError::Refused(sent)) = meet(theirs, &mine) else { panic!("{who} got through") };
+        assert_eq!(sent, refusal);
     }
 }
 
@@ -194,7 +194,7 @@ fn a_node_that_no_layout_names_gets_in_and_so_does_one_with_another_layout() {
 
 #[test]
 fn a_removed_node_is_refused_by_its_peers_whether_it_calls_them_or_they_call_it() {
-    let removed = Broken::Refused(Refusal::Removed(REMOVED));
+    let removed = HandshakeError::Refused(Refusal::Removed(REMOVED));
     assert_eq!(meet(hello(REMOVED.0), &hello(2)).unwrap_err(), removed);
     let (dialer, first) = dial(hello(1));
     let mut welcome = BytesMut::new();
@@ -216,8 +216,8 @@ fn an_acceptor_without_the_secret_is_refused() {
     let (dialer, first) = dial(hello(1));
     let mut out = BytesMut::new();
     accept(&hello(2), &first, &decommissioned(), b"another secret!!", &mut out).unwrap();
-    let broken = dialer.take_welcome(&one_frame(out), &decommissioned(), &SECRET).unwrap_err();
-    assert_eq!(broken, Broken::Refused(Refusal::BadProof));
+    let error = dialer.take_welcome(&one_frame(out), &decommissioned(), &SECRET).unwrap_err();
+    assert_eq!(error, HandshakeError::Refused(Refusal::BadProof));
 }
 
 #[test]
@@ -230,34 +230,34 @@ fn a_dialer_without_the_secret_is_refused() {
     let mut welcome = BytesMut::new();
     accept(&hello(2), &first, &decommissioned(), made_up, &mut welcome).unwrap();
     let impostor = dialer.take_welcome(&one_frame(welcome), &decommissioned(), made_up).unwrap();
-    let proof = one_frame(said(|out| impostor.remember(None, out)));
-    assert_eq!(accepted.take_remembered(&proof), Err(Broken::Refused(Refusal::BadProof)));
+    let proof = one_frame(capture(|out| impostor.remember(None, out)));
+    assert_eq!(accepted.take_remembered(&proof), Err(HandshakeError::Refused(Refusal::BadProof)));
 }
 
 #[test]
 fn a_proof_of_one_connection_is_worth_nothing_on_another() {
     let (earlier, _) = meet(hello(1), &hello(2)).unwrap();
     let (_, later) = meet(hello(1), &Hello { nonce: [99; 16], ..hello(2) }).unwrap();
-    let replayed = one_frame(said(|out| earlier.remember(None, out)));
-    assert_eq!(later.take_remembered(&replayed), Err(Broken::Refused(Refusal::BadProof)));
+    let replayed = one_frame(capture(|out| earlier.remember(None, out)));
+    assert_eq!(later.take_remembered(&replayed), Err(HandshakeError::Refused(Refusal::BadProof)));
 }
 
 #[test]
 fn a_proof_cannot_be_sent_back_to_its_maker() {
     let (_, accepted) = meet(hello(1), &hello(2)).unwrap();
-    let mut ready = one_frame(said(|out| accepted.remember(None, out)));
+    let mut ready = one_frame(capture(|out| accepted.remember(None, out)));
     ready.kind = Kind::Proof;
-    assert_eq!(accepted.take_remembered(&ready), Err(Broken::Refused(Refusal::BadProof)));
+    assert_eq!(accepted.take_remembered(&ready), Err(HandshakeError::Refused(Refusal::BadProof)));
 }
 
 #[test]
 fn an_altered_memory_is_noticed() {
     let (dialed, accepted) = meet(hello(1), &hello(2)).unwrap();
-    let mut proof = one_frame(said(|out| dialed.remember(Some(StoreId(5)), out)));
+    let mut proof = one_frame(capture(|out| dialed.remember(Some(StoreId(5)), out)));
     let mut body = proof.body.to_vec();
     body[0] = 0;
     proof.body = body.into();
-    assert_eq!(accepted.take_remembered(&proof), Err(Broken::Refused(Refusal::BadProof)));
+    assert_eq!(accepted.take_remembered(&proof), Err(HandshakeError::Refused(Refusal::BadProof)));
 }
 
 #[test]
@@ -272,8 +272,8 @@ fn facts_that_a_newer_release_appends_are_skipped_and_still_proved() {
 fn a_word_out_of_turn_ends_the_handshake() {
     let (_, first) = dial(hello(1));
     let (dialer, _) = dial(hello(2));
-    let broken = dialer.take_welcome(&first, &decommissioned(), &SECRET).unwrap_err();
-    assert_eq!(broken, Broken::Wire(WireError::Unexpected(Kind::Hello)));
+    let error = dialer.take_welcome(&first, &decommissioned(), &SECRET).unwrap_err();
+    assert_eq!(error, HandshakeError::Wire(WireError::Unexpected(Kind::Hello)));
 }
 
 proptest! {

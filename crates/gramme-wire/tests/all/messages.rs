@@ -16,7 +16,7 @@ fn body_of(message: &Message) -> Bytes {
     framed(message).freeze().slice(HEADER_BYTES..)
 }
 
-fn about_nothing(body: Body) -> Message {
+fn without_partition(body: Body) -> Message {
     Message { correlation: 1, partition: Message::NO_PARTITION, remaining_us: 0, sent_ns: 0, body }
 }
 
@@ -70,27 +70,27 @@ proptest! {
     fn bytes_leave_in_order_however_much_a_socket_takes(
         steps in vec((message(), any::<usize>()), 1..12),
     ) {
-        let (mut out, mut whole, mut left) = (Outgoing::new(), BytesMut::new(), Vec::new());
+        let (mut out, mut expected, mut sent) = (Outgoing::new(), BytesMut::new(), Vec::new());
         for (message, taken) in &steps {
-            peer::encode(message, &mut whole).unwrap();
+            peer::encode(message, &mut expected).unwrap();
             peer::queue(message, &mut out).unwrap();
             let mut taken = taken % (out.remaining() + 1);
             while taken > 0 {
                 let part = taken.min(out.chunk().len());
-                left.extend_from_slice(&out.chunk()[..part]);
+                sent.extend_from_slice(&out.chunk()[..part]);
                 out.advance(part);
                 taken -= part;
             }
-            prop_assert_eq!(left.len() + out.remaining(), whole.len());
+            prop_assert_eq!(sent.len() + out.remaining(), expected.len());
         }
-        left.extend(out.copy_to_bytes(out.remaining()));
-        prop_assert!(left == whole && out.is_empty());
+        sent.extend(out.copy_to_bytes(out.remaining()));
+        prop_assert!(sent == expected && out.is_empty());
     }
 
     #[test]
     fn what_a_newer_release_appends_is_skipped(message in message(), more in vec(any::<u8>(), 0..50)) {
         // Trailing fields are omitted when they are empty, so fill them in before appending.
-        let left_out: &[u8] = match &message.body {
+        let omitted: &[u8] = match &message.body {
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => &[],
             Body::Request(PeerRequest::Merge { fence: 0, after: None, .. }) => &[0; 15],
             Body::Request(PeerRequest::Merge { after: None, .. }) => &[0; 14],
@@ -108,7 +108,7 @@ proptest! {
             Body::Reply(PeerReply::Forward { result: Ok(done) }) if done.number.is_none() => &[0],
             _ => &[],
         };
-        let longer: Bytes = [&body_of(&message)[..], left_out, &more].concat().into();
+        let longer: Bytes = [&body_of(&message)[..], omitted, &more].concat().into();
         prop_assert_eq!(peer::decode(longer).unwrap(), message);
     }
 
@@ -119,7 +119,7 @@ proptest! {
         match peer::decode(short) {
             // A message may end before an optional trailing field.
             Ok(Message { body: Body::Request(request), .. }) => {
-                let is_sound = match request {
+                let is_valid = match request {
                     PeerRequest::Forward { put } => put.events.is_none(),
                     PeerRequest::Read { base, .. } => base.is_none(),
                     PeerRequest::Merge { changes, .. } => changes.is_empty(),
@@ -128,7 +128,7 @@ proptest! {
                     PeerRequest::Offer { former_home, .. } => !former_home,
                     _ => false,
                 };
-                prop_assert!(is_sound);
+                prop_assert!(is_valid);
             }
             Ok(Message { body: Body::Reply(PeerReply::Forward { result: Ok(done) }), .. }) => {
                 prop_assert!(done.number.is_none());
@@ -161,7 +161,7 @@ proptest! {
 #[test]
 fn a_record_is_a_slice_of_the_frame_that_brought_it() {
     let record = Bytes::from(vec![7; 1000]);
-    let body = body_of(&about_nothing(Body::Request(PeerRequest::merge(
+    let body = body_of(&without_partition(Body::Request(PeerRequest::merge(
         Key::new("b", b"k").unwrap(),
         record.clone(),
         None,
@@ -179,7 +179,7 @@ fn a_record_is_a_slice_of_the_frame_that_brought_it() {
 fn a_large_record_leaves_as_its_own_chunk_uncopied_and_small_ones_together() {
     let large = Bytes::from(vec![1; 1 << 20]);
     let merge = |record: &Bytes| {
-        about_nothing(Body::Request(PeerRequest::merge(
+        without_partition(Body::Request(PeerRequest::merge(
             Key::new("b", b"k").unwrap(),
             record.clone(),
             Some(NodeId(4)),
@@ -189,7 +189,7 @@ fn a_large_record_leaves_as_its_own_chunk_uncopied_and_small_ones_together() {
     let mut out = Outgoing::new();
     for record in [&Bytes::from_static(b"small"), &large, &Bytes::from_static(b"small")] {
         peer::queue(&merge(record), &mut out).unwrap();
-        peer::queue(&about_nothing(Body::Request(PeerRequest::Ping)), &mut out).unwrap();
+        peer::queue(&without_partition(Body::Request(PeerRequest::Ping)), &mut out).unwrap();
     }
     let mut chunks = [std::io::IoSlice::new(b""); 8];
     assert_eq!(out.chunks_vectored(&mut chunks), 3, "before it, itself, after it");
@@ -200,14 +200,14 @@ fn a_large_record_leaves_as_its_own_chunk_uncopied_and_small_ones_together() {
 fn a_message_larger_than_a_frame_is_not_framed_and_leaves_no_byte_behind() {
     let half = Bytes::from(vec![0; FRAME_BYTES_MAX / 2 + 1]);
     let entry = gramme_wire::Entry { key: Bytes::from_static(b"k"), record: half };
-    let message = about_nothing(Body::Reply(PeerReply::List {
+    let message = without_partition(Body::Reply(PeerReply::List {
         complete: true,
         entries: vec![entry.clone(), entry],
         more: false,
         frontier: Frontier::none(),
     }));
     let mut out = Outgoing::new();
-    peer::queue(&about_nothing(Body::Request(PeerRequest::Ping)), &mut out).unwrap();
+    peer::queue(&without_partition(Body::Request(PeerRequest::Ping)), &mut out).unwrap();
     let before = out.remaining();
     assert!(matches!(peer::queue(&message, &mut out), Err(WireError::TooLarge(_))));
     assert_eq!(out.remaining(), before);
@@ -226,7 +226,7 @@ fn counts_beyond_their_limits_are_refused_before_anything_is_kept_for_them() {
 
 #[test]
 fn a_message_that_this_release_does_not_know_is_named_and_may_be_skipped() {
-    let mut body = body_of(&about_nothing(Body::Request(PeerRequest::Ping))).to_vec();
+    let mut body = body_of(&without_partition(Body::Request(PeerRequest::Ping))).to_vec();
     body[0] = 200;
     let error = peer::decode(body.into()).unwrap_err();
     assert_eq!(error, WireError::UnknownMessage(200));
@@ -235,7 +235,7 @@ fn a_message_that_this_release_does_not_know_is_named_and_may_be_skipped() {
 
 #[test]
 fn a_reason_that_this_release_does_not_know_reads_as_unavailable_with_its_outcome() {
-    let refused = about_nothing(Body::Reply(PeerReply::Refused {
+    let refused = without_partition(Body::Reply(PeerReply::Refused {
         failure: Box::new(Failure {
             outcome: gramme_core::Outcome::MaybeApplied,
             ..Failure::not_applied(Reason::Unsuitable)
@@ -253,7 +253,7 @@ fn a_reason_that_this_release_does_not_know_reads_as_unavailable_with_its_outcom
 
 #[test]
 fn explanations_are_cut_to_what_the_receiver_takes() {
-    let refused = about_nothing(Body::Reply(PeerReply::Refused {
+    let refused = without_partition(Body::Reply(PeerReply::Refused {
         failure: Box::new(Failure {
             explain: vec!["step".to_owned(); EXPLAIN_LINES_MAX + 1],
             ..Failure::not_applied(Reason::Stale)
@@ -267,7 +267,7 @@ fn explanations_are_cut_to_what_the_receiver_takes() {
 
 #[test]
 fn a_request_goes_to_the_shard_of_its_partition_and_a_reply_to_the_shard_that_asked() {
-    let mut message = about_nothing(Body::Request(PeerRequest::Ping));
+    let mut message = without_partition(Body::Request(PeerRequest::Ping));
     message.correlation = 3 << 56 | 9;
     assert_eq!(message.shard(4), 0, "about no partition: shard 0");
     message.partition = PartitionId(6);
@@ -283,13 +283,14 @@ fn in_sync_a_peer_costs_nineteen_bytes_a_partition_and_its_answer_twelve() {
     let generation = Generation { number: 1 << 60, complete: true };
     let digest = |p: u16| Digest { partition: PartitionId(p), generation, seen: u64::MAX - u64::from(p) };
     let compared = |p: u16| Compared { partition: PartitionId(p), generation, difference: None };
-    let asked = framed(&about_nothing(Body::Request(PeerRequest::Digests {
+    let asked = framed(&without_partition(Body::Request(PeerRequest::Digests {
         digests: (0..77).map(digest).collect(),
     })))
     .len();
-    let answered =
-        framed(&about_nothing(Body::Reply(PeerReply::Digests { compared: (0..77).map(compared).collect() })))
-            .len();
+    let answered = framed(&without_partition(Body::Reply(PeerReply::Digests {
+        compared: (0..77).map(compared).collect(),
+    })))
+    .len();
     println!("77 shared partitions: {asked} bytes asked, {answered} answered");
     assert!(asked <= 77 * 19 + 48 && answered <= 77 * 12 + 48, "{asked} and {answered} bytes");
 }

@@ -3,7 +3,7 @@
 use crate::common::{framed, golden, one_of_each_op};
 use bytes::{Bytes, BytesMut};
 use gramme_core::collection::Kind;
-use gramme_core::counter::NoSum;
+use gramme_core::counter::IncrementError;
 use gramme_wire::{Body, Failure, FrameReader, Message, Op, PeerReply, PeerRequest, Reason, peer};
 
 fn body(frame: &[u8]) -> Bytes {
@@ -65,14 +65,14 @@ fn wrong_type_and_counter_errors_travel_as_the_text_that_older_nodes_expect() {
     };
     for (reason, text) in [
         (Reason::WrongType, "WRONGTYPE Operation against a key holding the wrong kind of value"),
-        (Reason::NoSum(NoSum::NoInteger), "value is not an integer or out of range"),
-        (Reason::NoSum(NoSum::Overflow), "increment or decrement would overflow"),
+        (Reason::NoSum(IncrementError::NotAnInteger), "value is not an integer or out of range"),
+        (Reason::NoSum(IncrementError::Overflow), "increment or decrement would overflow"),
         (
-            Reason::NoSum(NoSum::Full),
+            Reason::NoSum(IncrementError::Full),
             "too many nodes have added to this number: wait until all its homes are up, or SET it",
         ),
         (
-            Reason::NoSum(NoSum::Names),
+            Reason::NoSum(IncrementError::TooManyNames),
             "this number remembers 200 additions by name, each for half an hour: wait, or add without a name",
         ),
     ] {

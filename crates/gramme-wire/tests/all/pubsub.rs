@@ -75,7 +75,7 @@ fn a_question_of_a_newer_release_costs_itself_alone() {
 #[test]
 fn damaged_frames_for_redis_clients() {
     let valid: Vec<Vec<u8>> = one_of_each().iter().map(|(_, frame)| framed(frame)[16..].to_vec()).collect();
-    Samples::of(&valid).damage(|input| {
+    Samples::new(&valid).damage(|input| {
         let Ok(frame) = PubSub::decode(&Bytes::copy_from_slice(input)) else { return false };
         let again = Bytes::from(framed(&frame)).slice(16..);
         assert_eq!(PubSub::decode(&again), Ok(frame), "what was read reads again");

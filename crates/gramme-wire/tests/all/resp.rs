@@ -139,20 +139,20 @@ fn all_arguments_together_are_bounded() {
 #[test]
 fn a_client_that_has_not_authenticated_may_send_little() {
     let mut parser = Parser::new();
-    parser.set_stranger(true);
+    parser.set_unauthenticated(true);
     let (commands, _) = parse(&mut parser, &[b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n"]);
     assert_eq!(commands, vec![words("AUTH secret")]);
     let (_, error) = parse(&mut parser, &[b"*11\r\n"]);
     assert_eq!(error.unwrap().to_string(), "ERR Protocol error: unauthenticated multibulk length");
 
     let mut parser = Parser::new();
-    parser.set_stranger(true);
+    parser.set_unauthenticated(true);
     let (_, error) = parse(&mut parser, &[b"*1\r\n$16385\r\n"]);
     assert_eq!(error.unwrap().to_string(), "ERR Protocol error: unauthenticated bulk length");
 
     let mut parser = Parser::new();
-    parser.set_stranger(true);
-    parser.set_stranger(false);
+    parser.set_unauthenticated(true);
+    parser.set_unauthenticated(false);
     assert_eq!(parse(&mut parser, &[b"*11\r\n$16385\r\n"]), (Vec::new(), None));
 }
 
@@ -191,7 +191,7 @@ fn command() -> impl Strategy<Value = Vec<Vec<u8>>> {
 }
 
 /// Random bytes that resemble the protocol enough to reach all of the parser's branches.
-fn scrap() -> impl Strategy<Value = Vec<u8>> {
+fn protocol_noise() -> impl Strategy<Value = Vec<u8>> {
     let token = prop_oneof![
         Just("*".to_owned()),
         Just("$".to_owned()),
@@ -222,7 +222,7 @@ proptest! {
     }
 
     #[test]
-    fn anything_reads_the_same_however_it_is_cut(stream in scrap(), cuts in vec(any::<usize>(), 0..40)) {
+    fn anything_reads_the_same_however_it_is_cut(stream in protocol_noise(), cuts in vec(any::<usize>(), 0..40)) {
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
         let whole = parse_whole(&stream);
         prop_assert_eq!(&parse(&mut Parser::new(), &pieces(&stream, &cuts)), &whole);
@@ -237,21 +237,21 @@ proptest! {
 
     #[test]
     fn whole_numbers_are_written_as_they_are(value: i64) {
-        let reply = said(Version::Resp2, |replies| replies.integer(value));
+        let reply = capture(Version::Resp2, |replies| replies.integer(value));
         prop_assert_eq!(reply, format!(":{value}\r\n"));
     }
 }
 
-fn said(version: Version, say: impl FnOnce(&mut Replies<'_>)) -> String {
+fn capture(version: Version, write: impl FnOnce(&mut Replies<'_>)) -> String {
     let mut out = Outgoing::new();
-    say(&mut Replies::new(version, &mut out));
+    write(&mut Replies::new(version, &mut out));
     String::from_utf8(out.copy_to_bytes(out.remaining()).to_vec()).unwrap()
 }
 
 #[test]
 fn each_answer_is_these_bytes_in_each_version() {
-    type Say = fn(&mut Replies<'_>);
-    let cases: [(Say, &str, &str); 19] = [
+    type WriteReply = fn(&mut Replies<'_>);
+    let cases: [(WriteReply, &str, &str); 19] = [
         (|r| r.ok(), "+OK\r\n", "+OK\r\n"),
         (|r| r.simple("PONG"), "+PONG\r\n", "+PONG\r\n"),
         (|r| r.error("ERR syntax error"), "-ERR syntax error\r\n", "-ERR syntax error\r\n"),
@@ -272,9 +272,9 @@ fn each_answer_is_these_bytes_in_each_version() {
         (|r| r.boolean(false), ":0\r\n", "#f\r\n"),
         (|r| r.verbatim("a\nb"), "$3\r\na\nb\r\n", "=7\r\ntxt:a\nb\r\n"),
     ];
-    for (say, resp2, resp3) in cases {
-        assert_eq!(said(Version::Resp2, say), resp2);
-        assert_eq!(said(Version::Resp3, say), resp3);
+    for (write, resp2, resp3) in cases {
+        assert_eq!(capture(Version::Resp2, write), resp2);
+        assert_eq!(capture(Version::Resp3, write), resp3);
     }
 }
 

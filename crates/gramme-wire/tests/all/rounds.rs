@@ -29,7 +29,7 @@ fn requests_of_rounds_go_only_to_peers_with_the_feature() {
     assert_eq!(FEATURES & COMMANDS, 64);
     for (name, message) in one_of_each_for_rounds() {
         let expected = if matches!(message.body, Body::Request(_)) { COMMANDS } else { 0 };
-        assert_eq!(message.body.wants(), expected, "{name}");
+        assert_eq!(message.body.required_features(), expected, "{name}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! `gramme backup create`: copies every partition from a quorum of its homes, while they keep serving requests.
 
-use super::manifest::{FORMAT, Manifest, Part, Shelf, UsersFile, write_durably};
+use super::manifest::{BackupDir, FORMAT, Manifest, Part, UsersFile, write_durably};
 use super::{users, verify};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
@@ -38,9 +38,9 @@ struct Source {
     partitions: u16,
     name: String,
     partial: PathBuf,
-    shelf: Shelf,
+    backup_dir: BackupDir,
     /// The newest backup of this cluster, if its manifest can be read.
-    before: Option<Arc<Manifest>>,
+    previous: Option<Arc<Manifest>>,
 }
 
 impl Create {
@@ -50,23 +50,24 @@ impl Create {
 
     async fn create(self, client: Client) -> Result<(), Failure> {
         let status = super::status(&client).await?;
-        let shelf = Shelf::make(&self.dir)?;
+        let backup_dir = BackupDir::create(&self.dir)?;
         let cluster = status["cluster"].as_str().unwrap_or_default().to_string();
         let partitions = status["layout"]["partitions"].as_u64().and_then(|count| u16::try_from(count).ok());
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };
-        let before = if self.full { None } else { shelf.newest().ok().flatten().map(Arc::new) };
-        let before = before.filter(|before| before.cluster == cluster && before.partitions == partitions);
-        let (name, partial) = shelf.begin(&name_of(SystemTime::now()))?;
+        let previous = if self.full { None } else { backup_dir.newest().ok().flatten().map(Arc::new) };
+        let previous =
+            previous.filter(|previous| previous.cluster == cluster && previous.partitions == partitions);
+        let (name, partial) = backup_dir.begin(&name_of(SystemTime::now()))?;
         let source = Source {
             client: client.clone(),
             cluster: id,
             partitions,
             name: name.clone(),
             partial,
-            shelf,
-            before,
+            backup_dir,
+            previous,
         };
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&source, &mut progress).await;
@@ -76,14 +77,14 @@ impl Create {
             let users = users::save(&client, &source.partial, &name).await?;
             let buckets = client.buckets().await?["buckets"].as_array().cloned().unwrap_or_default();
             let manifest = Manifest { format: FORMAT, name, cluster, partitions, buckets, users, parts };
-            source.shelf.complete(&source.partial, &manifest).map(|()| manifest)
+            source.backup_dir.complete(&source.partial, &manifest).map(|()| manifest)
         };
         // A partial copy must not look like a backup. The caller gets the copy's error, not the removal's.
         let manifest = completed.await.inspect_err(|_| drop(std::fs::remove_dir_all(&source.partial)))?;
-        self.tell(&manifest, time.as_secs_f64())
+        self.print_result(&manifest, time.as_secs_f64())
     }
 
-    fn tell(&self, manifest: &Manifest, seconds: f64) -> Result<(), Failure> {
+    fn print_result(&self, manifest: &Manifest, seconds: f64) -> Result<(), Failure> {
         if self.json {
             return print_json(&json!({
                 "backup": manifest.name,
@@ -124,7 +125,7 @@ async fn copy_all(source: &Source, progress: &mut Progress) -> Result<Vec<Part>,
     let mut parts: Vec<Part> = Vec::new();
     let mut records = 0;
     loop {
-        while running.len() < AT_ONCE
+        while running.len() < CONCURRENCY
             && let Some(partition) = waiting.pop_front()
         {
             let source = source.clone();
@@ -188,10 +189,10 @@ async fn copy(source: &Source, partition: u16) -> Result<Part, Failure> {
 /// Links the file of an unchanged partition into the new backup, or copies it where the file system has no hard links.
 /// Returns `None` if the partition must be read: it has changed, or the earlier file is missing or damaged.
 fn reuse(source: &Source, partition: u16, first: &Records) -> Option<Part> {
-    let before = source.before.as_ref()?;
-    let part = before.part(partition).filter(|part| part.seen.is_some() && part.seen == first.seen)?;
-    let earlier = source.shelf.path(part.file.as_ref()?);
-    verify::rows_of(&source.shelf, before, part).ok()?;
+    let previous = source.previous.as_ref()?;
+    let part = previous.part(partition).filter(|part| part.seen.is_some() && part.seen == first.seen)?;
+    let earlier = source.backup_dir.path(part.file.as_ref()?);
+    verify::rows_of(&source.backup_dir, previous, part).ok()?;
     let name = file_name(partition);
     let own = source.partial.join(&name);
     // A link to a symbolic link would still depend on its target.
@@ -230,7 +231,7 @@ fn count(partition: u16, page: &Records) -> Result<u64, Failure> {
         row.map_err(|bad| {
             Failure::failed(format!(
                 "a page of partition {partition} arrived damaged at byte {}: {}",
-                bad.at, bad.why
+                bad.at, bad.error
             ))
         })?;
         count += 1;
@@ -245,7 +246,7 @@ fn name_of(now: SystemTime) -> String {
 }
 
 /// The number of partitions that are copied at the same time.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 const ATTEMPTS_MAX: usize = 5;
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 

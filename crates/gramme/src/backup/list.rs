@@ -1,8 +1,8 @@
 //! `gramme backup list`: shows the backups in a directory, and which of them lack files. It checks only file sizes; `gramme backup verify`
 //! reads the contents.
 
-use super::manifest::{Manifest, Shelf};
-use super::nothing_in;
+use super::manifest::{BackupDir, Manifest};
+use super::no_backup_in;
 use crate::support::failure::Failure;
 use crate::support::output::{counted, grouped, lines, print_json, print_line, remark, table};
 use clap::Args;
@@ -20,18 +20,18 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let shelf = Shelf::open(&self.dir)?;
-        let names = shelf.names()?;
+        let backup_dir = BackupDir::open(&self.dir)?;
+        let names = backup_dir.names()?;
         if names.is_empty() && !self.json {
-            return Err(nothing_in(&self.dir));
+            return Err(no_backup_in(&self.dir));
         }
         let mut rows = table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER", "STATE"]);
         let (mut all, mut problems) = (Vec::new(), Vec::new());
         for name in names {
-            let manifest = shelf.manifest(&name);
+            let manifest = backup_dir.manifest(&name);
             let problem = match &manifest {
-                Ok(manifest) => missing_files(&shelf, manifest),
-                Err(failure) => Some(failure.sentence().to_string()),
+                Ok(manifest) => missing_files(&backup_dir, manifest),
+                Err(failure) => Some(failure.message().to_string()),
             };
             let manifest = manifest.as_ref().ok();
             let state = if problem.is_some() { "broken" } else { "complete" };
@@ -67,10 +67,10 @@ impl List {
 }
 
 /// Says how many files of a backup are missing or have the wrong size, if any.
-fn missing_files(shelf: &Shelf, manifest: &Manifest) -> Option<String> {
+fn missing_files(backup_dir: &BackupDir, manifest: &Manifest) -> Option<String> {
     let parts = manifest.parts.iter().filter_map(|part| Some((part.file.as_ref()?, Some(part.bytes))));
     let files = parts.chain(manifest.users.iter().map(|users| (&users.file, None)));
-    let mut missing = files.map(|(file, bytes)| (shelf.path(file), bytes)).filter(|(path, bytes)| {
+    let mut missing = files.map(|(file, bytes)| (backup_dir.path(file), bytes)).filter(|(path, bytes)| {
         !std::fs::metadata(path).is_ok_and(|found| bytes.is_none_or(|bytes| found.len() == bytes))
     });
     let (first, _) = missing.next()?;

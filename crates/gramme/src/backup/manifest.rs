@@ -102,23 +102,23 @@ impl Manifest {
 
 /// A directory that holds backups.
 #[derive(Clone, Debug)]
-pub(super) struct Shelf {
+pub(super) struct BackupDir {
     dir: PathBuf,
 }
 
-impl Shelf {
-    pub(super) fn open(dir: &Path) -> Result<Shelf, Failure> {
+impl BackupDir {
+    pub(super) fn open(dir: &Path) -> Result<BackupDir, Failure> {
         match std::fs::metadata(dir) {
-            Ok(found) if found.is_dir() => Ok(Shelf { dir: dir.to_path_buf() }),
+            Ok(found) if found.is_dir() => Ok(BackupDir { dir: dir.to_path_buf() }),
             Ok(_) => Err(Failure::usage(format!("{} is not a directory", dir.display()))),
             Err(e) => Err(Failure::io("cannot look into", dir, &e)),
         }
     }
 
     /// Opens a directory, and creates it if it does not exist.
-    pub(super) fn make(dir: &Path) -> Result<Shelf, Failure> {
+    pub(super) fn create(dir: &Path) -> Result<BackupDir, Failure> {
         std::fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
-        Shelf::open(dir)
+        BackupDir::open(dir)
     }
 
     pub(super) fn path(&self, within: &str) -> PathBuf {
@@ -160,7 +160,7 @@ impl Shelf {
             }
             Err(e) => return Err(Failure::io("cannot read", &path, &e)),
         };
-        Manifest::read(&bytes).map_err(|wrong| Failure::failed(format!("{} {wrong}", path.display())))
+        Manifest::read(&bytes).map_err(|problem| Failure::failed(format!("{} {problem}", path.display())))
     }
 
     /// Begins a backup at this time. Returns its name, and the directory to write to until it is complete. If two backups begin within one
@@ -193,8 +193,8 @@ impl Shelf {
         let text = serde_json::to_vec_pretty(manifest).map_err(std::io::Error::from)?;
         write_durably(&path, &text)?;
         sync_dir(partial)?;
-        let whole = self.dir.join(&manifest.name);
-        std::fs::rename(partial, &whole).map_err(|e| Failure::io("cannot name", &whole, &e))?;
+        let final_path = self.dir.join(&manifest.name);
+        std::fs::rename(partial, &final_path).map_err(|e| Failure::io("cannot name", &final_path, &e))?;
         sync_dir(&self.dir)
     }
 }
@@ -251,16 +251,16 @@ mod tests {
     #[test]
     fn only_complete_backups_are_on_the_shelf_and_the_newest_is_found() {
         let dir = tempfile::tempdir().unwrap();
-        let shelf = Shelf::make(dir.path()).unwrap();
-        assert!(shelf.newest().unwrap().is_none());
+        let backup_dir = BackupDir::create(dir.path()).unwrap();
+        assert!(backup_dir.newest().unwrap().is_none());
         for name in ["20260101T000000Z", "20260102T000000Z"] {
-            let (_, partial) = shelf.begin(name).unwrap();
-            shelf.complete(&partial, &manifest(name)).unwrap();
+            let (_, partial) = backup_dir.begin(name).unwrap();
+            backup_dir.complete(&partial, &manifest(name)).unwrap();
         }
-        shelf.begin("20260103T000000Z").unwrap();
-        assert_eq!(shelf.begin("20260102T000000Z").unwrap().0, "20260102T000000Z-2");
-        assert_eq!(shelf.names().unwrap(), ["20260101T000000Z", "20260102T000000Z"]);
-        let newest = shelf.newest().unwrap().unwrap();
+        backup_dir.begin("20260103T000000Z").unwrap();
+        assert_eq!(backup_dir.begin("20260102T000000Z").unwrap().0, "20260102T000000Z-2");
+        assert_eq!(backup_dir.names().unwrap(), ["20260101T000000Z", "20260102T000000Z"]);
+        let newest = backup_dir.newest().unwrap().unwrap();
         assert_eq!(newest, manifest("20260102T000000Z"));
         assert_eq!((newest.records(), newest.reused()), (2, 1));
     }
@@ -277,7 +277,7 @@ mod tests {
         assert!(short.contains("does not name each of 3 partitions once"), "{short}");
         for file in ["/etc/hostname", "../a/p0001.rows"] {
             let elsewhere = read(&|manifest| manifest.parts[1].file = Some(file.to_string()));
-            assert!(elsewhere.is_err_and(|wrong| wrong.contains(file)), "{file}");
+            assert!(elsewhere.is_err_and(|problem| problem.contains(file)), "{file}");
         }
         let huge = read(&|manifest| manifest.parts.iter_mut().for_each(|part| part.records = u64::MAX));
         assert_eq!(huge.unwrap().records(), u64::MAX);
@@ -287,10 +287,10 @@ mod tests {
     fn damaged_manifests_are_refused_or_can_be_shown() {
         let users = UsersFile { file: "a/users.json".to_string(), users: 2, checksum: "00".to_string() };
         let with_users = Manifest { users: Some(users), ..manifest("a") };
-        let valid =
-            [manifest("20260101T000000Z"), with_users].map(|it| serde_json::to_vec_pretty(&it).unwrap());
+        let valid = [manifest("20260101T000000Z"), with_users]
+            .map(|saved| serde_json::to_vec_pretty(&saved).unwrap());
         let words: [&[u8]; 8] = [b"null", b"{", b"[", b"\"", b",", b"18446744073709551615", b"65535", b"-1"];
-        Samples { words: &words, ..Samples::of(&valid) }.damage(|input| {
+        Samples { words: &words, ..Samples::new(&valid) }.damage(|input| {
             let read = Manifest::read(input);
             read.is_ok_and(|manifest| {
                 _ = (manifest.records(), manifest.bytes(), manifest.reused(), manifest.part(7));
@@ -302,17 +302,17 @@ mod tests {
     #[test]
     fn a_damaged_or_newer_manifest_is_refused_with_its_name() {
         let dir = tempfile::tempdir().unwrap();
-        let shelf = Shelf::make(dir.path()).unwrap();
-        for (name, text, said) in [("a", "{", "damaged"), ("b", "", "damaged")] {
+        let backup_dir = BackupDir::create(dir.path()).unwrap();
+        for (name, text, expected) in [("a", "{", "damaged"), ("b", "", "damaged")] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
             std::fs::write(dir.path().join(name).join(MANIFEST), text).unwrap();
-            let failure = shelf.manifest(name).unwrap_err();
-            assert!(failure.sentence().contains(said), "{}", failure.sentence());
+            let failure = backup_dir.manifest(name).unwrap_err();
+            assert!(failure.message().contains(expected), "{}", failure.message());
         }
         let newer = Manifest { format: 2, ..manifest("c") };
-        let (_, partial) = shelf.begin("c").unwrap();
-        shelf.complete(&partial, &newer).unwrap();
-        assert!(shelf.manifest("c").unwrap_err().sentence().contains("format 2"));
-        assert!(shelf.manifest("d").unwrap_err().sentence().contains("no backup"));
+        let (_, partial) = backup_dir.begin("c").unwrap();
+        backup_dir.complete(&partial, &newer).unwrap();
+        assert!(backup_dir.manifest("c").unwrap_err().message().contains("format 2"));
+        assert!(backup_dir.manifest("d").unwrap_err().message().contains("no backup"));
     }
 }

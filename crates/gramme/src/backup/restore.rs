@@ -8,11 +8,11 @@
 //! `--overwrite` undoes a bad deployment: it replaces the current values with those of the backup, as new writes. It needs `--yes`, and
 //! otherwise only prints how many keys would change.
 
-use super::Which;
+use super::BackupSelector;
 use super::manifest::Manifest;
-use super::users::{self, Restored};
+use super::users::{self, RestoredUsers};
 use super::verify::rows_of;
-use crate::data::keys::{Notation, named_in, readable};
+use crate::data::keys::{Notation, key_name_from_json, readable};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, print_json, print_line};
@@ -31,7 +31,7 @@ use std::ffi::OsString;
 )]
 pub(crate) struct Restore {
     #[command(flatten)]
-    which: Which,
+    which: BackupSelector,
     /// Only this bucket; repeat it for more [default: all]
     #[arg(long, value_name = "NAME")]
     bucket: Vec<String>,
@@ -78,25 +78,26 @@ impl Restore {
     }
 
     async fn restore(self, client: &Client) -> Result<(), Failure> {
-        let (shelf, manifest) = self.which.open()?;
+        let (backup_dir, manifest) = self.which.open()?;
         self.check(client, &manifest).await?;
-        let back = self.back();
+        let mode = self.mode();
         // Restore users first, because a cluster without users may be open to everybody.
-        let mut restored = Restored::default();
-        if back != Back::Look {
-            restored = users::restore(client, &self.nodes, &shelf, &manifest, self.bucket.is_empty()).await?;
+        let mut restored = RestoredUsers::default();
+        if mode != Back::Look {
+            restored =
+                users::restore(client, &self.nodes, &backup_dir, &manifest, self.bucket.is_empty()).await?;
             self.settings(client, &manifest).await?;
         }
-        let restoring = Restoring::begin(back)?;
+        let restoring = Restoring::begin(mode)?;
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
         let mut count = Count { changed: Some(0), ..Count::default() };
         let mut bytes = 0;
         // A chunk may span several partitions, because each request adds a line to the audit log.
         let mut chunk = Writer::new();
         for part in &manifest.parts {
-            let rows = rows_of(&shelf, &manifest, part)?;
+            let rows = rows_of(&backup_dir, &manifest, part)?;
             for (key, record) in &rows {
-                if !self.is_meant(key) {
+                if !self.is_selected(key) {
                     continue;
                 }
                 write_row(&mut chunk, key, record);
@@ -111,10 +112,10 @@ impl Restore {
         }
         self.send(client, &restoring, chunk, &mut count).await?;
         let seconds = progress.end().as_secs_f64();
-        self.tell(&manifest, &count, &restored, seconds)
+        self.print_result(&manifest, &count, &restored, seconds)
     }
 
-    fn back(&self) -> Back {
+    fn mode(&self) -> Back {
         match (self.anew, self.overwrite, self.yes) {
             (true, ..) => Back::Anew,
             (_, true, true) => Back::Over,
@@ -123,12 +124,12 @@ impl Restore {
         }
     }
 
-    fn is_meant(&self, key: &Key) -> bool {
+    fn is_selected(&self, key: &Key) -> bool {
         let in_bucket = self.bucket.is_empty() || self.bucket.iter().any(|bucket| bucket == key.bucket());
-        let begins = |prefix| key.key().starts_with(&self.notation.read(prefix));
+        let begins = |prefix| key.key().starts_with(&self.notation.decode(prefix));
         in_bucket
             && self.prefix.as_ref().is_none_or(begins)
-            && self.key.as_ref().is_none_or(|only| self.notation.read(only) == key.key())
+            && self.key.as_ref().is_none_or(|only| self.notation.decode(only) == key.key())
     }
 
     /// Checks whether this cluster can merge the backup's records.
@@ -136,7 +137,7 @@ impl Restore {
         let status = super::status(client).await?;
         let cluster = status["cluster"].as_str().unwrap_or_default();
         let partitions = status["layout"]["partitions"].as_u64().unwrap_or_default();
-        if self.back() != Back::Joined
+        if self.mode() != Back::Joined
             || (cluster == manifest.cluster && partitions == u64::from(manifest.partitions))
         {
             return Ok(());
@@ -174,10 +175,10 @@ impl Restore {
         let rows = chunk.into_bytes();
         for attempt in 1.. {
             let problem = match client.give_back(rows.clone(), restoring).await {
-                Ok(answer) => match retryable(&answer) {
-                    Some(why) if attempt < ATTEMPTS_MAX => why,
+                Ok(response) => match retryable(&response) {
+                    Some(detail) if attempt < ATTEMPTS_MAX => detail,
                     _ => {
-                        count.take(&answer);
+                        count.add(&response);
                         return Ok(());
                     }
                 },
@@ -192,17 +193,17 @@ impl Restore {
         Ok(())
     }
 
-    fn tell(
+    fn print_result(
         &self,
         manifest: &Manifest,
         count: &Count,
-        users: &Restored,
+        users: &RestoredUsers,
         seconds: f64,
     ) -> Result<(), Failure> {
         if let (0, Some(only)) = (count.read, self.key.as_ref().or(self.prefix.as_ref())) {
             let (what, only) = (
                 if self.key.is_some() { "no key" } else { "no keys with the prefix" },
-                self.notation.read(only),
+                self.notation.decode(only),
             );
             let buckets = self.bucket.join(", ");
             return Err(Failure::missing(format!(
@@ -217,7 +218,7 @@ impl Restore {
                 "records": count.read,
                 "stored": count.stored,
                 "changed": count.changed,
-                "written": self.back() != Back::Look,
+                "written": self.mode() != Back::Look,
                 "kept": count.kept,
                 "failed": count.failed,
                 "users_added": users.added,
@@ -230,10 +231,10 @@ impl Restore {
             if let Some(sentence) = users.sentence() {
                 print_line(&sentence)?;
             }
-            if self.back() == Back::Look && count.changed != Some(0) {
+            if self.mode() == Back::Look && count.changed != Some(0) {
                 print_line("Nothing was written: add --yes to overwrite them.")?;
             }
-            if self.back() == Back::Joined && count.changed < Some(count.read) {
+            if self.mode() == Back::Joined && count.changed < Some(count.read) {
                 eprintln!(
                     "What was overwritten or deleted since the backup stays so: see --overwrite and --anew."
                 );
@@ -253,39 +254,39 @@ impl Restore {
     fn sentence(&self, count: &Count) -> String {
         let keys = counted(count.read, "key", "keys");
         let mut text = match count.changed {
-            Some(changed) if self.back() == Back::Look => {
+            Some(changed) if self.mode() == Back::Look => {
                 format!("{} of {keys} would change", grouped(changed))
             }
             Some(changed) => format!("{} of {keys} changed", grouped(changed)),
             None => format!("{} of {keys} given back", grouped(count.stored)),
         };
         if count.kept > 0 {
-            let why = if self.anew { "they have a value" } else { "the backup has no value for them" };
-            text.push_str(&format!(", {} left as they are because {why}", grouped(count.kept)));
+            let reason = if self.anew { "they have a value" } else { "the backup has no value for them" };
+            text.push_str(&format!(", {} left as they are because {reason}", grouped(count.kept)));
         }
         text
     }
 }
 
 impl Count {
-    fn take(&mut self, answer: &Json) {
-        let stored = answer["stored"].as_u64().unwrap_or_default();
+    fn add(&mut self, response: &Json) {
+        let stored = response["stored"].as_u64().unwrap_or_default();
         self.stored += stored;
-        self.changed = self.changed.zip(answer["changed"].as_u64()).map(|(before, more)| before + more);
-        self.kept += answer["kept"].as_u64().unwrap_or_default();
-        self.failed += answer["failures"].as_u64().unwrap_or_default();
-        for failed in answer["failed"].as_array().into_iter().flatten() {
+        self.changed = self.changed.zip(response["changed"].as_u64()).map(|(before, more)| before + more);
+        self.kept += response["kept"].as_u64().unwrap_or_default();
+        self.failed += response["failures"].as_u64().unwrap_or_default();
+        for failed in response["failed"].as_array().into_iter().flatten() {
             if self.reasons.len() < REASONS_MAX {
                 let detail = failed["problem"]["detail"].as_str().unwrap_or_default();
-                self.reasons.push(format!("{}: {detail}", named_in(failed)));
+                self.reasons.push(format!("{}: {detail}", key_name_from_json(failed)));
             }
         }
     }
 }
 
 /// Returns the error of a row that may succeed if it is sent again, if there is one.
-pub(crate) fn retryable(answer: &Json) -> Option<String> {
-    let failed = answer["failed"].as_array()?;
+pub(crate) fn retryable(response: &Json) -> Option<String> {
+    let failed = response["failed"].as_array()?;
     let problem =
         failed.iter().map(|failed| &failed["problem"]).find(|problem| problem["retryable"] == true)?;
     Some(problem["detail"].as_str().unwrap_or_default().to_string())

@@ -3,7 +3,7 @@
 //! A restore adds the users that the cluster neither has nor has removed. If the cluster is open to everybody, it adds them before any
 //! record, and waits until every node requires a token. Protected data is therefore never exposed.
 
-use super::manifest::{Manifest, Shelf, UsersFile, write_durably};
+use super::manifest::{BackupDir, Manifest, UsersFile, write_durably};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::counted;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The contents of the users file, which `docs/format/backup.md` describes.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Saved {
+pub(super) struct SavedUsers {
     format: u32,
     /// Whether the cluster accepted clients without a token.
     open: bool,
@@ -25,7 +25,7 @@ pub(super) struct Saved {
 
 /// The result of restoring the users of a backup.
 #[derive(Debug, Default)]
-pub(super) struct Restored {
+pub(super) struct RestoredUsers {
     pub(super) added: Vec<String>,
     /// The users that the cluster has, or has removed.
     pub(super) kept: Vec<String>,
@@ -33,7 +33,7 @@ pub(super) struct Restored {
 
 /// Writes the users of the cluster into the directory of a new backup.
 pub(super) async fn save(client: &Client, partial: &Path, name: &str) -> Result<Option<UsersFile>, Failure> {
-    let mut given = match client.users_to_save().await {
+    let mut response = match client.users_to_save().await {
         Ok(given) => given,
         // Nodes of older releases refuse this request.
         Err(error)
@@ -46,8 +46,8 @@ pub(super) async fn save(client: &Client, partial: &Path, name: &str) -> Result<
         }
         Err(error) => return Err(error.into()),
     };
-    let users = given["users"].as_array_mut().map(std::mem::take).unwrap_or_default();
-    let saved = Saved { format: FORMAT, open: given["open"] == true, users };
+    let users = response["users"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    let saved = SavedUsers { format: FORMAT, open: response["open"] == true, users };
     let bytes = serde_json::to_vec_pretty(&saved).map_err(std::io::Error::from)?;
     write_durably(&partial.join(FILE), &bytes)?;
     Ok(Some(UsersFile {
@@ -59,9 +59,9 @@ pub(super) async fn save(client: &Client, partial: &Path, name: &str) -> Result<
 
 /// Reads and checks the users of a backup. Returns `None` if the backup has none, because its program or its nodes did
 /// not save them.
-pub(super) fn read(shelf: &Shelf, manifest: &Manifest) -> Result<Option<Saved>, Failure> {
+pub(super) fn read(backup_dir: &BackupDir, manifest: &Manifest) -> Result<Option<SavedUsers>, Failure> {
     let Some(UsersFile { file, users, checksum }) = &manifest.users else {
-        let unnamed = shelf.path(&manifest.name).join(FILE);
+        let unnamed = backup_dir.path(&manifest.name).join(FILE);
         return match unnamed.exists() {
             false => Ok(None),
             true => Err(Failure::failed(format!(
@@ -71,7 +71,7 @@ pub(super) fn read(shelf: &Shelf, manifest: &Manifest) -> Result<Option<Saved>, 
             ))),
         };
     };
-    let path = shelf.path(file);
+    let path = backup_dir.path(file);
     let damaged = |what: String| Failure::failed(format!("{}: {what}", path.display()));
     let bytes = std::fs::read(&path).map_err(|e| Failure::io("cannot read", &path, &e))?;
     let found = format!("{:016x}", file_checksum(&bytes));
@@ -85,8 +85,8 @@ pub(super) fn read(shelf: &Shelf, manifest: &Manifest) -> Result<Option<Saved>, 
     Ok(Some(saved))
 }
 
-fn parse(bytes: &[u8]) -> Result<Saved, String> {
-    let saved: Saved = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
+fn parse(bytes: &[u8]) -> Result<SavedUsers, String> {
+    let saved: SavedUsers = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
     if saved.format != FORMAT {
         return Err(format!(
             "it has format {}, which this release does not know: use the release that wrote it",
@@ -100,24 +100,25 @@ fn parse(bytes: &[u8]) -> Result<Saved, String> {
 pub(super) async fn restore(
     client: &Client,
     nodes: &Nodes,
-    shelf: &Shelf,
+    backup_dir: &BackupDir,
     manifest: &Manifest,
-    is_whole: bool,
-) -> Result<Restored, Failure> {
-    let saved = read(shelf, manifest)?;
+    is_full_restore: bool,
+) -> Result<RestoredUsers, Failure> {
+    let saved = read(backup_dir, manifest)?;
     let is_open = client.users().await?["open"] == true;
     if let Some(warning) = warning(manifest, saved.as_ref(), is_open) {
         eprintln!("{warning}");
     }
     let users = saved.map(|saved| saved.users).unwrap_or_default();
-    let mut restored = Restored::default();
-    if users.is_empty() || !is_whole && !is_open {
+    let mut restored = RestoredUsers::default();
+    if users.is_empty() || !is_full_restore && !is_open {
         return Ok(restored);
     }
     wait_for_formats(client).await;
-    for users in administrators_first(users).chunks(AT_ONCE) {
-        let answer = client.restore_users(users).await.map_err(unrestored)?;
-        for (names, list) in [(&mut restored.added, &answer["added"]), (&mut restored.kept, &answer["kept"])]
+    for users in administrators_first(users).chunks(BATCH_SIZE) {
+        let response = client.restore_users(users).await.map_err(restore_error)?;
+        for (names, list) in
+            [(&mut restored.added, &response["added"]), (&mut restored.kept, &response["kept"])]
         {
             names.extend(list.as_array().into_iter().flatten().filter_map(Json::as_str).map(str::to_string));
         }
@@ -127,7 +128,7 @@ pub(super) async fn restore(
     Ok(restored)
 }
 
-fn unrestored(error: gramme_client::Error) -> Failure {
+fn restore_error(error: gramme_client::Error) -> Failure {
     match error.status() {
         Some(404 | 405) => Failure::failed(
             "nothing was restored: the backup has users, and a node runs a release that cannot restore them; upgrade all nodes first",
@@ -137,7 +138,7 @@ fn unrestored(error: gramme_client::Error) -> Failure {
 }
 
 /// Returns a warning for the operator, to print before the records are restored.
-fn warning(manifest: &Manifest, saved: Option<&Saved>, is_open: bool) -> Option<String> {
+fn warning(manifest: &Manifest, saved: Option<&SavedUsers>, is_open: bool) -> Option<String> {
     let name = &manifest.name;
     let open = "This cluster lets everybody in who reaches it: `gramme user add NAME admin` ends that.";
     match saved {
@@ -165,7 +166,7 @@ fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
 /// Waits for a cluster that has just started: it can have users only once its nodes know each other's release. If it still cannot, it
 /// reports that when it is sent the users.
 async fn wait_for_formats(client: &Client) {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         match client.upgrade_status().await {
             Ok(status) if status["level"] == 0 => tokio::time::sleep(PAUSE).await,
             _ => return,
@@ -180,11 +181,11 @@ async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure
     for member in status["members"].as_array().into_iter().flatten() {
         let (name, address) = (member["name"].as_str().unwrap_or("a node"), member["http"].as_str());
         let Some(address) = address.filter(|_| member["connected"] == true) else { continue };
-        let node = nodes.only(address)?;
-        let mut looks = 0;
+        let node = nodes.single_node_client(address)?;
+        let mut polls = 0;
         while node.users().await.is_ok_and(|users| users["open"] == true) {
-            looks += 1;
-            if looks == LOOKS_MAX {
+            polls += 1;
+            if polls == POLLS_MAX {
                 return Err(Failure::failed(format!(
                     "{name} still lets everybody in, so no record was restored: see `gramme status`, and do it again"
                 )));
@@ -195,7 +196,7 @@ async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure
     Ok(())
 }
 
-impl Restored {
+impl RestoredUsers {
     /// Returns a sentence about the users, if there were any.
     pub(super) fn sentence(&self) -> Option<String> {
         let count = |names: &[String]| counted(names.len() as u64, "user", "users");
@@ -216,8 +217,8 @@ impl Restored {
 /// The version of the file's format.
 const FORMAT: u32 = 1;
 const FILE: &str = "users.json";
-const AT_ONCE: usize = 256;
-const LOOKS_MAX: u32 = 50;
+const BATCH_SIZE: usize = 256;
+const POLLS_MAX: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
@@ -228,18 +229,21 @@ mod tests {
     /// A file as the first release with users in backups writes it.
     const GOLDEN: &[u8] = include_bytes!("../../tests/golden/backup-users-1.json");
 
-    fn shelf_with(users: Option<UsersFile>, bytes: Option<&[u8]>) -> (tempfile::TempDir, Shelf, Manifest) {
+    fn shelf_with(
+        users: Option<UsersFile>,
+        bytes: Option<&[u8]>,
+    ) -> (tempfile::TempDir, BackupDir, Manifest) {
         let dir = tempfile::tempdir().unwrap();
-        let shelf = Shelf::make(dir.path()).unwrap();
+        let backup_dir = BackupDir::create(dir.path()).unwrap();
         let text =
             br#"{"format": 1, "name": "b", "cluster": "c", "partitions": 1, "buckets": [], "parts": []}"#;
         let manifest = Manifest { users, ..serde_json::from_slice(text).unwrap() };
-        let (_, partial) = shelf.begin("b").unwrap();
+        let (_, partial) = backup_dir.begin("b").unwrap();
         if let Some(bytes) = bytes {
             std::fs::write(partial.join(FILE), bytes).unwrap();
         }
-        shelf.complete(&partial, &manifest).unwrap();
-        (dir, shelf, manifest)
+        backup_dir.complete(&partial, &manifest).unwrap();
+        (dir, backup_dir, manifest)
     }
 
     fn file() -> UsersFile {
@@ -248,8 +252,8 @@ mod tests {
 
     #[test]
     fn the_file_of_every_release_is_read() {
-        let (_dir, shelf, manifest) = shelf_with(Some(file()), Some(GOLDEN));
-        let saved = read(&shelf, &manifest).unwrap().unwrap();
+        let (_dir, backup_dir, manifest) = shelf_with(Some(file()), Some(GOLDEN));
+        let saved = read(&backup_dir, &manifest).unwrap().unwrap();
         assert!(!saved.open);
         assert_eq!(saved.users[1]["rights"], serde_json::json!(["read:carts/u", "write:carts"]));
         assert_eq!(
@@ -261,20 +265,20 @@ mod tests {
 
     #[test]
     fn a_backup_of_a_release_without_users_has_none_and_a_damaged_one_is_refused() {
-        let (_dir, shelf, manifest) = shelf_with(None, None);
-        assert_eq!(read(&shelf, &manifest).unwrap(), None);
-        let (_dir, shelf, manifest) = shelf_with(None, Some(GOLDEN));
-        assert!(read(&shelf, &manifest).unwrap_err().sentence().contains("does not name"));
+        let (_dir, backup_dir, manifest) = shelf_with(None, None);
+        assert_eq!(read(&backup_dir, &manifest).unwrap(), None);
+        let (_dir, backup_dir, manifest) = shelf_with(None, Some(GOLDEN));
+        assert!(read(&backup_dir, &manifest).unwrap_err().message().contains("does not name"));
         let mut bytes = GOLDEN.to_vec();
         bytes[40] ^= 1;
-        let (_dir, shelf, manifest) = shelf_with(Some(file()), Some(&bytes));
-        assert!(read(&shelf, &manifest).unwrap_err().sentence().contains("checksum"));
+        let (_dir, backup_dir, manifest) = shelf_with(Some(file()), Some(&bytes));
+        assert!(read(&backup_dir, &manifest).unwrap_err().message().contains("checksum"));
     }
 
     #[test]
     fn a_damaged_file_is_refused_or_has_users_to_restore() {
         let words: [&[u8]; 6] = [b"null", b"[", b"{}", b"\"", b"false", b"-1"];
-        Samples { words: &words, ..Samples::of(&[GOLDEN.to_vec()]) }.damage(|input| {
+        Samples { words: &words, ..Samples::new(&[GOLDEN.to_vec()]) }.damage(|input| {
             let Ok(saved) = parse(input) else { return false };
             let count = saved.users.len();
             assert_eq!(administrators_first(saved.users).len(), count);
@@ -285,12 +289,13 @@ mod tests {
     #[test]
     fn a_restore_says_what_stands_open() {
         let (_dir, _, manifest) = shelf_with(None, None);
-        let saved = |open, users: &[Json]| Saved { format: FORMAT, open, users: users.to_vec() };
-        let said = |saved: Option<&Saved>, is_open| warning(&manifest, saved, is_open).unwrap_or_default();
-        assert!(said(None, false).ends_with("stay as they are."));
-        assert!(said(None, true).contains("lets everybody in"));
-        assert!(said(Some(&saved(false, &[])), true).contains("asked for a token"));
-        assert_eq!(said(Some(&saved(true, &[])), true), "");
-        assert_eq!(said(Some(&saved(false, &["u".into()])), true), "");
+        let saved = |open, users: &[Json]| SavedUsers { format: FORMAT, open, users: users.to_vec() };
+        let warning_for =
+            |saved: Option<&SavedUsers>, is_open| warning(&manifest, saved, is_open).unwrap_or_default();
+        assert!(warning_for(None, false).ends_with("stay as they are."));
+        assert!(warning_for(None, true).contains("lets everybody in"));
+        assert!(warning_for(Some(&saved(false, &[])), true).contains("asked for a token"));
+        assert_eq!(warning_for(Some(&saved(true, &[])), true), "");
+        assert_eq!(warning_for(Some(&saved(false, &["u".into()])), true), "");
     }
 }

@@ -1,8 +1,8 @@
 //! `gramme backup verify`: reads and checks every byte of a backup. `gramme restore` reads backups with the same
 //! functions.
 
-use super::manifest::{Manifest, Part, Shelf};
-use super::{Which, users};
+use super::manifest::{BackupDir, Manifest, Part};
+use super::{BackupSelector, users};
 use crate::support::failure::Failure;
 use crate::support::output::{counted, print_json, print_line};
 use crate::support::progress::Progress;
@@ -16,7 +16,7 @@ use serde_json::json;
 #[derive(Args)]
 pub(super) struct Verify {
     #[command(flatten)]
-    which: Which,
+    which: BackupSelector,
     /// Print as JSON
     #[arg(long)]
     json: bool,
@@ -24,21 +24,21 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let (shelf, manifest) = self.which.open()?;
+        let (backup_dir, manifest) = self.which.open()?;
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
         let (mut records, mut bytes) = (0, 0);
         let mut damaged = Vec::new();
         for part in &manifest.parts {
-            match rows_of(&shelf, &manifest, part) {
+            match rows_of(&backup_dir, &manifest, part) {
                 Ok(rows) => records += rows.len() as u64,
-                Err(failure) => damaged.push(failure.sentence().to_string()),
+                Err(failure) => damaged.push(failure.message().to_string()),
             }
             bytes += part.bytes;
             progress.at(records, bytes);
         }
         progress.end();
-        if let Err(failure) = users::read(&shelf, &manifest) {
-            damaged.push(failure.sentence().to_string());
+        if let Err(failure) = users::read(&backup_dir, &manifest) {
+            damaged.push(failure.message().to_string());
         }
         if self.json {
             print_json(&json!({ "backup": manifest.name, "records": records, "damaged": damaged }))?;
@@ -61,9 +61,13 @@ impl Verify {
 }
 
 /// Returns the rows of one partition after checking them. The error names the file and the byte.
-pub(super) fn rows_of(shelf: &Shelf, manifest: &Manifest, part: &Part) -> Result<Vec<(Key, Bytes)>, Failure> {
+pub(super) fn rows_of(
+    backup_dir: &BackupDir,
+    manifest: &Manifest,
+    part: &Part,
+) -> Result<Vec<(Key, Bytes)>, Failure> {
     let Some(file) = &part.file else { return Ok(Vec::new()) };
-    let path = shelf.path(file);
+    let path = backup_dir.path(file);
     let damaged = |what: String| Failure::failed(format!("{}: {what}", path.display()));
     let bytes = Bytes::from(std::fs::read(&path).map_err(|e| Failure::io("cannot read", &path, &e))?);
     if bytes.len() < HEAD_BYTES {
@@ -81,7 +85,7 @@ pub(super) fn rows_of(shelf: &Shelf, manifest: &Manifest, part: &Part) -> Result
     loop {
         let at = HEAD_BYTES + reader.position();
         let Some(row) = reader.next() else { break };
-        let (key, encoded) = row.map_err(|bad| damaged(format!("byte {at}: {}", bad.why)))?;
+        let (key, encoded) = row.map_err(|bad| damaged(format!("byte {at}: {}", bad.error)))?;
         let record =
             decode_record(&encoded).map_err(|bad| damaged(format!("the record at byte {at}: {bad}")))?;
         if let Some(broken) = record.siblings().iter().find(|sibling| !sibling.verifies()) {

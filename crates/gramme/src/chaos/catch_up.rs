@@ -4,8 +4,8 @@
 //! Some clients send requests at a steady rate, not as fast as they can. The scenario compares their latency before the node is killed and
 //! while it catches up. It does not measure throughput.
 
-use super::foreground::{Foreground, Took, each_key};
-use super::settle::amiss;
+use super::foreground::{Foreground, Latencies, each_key};
+use super::settle::reported_problems;
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
 use crate::support::failure::Failure;
@@ -16,22 +16,22 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The results of the scenario.
-struct Figures {
+struct Results {
     writes: u32,
     wrote_in: Duration,
     failed: u32,
     served_after: Duration,
-    whole_after: Option<Duration>,
-    amiss: Vec<String>,
-    before: Took,
-    during: Took,
+    converged_after: Option<Duration>,
+    problems: Vec<String>,
+    before: Latencies,
+    during: Latencies,
 }
 
 /// Runs the scenario.
 pub(super) async fn catch_up(
     cluster: &mut TestCluster,
     writes: u32,
-    within: Duration,
+    timeout: Duration,
     as_json: bool,
 ) -> Result<Grade, Failure> {
     let client = Client::without_asking(&cluster.urls(), Options::default())?;
@@ -52,49 +52,51 @@ pub(super) async fn catch_up(
     foreground.take();
     let begun = Instant::now();
     let served_after = cluster.restart(DOWN).await?;
-    let (whole_after, amiss) = loop {
-        let left = left_to_do(cluster, &client, writes).await;
-        if left.is_empty() {
-            break (Some(begun.elapsed()), left);
+    let (converged_after, problems) = loop {
+        let remaining = pending_work(cluster, &client, writes).await;
+        if remaining.is_empty() {
+            break (Some(begun.elapsed()), remaining);
         }
-        if begun.elapsed() > within {
-            break (None, left);
+        if begun.elapsed() > timeout {
+            break (None, remaining);
         }
-        sleep(BETWEEN_LOOKS).await;
+        sleep(POLL_INTERVAL).await;
     };
     let during = foreground.take();
     foreground.stop();
-    let figures = Figures { writes, wrote_in, failed, served_after, whole_after, amiss, before, during };
-    figures.print(as_json)
+    let results =
+        Results { writes, wrote_in, failed, served_after, converged_after, problems, before, during };
+    results.print(as_json)
 }
 
 /// Returns the pending work that the nodes report. If there is none, it queries the homes of a sample of keys, and reports how many of
 /// those are missing at some home.
-async fn left_to_do(cluster: &TestCluster, client: &Client, writes: u32) -> Vec<String> {
-    let mut left = amiss(cluster, client).await;
-    if left.is_empty() {
+async fn pending_work(cluster: &TestCluster, client: &Client, writes: u32) -> Vec<String> {
+    let mut remaining = reported_problems(cluster, client).await;
+    if remaining.is_empty() {
         let mut lacking = 0;
         for number in (0..writes).step_by((writes / SAMPLE).max(1) as usize) {
-            let held = client.ring(BUCKET, key(number).as_bytes()).await;
-            let all_hold = held.is_ok_and(|ring| {
+            let response = client.ring(BUCKET, key(number).as_bytes()).await;
+            let all_hold = response.is_ok_and(|ring| {
                 let homes = ring["homes"].as_array().cloned().unwrap_or_default();
-                homes
-                    .iter()
-                    .all(|home| home["holds"]["siblings"].as_array().is_some_and(|held| held.len() == 1))
+                homes.iter().all(|home| {
+                    home["holds"]["siblings"].as_array().is_some_and(|siblings| siblings.len() == 1)
+                })
             });
             lacking += u32::from(!all_hold);
         }
         if lacking > 0 {
-            left.push(format!("{lacking} of {} keys are missing at some of their homes", writes.min(SAMPLE)));
+            remaining
+                .push(format!("{lacking} of {} keys are missing at some of their homes", writes.min(SAMPLE)));
         }
     }
-    left
+    remaining
 }
 
-impl Figures {
+impl Results {
     fn print(&self, as_json: bool) -> Result<Grade, Failure> {
-        let steady = self.during.at(99) <= 2 * self.before.at(99);
-        let in_time = self.whole_after.is_some_and(|took| took <= MINUTE);
+        let steady = self.during.percentile(99) <= 2 * self.before.percentile(99);
+        let in_time = self.converged_after.is_some_and(|took| took <= MINUTE);
         let mut verdict = Verdict::default();
         verdict.add(
             self.failed > 0,
@@ -109,10 +111,10 @@ impl Figures {
                 "failed": self.failed,
                 "wrote_ms": self.wrote_in.as_millis() as u64,
                 "served_after_ms": self.served_after.as_millis() as u64,
-                "whole_after_ms": self.whole_after.map(|took| took.as_millis() as u64),
-                "amiss": self.amiss,
-                "p50_us": { "before": self.before.at(50), "during": self.during.at(50) },
-                "p99_us": { "before": self.before.at(99), "during": self.during.at(99) },
+                "whole_after_ms": self.converged_after.map(|took| took.as_millis() as u64),
+                "amiss": self.problems,
+                "p50_us": { "before": self.before.percentile(50), "during": self.during.percentile(50) },
+                "p99_us": { "before": self.before.percentile(99), "during": self.during.percentile(99) },
                 "foreground": { "before": self.before.count(), "during": self.during.count() },
                 "within_a_minute": self.failed == 0 && in_time,
                 "p99_within_twice": steady,
@@ -127,14 +129,14 @@ impl Figures {
             self.wrote_in.as_secs_f64(),
             self.failed,
             self.served_after.as_secs_f64(),
-            match self.whole_after {
+            match self.converged_after {
                 Some(took) => format!("after {:.1} s", took.as_secs_f64()),
-                None => format!("NOT in time: {}", self.amiss.join("; ")),
+                None => format!("NOT in time: {}", self.problems.join("; ")),
             },
-            self.before.at(50),
-            self.during.at(50),
-            self.before.at(99),
-            self.during.at(99),
+            self.before.percentile(50),
+            self.during.percentile(50),
+            self.before.percentile(99),
+            self.during.percentile(99),
         ))?;
         print_line(&match verdict.grade {
             Grade::Kept => "KEPT: within a minute, and p99 within twice its value before".to_string(),
@@ -153,6 +155,6 @@ const BUCKET: &str = "catch-up";
 const VALUE_BYTES: usize = 100;
 const WARM_UP: Duration = Duration::from_secs(3);
 const BASELINE: Duration = Duration::from_secs(15);
-const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE: u32 = 2_000;
 const MINUTE: Duration = Duration::from_secs(60);

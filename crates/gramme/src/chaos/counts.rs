@@ -52,8 +52,10 @@ impl Counts {
         let mut violations = Vec::new();
         for (&key, Additions { acknowledged, unsure }) in &self.0 {
             let (bucket, name) = place(key);
-            let got =
-                client.get(bucket, name.as_bytes()).await.map_err(|why| Failure::failed(why.to_string()))?;
+            let got = client
+                .get(bucket, name.as_bytes())
+                .await
+                .map_err(|error| Failure::failed(error.to_string()))?;
             let shown = match &got {
                 Got::One(value) => std::str::from_utf8(&value.bytes).ok().and_then(|text| text.parse().ok()),
                 _ => None,
@@ -65,7 +67,7 @@ impl Counts {
             let promise = if number < *acknowledged { Promise::Lost } else { Promise::Phantom };
             let what =
                 format!("{number} after {acknowledged} acknowledged and {unsure} unsure additions of 1");
-            violations.push(Violation { promise, key, what });
+            violations.push(Violation { promise, key, description: what });
         }
         Ok(violations)
     }

@@ -4,7 +4,7 @@
 //! The scenario uses each node's own count of tombstones, and also queries the homes of a sample of keys. The count alone is not enough,
 //! because a node that has not counted yet reports 0.
 
-use super::foreground::{Foreground, Took, each_key};
+use super::foreground::{Foreground, Latencies, each_key};
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
 use crate::support::failure::Failure;
@@ -16,10 +16,10 @@ use tokio::time::sleep;
 
 /// The results of the scenario.
 #[derive(Default)]
-struct Figures {
+struct Results {
     deletes: u32,
     failed: u32,
-    took: Took,
+    latencies: Latencies,
     /// With all nodes up: how long it took until the last tombstone was removed.
     up: Option<Duration>,
     /// How long one node was down.
@@ -27,29 +27,29 @@ struct Figures {
     /// What was left at the end of that time: the tombstones that the nodes counted, and how many sampled keys the
     /// homes still held.
     down_tombstones: u64,
-    down_held: u32,
+    down_stored: u32,
     /// The members that the nodes reported waiting for.
     waits_for: Vec<String>,
     /// After the node's return: how long it took until the last tombstone was removed.
     back: Option<Duration>,
     /// What is left at the end.
-    left: Left,
+    leftovers: Leftovers,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Left {
+struct Leftovers {
     /// The number of tombstones that the nodes count.
     counted: u64,
     /// The number of sampled keys for which some home still stores something, or does not respond.
-    held: u32,
+    stored: u32,
     /// The members that the nodes wait for.
     waits_for: Vec<String>,
     silent: u32,
 }
 
-impl Left {
-    fn is_nothing(&self) -> bool {
-        self.counted == 0 && self.held == 0 && self.silent == 0
+impl Leftovers {
+    fn is_empty(&self) -> bool {
+        self.counted == 0 && self.stored == 0 && self.silent == 0
     }
 }
 
@@ -57,36 +57,36 @@ impl Left {
 pub(super) async fn deletes(
     cluster: &mut TestCluster,
     deletes: u32,
-    within: Duration,
+    timeout: Duration,
     as_json: bool,
 ) -> Result<Grade, Failure> {
     let client = Client::without_asking(&cluster.urls(), Options::default())?;
     let foreground = Foreground::begin(&cluster.urls())?;
     sleep(WARM_UP).await;
     foreground.take();
-    let mut figures = Figures { deletes, ..Figures::default() };
+    let mut results = Results { deletes, ..Results::default() };
 
-    figures.failed += write_and_delete(cluster, "up", deletes).await?;
-    (figures.up, figures.left) = gone(&client, "up", deletes, within).await;
-    figures.took = foreground.take();
-    if figures.up.is_none() {
+    results.failed += write_and_delete(cluster, "up", deletes).await?;
+    (results.up, results.leftovers) = wait_until_reclaimed(&client, "up", deletes, timeout).await;
+    results.latencies = foreground.take();
+    if results.up.is_none() {
         foreground.stop();
-        return figures.print(as_json);
+        return results.print(as_json);
     }
 
-    figures.failed += write(cluster, "down", deletes).await?;
+    results.failed += write(cluster, "down", deletes).await?;
     cluster.kill(DOWN).await;
-    figures.failed += delete(cluster, "down", deletes).await?;
+    results.failed += delete(cluster, "down", deletes).await?;
     let begun = Instant::now();
-    sleep(within).await;
-    let left = left(&client, "down", deletes).await;
-    figures.down_for = begun.elapsed();
-    (figures.down_tombstones, figures.down_held) = (left.counted, left.held);
-    figures.waits_for = left.waits_for;
+    sleep(timeout).await;
+    let leftovers = count_leftovers(&client, "down", deletes).await;
+    results.down_for = begun.elapsed();
+    (results.down_tombstones, results.down_stored) = (leftovers.counted, leftovers.stored);
+    results.waits_for = leftovers.waits_for;
     cluster.restart(DOWN).await?;
-    (figures.back, figures.left) = gone(&client, "down", deletes, within).await;
+    (results.back, results.leftovers) = wait_until_reclaimed(&client, "down", deletes, timeout).await;
     foreground.stop();
-    figures.print(as_json)
+    results.print(as_json)
 }
 
 async fn write_and_delete(cluster: &TestCluster, phase: &'static str, count: u32) -> Result<u32, Failure> {
@@ -111,57 +111,62 @@ async fn delete(cluster: &TestCluster, phase: &'static str, count: u32) -> Resul
                 Err(_) => return false,
             },
         };
-        let ask = Write { context, ..Write::default() };
-        client.delete(BUCKET, key.as_bytes(), &ask).await.is_ok()
+        let write_options = Write { context, ..Write::default() };
+        client.delete(BUCKET, key.as_bytes(), &write_options).await.is_ok()
     })
     .await
 }
 
 /// Waits until no tombstone is left, and returns how long that took.
-async fn gone(client: &Client, phase: &str, count: u32, within: Duration) -> (Option<Duration>, Left) {
+async fn wait_until_reclaimed(
+    client: &Client,
+    phase: &str,
+    count: u32,
+    timeout: Duration,
+) -> (Option<Duration>, Leftovers) {
     let begun = Instant::now();
     loop {
-        let left = left(client, phase, count).await;
-        if left.is_nothing() {
-            return (Some(begun.elapsed()), left);
+        let leftovers = count_leftovers(client, phase, count).await;
+        if leftovers.is_empty() {
+            return (Some(begun.elapsed()), leftovers);
         }
-        if begun.elapsed() > within {
-            return (None, left);
+        if begun.elapsed() > timeout {
+            return (None, leftovers);
         }
-        sleep(BETWEEN_LOOKS).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn left(client: &Client, phase: &str, count: u32) -> Left {
-    let mut left = Left::default();
+async fn count_leftovers(client: &Client, phase: &str, count: u32) -> Leftovers {
+    let mut leftovers = Leftovers::default();
     for (_, status) in client.statuses().await {
         let Ok(status) = status else {
-            left.silent += 1;
+            leftovers.silent += 1;
             continue;
         };
-        left.counted += status["store"]["tombstones"].as_u64().unwrap_or(0);
+        leftovers.counted += status["store"]["tombstones"].as_u64().unwrap_or(0);
         let names = status["store"]["reclaim_blocked_by"].as_array().into_iter().flatten();
-        left.waits_for.extend(names.filter_map(Json::as_str).map(str::to_string));
+        leftovers.waits_for.extend(names.filter_map(Json::as_str).map(str::to_string));
     }
-    left.waits_for.sort();
-    left.waits_for.dedup();
+    leftovers.waits_for.sort();
+    leftovers.waits_for.dedup();
     // Sample keys only if the nodes count no tombstones or a node is silent. Otherwise it would only waste time.
-    if left.counted == 0 || left.silent > 0 {
+    if leftovers.counted == 0 || leftovers.silent > 0 {
         for number in (0..count).step_by((count / SAMPLE).max(1) as usize) {
             let ring = client.ring(BUCKET, key(phase, number).as_bytes()).await;
             let homes = ring.as_ref().ok().and_then(|ring| ring["homes"].as_array());
-            left.held +=
+            leftovers.stored +=
                 u32::from(homes.is_none_or(|homes| !homes.iter().all(|home| home["holds"].is_null())));
         }
     }
-    left
+    leftovers
 }
 
-impl Figures {
+impl Results {
     /// Returns the scenario's verdict. A tombstone that is removed too early lets a deleted value come back.
     fn verdict(&self) -> Verdict {
         let name = format!("node-{DOWN}");
-        let stayed = self.down_tombstones > 0 && self.down_held > 0 && self.waits_for.contains(&name);
+        let stayed = self.down_tombstones > 0 && self.down_stored > 0 && self.waits_for.contains(&name);
         let mut verdict = Verdict::default();
         let failed = counted(self.failed.into(), "request failed", "requests failed");
         verdict.add(self.failed > 0, Grade::Broken, failed);
@@ -185,7 +190,7 @@ impl Figures {
                 "kept": verdict.grade == Grade::Kept,
                 "deletes": self.deletes,
                 "failed": self.failed,
-                "foreground_p99_us": self.took.at(99),
+                "foreground_p99_us": self.latencies.percentile(99),
                 "gone_ms": self.up.map(millis),
                 "down": {
                     "for_ms": millis(self.down_for),
@@ -193,7 +198,7 @@ impl Figures {
                     "waits_for": self.waits_for,
                 },
                 "gone_after_return_ms": self.back.map(millis),
-                "left": { "tombstones": self.left.counted, "held": self.left.held, "waits_for": self.left.waits_for },
+                "left": { "tombstones": self.leftovers.counted, "held": self.leftovers.stored, "waits_for": self.leftovers.waits_for },
             }))?;
             return Ok(verdict.grade);
         }
@@ -201,9 +206,9 @@ impl Figures {
             Some(took) => format!("gone {:.1} s after the last of them", took.as_secs_f64()),
             None => format!(
                 "NOT gone in time: {} counted, {} of {SAMPLE} keys held, waiting for {:?}",
-                grouped(self.left.counted),
-                self.left.held,
-                self.left.waits_for
+                grouped(self.leftovers.counted),
+                self.leftovers.stored,
+                self.leftovers.waits_for
             ),
         };
         print_line(&format!(
@@ -241,5 +246,5 @@ const DOWN: usize = 1;
 const BUCKET: &str = "deletes";
 const VALUE_BYTES: usize = 100;
 const WARM_UP: Duration = Duration::from_secs(3);
-const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE: u32 = 500;

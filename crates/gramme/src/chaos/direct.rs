@@ -21,9 +21,9 @@ use tokio::time::{interval, sleep};
 
 /// The measurements of one kind of client.
 #[derive(Default)]
-struct Figures {
+struct Results {
     /// The latencies of reads and of writes, in microseconds.
-    took: [Vec<u32>; 2],
+    latencies: [Vec<u32>; 2],
     failed: u32,
     cpu: Duration,
 }
@@ -31,34 +31,34 @@ struct Figures {
 /// Runs the scenario.
 pub(super) async fn direct(cluster: &mut TestCluster, as_json: bool) -> Result<Grade, Failure> {
     let urls = cluster.urls();
-    let nodes: Vec<usize> = cluster.there().iter().copied().collect();
+    let nodes: Vec<usize> = cluster.members().iter().copied().collect();
     let pairs = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
     let distance = |(from, to): (usize, usize)| Link::Late(HOP * (1 + (from + to) as u32 % 3));
     cluster.network.set(pairs.filter(|(from, to)| from != to).map(|pair| (pair, distance(pair))));
     let balanced = Client::builder().spread(true).direct(false).without_asking(&urls)?;
     let direct = Client::builder().spread(true).direct(true).without_asking(&urls)?;
-    let mut figures = [Figures::default(), Figures::default()];
+    let mut results = [Results::default(), Results::default()];
     for turn in 0..=TURNS {
-        for (client, figures) in [&balanced, &direct].into_iter().zip(&mut figures) {
-            let of_turn = work(cluster, client, turn).await?;
+        for (client, results) in [&balanced, &direct].into_iter().zip(&mut results) {
+            let measured = work(cluster, client, turn).await?;
             // The first turn is a warm-up: it creates the keys, and the clients learn the ring.
             if turn > 0 {
-                figures.add(of_turn);
+                results.add(measured);
             }
         }
     }
     cluster.network.heal();
-    tell(&figures, as_json)
+    print_results(&results, as_json)
 }
 
 /// Runs clients at a steady rate for one turn.
-async fn work(cluster: &TestCluster, client: &Client, turn: u32) -> Result<Figures, Failure> {
-    let (told, stop) = (Rc::new(RefCell::new(Figures::default())), Rc::new(Cell::new(false)));
+async fn work(cluster: &TestCluster, client: &Client, turn: u32) -> Result<Results, Failure> {
+    let (shared, stop) = (Rc::new(RefCell::new(Results::default())), Rc::new(Cell::new(false)));
     let processes = cluster.processes();
     let before = processor_time(&processes);
     let mut running = Vec::new();
     for number in 0..CLIENTS {
-        let (client, told, stop) = (client.clone(), told.clone(), stop.clone());
+        let (client, shared, stop) = (client.clone(), shared.clone(), stop.clone());
         running.push(tokio::task::spawn_local(async move {
             let mut pace = interval(PACE);
             let mut step = number * 7 + turn;
@@ -74,9 +74,9 @@ async fn work(cluster: &TestCluster, client: &Client, turn: u32) -> Result<Figur
                     client.get(BUCKET, key.as_bytes()).await.is_ok()
                 };
                 let took = begun.elapsed().as_micros().min(u32::MAX.into()) as u32;
-                let mut told = told.borrow_mut();
-                told.took[usize::from(is_write)].push(took);
-                told.failed += u32::from(!is_done);
+                let mut shared = shared.borrow_mut();
+                shared.latencies[usize::from(is_write)].push(took);
+                shared.failed += u32::from(!is_done);
             }
         }));
     }
@@ -85,14 +85,14 @@ async fn work(cluster: &TestCluster, client: &Client, turn: u32) -> Result<Figur
     for worker in running {
         worker.await.map_err(|e| Failure::failed(format!("a client of the run broke: {e}")))?;
     }
-    let mut figures = told.take();
-    figures.cpu = processor_time(&processes).zip(before).map_or(Duration::ZERO, |(now, before)| now - before);
-    Ok(figures)
+    let mut results = shared.take();
+    results.cpu = processor_time(&processes).zip(before).map_or(Duration::ZERO, |(now, before)| now - before);
+    Ok(results)
 }
 
-impl Figures {
-    fn add(&mut self, other: Figures) {
-        for (took, others) in self.took.iter_mut().zip(other.took) {
+impl Results {
+    fn add(&mut self, other: Results) {
+        for (took, others) in self.latencies.iter_mut().zip(other.latencies) {
             took.extend(others);
         }
         self.failed += other.failed;
@@ -108,17 +108,17 @@ impl Figures {
             let mean = took.iter().map(|us| f64::from(*us)).sum::<f64>() / took.len().max(1) as f64;
             [f64::from(p999) / 1000.0, mean / 1000.0]
         };
-        let [reads, writes] = [ms(&self.took[0]), ms(&self.took[1])];
+        let [reads, writes] = [ms(&self.latencies[0]), ms(&self.latencies[1])];
         [reads[0], writes[0], reads[1], writes[1]]
     }
 
     fn cpu_us(&self) -> f64 {
-        let done = self.took.iter().map(Vec::len).sum::<usize>().max(1);
+        let done = self.latencies.iter().map(Vec::len).sum::<usize>().max(1);
         self.cpu.as_secs_f64() * 1e6 / done as f64
     }
 }
 
-fn tell([balanced, direct]: &[Figures; 2], as_json: bool) -> Result<Grade, Failure> {
+fn print_results([balanced, direct]: &[Results; 2], as_json: bool) -> Result<Grade, Failure> {
     let mut verdict = Verdict::default();
     let failed = balanced.failed + direct.failed;
     verdict.add(failed > 0, Grade::Broken, format!("{failed} requests failed"));
@@ -126,16 +126,16 @@ fn tell([balanced, direct]: &[Figures; 2], as_json: bool) -> Result<Grade, Failu
     let is_lower = before.iter().zip(&after).all(|(before, after)| after < before);
     verdict.add(!is_lower, Grade::Slow, "not all four figures are lower for clients that know the homes");
     if as_json {
-        let of = |cells: [f64; 4], figures: &Figures| -> Json {
+        let to_json = |cells: [f64; 4], results: &Results| -> Json {
             json!({
                 "read_p999_ms": cells[0], "write_p999_ms": cells[1],
                 "read_mean_ms": cells[2], "write_mean_ms": cells[3],
-                "requests": figures.took.iter().map(Vec::len).sum::<usize>(),
-                "failed": figures.failed, "cpu_us": figures.cpu_us(),
+                "requests": results.latencies.iter().map(Vec::len).sum::<usize>(),
+                "failed": results.failed, "cpu_us": results.cpu_us(),
             })
         };
         print_json(
-            &json!({ "balanced": of(before, balanced), "direct": of(after, direct), "lower": is_lower }),
+            &json!({ "balanced": to_json(before, balanced), "direct": to_json(after, direct), "lower": is_lower }),
         )?;
         return Ok(verdict.grade);
     }

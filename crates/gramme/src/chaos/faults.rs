@@ -58,7 +58,7 @@ pub(super) struct Plan {
     node: usize,
     cut: Vec<((usize, usize), Link)>,
     /// The fault in words, for the table.
-    pub(super) what: String,
+    pub(super) description: String,
     /// When the copy of the directory was taken.
     copied: Option<Instant>,
 }
@@ -69,12 +69,12 @@ pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
     let others = || (0..nodes).filter(move |other| *other != node);
     let other = (node + 1 + rng.below(nodes as u32 - 1) as usize) % nodes;
     let both = |a: usize, b: usize, link: Link| [((a, b), link), ((b, a), link)];
-    let plain = |what: String| (Vec::new(), what);
-    let (cut, what) = match fault {
-        Fault::Kill => plain(format!("kill -9 node {node}")),
-        Fault::Stop => plain(format!("SIGSTOP node {node}")),
-        Fault::Wipe => plain(format!("wipe node {node}")),
-        Fault::OldCopy => plain(format!("old copy of node {node}")),
+    let without_links = |description: String| (Vec::new(), description);
+    let (cut, description) = match fault {
+        Fault::Kill => without_links(format!("kill -9 node {node}")),
+        Fault::Stop => without_links(format!("SIGSTOP node {node}")),
+        Fault::Wipe => without_links(format!("wipe node {node}")),
+        Fault::OldCopy => without_links(format!("old copy of node {node}")),
         Fault::Slow => {
             let late = Link::Late(SLOW);
             let links = others().flat_map(|other| both(node, other, late)).collect();
@@ -82,7 +82,7 @@ pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
         }
         Fault::Cut => match rng.below(5) {
             0 => (
-                others().flat_map(|other| both(node, other, Link::Held)).collect(),
+                others().flat_map(|other| both(node, other, Link::Blocked)).collect(),
                 format!("node {node} cut off"),
             ),
             1 => (
@@ -90,17 +90,17 @@ pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
                 format!("node {node} refused by all"),
             ),
             2 => (
-                others().map(|other| ((node, other), Link::Held)).collect(),
+                others().map(|other| ((node, other), Link::Blocked)).collect(),
                 format!("node {node} receives, sends nothing"),
             ),
             3 => (
-                others().map(|other| ((other, node), Link::Held)).collect(),
+                others().map(|other| ((other, node), Link::Blocked)).collect(),
                 format!("node {node} sends, receives nothing"),
             ),
-            _ => (both(node, other, Link::Held).to_vec(), format!("nodes {node} and {other} cut apart")),
+            _ => (both(node, other, Link::Blocked).to_vec(), format!("nodes {node} and {other} cut apart")),
         },
     };
-    Plan { fault, node, cut, what, copied: None }
+    Plan { fault, node, cut, description, copied: None }
 }
 
 impl Plan {
@@ -117,7 +117,7 @@ impl Plan {
         if self.fault == Fault::OldCopy {
             // The node is down while its directory is copied, as it would be for a user who wants to put the copy back
             // later.
-            let copy = cluster.aside("old-copy");
+            let copy = cluster.scratch_path("old-copy");
             remove_dir(&copy)?;
             cluster.kill(self.node).await;
             copy_dir(&cluster.data(self.node), &copy)?;
@@ -134,7 +134,7 @@ impl Plan {
     }
 
     /// Injects the fault, and ends it. Returns how long a restarted node took until it served requests.
-    pub(super) async fn inflict(
+    pub(super) async fn inject(
         &self,
         cluster: &mut TestCluster,
         times: &Times,
@@ -156,7 +156,7 @@ impl Plan {
                 cluster.kill(node).await;
                 sleep(times.hold).await;
                 remove_dir(&cluster.data(node))?;
-                copy_dir(&cluster.aside("old-copy"), &cluster.data(node))?;
+                copy_dir(&cluster.scratch_path("old-copy"), &cluster.data(node))?;
                 cluster.restart(node).await.map(Some)
             }
             Fault::Stop => {

@@ -10,51 +10,51 @@ use tokio::time::interval;
 
 /// The latencies of the foreground clients in one phase, in microseconds, sorted.
 #[derive(Default)]
-pub(super) struct Took(Vec<u32>);
+pub(super) struct Latencies(Vec<u32>);
 
-impl Took {
+impl Latencies {
     pub(super) fn count(&self) -> usize {
         self.0.len()
     }
 
-    fn of(mut all: Vec<u32>) -> Took {
+    fn new(mut all: Vec<u32>) -> Latencies {
         all.sort_unstable();
-        Took(all)
+        Latencies(all)
     }
 
     /// Returns a percentile, in microseconds.
-    pub(super) fn at(&self, per_cent: usize) -> u32 {
+    pub(super) fn percentile(&self, per_cent: usize) -> u32 {
         self.0.get(self.0.len() * per_cent / 100).copied().unwrap_or_default()
     }
 }
 
 /// Clients that read and write their own keys at a steady pace.
 pub(super) struct Foreground {
-    took: Rc<RefCell<Vec<u32>>>,
+    latencies: Rc<RefCell<Vec<u32>>>,
     stop: Rc<Cell<bool>>,
 }
 
 impl Foreground {
     pub(super) fn begin(urls: &[String]) -> Result<Foreground, Failure> {
-        let foreground = Foreground { took: Rc::default(), stop: Rc::default() };
+        let foreground = Foreground { latencies: Rc::default(), stop: Rc::default() };
         for number in 0..CLIENTS {
             let client = Client::without_asking(urls, Options { token: None, spread: true })?;
-            let (took, stop) = (foreground.took.clone(), foreground.stop.clone());
+            let (latencies, stop) = (foreground.latencies.clone(), foreground.stop.clone());
             tokio::task::spawn_local(async move {
                 let mut pace = interval(PACE);
-                let mut turn = 0u32;
+                let mut step = 0u32;
                 while !stop.get() {
                     pace.tick().await;
-                    turn += 1;
-                    let key = format!("foreground-{number}-{}", turn / 2 % KEYS);
+                    step += 1;
+                    let key = format!("foreground-{number}-{}", step / 2 % KEYS);
                     let begun = Instant::now();
                     // A failed request counts with the time that it took. Failures are checked by the rounds, not here.
-                    if turn.is_multiple_of(2) {
-                        drop(client.put(BUCKET, key.as_bytes(), turn.to_string()).await);
+                    if step.is_multiple_of(2) {
+                        drop(client.put(BUCKET, key.as_bytes(), step.to_string()).await);
                     } else {
                         drop(client.get(BUCKET, key.as_bytes()).await);
                     }
-                    took.borrow_mut().push(begun.elapsed().as_micros().min(u32::MAX.into()) as u32);
+                    latencies.borrow_mut().push(begun.elapsed().as_micros().min(u32::MAX.into()) as u32);
                 }
             });
         }
@@ -62,8 +62,8 @@ impl Foreground {
     }
 
     /// Returns the latencies since the last call.
-    pub(super) fn take(&self) -> Took {
-        Took::of(self.took.take())
+    pub(super) fn take(&self) -> Latencies {
+        Latencies::new(self.latencies.take())
     }
 
     /// Stops the clients after their current requests.
@@ -81,7 +81,7 @@ pub(super) async fn each_key(
     let client = Client::without_asking(urls, Options { token: None, spread: true })?;
     let (next, failed) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
     let mut running = Vec::new();
-    for _ in 0..AT_ONCE {
+    for _ in 0..CONCURRENCY {
         let (client, next, failed) = (client.clone(), next.clone(), failed.clone());
         running.push(tokio::task::spawn_local(async move {
             while next.get() < keys {
@@ -98,7 +98,7 @@ pub(super) async fn each_key(
     Ok(failed.get())
 }
 
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 const BUCKET: &str = "default";
 const CLIENTS: u32 = 4;
 const KEYS: u32 = 100;

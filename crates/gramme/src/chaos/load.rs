@@ -5,7 +5,7 @@
 
 use super::counts::Counts;
 use crate::support::failure::Failure;
-use gramme_check::{Effect, Key, Kind, Left, Name, Read, Write};
+use gramme_check::{Effect, FinalState, Key, Kind, Read, Write, WriteId};
 use gramme_client::{Client, ContextToken, Error, Got, Options, Sibling};
 use gramme_core::Outcome;
 use std::cell::{Cell, RefCell};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     /// It always tries the same node first, and another one if that node fails or is silent.
-    Loyal,
+    Sticky,
     /// It uses all nodes round-robin.
     Roaming,
 }
@@ -25,7 +25,7 @@ pub(super) enum Class {
 impl Class {
     pub(super) fn as_str(self) -> &'static str {
         match self {
-            Class::Loyal => "loyal",
+            Class::Sticky => "loyal",
             Class::Roaming => "roaming",
         }
     }
@@ -33,7 +33,7 @@ impl Class {
 
 /// One client's requests and their results in one round.
 #[derive(Debug)]
-pub(super) struct Told {
+pub(super) struct ClientLog {
     pub(super) class: Class,
     pub(super) writes: Vec<Write>,
     pub(super) reads: Vec<Read>,
@@ -47,19 +47,19 @@ pub(super) struct Told {
     /// The longest time without a served request, and when that time began.
     pub(super) gap: (Duration, u64),
     /// How long each served request took, in microseconds.
-    pub(super) took: Vec<u32>,
+    pub(super) latencies: Vec<u32>,
 }
 
 /// The state that all clients of a run share.
-pub(super) struct Book {
+pub(super) struct SharedState {
     begun: Instant,
-    names: Cell<Name>,
+    names: Cell<WriteId>,
     stop: Cell<bool>,
 }
 
-impl Book {
-    pub(super) fn new() -> Rc<Book> {
-        Rc::new(Book { begun: Instant::now(), names: Cell::new(0), stop: Cell::new(false) })
+impl SharedState {
+    pub(super) fn new() -> Rc<SharedState> {
+        Rc::new(SharedState { begun: Instant::now(), names: Cell::new(0), stop: Cell::new(false) })
     }
 
     /// Returns the microseconds since the run began.
@@ -72,7 +72,7 @@ impl Book {
         self.stop.set(stop);
     }
 
-    fn name(&self) -> Name {
+    fn name(&self) -> WriteId {
         self.names.set(self.names.get() + 1);
         self.names.get()
     }
@@ -95,7 +95,7 @@ impl Keys {
     fn pick(self, kind: Kind, rng: &mut Rng) -> Key {
         let within = match kind {
             Kind::Growing => rng.below(GROWING),
-            Kind::Last => GROWING + rng.below(LAST),
+            Kind::LastWriteWins => GROWING + rng.below(LAST),
             Kind::Siblings if rng.below(3) == 0 => GROWING + LAST + rng.below(HOT),
             Kind::Siblings => COLD + rng.below(self.cold),
         };
@@ -112,7 +112,7 @@ pub(super) fn place(key: Key) -> (&'static str, String) {
 }
 
 /// Reads the write's name and the map entries from a value.
-pub(super) fn parse(value: &[u8]) -> Option<(Name, BTreeMap<u64, u64>)> {
+pub(super) fn parse(value: &[u8]) -> Option<(WriteId, BTreeMap<u64, u64>)> {
     let mut words = std::str::from_utf8(value).ok()?.split(' ');
     let name = words.next()?.parse().ok()?;
     let entry = |word: &str| {
@@ -123,13 +123,13 @@ pub(super) fn parse(value: &[u8]) -> Option<(Name, BTreeMap<u64, u64>)> {
 }
 
 /// Returns the values in a read's response, in the form that the checkers need. A value that no client wrote gets the name 0.
-pub(super) fn left_of(got: &Got) -> Left {
-    let mut left = Left::default();
+pub(super) fn values_of(got: &Got) -> FinalState {
+    let mut values = FinalState::default();
     let mut add = |bytes: &[u8]| {
         let (name, entries) = parse(bytes).unwrap_or_default();
-        left.shown.push(name);
+        values.shown.push(name);
         for (entry, number) in entries {
-            let known = left.entries.entry(entry).or_default();
+            let known = values.entries.entry(entry).or_default();
             *known = number.max(*known);
         }
     };
@@ -140,14 +140,14 @@ pub(super) fn left_of(got: &Got) -> Left {
         }
         Got::Deleted(_) | Got::Missing => {}
     }
-    left
+    values
 }
 
 /// A client's context for a key, and the writes that it covers.
 #[derive(Clone, Debug)]
-struct Held {
+struct KeyContext {
     token: ContextToken,
-    covers: Vec<Name>,
+    covers: Vec<WriteId>,
 }
 
 /// One client of one round.
@@ -156,11 +156,11 @@ pub(super) struct Worker {
     number: u32,
     keys: Keys,
     rng: Rng,
-    book: Rc<Book>,
-    held: BTreeMap<Key, Held>,
+    shared: Rc<SharedState>,
+    contexts: BTreeMap<Key, KeyContext>,
     /// When this client's last request was served.
     served_at: Cell<u64>,
-    told: RefCell<Told>,
+    log: RefCell<ClientLog>,
 }
 
 impl Worker {
@@ -169,13 +169,13 @@ impl Worker {
         urls: &[String],
         keys: Keys,
         seed: u64,
-        book: Rc<Book>,
+        shared: Rc<SharedState>,
     ) -> Result<Worker, Failure> {
-        let class = if number.is_multiple_of(2) { Class::Loyal } else { Class::Roaming };
+        let class = if number.is_multiple_of(2) { Class::Sticky } else { Class::Roaming };
         let mut order = urls.to_vec();
         order.rotate_left(number as usize / 2 % urls.len());
         let options = Options { token: None, spread: class == Class::Roaming };
-        let told = Told {
+        let log = ClientLog {
             class,
             writes: Vec::new(),
             reads: Vec::new(),
@@ -184,31 +184,31 @@ impl Worker {
             failed: Vec::new(),
             refused: 0,
             gap: (Duration::ZERO, 0),
-            took: Vec::new(),
+            latencies: Vec::new(),
         };
         Ok(Worker {
             client: Client::without_asking(&order, options)?,
             number,
             keys,
             rng: Rng::new(seed ^ (u64::from(keys.round) << 32) ^ u64::from(number)),
-            served_at: Cell::new(book.now()),
-            book,
-            held: BTreeMap::new(),
-            told: RefCell::new(told),
+            served_at: Cell::new(shared.now()),
+            shared,
+            contexts: BTreeMap::new(),
+            log: RefCell::new(log),
         })
     }
 
     /// Sends requests until the round ends.
-    pub(super) async fn work(mut self) -> Told {
-        while !self.book.stop.get() {
+    pub(super) async fn work(mut self) -> ClientLog {
+        while !self.shared.stop.get() {
             self.step().await;
             if self.rng.below(4) == 0 {
                 tokio::time::sleep(Duration::from_millis(self.rng.below(8).into())).await;
             }
         }
         // Also count the time since the last served request, although the round ends before the next one.
-        self.notice_gap();
-        self.told.into_inner()
+        self.record_gap();
+        self.log.into_inner()
     }
 
     async fn step(&mut self) {
@@ -226,9 +226,9 @@ impl Worker {
             72..82 => {
                 let key = self.keys.pick(Kind::Siblings, &mut self.rng);
                 if self.get(key, false).await {
-                    let held = self.held.get(&key).cloned();
-                    if held.is_some() {
-                        self.delete(key, held).await;
+                    let context = self.contexts.get(&key).cloned();
+                    if context.is_some() {
+                        self.delete(key, context).await;
                     }
                 }
             }
@@ -238,8 +238,8 @@ impl Worker {
             }
             86..90 => self.count().await,
             _ => {
-                let key = self.keys.pick(Kind::Last, &mut self.rng);
-                self.put(key, Kind::Last, None, None, BTreeMap::new()).await;
+                let key = self.keys.pick(Kind::LastWriteWins, &mut self.rng);
+                self.put(key, Kind::LastWriteWins, None, None, BTreeMap::new()).await;
             }
         }
     }
@@ -247,112 +247,116 @@ impl Worker {
     /// Increments a counter.
     async fn count(&mut self) {
         let key = self.keys.round * KEYS_PER_ROUND + COUNTERS + self.rng.below(COUNTERS_MAX);
-        let mut counts = std::mem::take(&mut self.told.borrow_mut().counts);
-        let begun = self.book.now();
+        let mut counts = std::mem::take(&mut self.log.borrow_mut().counts);
+        let begun = self.shared.now();
         if counts.add(&self.client, key, &mut self.rng).await {
-            self.notice_gap();
-            self.served_at.set(self.book.now());
-            self.told.borrow_mut().served += 1;
+            self.record_gap();
+            self.served_at.set(self.shared.now());
+            self.log.borrow_mut().served += 1;
         } else {
             // An increment that may have been applied is not retried, so its client waits for a silent home until the timeout. That wait
             // does not count as a gap.
-            self.served_at.set(self.served_at.get() + self.book.now() - begun);
+            self.served_at.set(self.served_at.get() + self.shared.now() - begun);
         }
-        self.told.borrow_mut().counts = counts;
+        self.log.borrow_mut().counts = counts;
     }
 
     /// Reads a growing map, joins its siblings and adds one entry: the next element of a set, or one more in the
     /// client's own counter.
     async fn grow(&mut self) {
         let key = self.keys.pick(Kind::Growing, &mut self.rng);
-        let Some((held, left)) = self.read(key, false).await else { return };
-        let mut entries = left.entries;
+        let Some((context, values)) = self.read(key, false).await else { return };
+        let mut entries = values.entries;
         let counts = key.is_multiple_of(2);
         let adds = if counts {
             let own = entries.get(&u64::from(self.number)).copied().unwrap_or_default() + 1;
             (u64::from(self.number), own)
         } else {
-            (self.book.names.get() + 1, 1)
+            (self.shared.names.get() + 1, 1)
         };
         entries.insert(adds.0, adds.1);
-        self.put(key, Kind::Growing, held, Some(adds), entries).await;
+        self.put(key, Kind::Growing, context, Some(adds), entries).await;
     }
 
     /// Reads a key and replaces its value. In some cases it uses the context of an earlier read instead.
     async fn rewrite(&mut self) {
         let key = self.keys.pick(Kind::Siblings, &mut self.rng);
-        if (self.rng.below(4) > 0 || !self.held.contains_key(&key)) && !self.get(key, false).await {
+        if (self.rng.below(4) > 0 || !self.contexts.contains_key(&key)) && !self.get(key, false).await {
             return;
         }
-        let held = self.held.get(&key).cloned();
-        self.put(key, Kind::Siblings, held, None, BTreeMap::new()).await;
+        let context = self.contexts.get(&key).cloned();
+        self.put(key, Kind::Siblings, context, None, BTreeMap::new()).await;
     }
 
     async fn get(&mut self, key: Key, with_token: bool) -> bool {
         match self.read(key, with_token).await {
-            Some((Some(held), _)) => {
-                self.held.insert(key, held);
+            Some((Some(context), _)) => {
+                self.contexts.insert(key, context);
                 true
             }
             Some((None, _)) => {
-                self.held.remove(&key);
+                self.contexts.remove(&key);
                 true
             }
             None => false,
         }
     }
 
-    async fn read(&mut self, key: Key, with_token: bool) -> Option<(Option<Held>, Left)> {
+    async fn read(&mut self, key: Key, with_token: bool) -> Option<(Option<KeyContext>, FinalState)> {
         let (bucket, name) = place(key);
-        let min = self.held.get(&key).filter(|_| with_token).cloned();
-        let ask =
-            gramme_client::Read { min: min.as_ref().map(|held| held.token.clone()), ..Default::default() };
-        let invoked = self.book.now();
-        let answer = self.client.get_with(bucket, name.as_bytes(), &ask).await;
-        let got = self.served(invoked, "GET", key, answer)?.0;
-        let left = left_of(&got);
-        let held = got.context().map(|token| Held { token: token.clone(), covers: left.shown.clone() });
-        self.told.borrow_mut().reads.push(Read {
+        let min = self.contexts.get(&key).filter(|_| with_token).cloned();
+        let read_options = gramme_client::Read {
+            min: min.as_ref().map(|context| context.token.clone()),
+            ..Default::default()
+        };
+        let invoked = self.shared.now();
+        let response = self.client.get_with(bucket, name.as_bytes(), &read_options).await;
+        let got = self.served(invoked, "GET", key, response)?.0;
+        let values = values_of(&got);
+        let context =
+            got.context().map(|token| KeyContext { token: token.clone(), covers: values.shown.clone() });
+        self.log.borrow_mut().reads.push(Read {
             client: self.number,
             key,
             invoked,
-            returned: self.book.now(),
-            after: min.map(|held| held.covers).unwrap_or_default(),
-            shown: left.shown.clone(),
+            returned: self.shared.now(),
+            after: min.map(|context| context.covers).unwrap_or_default(),
+            shown: values.shown.clone(),
         });
-        Some((held, left))
+        Some((context, values))
     }
 
     async fn put(
         &mut self,
         key: Key,
         kind: Kind,
-        held: Option<Held>,
+        context: Option<KeyContext>,
         adds: Option<(u64, u64)>,
         entries: BTreeMap<u64, u64>,
     ) {
         let (bucket, at) = place(key);
-        let name = self.book.name();
+        let name = self.shared.name();
         let mut value = name.to_string();
         for (entry, number) in &entries {
             value.push_str(&format!(" {entry}:{number}"));
         }
-        let ask = gramme_client::Write {
-            context: held.as_ref().map(|held| held.token.clone()),
+        let write_options = gramme_client::Write {
+            context: context.as_ref().map(|context| context.token.clone()),
             ..Default::default()
         };
-        let mut covers = held.map(|held| held.covers).unwrap_or_default();
-        let effect = if kind == Kind::Last { Effect::Supersedes } else { Effect::Replaces(covers.clone()) };
+        let mut covers = context.map(|context| context.covers).unwrap_or_default();
+        let effect =
+            if kind == Kind::LastWriteWins { Effect::Supersedes } else { Effect::Replaces(covers.clone()) };
         // In buckets that keep siblings, some values expire soon.
-        let ttl = (kind == Kind::Siblings && self.rng.below(6) == 0).then_some(LIFE_SECONDS);
-        let ask = gramme_client::Write { ttl_seconds: ttl, ..ask };
-        let invoked = self.book.now();
-        let answer = self.client.put_with(bucket, at.as_bytes(), value, &ask).await;
-        let (outcome, left_behind) = match &answer {
+        let ttl = (kind == Kind::Siblings && self.rng.below(6) == 0).then_some(TTL_SECONDS);
+        let write_options = gramme_client::Write { ttl_seconds: ttl, ..write_options };
+        let invoked = self.shared.now();
+        let response = self.client.put_with(bucket, at.as_bytes(), value, &write_options).await;
+        let (outcome, left_behind) = match &response {
             Ok(written) => (Outcome::Applied, written.via.retried),
             Err(error) => (error.outcome(), true),
         };
-        self.note(Write {
+        self.record(Write {
             name,
             client: self.number,
             key,
@@ -362,37 +366,37 @@ impl Worker {
             effect,
             adds,
             invoked,
-            returned: self.book.now(),
+            returned: self.shared.now(),
             outcome,
-            left_behind,
+            has_abandoned_attempt: left_behind,
         });
-        if let Some(written) = self.served(invoked, "PUT", key, answer) {
+        if let Some(written) = self.served(invoked, "PUT", key, response) {
             covers.push(name);
-            self.held.insert(key, Held { token: written.context, covers });
+            self.contexts.insert(key, KeyContext { token: written.context, covers });
         }
     }
 
-    async fn delete(&mut self, key: Key, held: Option<Held>) {
+    async fn delete(&mut self, key: Key, context: Option<KeyContext>) {
         let (bucket, at) = place(key);
-        let name = self.book.name();
-        let ask = gramme_client::Write {
-            context: held.as_ref().map(|held| held.token.clone()),
+        let name = self.shared.name();
+        let write_options = gramme_client::Write {
+            context: context.as_ref().map(|context| context.token.clone()),
             ..Default::default()
         };
-        let effect = match &held {
-            Some(held) => Effect::Replaces(held.covers.clone()),
+        let effect = match &context {
+            Some(context) => Effect::Replaces(context.covers.clone()),
             None => Effect::Supersedes,
         };
-        let invoked = self.book.now();
-        let answer = self.client.delete(bucket, at.as_bytes(), &ask).await;
-        let (outcome, left_behind) = match &answer {
+        let invoked = self.shared.now();
+        let response = self.client.delete(bucket, at.as_bytes(), &write_options).await;
+        let (outcome, left_behind) = match &response {
             Ok(Some(written)) => (Outcome::Applied, written.via.retried),
             // There was nothing to delete. But an earlier attempt of the same request may have found and deleted
             // something.
             Ok(None) => (Outcome::MaybeApplied, true),
             Err(error) => (error.outcome(), true),
         };
-        self.note(Write {
+        self.record(Write {
             name,
             client: self.number,
             key,
@@ -402,54 +406,55 @@ impl Worker {
             effect,
             adds: None,
             invoked,
-            returned: self.book.now(),
+            returned: self.shared.now(),
             outcome,
-            left_behind,
+            has_abandoned_attempt: left_behind,
         });
-        self.held.remove(&key);
-        if let (Some(Some(written)), Some(held)) = (self.served(invoked, "DELETE", key, answer), held) {
-            let mut covers = held.covers;
+        self.contexts.remove(&key);
+        if let (Some(Some(written)), Some(context)) = (self.served(invoked, "DELETE", key, response), context)
+        {
+            let mut covers = context.covers;
             covers.push(name);
-            self.held.insert(key, Held { token: written.context, covers });
+            self.contexts.insert(key, KeyContext { token: written.context, covers });
         }
     }
 
-    fn note(&self, write: Write) {
-        self.told.borrow_mut().writes.push(write);
+    fn record(&self, write: Write) {
+        self.log.borrow_mut().writes.push(write);
     }
 
-    fn served<T>(&self, invoked: u64, what: &str, key: Key, answer: Result<T, Error>) -> Option<T> {
-        let now = self.book.now();
-        match answer {
-            Ok(answer) => {
-                self.notice_gap();
+    fn served<T>(&self, invoked: u64, method: &str, key: Key, response: Result<T, Error>) -> Option<T> {
+        let now = self.shared.now();
+        match response {
+            Ok(response) => {
+                self.record_gap();
                 self.served_at.set(now);
-                let mut told = self.told.borrow_mut();
-                told.served += 1;
-                told.took.push((now - invoked).min(u32::MAX.into()) as u32);
-                Some(answer)
+                let mut log = self.log.borrow_mut();
+                log.served += 1;
+                log.latencies.push((now - invoked).min(u32::MAX.into()) as u32);
+                Some(response)
             }
             Err(error) if error.is_retryable() => {
-                let said = format!("{what} {} at {} ms: {error}", place(key).1, invoked / 1000);
-                self.told.borrow_mut().failed.push(said);
+                let message = format!("{method} {} at {} ms: {error}", place(key).1, invoked / 1000);
+                self.log.borrow_mut().failed.push(message);
                 None
             }
             Err(_) => {
                 // The store refused the request, but it did respond, so the gap ends here.
-                self.notice_gap();
+                self.record_gap();
                 self.served_at.set(now);
-                self.told.borrow_mut().refused += 1;
+                self.log.borrow_mut().refused += 1;
                 None
             }
         }
     }
 
-    fn notice_gap(&self) {
-        let (since, now) = (self.served_at.get(), self.book.now());
+    fn record_gap(&self) {
+        let (since, now) = (self.served_at.get(), self.shared.now());
         let gap = Duration::from_micros(now - since);
-        let mut told = self.told.borrow_mut();
-        if gap > told.gap.0 {
-            told.gap = (gap, since);
+        let mut log = self.log.borrow_mut();
+        if gap > log.gap.0 {
+            log.gap = (gap, since);
         }
     }
 }
@@ -473,7 +478,7 @@ impl Rng {
 }
 
 /// The TTL of values that expire.
-pub(super) const LIFE_SECONDS: u64 = 2;
+pub(super) const TTL_SECONDS: u64 = 2;
 const GROWING: u32 = 4;
 const LAST: u32 = 4;
 const HOT: u32 = 4;

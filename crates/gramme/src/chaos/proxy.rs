@@ -26,7 +26,7 @@ pub(super) enum Link {
     #[default]
     Open,
     /// It holds them back.
-    Held,
+    Blocked,
     /// It delays them by this time.
     Late(Duration),
     /// It breaks the connections, and closes new ones at once.
@@ -46,22 +46,22 @@ impl Network {
     }
 
     /// Listens at `address`, and forwards connections to `upstream`, where the node itself listens.
-    pub(super) async fn stand_in(
+    pub(super) async fn listen(
         &self,
         node: usize,
-        listens: &str,
-        behind: String,
+        address: &str,
+        upstream: String,
         members: Arc<BTreeMap<NodeId, usize>>,
     ) -> Result<(), Failure> {
-        let listener = TcpListener::bind(listens)
+        let listener = TcpListener::bind(address)
             .await
-            .map_err(|e| Failure::failed(format!("the fault proxy cannot listen on {listens}: {e}")))?;
+            .map_err(|e| Failure::failed(format!("the fault proxy cannot listen on {address}: {e}")))?;
         let links = self.links.subscribe();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
-                let (behind, members, links) = (behind.clone(), members.clone(), links.clone());
+                let (upstream, members, links) = (upstream.clone(), members.clone(), links.clone());
                 // Connections break on purpose here, so errors are ignored.
-                tokio::spawn(async move { drop(carry(socket, node, &behind, &members, links).await) });
+                tokio::spawn(async move { drop(forward(socket, node, &upstream, &members, links).await) });
             }
         });
         Ok(())
@@ -78,35 +78,35 @@ impl Network {
 }
 
 /// Proxies one connection. Its first frame shows which node opened it; with TLS the proxy could not read that frame.
-async fn carry(
+async fn forward(
     mut dialer: TcpStream,
     to: usize,
-    behind: &str,
+    upstream: &str,
     members: &BTreeMap<NodeId, usize>,
     links: watch::Receiver<Links>,
 ) -> std::io::Result<()> {
-    let mut said = BytesMut::new();
+    let mut received = BytesMut::new();
     let from = loop {
-        let mut copy = said.clone();
+        let mut copy = received.clone();
         match FrameReader::with_max(HELLO_BYTES_MAX).next(&mut copy) {
             Ok(Some(frame)) => {
-                let hello = Hello::overheard(&frame).map_err(std::io::Error::other)?;
+                let hello = Hello::parse_unverified(&frame).map_err(std::io::Error::other)?;
                 let stranger = || std::io::Error::other("an unknown node");
                 break *members.get(&hello.node).ok_or_else(stranger)?;
             }
-            Ok(None) if dialer.read_buf(&mut said).await? > 0 => {}
+            Ok(None) if dialer.read_buf(&mut received).await? > 0 => {}
             _ => return Ok(()),
         }
     };
     if link(&links, from, to) == Link::Refused || link(&links, to, from) == Link::Refused {
         return Ok(());
     }
-    let acceptor = TcpStream::connect(behind).await?;
+    let acceptor = TcpStream::connect(upstream).await?;
     dialer.set_nodelay(true)?;
     acceptor.set_nodelay(true)?;
     let (from_dialer, to_dialer) = dialer.into_split();
     let (from_acceptor, to_acceptor) = acceptor.into_split();
-    let there = pump(from_dialer, to_acceptor, said, (from, to), links.clone());
+    let there = pump(from_dialer, to_acceptor, received, (from, to), links.clone());
     let back = pump(from_acceptor, to_dialer, BytesMut::new(), (to, from), links);
     tokio::select! {
         ended = there => ended,
@@ -122,23 +122,23 @@ fn link(links: &watch::Receiver<Links>, from: usize, to: usize) -> Link {
 async fn pump(
     mut reader: OwnedReadHalf,
     mut writer: OwnedWriteHalf,
-    said: BytesMut,
+    received: BytesMut,
     (from, to): (usize, usize),
     mut links: watch::Receiver<Links>,
 ) -> std::io::Result<()> {
-    let (on_the_way, mut arrivals) = mpsc::channel::<(Instant, BytesMut)>(CHUNKS_ON_THE_WAY_MAX);
+    let (in_flight, mut arrivals) = mpsc::channel::<(Instant, BytesMut)>(CHUNKS_IN_FLIGHT_MAX);
     let (at_reader, mut at_break) = (links.clone(), links.clone());
     // This future owns the sender of the channel. When the source closes its connection, the channel closes too, but
     // only after the writer has delivered the remaining bytes.
     let read = async move {
-        let mut chunk = said;
+        let mut chunk = received;
         loop {
             if !chunk.is_empty() {
                 let late = match link(&at_reader, from, to) {
                     Link::Late(by) => by,
                     _ => Duration::ZERO,
                 };
-                if on_the_way.send((Instant::now() + late, chunk)).await.is_err() {
+                if in_flight.send((Instant::now() + late, chunk)).await.is_err() {
                     return Ok(());
                 }
             }
@@ -151,9 +151,9 @@ async fn pump(
     let write = async {
         while let Some((due, mut chunk)) = arrivals.recv().await {
             sleep_until(due).await;
-            let held = |links: &Links| links.get(&(from, to)) == Some(&Link::Held);
+            let is_blocked = |links: &Links| links.get(&(from, to)) == Some(&Link::Blocked);
             // Waiting fails only if the run has ended, because the network exists as long as the run.
-            if links.wait_for(|links| !held(links)).await.is_err() {
+            if links.wait_for(|links| !is_blocked(links)).await.is_err() {
                 return Ok(());
             }
             writer.write_all_buf(&mut chunk).await?;
@@ -167,4 +167,4 @@ async fn pump(
 }
 
 const CHUNK_BYTES: usize = 64 << 10;
-const CHUNKS_ON_THE_WAY_MAX: usize = 64;
+const CHUNKS_IN_FLIGHT_MAX: usize = 64;

@@ -8,7 +8,7 @@ mod clients;
 mod report;
 
 use super::load::Rng;
-use super::ring::{self, Kills, Turn};
+use super::ring::{self, Kills, Resize};
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
 use super::{Chaos, faults, settle};
@@ -37,13 +37,13 @@ pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
         plan.prepare(cluster).await?;
         let clients = run.start_clients(&nodes);
         sleep(plan.lead(options.quarter(), &times)).await;
-        let inflicted = plan.inflict(cluster, &times).await;
+        let injected = plan.inject(cluster, &times).await;
         sleep(options.quarter()).await;
         let history = clients.stop().await?;
-        inflicted?;
+        injected?;
         run.recover(cluster).await?;
         let finals = clients::read(&nodes, final_reads(&history.operations), run.deadline()).await?;
-        let phase = Phase::new(plan.what.clone(), Rules::WithFaults, &history, &plan.nodes());
+        let phase = Phase::new(plan.description.clone(), Rules::WithFaults, &history, &plan.nodes());
         run.check(phase, history, move |history| check_with_faults(history, &finals, CLOCK_ERROR_US)).await?;
         run.healthy_phase(&nodes, options.quarter()).await?;
     }
@@ -53,20 +53,21 @@ pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
 /// Runs one phase in which nodes join, and one in which the first nodes leave. No node is killed.
 pub(super) async fn with_ring_changes(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
     let mut run = Run::new(options);
-    for turn in Turn::grow_then_shrink(cluster.there().len()) {
+    for resize in Resize::grow_then_shrink(cluster.members().len()) {
         run.recover(cluster).await?;
         let mut nodes = cluster.redis_addresses();
-        if let Turn::Shrink(leaving) = &turn {
+        if let Resize::Shrink(leaving) = &resize {
             // A node that has left refuses commands, so the clients use those that stay.
             nodes.drain(..leaving.len());
         }
         let clients = run.start_clients(&nodes);
         sleep(options.quarter()).await;
-        let changed = ring::change(cluster, options, &turn, Kills::None).await;
+        let changed = ring::change(cluster, options, &resize, Kills::None).await;
         sleep(options.quarter()).await;
         let history = clients.stop().await?;
         changed?;
-        run.check_strictly(format!("{} to {} nodes", turn.as_str(), cluster.there().len()), history).await?;
+        run.check_strictly(format!("{} to {} nodes", resize.as_str(), cluster.members().len()), history)
+            .await?;
     }
     run.report.print(cluster.dead(), options.json)
 }
@@ -136,7 +137,7 @@ impl Run<'_> {
     async fn recover(&self, cluster: &TestCluster) -> Result<(), Failure> {
         let client = Client::without_asking(&cluster.urls(), Options::default())?;
         let deadline = self.deadline();
-        while let Some(problem) = settle::amiss(cluster, &client).await.first() {
+        while let Some(problem) = settle::reported_problems(cluster, &client).await.first() {
             if Instant::now() >= deadline {
                 return Err(Failure::failed(format!(
                     "the cluster did not recover within --settle-secs: {problem}"

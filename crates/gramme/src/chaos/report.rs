@@ -1,6 +1,6 @@
 //! The report of a run: one line for each round and one for all, as text or as JSON.
 
-use super::load::{Class, Told};
+use super::load::{Class, ClientLog};
 use super::settle::Settled;
 use super::verdict::{Grade, Verdict};
 use crate::support::failure::Failure;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct Round {
-    pub(super) what: String,
+    pub(super) description: String,
     pub(super) fault: &'static str,
     pub(super) requests: u64,
     pub(super) acknowledged: u64,
@@ -21,21 +21,21 @@ pub(super) struct Round {
     pub(super) gaps: BTreeMap<Class, Duration>,
     pub(super) siblings_max: usize,
     pub(super) started_in: Option<Duration>,
-    pub(super) whole_in: Option<Duration>,
+    pub(super) converged_in: Option<Duration>,
     pub(super) healthy_in: Option<Duration>,
-    pub(super) amiss: Vec<String>,
+    pub(super) problems: Vec<String>,
     pub(super) differ: usize,
     pub(super) violations: Vec<Violation>,
     pub(super) died: Vec<String>,
     /// The latency of each request, in microseconds, sorted.
-    pub(super) took: Vec<u32>,
+    pub(super) latencies: Vec<u32>,
     /// The change of the ring, if the round made one.
-    pub(super) changed: Option<Changed>,
+    pub(super) changed: Option<RingChange>,
 }
 
 /// A change of the ring during which nodes were killed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Changed {
+pub(super) struct RingChange {
     /// The number of replicas that moved from one node to another.
     pub(super) moved: u64,
     /// The number of layouts through which the change went.
@@ -46,9 +46,9 @@ pub(super) struct Changed {
     pub(super) killed: Vec<String>,
 }
 
-impl Changed {
+impl RingChange {
     /// Returns the change in words, for the table.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let killed = if self.killed.is_empty() { "nobody".to_string() } else { self.killed.join(", ") };
         format!("{} replicas in {:.1} s, killed {killed}", self.moved, self.took.as_secs_f64())
     }
@@ -65,24 +65,24 @@ impl Changed {
 
 impl Round {
     /// Adds the results of one client.
-    pub(super) fn add(&mut self, told: &Told) {
-        self.requests += told.served + told.failed.len() as u64 + told.refused;
-        self.refused += told.refused;
-        self.acknowledged += told.writes.iter().filter(|write| write.is_acknowledged()).count() as u64;
-        self.failed.extend(told.failed.iter().cloned());
-        let gap = self.gaps.entry(told.class).or_default();
-        *gap = told.gap.0.max(*gap);
-        let shown = told.reads.iter().map(|read| read.shown.len()).max().unwrap_or(0);
+    pub(super) fn add(&mut self, log: &ClientLog) {
+        self.requests += log.served + log.failed.len() as u64 + log.refused;
+        self.refused += log.refused;
+        self.acknowledged += log.writes.iter().filter(|write| write.is_acknowledged()).count() as u64;
+        self.failed.extend(log.failed.iter().cloned());
+        let gap = self.gaps.entry(log.class).or_default();
+        *gap = log.gap.0.max(*gap);
+        let shown = log.reads.iter().map(|read| read.shown.len()).max().unwrap_or(0);
         self.siblings_max = self.siblings_max.max(shown);
-        self.took.extend(&told.took);
-        self.took.sort_unstable();
+        self.latencies.extend(&log.latencies);
+        self.latencies.sort_unstable();
     }
 
     /// Records how and when the cluster converged.
     pub(super) fn settled(&mut self, settled: &Settled) {
-        self.whole_in = settled.whole;
+        self.converged_in = settled.converged;
         self.healthy_in = settled.healthy;
-        self.amiss = settled.amiss.clone();
+        self.problems = settled.problems.clone();
         self.differ = settled.differ.len();
     }
 
@@ -95,8 +95,8 @@ impl Round {
     }
 
     fn p99(&self) -> Duration {
-        let at = self.took.len() * 99 / 100;
-        Duration::from_micros(self.took.get(at).copied().unwrap_or_default().into())
+        let at = self.latencies.len() * 99 / 100;
+        Duration::from_micros(self.latencies.get(at).copied().unwrap_or_default().into())
     }
 
     /// Returns the round's verdict.
@@ -104,13 +104,13 @@ impl Round {
         let mut verdict = Verdict::default();
         for (count, one, many) in [
             (self.lost(), "acknowledged write was lost", "acknowledged writes were lost"),
-            (self.back(), "replaced value came back", "replaced values came back"),
+            (self.resurrected(), "replaced value came back", "replaced values came back"),
             (self.ghosts(), "write showed that should not exist", "writes showed that should not exist"),
             (self.failed.len(), "request failed", "requests failed"),
         ] {
             verdict.add(count > 0, Grade::Broken, counted(count as u64, one, many));
         }
-        self.died.iter().for_each(|what| verdict.add(true, Grade::Crashed, what));
+        self.died.iter().for_each(|death| verdict.add(true, Grade::Crashed, death));
         let gap =
             format!("a client had no success for {} ms (allowed: {})", millis(self.gap()), millis(GAP_MAX));
         verdict.add(self.gap() >= GAP_MAX, Grade::Slow, gap);
@@ -130,7 +130,7 @@ impl Round {
         self.count(Promise::Lost) + self.count(Promise::Shrunk)
     }
 
-    fn back(&self) -> usize {
+    fn resurrected(&self) -> usize {
         self.count(Promise::Resurrected) + self.count(Promise::Unseen)
     }
 
@@ -144,7 +144,7 @@ impl Round {
             self.gaps.iter().map(|(class, gap)| (class.as_str().into(), millis(*gap).into())).collect();
         json!({
             "fault": self.fault,
-            "what": self.what,
+            "what": self.description,
             "kept": verdict.grade == Grade::Kept,
             "verdict": verdict.grade.as_str().to_lowercase(),
             "why": verdict.reasons,
@@ -153,19 +153,19 @@ impl Round {
             "refused": self.refused,
             "failed": self.failed.len(),
             "lost": self.lost(),
-            "resurrected": self.back(),
+            "resurrected": self.resurrected(),
             "phantoms": self.count(Promise::Phantom),
             "late_ghosts": self.count(Promise::LateGhost),
             "siblings_max": self.siblings_max,
             "gap_ms": gaps,
             "p99_us": self.p99().as_micros() as u64,
             "started_ms": self.started_in.map(millis),
-            "whole_ms": self.whole_in.map(millis),
+            "whole_ms": self.converged_in.map(millis),
             "healthy_ms": self.healthy_in.map(millis),
             "homes_differ": self.differ,
-            "amiss": self.amiss,
+            "amiss": self.problems,
             "died": self.died,
-            "changed": self.changed.as_ref().map(Changed::json),
+            "changed": self.changed.as_ref().map(RingChange::json),
         })
     }
 
@@ -175,18 +175,18 @@ impl Round {
         let gap = |class| self.gaps.get(&class).map_or("-".to_string(), |gap| millis(*gap).to_string());
         [
             number.to_string(),
-            self.what.clone(),
+            self.description.clone(),
             grouped(self.requests),
             grouped(self.acknowledged),
             self.lost().to_string(),
-            self.back().to_string(),
+            self.resurrected().to_string(),
             self.ghosts().to_string(),
             self.failed.len().to_string(),
-            gap(Class::Loyal),
+            gap(Class::Sticky),
             gap(Class::Roaming),
             format!("{:.0}", self.p99().as_secs_f64() * 1000.0),
             self.siblings_max.to_string(),
-            after(self.whole_in),
+            after(self.converged_in),
             after(self.healthy_in),
         ]
     }
@@ -195,20 +195,20 @@ impl Round {
 /// Adds up all rounds. The violations of the last check of all keys count only here, because they belong to no single
 /// round.
 fn total(rounds: &[Round], last: Vec<Violation>) -> Round {
-    let mut total = Round { what: "all".into(), fault: "all", ..Round::default() };
-    (total.whole_in, total.healthy_in) = (Some(Duration::ZERO), Some(Duration::ZERO));
+    let mut total = Round { description: "all".into(), fault: "all", ..Round::default() };
+    (total.converged_in, total.healthy_in) = (Some(Duration::ZERO), Some(Duration::ZERO));
     for round in rounds {
         total.requests += round.requests;
         total.acknowledged += round.acknowledged;
         total.refused += round.refused;
         total.failed.extend(round.failed.iter().cloned());
         total.died.extend(round.died.iter().cloned());
-        total.amiss.extend(round.amiss.iter().cloned());
+        total.problems.extend(round.problems.iter().cloned());
         total.differ += round.differ;
         total.siblings_max = total.siblings_max.max(round.siblings_max);
-        total.whole_in = total.whole_in.zip(round.whole_in).map(|(a, b)| a.max(b));
+        total.converged_in = total.converged_in.zip(round.converged_in).map(|(a, b)| a.max(b));
         total.healthy_in = total.healthy_in.zip(round.healthy_in).map(|(a, b)| a.max(b));
-        total.took.extend(&round.took);
+        total.latencies.extend(&round.latencies);
         for (class, gap) in &round.gaps {
             let most = total.gaps.entry(*class).or_default();
             *most = (*most).max(*gap);
@@ -219,7 +219,7 @@ fn total(rounds: &[Round], last: Vec<Violation>) -> Round {
             }
         }
     }
-    total.took.sort_unstable();
+    total.latencies.sort_unstable();
     total.violations.extend(last);
     total
 }
@@ -227,9 +227,9 @@ fn total(rounds: &[Round], last: Vec<Violation>) -> Round {
 /// Prints the report, and returns the grade of the run.
 pub(super) fn print(rounds: &[Round], last: Vec<Violation>, as_json: bool) -> Result<Grade, Failure> {
     let total = total(rounds, last);
-    let verdict = Verdict::over(total.verdict(), &rounds.iter().map(Round::verdict).collect::<Vec<_>>());
+    let verdict = Verdict::overall(total.verdict(), &rounds.iter().map(Round::verdict).collect::<Vec<_>>());
     if as_json {
-        let violations: Vec<String> = total.violations.iter().map(tell).collect();
+        let violations: Vec<String> = total.violations.iter().map(render).collect();
         print_json(&json!({
             "kept": verdict.grade == Grade::Kept,
             "verdict": verdict.grade.as_str().to_lowercase(),
@@ -267,16 +267,21 @@ pub(super) fn print(rounds: &[Round], last: Vec<Violation>, as_json: bool) -> Re
          should not exist. GAP: the longest time without success, in ms, of clients that ask one node first, and of those\n\
          that ask all in turn. P99: ms.",
     )?;
-    for what in
-        total.violations.iter().map(tell).chain(total.failed.clone()).chain(total.died.clone()).take(TOLD_MAX)
+    for line in total
+        .violations
+        .iter()
+        .map(render)
+        .chain(total.failed.clone())
+        .chain(total.died.clone())
+        .take(PROBLEMS_SHOWN_MAX)
     {
-        print_line(&format!("! {what}"))?;
+        print_line(&format!("! {line}"))?;
     }
     for (at, round) in
-        rounds.iter().enumerate().filter(|(_, round)| !round.amiss.is_empty() || round.differ > 0)
+        rounds.iter().enumerate().filter(|(_, round)| !round.problems.is_empty() || round.differ > 0)
     {
-        let amiss = round.amiss.join("; ");
-        print_line(&format!("round {}: the homes of {} keys differ; {amiss}", at + 1, round.differ))?;
+        let problems = round.problems.join("; ");
+        print_line(&format!("round {}: the homes of {} keys differ; {problems}", at + 1, round.differ))?;
     }
     print_line(&match verdict.grade {
         Grade::Kept => "KEPT: every promise".to_string(),
@@ -285,8 +290,13 @@ pub(super) fn print(rounds: &[Round], last: Vec<Violation>, as_json: bool) -> Re
     Ok(verdict.grade)
 }
 
-fn tell(violation: &Violation) -> String {
-    format!("{}: {}: {}", violation.promise.as_str(), super::load::place(violation.key).1, violation.what)
+fn render(violation: &Violation) -> String {
+    format!(
+        "{}: {}: {}",
+        violation.promise.as_str(),
+        super::load::place(violation.key).1,
+        violation.description
+    )
 }
 
 fn millis(time: Duration) -> u64 {
@@ -296,4 +306,4 @@ fn millis(time: Duration) -> u64 {
 /// The longest time that a client may go without a successful request.
 const GAP_MAX: Duration = Duration::from_secs(1);
 const ACKNOWLEDGED_MIN: u64 = 50;
-const TOLD_MAX: usize = 40;
+const PROBLEMS_SHOWN_MAX: usize = 40;

@@ -5,7 +5,7 @@
 
 use super::Chaos;
 use super::counts::Counts;
-use super::load::{Book, Keys, LIFE_SECONDS, Rng, Told, Worker};
+use super::load::{ClientLog, Keys, Rng, SharedState, TTL_SECONDS, Worker};
 use super::report::{self, Round};
 use super::settle;
 use super::test_cluster::TestCluster;
@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 /// The state that all rounds share.
 pub(super) struct Run<'a> {
     options: &'a Chaos,
-    book: Rc<Book>,
+    shared: Rc<SharedState>,
     /// The random choices of this run.
     pub(super) rng: Rng,
     history: History,
@@ -33,12 +33,12 @@ pub(super) struct Run<'a> {
 /// The clients of a round while they work.
 pub(super) struct Load {
     keys: Keys,
-    book: Rc<Book>,
-    running: Vec<JoinHandle<Told>>,
+    shared: Rc<SharedState>,
+    running: Vec<JoinHandle<ClientLog>>,
 }
 
 /// The keys of a round, and what its clients recorded.
-pub(super) struct OfRound {
+pub(super) struct RoundResults {
     keys: Keys,
     history: History,
     counts: Counts,
@@ -48,7 +48,7 @@ impl Run<'_> {
     pub(super) fn new(options: &Chaos) -> Run<'_> {
         Run {
             options,
-            book: Book::new(),
+            shared: SharedState::new(),
             rng: Rng::new(options.seed),
             history: History::default(),
             counts: Counts::default(),
@@ -59,13 +59,13 @@ impl Run<'_> {
     /// Starts the clients of a round, which send their requests to the nodes at `urls`.
     pub(super) fn begin(&self, urls: &[String]) -> Result<Load, Failure> {
         let keys = Keys { round: self.rounds.len() as u32, cold: self.options.cold_keys };
-        self.book.set_stop(false);
+        self.shared.set_stop(false);
         let mut running = Vec::new();
         for client in 0..self.options.clients {
-            let worker = Worker::new(client, urls, keys, self.options.seed, self.book.clone())?;
+            let worker = Worker::new(client, urls, keys, self.options.seed, self.shared.clone())?;
             running.push(tokio::task::spawn_local(worker.work()));
         }
-        Ok(Load { keys, book: self.book.clone(), running })
+        Ok(Load { keys, shared: self.shared.clone(), running })
     }
 
     /// Waits until the cluster has converged by itself, and checks the round.
@@ -73,43 +73,44 @@ impl Run<'_> {
         &mut self,
         cluster: &mut TestCluster,
         mut round: Round,
-        of_round: OfRound,
+        results: RoundResults,
     ) -> Result<(), Failure> {
-        let OfRound { keys, history: mut told, counts } = of_round;
+        let RoundResults { keys, mut history, counts } = results;
         let client = Client::without_asking(&cluster.urls(), Options::default())?;
         let all: Vec<Key> = keys.all().collect();
         // This includes the keys of earlier rounds. No client has used them since, so only the cluster itself can
         // repair them.
-        let ever: Vec<Key> = self.history.left.keys().copied().chain(all.iter().copied()).collect();
-        let within = Duration::from_secs(self.options.settle_secs);
-        round.settled(&settle::settle(cluster, &client, &ever, within).await);
+        let all_rounds_keys: Vec<Key> =
+            self.history.final_states.keys().copied().chain(all.iter().copied()).collect();
+        let timeout = Duration::from_secs(self.options.settle_secs);
+        round.settled(&settle::settle(cluster, &client, &all_rounds_keys, timeout).await);
         // Clocks may differ slightly, and a late retry of a write restarts its TTL.
-        tokio::time::sleep(Duration::from_secs(2 * LIFE_SECONDS)).await;
-        told.left = settle::read_all(&client, &all).await?;
-        round.violations = judge(&told, GRACE_US);
+        tokio::time::sleep(Duration::from_secs(2 * TTL_SECONDS)).await;
+        history.final_states = settle::read_all(&client, &all).await?;
+        round.violations = judge(&history, GRACE_US);
         round.violations.extend(counts.judge(&client).await?);
         self.counts.extend(counts);
         round.died =
-            cluster.dead().into_iter().map(|(node, words)| format!("node {node} died: {words}")).collect();
-        self.history.writes.extend(told.writes);
-        self.history.reads.extend(told.reads);
-        self.history.left.extend(told.left);
+            cluster.dead().into_iter().map(|(node, log)| format!("node {node} died: {log}")).collect();
+        self.history.writes.extend(history.writes);
+        self.history.reads.extend(history.reads);
+        self.history.final_states.extend(history.final_states);
         self.rounds.push(round);
-        self.tell();
+        self.print_progress();
         Ok(())
     }
 
-    fn tell(&self) {
+    fn print_progress(&self) {
         if let Some(round) = self.rounds.last().filter(|_| !self.options.json) {
-            eprintln!("round {}: {}: {}", self.rounds.len(), round.what, round.verdict());
+            eprintln!("round {}: {}: {}", self.rounds.len(), round.description, round.verdict());
         }
     }
 
     /// Reads the keys of all rounds once more, because overwritten or deleted values may have come back late.
     pub(super) async fn end(mut self, cluster: &TestCluster) -> Result<Grade, Failure> {
         let client = Client::without_asking(&cluster.urls(), Options::default())?;
-        let keys: Vec<Key> = self.history.left.keys().copied().collect();
-        self.history.left = settle::read_all(&client, &keys).await?;
+        let keys: Vec<Key> = self.history.final_states.keys().copied().collect();
+        self.history.final_states = settle::read_all(&client, &keys).await?;
         let mut last = judge(&self.history, GRACE_US);
         last.extend(self.counts.judge(&client).await?);
         if !self.options.json
@@ -124,18 +125,17 @@ impl Run<'_> {
 
 impl Load {
     /// Stops the clients after their current requests, and adds their results to the round.
-    pub(super) async fn end(self, round: &mut Round) -> Result<OfRound, Failure> {
-        self.book.set_stop(true);
+    pub(super) async fn end(self, round: &mut Round) -> Result<RoundResults, Failure> {
+        self.shared.set_stop(true);
         let (mut history, mut counts) = (History::default(), Counts::default());
         for worker in self.running {
-            let told =
-                worker.await.map_err(|e| Failure::failed(format!("a client of the run broke: {e}")))?;
-            round.add(&told);
-            history.writes.extend(told.writes);
-            history.reads.extend(told.reads);
-            counts.extend(told.counts);
+            let log = worker.await.map_err(|e| Failure::failed(format!("a client of the run broke: {e}")))?;
+            round.add(&log);
+            history.writes.extend(log.writes);
+            history.reads.extend(log.reads);
+            counts.extend(log.counts);
         }
-        Ok(OfRound { keys: self.keys, history, counts })
+        Ok(RoundResults { keys: self.keys, history, counts })
     }
 }
 

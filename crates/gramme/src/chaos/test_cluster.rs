@@ -6,9 +6,9 @@
 //! they start.
 
 use super::proxy::Network;
-use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, fresh_id};
+use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
 use crate::dev::process::{LOG, Process, last_words};
-use crate::dev::ready::ready_or_asking;
+use crate::dev::ready::ready_or_joining;
 use crate::support::failure::Failure;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
@@ -27,7 +27,7 @@ pub(super) struct TestCluster {
     port: u16,
     nodes: Vec<Option<(Process, Child)>>,
     /// The nodes that belong to the cluster, up or down.
-    there: BTreeSet<usize>,
+    members: BTreeSet<usize>,
     pub(super) network: Network,
 }
 
@@ -40,13 +40,13 @@ impl TestCluster {
         nodes: usize,
         later: usize,
     ) -> Result<TestCluster, Failure> {
-        let ever = nodes + later;
-        let port = port.map_or_else(|| free_ports(ever), |port| check_ports(port, ever))?;
+        let total = nodes + later;
+        let port = port.map_or_else(|| free_ports(total), |port| check_ports(port, total))?;
         fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
         if fs::read_dir(dir).is_ok_and(|mut inside| inside.next().is_some()) {
             return Err(Failure::failed(format!("{} is not empty: choose another --dir", dir.display())));
         }
-        let members = (0..ever).map(|node| member(port, node)).collect::<Result<Vec<_>, _>>()?;
+        let members = (0..total).map(|node| member(port, node)).collect::<Result<Vec<_>, _>>()?;
         let seeds: Vec<&str> = members[..nodes].iter().map(|member| &*member.address).collect();
         let layout = Layout::first(members[..nodes].to_vec(), nodes.min(COPIES), PARTITIONS)
             .map_err(|bad| Failure::failed(format!("these nodes form no cluster: {bad}")))?;
@@ -62,13 +62,13 @@ impl TestCluster {
             let path = node_dir.join(SETTINGS_FILE);
             fs::write(&path, settings(port, node, member, &seeds))
                 .map_err(|e| Failure::io("cannot write", &path, &e))?;
-            network.stand_in(node, &member.address, address(port, node, PEER), numbers.clone()).await?;
+            network.listen(node, &member.address, address(port, node, PEER), numbers.clone()).await?;
         }
         let mut cluster = TestCluster {
             dir: dir.to_path_buf(),
             port,
-            nodes: (0..ever).map(|_| None).collect(),
-            there: (0..nodes).collect(),
+            nodes: (0..total).map(|_| None).collect(),
+            members: (0..nodes).collect(),
             network,
         };
         (0..nodes).try_for_each(|node| cluster.launch(node))?;
@@ -79,13 +79,13 @@ impl TestCluster {
     }
 
     /// Returns the nodes that belong to the cluster, up or down.
-    pub(super) fn there(&self) -> &BTreeSet<usize> {
-        &self.there
+    pub(super) fn members(&self) -> &BTreeSet<usize> {
+        &self.members
     }
 
     /// Returns the HTTP addresses of these nodes.
     pub(super) fn urls(&self) -> Vec<String> {
-        self.there.iter().map(|node| self.url(*node)).collect()
+        self.members.iter().map(|node| self.url(*node)).collect()
     }
 
     /// Returns the HTTP address of a node.
@@ -95,7 +95,7 @@ impl TestCluster {
 
     /// Returns the addresses at which the nodes of the cluster speak the Redis protocol.
     pub(super) fn redis_addresses(&self) -> Vec<String> {
-        self.there.iter().map(|node| address(self.port, *node, RESP)).collect()
+        self.members.iter().map(|node| address(self.port, *node, RESP)).collect()
     }
 
     /// Returns the process ids of the nodes that run.
@@ -109,7 +109,7 @@ impl TestCluster {
 
     /// Returns the node of this name, if it belongs to the cluster.
     pub(super) fn named(&self, name: &str) -> Option<usize> {
-        self.there.iter().copied().find(|node| TestCluster::name(*node) == name)
+        self.members.iter().copied().find(|node| TestCluster::name(*node) == name)
     }
 
     pub(super) fn data(&self, node: usize) -> PathBuf {
@@ -117,7 +117,7 @@ impl TestCluster {
     }
 
     /// Returns a path in the run's directory, for files that belong to no node.
-    pub(super) fn aside(&self, name: &str) -> PathBuf {
+    pub(super) fn scratch_path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
@@ -143,18 +143,18 @@ impl TestCluster {
     }
 
     /// Starts a new node, which asks to join.
-    pub(super) async fn come(&mut self, node: usize) -> Result<(), Failure> {
-        self.there.insert(node);
+    pub(super) async fn add_node(&mut self, node: usize) -> Result<(), Failure> {
+        self.members.insert(node);
         self.restart(node).await.map(drop)
     }
 
     /// Stops a node for good, and gives it time to finish its requests.
-    pub(super) async fn go(&mut self, node: usize) {
-        self.there.remove(&node);
+    pub(super) async fn remove_node(&mut self, node: usize) {
+        self.members.remove(&node);
         if let Some((process, _)) = &self.nodes[node] {
             process.signal(Signal::TERM);
         }
-        self.wait_end(node).await;
+        self.wait_for_exit(node).await;
     }
 
     /// Sends a running node a signal.
@@ -184,17 +184,17 @@ impl TestCluster {
             process.signal(Signal::TERM);
         }
         for node in 0..self.nodes.len() {
-            self.wait_end(node).await;
+            self.wait_for_exit(node).await;
         }
     }
 
     /// Waits for a node that was asked to stop, and kills it if it takes too long.
-    async fn wait_end(&mut self, node: usize) {
-        let polite = match &mut self.nodes[node] {
-            Some((_, child)) => timeout(POLITE, child.wait()).await.is_ok(),
+    async fn wait_for_exit(&mut self, node: usize) {
+        let has_exited = match &mut self.nodes[node] {
+            Some((_, child)) => timeout(STOP_TIMEOUT, child.wait()).await.is_ok(),
             None => true,
         };
-        if polite {
+        if has_exited {
             self.nodes[node] = None;
         } else {
             self.kill(node).await;
@@ -215,7 +215,7 @@ impl TestCluster {
         let ended = match &mut self.nodes[node] {
             Some((_, child)) => tokio::select! {
                 ended = child.wait() => Some(ended),
-                waited = timeout(START, ready_or_asking(&http)) => match waited {
+                waited = timeout(START_TIMEOUT, ready_or_joining(&http)) => match waited {
                     Ok(()) => None,
                     Err(_) => return Err(self.failed(node, "does not serve within a minute")),
                 },
@@ -231,9 +231,12 @@ impl TestCluster {
         }
     }
 
-    fn failed(&self, node: usize, what: &str) -> Failure {
-        let words = last_words(&self.node_dir(node)).join("\n  ");
-        Failure::failed(format!("node {node} {what}; its log is {}\n  {words}", self.log(node).display()))
+    fn failed(&self, node: usize, problem: &str) -> Failure {
+        let log_tail = last_words(&self.node_dir(node)).join("\n  ");
+        Failure::failed(format!(
+            "node {node} {problem}; its log is {}\n  {log_tail}",
+            self.log(node).display()
+        ))
     }
 }
 
@@ -263,7 +266,7 @@ pub(super) fn remove_dir(path: &Path) -> Result<(), Failure> {
 
 fn member(port: u16, node: usize) -> Result<Member, Failure> {
     Ok(Member {
-        id: fresh_id()?,
+        id: random_node_id()?,
         name: TestCluster::name(node),
         address: address(port, node, PROXY),
         http: address(port, node, HTTP),
@@ -310,9 +313,9 @@ fn check_ports(port: u16, nodes: usize) -> Result<u16, Failure> {
 
 fn free_ports(nodes: usize) -> Result<u16, Failure> {
     let needed = (PORTS_PER_NODE * nodes) as u16;
-    let start = std::process::id() as u16 % TURNS;
-    (0..TURNS)
-        .map(|turn| PORT_MIN + (start + turn) % TURNS * PORTS_PER_TURN)
+    let start = std::process::id() as u16 % PORT_RANGES;
+    (0..PORT_RANGES)
+        .map(|offset| PORT_MIN + (start + offset) % PORT_RANGES * PORTS_PER_RANGE)
         .find(|port| (0..needed).all(|at| TcpListener::bind(("127.0.0.1", port + at)).is_ok()))
         .ok_or_else(|| {
             Failure::failed("no free ports were found between 12000 and 32000: choose some with --port")
@@ -328,7 +331,7 @@ const PEER: usize = 2;
 const PROXY: usize = 3;
 const PORTS_PER_NODE: usize = 4;
 const PORT_MIN: u16 = 12_000;
-const PORTS_PER_TURN: u16 = 100;
-const TURNS: u16 = 200;
-const START: Duration = Duration::from_secs(60);
-const POLITE: Duration = Duration::from_secs(10);
+const PORTS_PER_RANGE: u16 = 100;
+const PORT_RANGES: u16 = 200;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -58,17 +58,17 @@ impl Verdict {
     }
 
     /// Returns the verdict on a run of several rounds. `total` includes what was broken in any round or at the end.
-    pub(super) fn over(total: Verdict, rounds: &[Verdict]) -> Verdict {
+    pub(super) fn overall(total: Verdict, rounds: &[Verdict]) -> Verdict {
         if total.grade == Grade::Broken {
             return total;
         }
-        let mut over = Verdict::default();
+        let mut overall = Verdict::default();
         for (at, round) in rounds.iter().enumerate() {
             for reason in &round.reasons {
-                over.add(true, round.grade, format!("round {}: {reason}", at + 1));
+                overall.add(true, round.grade, format!("round {}: {reason}", at + 1));
             }
         }
-        over
+        overall
     }
 }
 
@@ -101,9 +101,9 @@ mod tests {
     #[test]
     fn a_run_is_as_good_as_its_worst_round_and_names_it() {
         let (kept, slow) = (Verdict::default(), verdict(&[(Grade::Slow, "too long")]));
-        let over = Verdict::over(slow.clone(), &[kept.clone(), slow.clone()]);
-        assert_eq!(over.to_string(), "slow: round 2: too long");
+        let overall = Verdict::overall(slow.clone(), &[kept.clone(), slow.clone()]);
+        assert_eq!(overall.to_string(), "slow: round 2: too long");
         let broken = verdict(&[(Grade::Broken, "1 write was lost")]);
-        assert_eq!(Verdict::over(broken.clone(), &[kept, slow]), broken, "it was seen only at the end");
+        assert_eq!(Verdict::overall(broken.clone(), &[kept, slow]), broken, "it was seen only at the end");
     }
 }

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use gramme_server::figures::span;
 use gramme_server::time::iso;
 use serde_json::json;
-use shown::Shown;
+use shown::CertInfo;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
@@ -110,9 +110,9 @@ impl Renew {
     fn run(self, json: bool) -> Result<(), Failure> {
         check_hosts(&self.host)?;
         let authority = Authority::load(&self.ca)?;
-        let directories = if self.nodes.is_empty() { beside(&self.ca)? } else { self.nodes };
+        let directories = if self.nodes.is_empty() { node_directories(&self.ca)? } else { self.nodes };
         let certs: Vec<PathBuf> = directories.iter().map(|directory| directory.join(NODE_CERT)).collect();
-        let old = certs.iter().map(|path| Shown::read(path)).collect::<Result<Vec<_>, _>>()?;
+        let old = certs.iter().map(|path| CertInfo::read(path)).collect::<Result<Vec<_>, _>>()?;
         for (path, old) in certs.iter().zip(&old) {
             let key = old.public_key().ok_or_else(|| {
                 Failure::failed(format!(
@@ -120,7 +120,7 @@ impl Renew {
                     path.display()
                 ))
             })?;
-            let new = authority.sign(&key, joined(&old.hosts, &self.host), self.days)?;
+            let new = authority.sign(&key, merge_hosts(&old.hosts, &self.host), self.days)?;
             files::replace(path, new.as_bytes())?;
         }
         show(&certs, json)?;
@@ -138,7 +138,7 @@ impl Renew {
 
 impl List {
     fn run(self, json: bool) -> Result<(), Failure> {
-        let mut found = Vec::new();
+        let mut certs = Vec::new();
         for path in &self.paths {
             if path.is_dir() {
                 let mut inside = certificates_in(path);
@@ -149,33 +149,33 @@ impl List {
                         path.display()
                     )));
                 }
-                found.append(&mut inside);
+                certs.append(&mut inside);
             } else {
-                found.push(path.clone());
+                certs.push(path.clone());
             }
         }
-        show(&found, json)
+        show(&certs, json)
     }
 }
 
 /// Prints the hosts and expiry dates of these certificates.
 fn show(paths: &[PathBuf], as_json: bool) -> Result<(), Failure> {
     let now = now()?;
-    let all = paths.iter().map(|path| Shown::read(path)).collect::<Result<Vec<_>, _>>()?;
+    let certs = paths.iter().map(|path| CertInfo::read(path)).collect::<Result<Vec<_>, _>>()?;
     if as_json {
-        let rows = paths.iter().zip(&all).map(|(path, cert)| {
-            json!({ "file": path.display().to_string(), "hosts": cert.hosts, "ends_ms": cert.until * 1000, "serial": cert.serial })
+        let rows = paths.iter().zip(&certs).map(|(path, cert)| {
+            json!({ "file": path.display().to_string(), "hosts": cert.hosts, "ends_ms": cert.not_after * 1000, "serial": cert.serial })
         });
         return print_json(&json!({ "certificates": rows.collect::<Vec<_>>() }));
     }
     let mut table = table(["FILE", "ENDS", "LEFT", "HOSTS"]);
-    for (path, cert) in paths.iter().zip(&all) {
-        let left = match cert.until.saturating_sub(now) {
+    for (path, cert) in paths.iter().zip(&certs) {
+        let left = match cert.not_after.saturating_sub(now) {
             0 => "ended".to_owned(),
             left if left < 2 * DAY => span(left),
             left => format!("{} days", (left + DAY / 2) / DAY),
         };
-        let ends = iso(cert.until * 1000);
+        let ends = iso(cert.not_after * 1000);
         let ends = ends.split('T').next().unwrap_or_default().to_owned();
         table.add_row([path.display().to_string(), ends, left, cert.hosts.join(" ")]);
     }
@@ -186,16 +186,16 @@ fn show(paths: &[PathBuf], as_json: bool) -> Result<(), Failure> {
 /// individual nodes.
 pub(crate) fn shared_hosts(ca: &Path, own: &[&str]) -> Vec<String> {
     // Ignores errors: without the other nodes' files there is nothing to share.
-    let nodes = beside(ca).unwrap_or_default();
-    let mut certs = nodes.iter().filter_map(|node| Shown::read(&node.join(NODE_CERT)).ok());
+    let nodes = node_directories(ca).unwrap_or_default();
+    let mut certs = nodes.iter().filter_map(|node| CertInfo::read(&node.join(NODE_CERT)).ok());
     let mut shared = certs.next().map(|cert| cert.hosts).unwrap_or_default();
     certs.for_each(|cert| shared.retain(|host| cert.hosts.contains(host)));
-    shared.retain(|host| !own.iter().any(|own| plain_host(own) == plain_host(host)));
+    shared.retain(|host| !own.iter().any(|own| normalize_host(own) == normalize_host(host)));
     shared
 }
 
 /// Returns the union of both lists, in order.
-pub(crate) fn joined(hosts: &[String], more: &[String]) -> Vec<String> {
+pub(crate) fn merge_hosts(hosts: &[String], more: &[String]) -> Vec<String> {
     let mut all = hosts.to_vec();
     for host in more {
         if !all.contains(host) {
@@ -216,14 +216,14 @@ pub(crate) fn check_hosts(hosts: &[String]) -> Result<(), Failure> {
 }
 
 /// Returns the directories next to the CA's that contain a node certificate.
-fn beside(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let whole = ca.canonicalize().map_err(|e| Failure::io("cannot find", ca, &e))?;
+fn node_directories(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let canonical = ca.canonicalize().map_err(|e| Failure::io("cannot find", ca, &e))?;
     // Prefer the path as given: it is shorter, and easier to reuse in a command.
-    let written = ca.parent().filter(|_| ca.file_name().is_some());
-    let parent = match written {
+    let given = ca.parent().filter(|_| ca.file_name().is_some());
+    let parent = match given {
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
         Some(parent) => parent,
-        None => whole.parent().unwrap_or(&whole),
+        None => canonical.parent().unwrap_or(&canonical),
     };
     let mut nodes = directories_in(parent)?;
     nodes.retain(|directory| directory.join(NODE_CERT).exists());
@@ -237,29 +237,29 @@ fn beside(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 fn certificates_in(directory: &Path) -> Vec<PathBuf> {
-    let known = [NODE_CERT, CA_CERT].map(|name| directory.join(name));
+    let candidates = [NODE_CERT, CA_CERT].map(|name| directory.join(name));
     // A ca.pem next to a node.pem is only a copy of the CA's.
-    known.into_iter().find(|path| path.exists()).into_iter().collect()
+    candidates.into_iter().find(|path| path.exists()).into_iter().collect()
 }
 
 fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = std::fs::read_dir(directory).map_err(|e| Failure::io("cannot read", directory, &e))?;
-    let mut found: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    found.retain(|path| path.is_dir());
-    found.sort();
-    Ok(found)
+    let mut directories: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    directories.retain(|path| path.is_dir());
+    directories.sort();
+    Ok(directories)
 }
 
 /// Returns whether this is an IP address or could be a host name.
 pub(crate) fn is_host(host: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let name = plain_host(host);
-    let is_part = |part: &str| (1..=63).contains(&part.len()) && part.chars().all(plain);
-    host.parse::<std::net::IpAddr>().is_ok() || name.len() <= 253 && name.split('.').all(is_part)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let name = normalize_host(host);
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.chars().all(is_allowed);
+    host.parse::<std::net::IpAddr>().is_ok() || name.len() <= 253 && name.split('.').all(is_label)
 }
 
 /// Returns a host as it appears in certificates: in lower case, and without the trailing dot of a fully qualified name.
-pub(crate) fn plain_host(host: &str) -> String {
+pub(crate) fn normalize_host(host: &str) -> String {
     match host.parse::<std::net::IpAddr>() {
         Ok(ip) => ip.to_string(),
         Err(_) => host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase(),

@@ -3,7 +3,7 @@
 //! A prefix of the hash is enough. It must match the current plan, so the commit is refused if the plan has changed since the user saw it.
 
 use super::follow::Follow;
-use super::history::numbered;
+use super::history::layout_label;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{print_json, print_line};
@@ -51,7 +51,7 @@ pub(super) struct ForceCommit {
 
 impl Commit {
     pub(super) fn run(self) -> Result<(), Failure> {
-        commit(&self.nodes, &self.hash, Manner { force: false, wait: self.wait, json: self.json })
+        commit(&self.nodes, &self.hash, CommitOptions { force: false, wait: self.wait, json: self.json })
     }
 }
 
@@ -62,56 +62,57 @@ impl ForceCommit {
                 "a forced commit skips consensus and starts a lineage that fences the old one, so if both halves of the cluster are alive they split permanently: if a majority of the members will never come back, add --yes-majority-is-lost",
             ));
         }
-        commit(&self.nodes, &self.hash, Manner { force: true, wait: self.wait, json: self.json })
+        commit(&self.nodes, &self.hash, CommitOptions { force: true, wait: self.wait, json: self.json })
     }
 }
 
 /// The options of a commit.
-struct Manner {
+struct CommitOptions {
     force: bool,
     wait: bool,
     json: bool,
 }
 
-fn commit(nodes: &Nodes, digits: &str, manner: Manner) -> Result<(), Failure> {
-    check(digits)?;
+fn commit(nodes: &Nodes, prefix: &str, options: CommitOptions) -> Result<(), Failure> {
+    check_prefix(prefix)?;
     nodes.with_client(|client| async move {
-        is_new(digits, &client.history().await?)?;
+        check_not_committed(prefix, &client.history().await?)?;
         let plan = client.plan().await?;
-        let hash = whole(digits, &plan)?;
-        let committed = client.commit(hash, manner.force).await.map_err(uncommitted)?;
-        tell(&client, committed, manner).await
+        let hash = full_hash(prefix, &plan)?;
+        let committed = client.commit(hash, options.force).await.map_err(commit_failure)?;
+        report(&client, committed, options).await
     })
 }
 
 /// Converts the error of a failed commit. If the node failed midway, it may have committed the plan, or left it for the next proposer to
 /// commit.
-fn uncommitted(why: Error) -> Failure {
-    if why.outcome() == Outcome::NotApplied {
-        return why.into();
+fn commit_failure(error: Error) -> Failure {
+    if error.outcome() == Outcome::NotApplied {
+        return error.into();
     }
     Failure::failed(format!(
-        "whether the plan was committed is not known: look at `gramme cluster history`, and commit it again if it is not there ({why})"
+        "whether the plan was committed is not known: look at `gramme cluster history`, and commit it again if it is not there ({error})"
     ))
 }
 
-async fn tell(client: &Client, mut committed: Json, manner: Manner) -> Result<(), Failure> {
-    if !manner.json {
-        print_line(&screen(&committed, manner.wait))?;
+async fn report(client: &Client, mut committed: Json, options: CommitOptions) -> Result<(), Failure> {
+    if !options.json {
+        print_line(&render(&committed, options.wait))?;
     }
-    if manner.wait {
-        let ended = Follow::begin(&committed, manner.json).until_done(client).await;
-        committed["waited_ms"] = (ended.took.as_millis() as u64).into();
-        committed["unfinished"] = ended.silent.clone().into();
-        if !manner.json {
-            print_line(&ended.sentences())?;
+    if options.wait {
+        let completion = Follow::begin(&committed, options.json).until_done(client).await;
+        committed["waited_ms"] = (completion.took.as_millis() as u64).into();
+        committed["unfinished"] = completion.silent.clone().into();
+        if !options.json {
+            print_line(&completion.summary())?;
         }
     }
-    if manner.json { print_json(&committed) } else { Ok(()) }
+    if options.json { print_json(&committed) } else { Ok(()) }
 }
 
-fn screen(committed: &Json, wait: bool) -> String {
-    let numbers: Vec<String> = committed["layouts"].as_array().into_iter().flatten().map(numbered).collect();
+fn render(committed: &Json, wait: bool) -> String {
+    let numbers: Vec<String> =
+        committed["layouts"].as_array().into_iter().flatten().map(layout_label).collect();
     let text = match numbers.as_slice() {
         [one] => format!("committed layout {one}"),
         several => format!("committed layouts {}, to be gone to one after the other", several.join(", ")),
@@ -119,37 +120,37 @@ fn screen(committed: &Json, wait: bool) -> String {
     if wait { text } else { text + "; follow it with `gramme status` or `gramme transfers --watch`" }
 }
 
-fn check(digits: &str) -> Result<(), Failure> {
-    let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    if is_hex && (DIGITS_MIN..=DIGITS_MAX).contains(&digits.len()) {
+fn check_prefix(prefix: &str) -> Result<(), Failure> {
+    let is_hex = prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_hex && (DIGITS_MIN..=DIGITS_MAX).contains(&prefix.len()) {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{digits:?} is not a plan hash: write at least the first {DIGITS_MIN} of the {DIGITS_MAX} hexadecimal digits that `gramme cluster plan` shows"
+        "{prefix:?} is not a plan hash: write at least the first {DIGITS_MIN} of the {DIGITS_MAX} hexadecimal digits that `gramme cluster plan` shows"
     )))
 }
 
 /// Returns the plan's full hash, if it starts with this prefix.
-fn whole<'p>(digits: &str, plan: &'p Json) -> Result<&'p str, Failure> {
+fn full_hash<'p>(prefix: &str, plan: &'p Json) -> Result<&'p str, Failure> {
     let hash = plan["hash"].as_str().unwrap_or_default();
-    if hash.starts_with(&digits.to_ascii_lowercase()) {
+    if hash.starts_with(&prefix.to_ascii_lowercase()) {
         return Ok(hash);
     }
     Err(Failure::failed(format!(
-        "{digits} is not the plan, which is {hash} as things stand: look at it with `gramme cluster plan` before you commit it"
+        "{prefix} is not the plan, which is {hash} as things stand: look at it with `gramme cluster plan` before you commit it"
     )))
 }
 
 /// Rejects a plan that has already been committed.
-fn is_new(digits: &str, history: &Json) -> Result<(), Failure> {
-    let digits = digits.to_ascii_lowercase();
-    let is_it =
-        |layout: &&Json| layout["hash"].as_str().is_some_and(|hash| hash.starts_with(digits.as_str()));
-    match history["layouts"].as_array().into_iter().flatten().find(is_it) {
+fn check_not_committed(prefix: &str, history: &Json) -> Result<(), Failure> {
+    let prefix = prefix.to_ascii_lowercase();
+    let has_prefix =
+        |layout: &&Json| layout["hash"].as_str().is_some_and(|hash| hash.starts_with(prefix.as_str()));
+    match history["layouts"].as_array().into_iter().flatten().find(has_prefix) {
         None => Ok(()),
         Some(layout) => Err(Failure::failed(format!(
             "that plan was committed already, as layout {}: see `gramme cluster history` and `gramme status`",
-            numbered(layout)
+            layout_label(layout)
         ))),
     }
 }
@@ -166,33 +167,33 @@ mod tests {
     #[test]
     fn a_plan_that_was_committed_is_told_by_its_number() {
         let history = json!({ "layouts": [{ "hash": "8f3c01d2aa", "version": 3, "lineage": 0 }] });
-        let again = is_new("8F3C01D2", &history).unwrap_err();
-        let again = again.sentence();
+        let again = check_not_committed("8F3C01D2", &history).unwrap_err();
+        let again = again.message();
         assert!(again.starts_with("that plan was committed already, as layout 3:"), "{again}");
-        assert!(is_new("9f3c01d2", &history).is_ok());
+        assert!(check_not_committed("9f3c01d2", &history).is_ok());
     }
 
     #[test]
     fn a_hash_may_be_given_by_its_beginning_if_it_is_that_of_the_plan_as_it_stands() {
         let plan = json!({ "hash": "8f3c01d2000000000000000000000000" });
-        for digits in ["8f3c01d2", "8F3C01D200", "8f3c01d2000000000000000000000000"] {
-            assert!(check(digits).is_ok());
-            assert_eq!(whole(digits, &plan).unwrap(), "8f3c01d2000000000000000000000000");
+        for prefix in ["8f3c01d2", "8F3C01D200", "8f3c01d2000000000000000000000000"] {
+            assert!(check_prefix(prefix).is_ok());
+            assert_eq!(full_hash(prefix, &plan).unwrap(), "8f3c01d2000000000000000000000000");
         }
         for bad in ["", "8f3c", "8f3c01dg", "8f3c01d20000000000000000000000000"] {
-            assert!(check(bad).is_err(), "{bad}");
+            assert!(check_prefix(bad).is_err(), "{bad}");
         }
-        let refusal = whole("8f3c01d3", &plan).unwrap_err();
-        assert!(refusal.sentence().starts_with("8f3c01d3 is not the plan, which is 8f3c01d2"));
+        let refusal = full_hash("8f3c01d3", &plan).unwrap_err();
+        assert!(refusal.message().starts_with("8f3c01d3 is not the plan, which is 8f3c01d2"));
     }
 
     #[test]
     fn what_was_committed_is_told_by_its_numbers() {
         let one = json!({ "layouts": [{ "version": 5, "lineage": 0 }] });
-        assert_eq!(screen(&one, true), "committed layout 5");
+        assert_eq!(render(&one, true), "committed layout 5");
         let several = json!({ "layouts": [{ "version": 5, "lineage": 1 }, { "version": 6, "lineage": 1 }] });
         assert_eq!(
-            screen(&several, true),
+            render(&several, true),
             "committed layouts 5 of lineage 1, 6 of lineage 1, to be gone to one after the other"
         );
     }

@@ -1,7 +1,7 @@
 //! Polls all nodes until a ring change is complete. Nodes that do not respond are skipped: the others know whether the change has to wait
 //! for them.
 
-use crate::ops::ring_change::{arrived, coming, course, names};
+use crate::ops::ring_change::{arrived, coming, describe_change, names};
 use crate::ops::status::word;
 use crate::support::progress::Steps;
 use gramme_client::Client;
@@ -10,58 +10,58 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A layout's lineage and version. The tuples sort in layout order.
-pub(crate) type Number = (u64, u64);
+pub(crate) type LayoutNumber = (u64, u64);
 
 /// Tracks the progress of one ring change.
 pub(super) struct Follow {
     /// The committed layouts, in order.
-    versions: Vec<Number>,
+    versions: Vec<LayoutNumber>,
     steps: Steps,
 }
 
 impl Follow {
     /// Starts tracking a change. With `quiet`, nothing is printed.
     pub(super) fn begin(committed: &Json, quiet: bool) -> Follow {
-        let versions = committed["layouts"].as_array().into_iter().flatten().map(number).collect();
-        Follow { versions, steps: Steps::begin(WHOLE, quiet) }
+        let versions = committed["layouts"].as_array().into_iter().flatten().map(layout_number).collect();
+        Follow { versions, steps: Steps::begin(PROGRESS_MAX, quiet) }
     }
 
     /// Waits until all members read from the last layout, and the removed nodes have handed over their data.
-    pub(super) async fn until_done(mut self, client: &Client) -> Ended {
-        let mut silent_for = 0;
+    pub(super) async fn until_done(mut self, client: &Client) -> Completion {
+        let mut silent_polls = 0;
         loop {
             let (layouts, transfers) = tokio::join!(client.layouts(), client.transfers());
-            let told = |answers: Vec<(String, Result<Json, _>)>| -> Vec<Json> {
-                answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect()
+            let successful = |responses: Vec<(String, Result<Json, _>)>| -> Vec<Json> {
+                responses.into_iter().filter_map(|(_, response)| response.ok()).collect()
             };
-            let (layouts, transfers) = (told(layouts), told(transfers));
+            let (layouts, transfers) = (successful(layouts), successful(transfers));
             let is_done = is_done(&layouts, self.versions.last().copied().unwrap_or_default());
             let (busy, silent) = leaving(&layouts);
-            silent_for = if is_done && busy.is_empty() { silent_for + 1 } else { 0 };
-            if silent_for > 0 && (silent.is_empty() || silent_for >= SILENT_LOOKS) {
+            silent_polls = if is_done && busy.is_empty() { silent_polls + 1 } else { 0 };
+            if silent_polls > 0 && (silent.is_empty() || silent_polls >= SILENT_POLLS_MAX) {
                 let gone = layouts.iter().filter(|layout| layout["is_gone"] == true);
                 let gone = gone.map(|layout| word(&layout["name"])).collect();
-                return Ended { took: self.steps.end(), gone, silent };
+                return Completion { took: self.steps.end(), gone, silent };
             }
-            let words = layouts.iter().find_map(|layout| course(layout, &transfers));
-            let words = words.unwrap_or_else(|| match busy.is_empty() && silent.is_empty() {
+            let message = layouts.iter().find_map(|layout| describe_change(layout, &transfers));
+            let message = message.unwrap_or_else(|| match busy.is_empty() && silent.is_empty() {
                 true => "not every node has heard of it yet".to_string(),
                 false => {
                     let names: Vec<String> = busy.into_iter().chain(silent).collect();
                     format!("{} still hands over what it has", names.join(", "))
                 }
             });
-            self.steps.at(way(&layouts, &transfers, &self.versions), &words);
-            tokio::time::sleep(LOOK).await;
+            self.steps.at(total_progress(&layouts, &transfers, &self.versions), &message);
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Stop waiting for a removed node once it has not responded to this many polls in a row.
-const SILENT_LOOKS: u32 = 10;
+const SILENT_POLLS_MAX: u32 = 10;
 
 /// The result of a ring change.
-pub(super) struct Ended {
+pub(super) struct Completion {
     pub(super) took: Duration,
     /// Removed nodes that have handed over everything.
     pub(super) gone: Vec<String>,
@@ -69,9 +69,9 @@ pub(super) struct Ended {
     pub(super) silent: Vec<String>,
 }
 
-impl Ended {
+impl Completion {
     /// Describes how long the change took, and which machines can be stopped.
-    pub(super) fn sentences(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let mut text = format!("done after {:.1} s", self.took.as_secs_f64());
         for name in &self.gone {
             text.push_str(&format!("\n{name} has handed over all it had: it may be stopped"));
@@ -93,51 +93,51 @@ fn leaving(layouts: &[Json]) -> (Vec<String>, Vec<String>) {
 }
 
 /// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node.
-pub(crate) fn is_done(layouts: &[Json], last: Number) -> bool {
-    let is_there = |layout: &&Json| {
-        layout["changing"] == false && layout["waiting"] == 0 && number(&layout["reads"]) >= last
+pub(crate) fn is_done(layouts: &[Json], last: LayoutNumber) -> bool {
+    let is_settled = |layout: &&Json| {
+        layout["changing"] == false && layout["waiting"] == 0 && layout_number(&layout["reads"]) >= last
     };
     let mut members = layouts.iter().filter(|layout| layout["is_member"] == true).peekable();
-    members.peek().is_some() && members.all(|layout| is_there(&layout))
+    members.peek().is_some() && members.all(|layout| is_settled(&layout))
 }
 
 /// Returns the combined progress of all members, from 0 to [`PROGRESS_MAX`]. Receiving data is nearly all of the work.
-fn way(layouts: &[Json], transfers: &[Json], versions: &[Number]) -> u64 {
-    let (mut gone, mut all) = (0.0, 0.0);
+fn total_progress(layouts: &[Json], transfers: &[Json], versions: &[LayoutNumber]) -> u64 {
+    let (mut done, mut total) = (0.0, 0.0);
     for layout in layouts.iter().filter(|layout| layout["is_member"] == true) {
-        let own = transfers.iter().find(|one| one["node"] == layout["node"]);
-        let said =
-            layout["progress"].as_array().into_iter().flatten().find(|one| one["node"] == layout["node"]);
+        let own = transfers.iter().find(|transfer| transfer["node"] == layout["node"]);
+        let progress =
+            layout["progress"].as_array().into_iter().flatten().find(|entry| entry["node"] == layout["node"]);
         for version in versions {
-            all += 1.0;
-            gone += said.map_or(0.0, |said| part(said, own, *version));
+            total += 1.0;
+            done += progress.map_or(0.0, |progress| node_progress(progress, own, *version));
         }
     }
-    if all > 0.0 { (gone / all * WHOLE as f64) as u64 } else { 0 }
+    if total > 0.0 { (done / total * PROGRESS_MAX as f64) as u64 } else { 0 }
 }
 
 /// Returns one node's progress towards one layout, from 0 to 1.
-fn part(said: &Json, transfers: Option<&Json>, version: Number) -> f64 {
-    let has = |step: &str| number(&said[step]) >= version;
+fn node_progress(progress: &Json, transfers: Option<&Json>, version: LayoutNumber) -> f64 {
+    let has = |step: &str| layout_number(&progress[step]) >= version;
     if has("reads") {
         1.0
     } else if has("filled") {
         0.95
     } else if has("adopted") {
-        let (there, still) = transfers.map_or((0, 0), |one| (arrived(one), coming(one)));
-        0.05 + 0.9 * there as f64 / (there + still).max(1) as f64
+        let (received, pending) = transfers.map_or((0, 0), |transfer| (arrived(transfer), coming(transfer)));
+        0.05 + 0.9 * received as f64 / (received + pending).max(1) as f64
     } else {
         0.0
     }
 }
 
 /// Reads the number of a layout from JSON.
-pub(crate) fn number(decree: &Json) -> Number {
+pub(crate) fn layout_number(decree: &Json) -> LayoutNumber {
     (decree["lineage"].as_u64().unwrap_or(0), decree["version"].as_u64().unwrap_or(0))
 }
 
-const WHOLE: u64 = 1000;
-const LOOK: Duration = Duration::from_millis(500);
+const PROGRESS_MAX: u64 = 1000;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -165,11 +165,12 @@ mod tests {
         assert_eq!(leaving(&[member(n1()), removed]), (name(), Vec::new()));
         assert_eq!(leaving(&[member(n1())]), (Vec::new(), name()), "it was stopped too early");
         assert_eq!(leaving(&[member(json!([]))]), (Vec::new(), Vec::new()));
-        let ended = Ended { took: Duration::from_secs(2), gone: name(), silent: vec!["n5".to_string()] };
+        let completion =
+            Completion { took: Duration::from_secs(2), gone: name(), silent: vec!["n5".to_string()] };
         let expected = "done after 2.0 s\n\
             n1 has handed over all it had: it may be stopped\n\
             n5 does not answer, and has not handed over all it had: start it again, or give it up with `gramme cluster leave n5 --lost`";
-        assert_eq!(ended.sentences(), expected);
+        assert_eq!(completion.summary(), expected);
     }
 
     #[test]
@@ -188,10 +189,10 @@ mod tests {
     #[test]
     fn the_way_is_that_of_all_members_through_all_versions() {
         let versions = [(0, 5), (0, 6)];
-        assert_eq!(way(&[member("a", 4, 4, 4, true)], &[], &versions), 0);
-        assert_eq!(way(&[member("a", 6, 6, 6, false)], &[], &versions), 1000);
+        assert_eq!(total_progress(&[member("a", 4, 4, 4, true)], &[], &versions), 0);
+        assert_eq!(total_progress(&[member("a", 6, 6, 6, false)], &[], &versions), 1000);
         let half = json!({ "node": "a", "arrived": 10, "incoming": vec![0; 10] });
-        assert_eq!(way(&[member("a", 5, 4, 4, true)], &[half], &versions), 250);
-        assert_eq!(way(&[], &[], &versions), 0);
+        assert_eq!(total_progress(&[member("a", 5, 4, 4, true)], &[half], &versions), 250);
+        assert_eq!(total_progress(&[], &[], &versions), 0);
     }
 }

@@ -21,12 +21,12 @@ impl History {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             let history = client.history().await?;
-            if self.json { print_json(&history) } else { print_line(&screen(&history)) }
+            if self.json { print_json(&history) } else { print_line(&render(&history)) }
         })
     }
 }
 
-fn screen(history: &Json) -> String {
+fn render(history: &Json) -> String {
     let mut rows = table(["LAYOUT", "HASH", "MEMBERS", "CAME", "WENT", "MOVED", "RETURNS TO"]);
     for layout in history["layouts"].as_array().into_iter().flatten() {
         let names = |list: &str| {
@@ -34,7 +34,7 @@ fn screen(history: &Json) -> String {
             if names.is_empty() { "-".to_string() } else { names.join(", ") }
         };
         rows.add_row([
-            numbered(layout),
+            layout_label(layout),
             word(&layout["hash"]),
             word(&layout["members"]),
             names("came"),
@@ -47,7 +47,7 @@ fn screen(history: &Json) -> String {
 }
 
 /// Returns the number of a layout as text.
-pub(crate) fn numbered(decree: &Json) -> String {
+pub(crate) fn layout_label(decree: &Json) -> String {
     match decree["lineage"].as_u64() {
         None | Some(0) => word(&decree["version"]),
         Some(lineage) => format!("{} of lineage {lineage}", decree["version"]),
@@ -68,6 +68,6 @@ mod tests {
         let expected = "LAYOUT          HASH  MEMBERS  CAME        WENT  MOVED  RETURNS TO\n\
             1               aa    3        n1, n2, n3  -     0      -\n\
             2 of lineage 1  bb    3        -           n3    85     1";
-        assert_eq!(screen(&history), expected);
+        assert_eq!(render(&history), expected);
     }
 }

@@ -10,7 +10,7 @@ mod operator;
 mod steps;
 
 use super::SETTINGS_FILE;
-use super::cert::{check_hosts, joined, shared_hosts};
+use super::cert::{check_hosts, merge_hosts, shared_hosts};
 use super::show::{as_json, print};
 use crate::support::failure::Failure;
 use crate::support::output::{counted, print_json, print_line};
@@ -20,7 +20,7 @@ use gramme_core::layout::BadLayout;
 use gramme_core::limits::PARTITIONS_DEFAULT;
 use gramme_core::{Layout, NodeId};
 use gramme_server::cluster_file::ClusterFile;
-use list::{Listed, check_reach, from_hosts, host_of, read_list, shares_a_machine};
+use list::{NodeSpec, check_reachable, from_hosts, host_of, read_list, shares_a_machine};
 use operator::{OPERATOR, Operator, add_to_profile};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -63,34 +63,34 @@ impl Init {
         if self.add {
             return self.add_nodes();
         }
-        let listed = self.listed(&[])?;
-        let members = listed.iter().map(Listed::member).collect::<Result<Vec<_>, _>>()?;
-        let place = self.nodes.as_ref().map(|file| format!("{}: ", file.display())).unwrap_or_default();
-        let layout = Layout::first(members, self.n, self.partitions).map_err(|bad| {
-            let why = match bad {
+        let specs = self.node_specs(&[])?;
+        let members = specs.iter().map(NodeSpec::member).collect::<Result<Vec<_>, _>>()?;
+        let prefix = self.nodes.as_ref().map(|file| format!("{}: ", file.display())).unwrap_or_default();
+        let layout = Layout::first(members, self.n, self.partitions).map_err(|error| {
+            let reason = match error {
                 BadLayout::TooFewMembers { members, n } => format!(
                     "{} cannot keep {n} copies on distinct nodes: name more, or fewer copies with --n",
                     counted(members as u64, "node", "nodes")
                 ),
                 other => other.to_string(),
             };
-            Failure::usage(format!("{place}{why}"))
+            Failure::usage(format!("{prefix}{reason}"))
         })?;
-        check_reach(&listed, &[])?;
-        let is_local = listed.iter().all(Listed::is_local);
+        check_reachable(&specs, &[])?;
+        let is_local = specs.iter().all(NodeSpec::is_local);
         if is_local && !self.host.is_empty() {
             return Err(Failure::usage(
                 "--host is for certificates, and nodes that only this machine reaches have none: leave it out",
             ));
         }
-        self.refuse_taken(&listed, !is_local)?;
+        self.refuse_existing(&specs, !is_local)?;
         let file = ClusterFile::create(layout)
             .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
         let operator = match is_local {
             true => None,
-            false => Some(Operator::create(&self.out.join(OPERATOR), &file, &listed)?),
+            false => Some(Operator::create(&self.out.join(OPERATOR), &file, &specs)?),
         };
-        for node in &listed {
+        for node in &specs {
             let member = file.layout.members().iter().find(|member| member.name == node.name);
             let id = member.expect("the layout was made of this list").id;
             self.directory(node, id, &file, &[], &self.host).write(operator.as_ref())?;
@@ -99,14 +99,14 @@ impl Init {
             return print_json(&as_json(&file));
         }
         print(&file)?;
-        if is_local || shares_a_machine(&listed) {
-            let directory = self.out.join(&listed[0].name);
+        if is_local || shares_a_machine(&specs) {
+            let directory = self.out.join(&specs[0].name);
             return print_line(&format!(
                 "\nCopy each directory to its node, and start it there, such as\n  gramme server --config {}",
                 directory.join(SETTINGS_FILE).display()
             ));
         }
-        print_line(&steps::to_start(&self.out, &listed))
+        print_line(&steps::to_start(&self.out, &specs))
     }
 
     /// Writes the directories of additional nodes. They become members in the usual way: they ask to join, and an administrator commits the
@@ -116,10 +116,10 @@ impl Init {
         let file = &operator.file;
         let members = file.layout.members();
         let mut names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
-        let there = std::fs::read_dir(&self.out).map_err(|e| Failure::io("cannot read", &self.out, &e))?;
-        names.extend(there.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
-        let listed = self.listed(&names)?;
-        for node in &listed {
+        let entries = std::fs::read_dir(&self.out).map_err(|e| Failure::io("cannot read", &self.out, &e))?;
+        names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
+        let specs = self.node_specs(&names)?;
+        for node in &specs {
             node.check()?;
             if let Some(member) = members.iter().find(|member| member.address == node.address) {
                 return Err(Failure::usage(format!(
@@ -128,28 +128,28 @@ impl Init {
                 )));
             }
         }
-        check_reach(&listed, members)?;
-        self.refuse_taken(&listed, false)?;
+        check_reachable(&specs, members)?;
+        self.refuse_existing(&specs, false)?;
         let own: Vec<&str> =
-            members.iter().flat_map(|it| [host_of(&it.address), host_of(&it.http)]).collect();
-        let hosts = joined(&self.host, &shared_hosts(&self.out.join(OPERATOR), &own));
+            members.iter().flat_map(|member| [host_of(&member.address), host_of(&member.http)]).collect();
+        let hosts = merge_hosts(&self.host, &shared_hosts(&self.out.join(OPERATOR), &own));
         let mut seeds: Vec<String> = members.iter().map(|member| member.address.clone()).collect();
         seeds.sort();
-        let mut made = Vec::new();
-        for node in &listed {
-            let id = fresh_id()?;
+        let mut added = Vec::new();
+        for node in &specs {
+            let id = random_node_id()?;
             self.directory(node, id, file, &seeds, &hosts).write(Some(&operator))?;
-            made.push(json!({ "id": id.to_string(), "name": node.name, "address": node.address, "http": node.http, "zone": node.zone }));
+            added.push(json!({ "id": id.to_string(), "name": node.name, "address": node.address, "http": node.http, "zone": node.zone }));
         }
-        add_to_profile(&self.out.join(OPERATOR), &listed)?;
+        add_to_profile(&self.out.join(OPERATOR), &specs)?;
         if self.json {
-            return print_json(&json!({ "cluster": file.cluster.to_string(), "added": made }));
+            return print_json(&json!({ "cluster": file.cluster.to_string(), "added": added }));
         }
-        print_line(&steps::to_join(&self.out, &listed))
+        print_line(&steps::to_join(&self.out, &specs))
     }
 
     /// Returns the nodes that the user specified. Generated names skip those in `taken`.
-    fn listed(&self, taken: &[String]) -> Result<Vec<Listed>, Failure> {
+    fn node_specs(&self, taken: &[String]) -> Result<Vec<NodeSpec>, Failure> {
         match &self.nodes {
             Some(file) => read_list(file),
             None => from_hosts(&self.hosts, taken),
@@ -158,7 +158,7 @@ impl Init {
 
     fn directory<'a>(
         &self,
-        node: &'a Listed,
+        node: &'a NodeSpec,
         id: NodeId,
         file: &'a ClusterFile,
         seeds: &'a [String],
@@ -168,18 +168,18 @@ impl Init {
     }
 
     /// Fails if any directory to be written already exists.
-    fn refuse_taken(&self, listed: &[Listed], with_operator: bool) -> Result<(), Failure> {
+    fn refuse_existing(&self, specs: &[NodeSpec], with_operator: bool) -> Result<(), Failure> {
         let operator = with_operator.then(|| self.out.join(OPERATOR));
-        let nodes = listed.iter().map(|node| self.out.join(&node.name));
+        let nodes = specs.iter().map(|node| self.out.join(&node.name));
         let exists = |path: &PathBuf| path.symlink_metadata().is_ok();
         let taken: Vec<String> =
             nodes.chain(operator).filter(exists).map(|path| path.display().to_string()).collect();
         if taken.is_empty() {
             return Ok(());
         }
-        let more = if is_cluster(&self.out) { ", or add nodes to this cluster with --add" } else { "" };
+        let advice = if is_cluster(&self.out) { ", or add nodes to this cluster with --add" } else { "" };
         Err(Failure::failed(format!(
-            "{} exists already: nothing was written; choose another --out{more}",
+            "{} exists already: nothing was written; choose another --out{advice}",
             taken.join(", ")
         )))
     }
@@ -190,7 +190,7 @@ fn is_cluster(out: &Path) -> bool {
 }
 
 /// Returns a random id for a new member.
-pub(crate) fn fresh_id() -> Result<NodeId, Failure> {
+pub(crate) fn random_node_id() -> Result<NodeId, Failure> {
     getrandom::u64().map(NodeId).map_err(|e| {
         Failure::failed(format!("no node id could be made: the system gives no randomness ({e})"))
     })

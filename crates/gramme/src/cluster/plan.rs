@@ -24,12 +24,12 @@ impl Plan {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             let plan = client.plan().await?;
-            if self.json { print_json(&plan) } else { print_line(&screen(&plan)) }
+            if self.json { print_json(&plan) } else { print_line(&render(&plan)) }
         })
     }
 }
 
-fn screen(plan: &Json) -> String {
+fn render(plan: &Json) -> String {
     let list = |name: &str| plan[name].as_array().map_or(&[][..], Vec::as_slice);
     let mut shares = table(["NODE", "ZONE", "WEIGHT", "PARTITIONS", "SHARE", "THEN", "SHARE"]);
     for share in list("shares") {
@@ -53,8 +53,10 @@ fn screen(plan: &Json) -> String {
     );
     if !list("moves").is_empty() {
         let mut moves = table(["FROM", "TO", "PARTITIONS"]);
-        for one in list("moves") {
-            moves.add_row([&one["from"]["name"], &one["to"]["name"], &one["replicas"]].map(word));
+        for transfer in list("moves") {
+            moves.add_row(
+                [&transfer["from"]["name"], &transfer["to"]["name"], &transfer["replicas"]].map(word),
+            );
         }
         text.push_str(&format!("\n{}\n", lines(&moves)));
     }
@@ -72,8 +74,8 @@ fn cost(plan: &Json) -> String {
     if replicas == 0 {
         return "no copy moves".to_string();
     }
-    let all = number(&plan["n"]) * number(&plan["partitions"]);
-    let moved = format!("{} of {} copies of partitions move", grouped(replicas), grouped(all));
+    let total = number(&plan["n"]) * number(&plan["partitions"]);
+    let moved = format!("{} of {} copies of partitions move", grouped(replicas), grouped(total));
     let Some(size) = estimate["bytes"].as_u64() else {
         return format!("{moved}; the queried node has no data from which to estimate the size");
     };
@@ -142,7 +144,7 @@ mod tests {
             no partition has fewer than 2 live homes on the way, or is in fewer than 2 of 3 zones in the end (3 before)\n\
             warning  mind the gap\n\
             commit it: gramme cluster commit 8f3c0000000000000000000000000000";
-        assert_eq!(screen(&plan()), expected);
+        assert_eq!(render(&plan()), expected);
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub(super) struct Join {
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 #[derive(Args)]
@@ -40,7 +40,7 @@ pub(super) struct Leave {
     #[arg(long)]
     lost: bool,
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 #[derive(Args)]
@@ -56,7 +56,7 @@ pub(super) struct Replace {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 #[derive(Args)]
@@ -69,7 +69,7 @@ pub(super) struct Weight {
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     weight: u32,
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 #[derive(Args)]
@@ -81,14 +81,14 @@ pub(super) struct Zone {
     /// Its zone: a failure domain, such as a rack
     zone: String,
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 #[derive(Args)]
 #[command(after_help = "Example:\n  gramme cluster clear")]
 pub(super) struct Clear {
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 #[derive(Args)]
@@ -97,12 +97,12 @@ pub(super) struct Clear {
 )]
 pub(super) struct Abort {
     #[command(flatten)]
-    how: How,
+    how: StageOptions,
 }
 
 /// The nodes to contact, and the output format.
 #[derive(Args)]
-pub(super) struct How {
+pub(super) struct StageOptions {
     /// Print the ring as JSON
     #[arg(long)]
     json: bool,
@@ -126,7 +126,10 @@ impl Join {
 impl Leave {
     pub(super) fn run(self) -> Result<(), Failure> {
         let change = json!({ "change": "leave", "node": self.who, "lost": self.lost });
-        self.how.give(|client| async move { client.stage(&change).await }, |layout| left(layout, &self.who))
+        self.how.execute(
+            |client| async move { client.stage(&change).await },
+            |layout| render_leave(layout, &self.who),
+        )
     }
 }
 
@@ -150,51 +153,51 @@ impl Zone {
 
 impl Clear {
     pub(super) fn run(self) -> Result<(), Failure> {
-        self.how.give(|client| async move { client.unstage().await }, screen)
+        self.how.execute(|client| async move { client.unstage().await }, render)
     }
 }
 
 impl Abort {
     pub(super) fn run(self) -> Result<(), Failure> {
-        self.how.give(|client| async move { client.abort().await }, aborted)
+        self.how.execute(|client| async move { client.abort().await }, render_abort)
     }
 }
 
-impl How {
+impl StageOptions {
     fn stage(self, change: Json) -> Result<(), Failure> {
-        self.give(|client| async move { client.stage(&change).await }, screen)
+        self.execute(|client| async move { client.stage(&change).await }, render)
     }
 
-    fn give<F: Future<Output = Result<Json, Error>>>(
+    fn execute<F: Future<Output = Result<Json, Error>>>(
         self,
-        order: impl FnOnce(Client) -> F,
-        screen: impl Fn(&Json) -> String,
+        operation: impl FnOnce(Client) -> F,
+        render: impl Fn(&Json) -> String,
     ) -> Result<(), Failure> {
         self.nodes.with_client(|client| async move {
-            let layout = order(client).await?;
-            if self.json { print_json(&layout) } else { print_line(&screen(&layout)) }
+            let layout = operation(client).await?;
+            if self.json { print_json(&layout) } else { print_line(&render(&layout)) }
         })
     }
 }
 
 /// Renders the result of `leave`. Marking an already removed node as lost takes effect without a commit.
-fn left(layout: &Json, who: &str) -> String {
+fn render_leave(layout: &Json, node: &str) -> String {
     let staged = layout["staged"].as_array().map_or(&[][..], Vec::as_slice);
-    if staged.iter().any(|one| one["name"] == who || one["node"] == who) {
-        return screen(layout);
+    if staged.iter().any(|change| change["name"] == node || change["node"] == node) {
+        return render(layout);
     }
-    format!("{who} was removed already, and is given up now: no node waits for it any more")
+    format!("{node} was removed already, and is given up now: no node waits for it any more")
 }
 
 /// Renders the list of staged changes.
-fn screen(layout: &Json) -> String {
+fn render(layout: &Json) -> String {
     let staged = layout["staged"].as_array().map_or(&[][..], Vec::as_slice);
     if staged.is_empty() {
         return "nothing is staged".to_string();
     }
     let mut rows = table(["NODE", "CHANGE", "STAGED", "AT"]);
-    for one in staged {
-        rows.add_row([&one["name"], &one["what"], &one["at"], &one["by"]].map(word));
+    for change in staged {
+        rows.add_row([&change["name"], &change["what"], &change["at"], &change["by"]].map(word));
     }
     format!(
         "{}, and not done before a commit:\n{}\nsee what it would do: gramme cluster plan",
@@ -203,7 +206,7 @@ fn screen(layout: &Json) -> String {
     )
 }
 
-fn aborted(layout: &Json) -> String {
+fn render_abort(layout: &Json) -> String {
     format!(
         "layout {} returns to what layout {} says; follow it with `gramme status`",
         layout["head"]["version"], layout["reads"]["version"]
@@ -225,9 +228,9 @@ mod tests {
             n4    joins   2026-11-22T17:48:05.123Z  n1\n\
             n3    leaves  2026-11-22T17:49:00.000Z  n2\n\
             see what it would do: gramme cluster plan";
-        assert_eq!(screen(&layout), expected);
-        assert_eq!(screen(&json!({ "staged": [] })), "nothing is staged");
-        assert_eq!(left(&layout, "n3"), expected);
-        assert!(left(&layout, "n1").starts_with("n1 was removed already, and is given up now"));
+        assert_eq!(render(&layout), expected);
+        assert_eq!(render(&json!({ "staged": [] })), "nothing is staged");
+        assert_eq!(render_leave(&layout, "n3"), expected);
+        assert!(render_leave(&layout, "n1").starts_with("n1 was removed already, and is given up now"));
     }
 }

@@ -27,10 +27,10 @@ impl Upgrade {
         self.nodes.with_client(|client| async move {
             let status = client.upgrade_status().await?;
             if !self.json {
-                print_line(&screen(&status))?;
+                print_line(&render(&status))?;
             }
             let is_done = status["level"].as_u64() >= status["newest"].as_u64();
-            if is_done || !self.yes && (self.json || !is_wanted()?) {
+            if is_done || !self.yes && (self.json || !confirm()?) {
                 return if self.json { print_json(&status) } else { Ok(()) };
             }
             let status = client.upgrade().await?;
@@ -39,7 +39,7 @@ impl Upgrade {
     }
 }
 
-fn screen(status: &Json) -> String {
+fn render(status: &Json) -> String {
     let mut rows = table(["NODE", "RELEASE", "FORMATS", "STATE"]);
     let mut nodes: Vec<&Json> = status["nodes"].as_array().into_iter().flatten().collect();
     nodes.sort_by_key(|node| node["name"].as_str());
@@ -50,15 +50,15 @@ fn screen(status: &Json) -> String {
         rows.add_row([text("name"), text("release"), level, state.to_string()]);
     }
     let (level, newest) = (&status["level"], &status["newest"]);
-    let news = match level.as_u64() >= newest.as_u64() {
+    let summary = match level.as_u64() >= newest.as_u64() {
         true => format!("The cluster uses formats {level}, the newest that this release knows."),
         false => format!("The cluster uses formats {level}, and this release knows {newest}."),
     };
-    format!("{}\n\n{news}", lines(&rows))
+    format!("{}\n\n{summary}", lines(&rows))
 }
 
 /// Asks the user for confirmation. Returns false if stdin is not a terminal.
-fn is_wanted() -> Result<bool, Failure> {
+fn confirm() -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
         print_line("Nothing was changed: add --yes to use the new formats.")?;
         return Ok(false);
@@ -78,7 +78,7 @@ mod tests {
     fn the_screen_names_each_node_with_its_release() {
         let node = |name: &str, up: bool, level: Json| json!({ "name": name, "up": up, "release": "0.1.0", "level": level });
         let nodes = [node("n2", false, Json::Null), node("n1", true, json!(1))];
-        let screen = screen(&json!({ "level": 0, "newest": 1, "nodes": nodes }));
+        let screen = render(&json!({ "level": 0, "newest": 1, "nodes": nodes }));
         let rows = "n1    0.1.0    1        up\nn2    0.1.0    unknown  down\n";
         assert!(screen.contains(rows), "{screen}");
         assert!(screen.ends_with("uses formats 0, and this release knows 1."), "{screen}");

@@ -100,7 +100,7 @@ impl Bucket {
                 .clone()
                 .with_client(|client| async move { show(&client.bucket(&get.bucket).await?, get.json) }),
             Action::Set(set) => {
-                let settings = read(&set.settings)?;
+                let settings = parse_settings(&set.settings)?;
                 set.nodes.clone().with_client(|client| async move {
                     show(&client.set_bucket(&set.bucket, &settings).await?, set.json)
                 })
@@ -146,21 +146,21 @@ fn show(settings: &Json, json: bool) -> Result<(), Failure> {
 }
 
 /// Parses `NAME=VALUE` pairs. Values that look like numbers, booleans or `null` get that JSON type; all others become strings.
-fn read(settings: &[String]) -> Result<Json, Failure> {
-    let mut all = Map::new();
+fn parse_settings(settings: &[String]) -> Result<Json, Failure> {
+    let mut parsed = Map::new();
     for setting in settings {
         let (name, value) = setting.split_once('=').ok_or_else(|| {
             Failure::usage(format!("{setting:?} is no setting: write NAME=VALUE, such as r=one"))
         })?;
         let value = match serde_json::from_str(value) {
-            Ok(plain @ (Json::Number(_) | Json::Bool(_) | Json::Null)) => plain,
+            Ok(scalar @ (Json::Number(_) | Json::Bool(_) | Json::Null)) => scalar,
             _ => Json::String(value.to_string()),
         };
-        if all.insert(name.to_string(), value).is_some() {
+        if parsed.insert(name.to_string(), value).is_some() {
             return Err(Failure::usage(format!("{name} is set twice: keep one of them")));
         }
     }
-    Ok(Json::Object(all))
+    Ok(Json::Object(parsed))
 }
 
 #[cfg(test)]
@@ -170,10 +170,10 @@ mod tests {
 
     #[test]
     fn settings_are_read_as_what_they_look_like() {
-        let typed = ["r=2", "w=quorum", "require_context=true", "mode=lww"].map(String::from);
+        let args = ["r=2", "w=quorum", "require_context=true", "mode=lww"].map(String::from);
         let expected = json!({ "r": 2, "w": "quorum", "require_context": true, "mode": "lww" });
-        assert_eq!(read(&typed).unwrap(), expected);
-        assert!(read(&["r".to_string()]).is_err());
-        assert!(read(&["r=1".to_string(), "r=2".to_string()]).is_err());
+        assert_eq!(parse_settings(&args).unwrap(), expected);
+        assert!(parse_settings(&["r".to_string()]).is_err());
+        assert!(parse_settings(&["r=1".to_string(), "r=2".to_string()]).is_err());
     }
 }

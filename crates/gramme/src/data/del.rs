@@ -4,7 +4,7 @@ use crate::data::keys::KeyArguments;
 use crate::data::put::as_json;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{print_json, remark_explanation};
+use crate::support::output::{print_explanation, print_json};
 use clap::Args;
 use gramme_client::{ContextToken, Write};
 use serde_json::json;
@@ -47,7 +47,7 @@ impl Del {
                 return if self.json { print_json(&json!({ "deleted": false })) } else { Ok(()) };
             };
             if self.explain {
-                remark_explanation(&written.via);
+                print_explanation(&written.via);
             }
             if self.json { print_json(&as_json(&written)) } else { Ok(()) }
         })

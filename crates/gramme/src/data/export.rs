@@ -6,7 +6,7 @@
 
 mod sink;
 
-use crate::data::import::no_twins;
+use crate::data::import::reject_duplicate_columns;
 use crate::data::keys::readable;
 use crate::data::rows::{Format, Writer};
 use crate::support::failure::Failure;
@@ -54,7 +54,7 @@ pub(crate) struct Export {
 
 /// How many keys were read, written and skipped.
 #[derive(Default)]
-struct Count {
+struct Totals {
     keys: u64,
     bytes: u64,
     written: u64,
@@ -65,12 +65,12 @@ struct Count {
     /// Rows that came from collections. The file does not record their type.
     collections: u64,
     /// Rows that lost their TTL or metadata, which the file cannot hold.
-    bare: u64,
+    lost_attributes: u64,
     /// Fields that were prefixed with an apostrophe because they look like formulas.
     formulas: u64,
     reasons: Vec<String>,
     /// Requested columns that no row has.
-    unseen: Vec<String>,
+    missing_columns: Vec<String>,
 }
 
 impl Export {
@@ -85,40 +85,40 @@ impl Export {
                 "entries have no columns to choose: leave out --columns, or use another --format",
             ));
         }
-        no_twins(&self.columns)
+        reject_duplicate_columns(&self.columns)
     }
 
     async fn export(self, client: &Client) -> Result<(), Failure> {
-        let partial = self.out.as_deref().map(partial_of);
+        let partial = self.out.as_deref().map(partial_path);
         let output: Box<dyn Write> = match &partial {
             Some(path) => Box::new(File::create(path).map_err(|e| Failure::io("cannot write", path, &e))?),
             None => stdout(),
         };
         let mut sink = self.sink(Box::new(BufWriter::with_capacity(1 << 18, output)));
         let mut progress = Progress::begin(None, self.json);
-        let mut count = Count::default();
-        let copied = self.copy(client, &mut sink, &mut count, &mut progress).await;
-        let time = progress.end();
-        let whole = copied.and_then(|()| {
-            count.formulas = sink.formulas();
-            count.unseen = sink.finish()?;
+        let mut totals = Totals::default();
+        let copied = self.copy(client, &mut sink, &mut totals, &mut progress).await;
+        let elapsed = progress.end();
+        let result = copied.and_then(|()| {
+            totals.formulas = sink.formulas();
+            totals.missing_columns = sink.finish()?;
             Ok(())
         });
         if let (Some(partial), Some(out)) = (&partial, &self.out) {
-            match &whole {
+            match &result {
                 Ok(()) => std::fs::rename(partial, out).map_err(|e| Failure::io("cannot write", out, &e))?,
                 // A partial file must not look like an export. Return the export's error, and ignore any from this removal.
                 Err(_) => drop(std::fs::remove_file(partial)),
             }
         }
-        whole?;
-        self.tell(&count, time);
-        count.verdict()
+        result?;
+        self.report(&totals, elapsed);
+        totals.check_complete()
     }
 
     fn sink(&self, output: Box<dyn Write>) -> Sink {
-        let named = self.out.as_deref().and_then(Format::of);
-        match self.format.or(named).unwrap_or(Format::Jsonl) {
+        let from_extension = self.out.as_deref().and_then(Format::from_extension);
+        match self.format.or(from_extension).unwrap_or(Format::Jsonl) {
             Format::Entries => Sink::Entries(output),
             format => Sink::Rows(Writer::new(output, format, self.columns.clone()).verbatim(self.verbatim)),
         }
@@ -128,7 +128,7 @@ impl Export {
         &self,
         client: &Client,
         sink: &mut Sink,
-        count: &mut Count,
+        totals: &mut Totals,
         progress: &mut Progress,
     ) -> Result<(), Failure> {
         let prefix = self.prefix.clone().map(OsString::into_vec).unwrap_or_default();
@@ -136,106 +136,106 @@ impl Export {
             client.list_exact(&self.bucket, Listing { prefix: prefix.into(), after: None, values: true })?;
         let mut resumed = 0;
         while let Some(entry) = list.next().await? {
-            count.keys += 1;
-            count.bytes += entry.line.len() as u64;
-            progress.at(count.keys, count.bytes);
+            totals.keys += 1;
+            totals.bytes += entry.line.len() as u64;
+            progress.at(totals.keys, totals.bytes);
             if list.resumed() > resumed && !self.json {
                 progress.remark("a node went away; the export goes on through another");
                 resumed = list.resumed();
             }
-            count.add(&entry, sink.take(client, &self.bucket, &entry).await?);
+            totals.add(&entry, sink.write_entry(client, &self.bucket, &entry).await?);
         }
         Ok(())
     }
 
-    fn tell(&self, count: &Count, time: std::time::Duration) {
+    fn report(&self, totals: &Totals, elapsed: std::time::Duration) {
         if self.json {
             remark(
                 &json!({
-                                    "keys": count.keys,
-                                    "written": count.written,
-                                    "conflicts": count.conflicts,
-                                    "failed": count.failed,
-                                    "bare": count.bare,
-                                    "collections": count.collections,
-                                    "formulas": count.formulas,
-                                    "reasons": count.reasons,
-                                    "unseen_columns": count.unseen,
-                                    "seconds": time.as_secs_f64(),
+                                    "keys": totals.keys,
+                                    "written": totals.written,
+                                    "conflicts": totals.conflicts,
+                                    "failed": totals.failed,
+                                    "bare": totals.lost_attributes,
+                                    "collections": totals.collections,
+                                    "formulas": totals.formulas,
+                                    "reasons": totals.reasons,
+                                    "unseen_columns": totals.missing_columns,
+                                    "seconds": elapsed.as_secs_f64(),
                 })
                 .to_string(),
             );
             return;
         }
-        let place = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
-        let (rows, speed) = (counted(count.written, "row", "rows"), rate(count.written, time));
+        let destination = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
+        let (rows, speed) = (counted(totals.written, "row", "rows"), rate(totals.written, elapsed));
         eprintln!(
-            "{rows} written{place} in {:.1} s ({speed}), {} left out",
-            time.as_secs_f64(),
-            grouped(count.left_out())
+            "{rows} written{destination} in {:.1} s ({speed}), {} left out",
+            elapsed.as_secs_f64(),
+            grouped(totals.skipped())
         );
-        count.reasons.iter().for_each(|reason| remark(reason));
-        if count.left_out() > count.reasons.len() as u64 {
-            eprintln!("... and {} more", grouped(count.left_out() - count.reasons.len() as u64));
+        totals.reasons.iter().for_each(|reason| remark(reason));
+        if totals.skipped() > totals.reasons.len() as u64 {
+            eprintln!("... and {} more", grouped(totals.skipped() - totals.reasons.len() as u64));
         }
-        if count.bare > 0 {
+        if totals.lost_attributes > 0 {
             eprintln!(
                 "{} expire or have metadata, which rows do not say: --format entries keeps it",
-                counted(count.bare, "row", "rows")
+                counted(totals.lost_attributes, "row", "rows")
             );
         }
-        if count.collections > 0 {
+        if totals.collections > 0 {
             eprintln!(
                 "{} from hashes or sorted sets, and would be imported as strings: --format entries keeps the type",
-                counted(count.collections, "row is", "rows are")
+                counted(totals.collections, "row is", "rows are")
             );
         }
-        if count.formulas > 0 {
-            let formulas = counted(count.formulas, "formula", "formulas");
+        if totals.formulas > 0 {
+            let formulas = counted(totals.formulas, "formula", "formulas");
             eprintln!(
                 "{formulas} got an apostrophe in front, so that spreadsheets show text: --verbatim leaves it out"
             );
         }
-        if !count.unseen.is_empty() {
-            eprintln!("no row has a column {}", count.unseen.join(" or "));
+        if !totals.missing_columns.is_empty() {
+            eprintln!("no row has a column {}", totals.missing_columns.join(" or "));
         }
     }
 }
 
-impl Count {
+impl Totals {
     fn add(&mut self, entry: &Entry, outcome: Outcome) {
         self.inexact += u64::from(matches!(outcome, Outcome::Inexact(_)));
         match outcome {
             Outcome::Written { loses_attributes, loses_type } => {
                 self.written += 1;
-                self.bare += u64::from(loses_attributes);
+                self.lost_attributes += u64::from(loses_attributes);
                 self.collections += u64::from(loses_type);
             }
             Outcome::Siblings(count) => {
                 self.conflicts += 1;
-                self.reason(
+                self.add_reason(
                     entry,
                     &format!("it has {count} siblings: see them with `gramme get --siblings`"),
                 );
             }
-            Outcome::Refused(why) | Outcome::Inexact(why) => {
+            Outcome::Refused(reason) | Outcome::Inexact(reason) => {
                 self.failed += 1;
-                self.reason(entry, &why);
+                self.add_reason(entry, &reason);
             }
         }
     }
 
-    fn left_out(&self) -> u64 {
+    fn skipped(&self) -> u64 {
         self.conflicts + self.failed
     }
 
-    fn reason(&mut self, entry: &Entry, why: &str) {
+    fn add_reason(&mut self, entry: &Entry, reason: &str) {
         if self.reasons.len() < REASONS_MAX {
-            self.reasons.push(format!("{}: {why}", readable(&entry.key)));
+            self.reasons.push(format!("{}: {reason}", readable(&entry.key)));
         }
     }
 
-    fn verdict(&self) -> Result<(), Failure> {
+    fn check_complete(&self) -> Result<(), Failure> {
         let of_all = format!("of {}", counted(self.keys, "key", "keys"));
         if self.inexact > 0 {
             return Err(Failure::failed(format!(
@@ -259,7 +259,7 @@ impl Count {
     }
 }
 
-fn partial_of(out: &Path) -> PathBuf {
+fn partial_path(out: &Path) -> PathBuf {
     let mut name = out.as_os_str().to_owned();
     name.push(".partial");
     name.into()

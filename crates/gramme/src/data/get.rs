@@ -4,7 +4,7 @@
 use crate::data::keys::KeyArguments;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{print_json, print_line, print_value, remark, remark_explanation};
+use crate::support::output::{print_explanation, print_json, print_line, print_value, remark};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -55,49 +55,49 @@ impl Get {
         if self.siblings || self.sibling.is_some() {
             return self.versions(client, &read).await;
         }
-        let (got, via) = client.get_with(&self.key.bucket, &self.key.key(), &read).await?;
+        let (result, via) = client.get_with(&self.key.bucket, &self.key.key(), &read).await?;
         if self.explain {
-            remark_explanation(&via);
+            print_explanation(&via);
         }
         if self.context {
-            return match got.context() {
+            return match result.context() {
                 Some(context) => print_line(context.as_str()),
                 None => Err(self.missing(
                     "was never written, so it has no context: put it without one, or with --if-absent if its bucket wants one",
                 )),
             };
         }
-        match got {
+        match result {
             Got::One(value) => {
-                self.warn_of_replacements(client, &value.content_type, &value.bytes).await?;
+                self.warn_if_lossy(client, &value.content_type, &value.bytes).await?;
                 print_value(&value.bytes)
             }
-            Got::Siblings(several) => Err(Failure::conflict(conflict(&self.key.name(), &several))),
+            Got::Siblings(siblings) => Err(Failure::conflict(describe_conflict(&self.key.name(), &siblings))),
             Got::Deleted(_) => Err(self.missing("does not exist: it was deleted, or has expired")),
             Got::Missing => Err(self.missing("does not exist")),
         }
     }
 
     async fn versions(&self, client: &Client, read: &Read) -> Result<(), Failure> {
-        let found = client.siblings(&self.key.bucket, &self.key.key(), read).await?;
-        let Some(several) = found else {
+        let result = client.siblings(&self.key.bucket, &self.key.key(), read).await?;
+        let Some(versions) = result else {
             return Err(self.missing("does not exist"));
         };
-        for sibling in &several.siblings {
+        for sibling in &versions.siblings {
             let bytes = sibling.bytes.as_deref().unwrap_or_default();
-            self.warn_of_replacements(client, &sibling.content_type, bytes).await?;
+            self.warn_if_lossy(client, &sibling.content_type, bytes).await?;
         }
         let Some(id) = &self.sibling else {
-            let mut attributes = several
+            let mut attributes = versions
                 .siblings
                 .iter()
                 .flat_map(|sibling| sibling.meta.values().chain([&sibling.content_type]));
             if attributes.any(|text| text.contains(REPLACEMENT)) {
                 self.warn("has metadata in which U+FFFD may stand for bytes that are not UTF-8");
             }
-            return print_json(&as_json(&several));
+            return print_json(&as_json(&versions));
         };
-        match several.siblings.iter().find(|sibling| &sibling.id == id) {
+        match versions.siblings.iter().find(|sibling| &sibling.id == id) {
             Some(Sibling { bytes: Some(bytes), .. }) => print_value(bytes),
             Some(_) => Err(self.missing("was deleted by that sibling")),
             None => Err(self.missing(&format!("has no sibling {id}: see them with --siblings"))),
@@ -105,12 +105,7 @@ impl Get {
     }
 
     /// Warns if a collection's JSON view may be lossy. Earlier releases show infinite scores as `null`.
-    async fn warn_of_replacements(
-        &self,
-        client: &Client,
-        content_type: &str,
-        bytes: &[u8],
-    ) -> Result<(), Failure> {
+    async fn warn_if_lossy(&self, client: &Client, content_type: &str, bytes: &[u8]) -> Result<(), Failure> {
         let text = std::str::from_utf8(bytes)
             .ok()
             .filter(|_| content_type == "application/json")
@@ -133,21 +128,21 @@ impl Get {
         Ok(())
     }
 
-    fn warn(&self, what: &str) {
-        remark(&format!("{} {what}: `gramme export --format entries` gives it exactly", self.key.name()));
+    fn warn(&self, problem: &str) {
+        remark(&format!("{} {problem}: `gramme export --format entries` gives it exactly", self.key.name()));
     }
 
-    fn missing(&self, what: &str) -> Failure {
-        Failure::missing(format!("{} {what}", self.key.name()))
+    fn missing(&self, problem: &str) -> Failure {
+        Failure::missing(format!("{} {problem}", self.key.name()))
     }
 }
 
 /// Describes a conflict: a preview of the first siblings, and how to resolve them.
-fn conflict(name: &str, several: &Siblings) -> String {
-    let siblings = &several.siblings;
+fn describe_conflict(name: &str, versions: &Siblings) -> String {
+    let siblings = &versions.siblings;
     let mut text = format!("{name} has {} siblings, written without knowing of each other:", siblings.len());
     for sibling in siblings.iter().take(SHOWN_MAX) {
-        text.push_str(&format!("\n  {}  {}  {}", sibling.id, sibling.time, glimpse(sibling)));
+        text.push_str(&format!("\n  {}  {}  {}", sibling.id, sibling.time, preview(sibling)));
     }
     if siblings.len() > SHOWN_MAX {
         text.push_str(&format!("\n  ... and {} more", siblings.len() - SHOWN_MAX));
@@ -159,9 +154,9 @@ fn conflict(name: &str, several: &Siblings) -> String {
 }
 
 /// Formats siblings as JSON, in the same shape as a node's response.
-pub(crate) fn as_json(several: &Siblings) -> Json {
-    let siblings: Vec<Json> = several.siblings.iter().map(sibling_json).collect();
-    json!({ "context": several.context.as_str(), "siblings": siblings })
+pub(crate) fn as_json(versions: &Siblings) -> Json {
+    let siblings: Vec<Json> = versions.siblings.iter().map(sibling_json).collect();
+    json!({ "context": versions.context.as_str(), "siblings": siblings })
 }
 
 fn sibling_json(sibling: &Sibling) -> Json {
@@ -180,19 +175,19 @@ fn sibling_json(sibling: &Sibling) -> Json {
 }
 
 /// Returns the start of a value, on one line.
-fn glimpse(sibling: &Sibling) -> String {
+fn preview(sibling: &Sibling) -> String {
     let Some(bytes) = &sibling.bytes else {
         return "(deleted)".to_string();
     };
     match std::str::from_utf8(bytes) {
-        Ok(text) if text.chars().count() <= GLIMPSE_CHARS => format!("{text:?}"),
-        Ok(text) => format!("{:?}...", text.chars().take(GLIMPSE_CHARS).collect::<String>()),
+        Ok(text) if text.chars().count() <= PREVIEW_CHARS => format!("{text:?}"),
+        Ok(text) => format!("{:?}...", text.chars().take(PREVIEW_CHARS).collect::<String>()),
         Err(_) => format!("({} bytes, {})", bytes.len(), sibling.content_type),
     }
 }
 
 const REPLACEMENT: char = '\u{fffd}';
-const GLIMPSE_CHARS: usize = 60;
+const PREVIEW_CHARS: usize = 60;
 /// The maximum number of siblings that a message lists.
 const SHOWN_MAX: usize = 10;
 
@@ -202,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_key_with_very_many_values_does_not_fill_the_screen() {
-        let of = |count: usize| {
+        let message = |count: usize| {
             let sibling = |number| Sibling {
                 id: format!("a.{number}"),
                 content_type: String::new(),
@@ -212,11 +207,11 @@ mod tests {
                 node: String::new(),
             };
             let siblings = (0..count).map(sibling).collect();
-            conflict("carts/u42", &Siblings { context: ContextToken::new("AQ"), siblings })
+            describe_conflict("carts/u42", &Siblings { context: ContextToken::new("AQ"), siblings })
         };
-        let many = of(100);
+        let many = message(100);
         assert!(many.contains("has 100 siblings") && many.contains("\n  ... and 90 more\n"), "{many}");
         assert_eq!(many.lines().count(), 13, "{many}");
-        assert!(!of(10).contains("more"), "{}", of(10));
+        assert!(!message(10).contains("more"), "{}", message(10));
     }
 }

@@ -11,13 +11,13 @@ mod store;
 mod target;
 
 use crate::data::rows;
-use crate::data::rows::{Format, Options, Reader, Stored};
+use crate::data::rows::{Format, Options, Reader, RowValue};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::paths;
 use crate::support::progress::Progress;
 use clap::Args;
-use count::Count;
+use count::Totals;
 use encoding_rs::Encoding;
 use gramme_client::Client;
 use gramme_core::limits::IMPORT_BYTES_MAX;
@@ -28,7 +28,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
-use store::{Tried, store};
+use store::{RowResult, store};
 use tokio::task::JoinSet;
 
 #[derive(Args)]
@@ -86,15 +86,15 @@ impl Import {
         if self.parse_dump {
             return redis::parser::parse(&self.file);
         }
-        let address = self.file.to_str().filter(|text| Address::is_meant(text));
+        let address = self.file.to_str().filter(|text| Address::is_redis_url(text));
         if address.is_none() && paths::is_url(&self.file) {
             return Err(Failure::usage(
                 "this URL names no Redis server, and files must be local: download the file first, or pipe it into `gramme import -`",
             ));
         }
         if address.is_none()
-            && self.format.or_else(|| Format::promised(&self.file)).is_none()
-            && redis::dump::is_meant(&self.file)
+            && self.format.or_else(|| Format::infer(&self.file)).is_none()
+            && redis::dump::is_dump(&self.file)
         {
             return self.copy_dump();
         }
@@ -108,31 +108,31 @@ impl Import {
         if self.bucket.is_empty() {
             return Err(Failure::usage("--bucket is missing: name the bucket for the rows"));
         }
-        gramme_core::id::check_bucket(&self.bucket).map_err(|bad| Failure::usage(bad.to_string()))?;
-        let Some(format) = self.format.or_else(|| Format::promised(&self.file)) else {
+        gramme_core::id::check_bucket(&self.bucket).map_err(|error| Failure::usage(error.to_string()))?;
+        let Some(format) = self.format.or_else(|| Format::infer(&self.file)) else {
             return Err(Failure::usage(
                 "the file's name does not say what it holds: add --format tsv, csv, jsonl or entries",
             ));
         };
-        no_twins(&self.columns)?;
+        reject_duplicate_columns(&self.columns)?;
         let input = Input::open(&self.file)?;
-        let (bytes, passed) = (input.bytes, input.passed.clone());
+        let (bytes, bytes_read) = (input.bytes, input.bytes_read.clone());
         let reader = self.reader(input, format)?;
-        let has_collections = bytes.is_some() && self.look_through(format)?;
+        let has_collections = bytes.is_some() && self.prescan(format)?;
         self.nodes.clone().with_spread_client(|client| async move {
             target::prepare(&client, &self.bucket, has_collections).await?;
             let mut progress = Progress::begin(bytes, self.json);
-            let mut count = Count::default();
-            let broken = self.store(&client, reader, &passed, &mut count, &mut progress).await;
-            count.tell(&self.bucket, progress.end(), self.json)?;
-            match broken {
-                Err(why) => Err(Failure::failed(self.naming(&why))),
-                Ok(()) => count.verdict(),
+            let mut totals = Totals::default();
+            let result = self.store(&client, reader, &bytes_read, &mut totals, &mut progress).await;
+            totals.report(&self.bucket, progress.end(), self.json)?;
+            match result {
+                Err(reason) => Err(Failure::failed(self.with_file_name(&reason))),
+                Ok(()) => totals.exit_status(),
             }
         })
     }
 
-    fn refuse_flags_of_rows(&self) -> Result<(), Failure> {
+    fn reject_row_flags(&self) -> Result<(), Failure> {
         if !self.bucket.is_empty() || self.key.is_some() || self.format.is_some() {
             return Err(Failure::usage(
                 "Redis keys keep their names, and go into the bucket of their database: leave out --bucket, --key and --format",
@@ -142,15 +142,15 @@ impl Import {
     }
 
     fn copy_dump(&self) -> Result<(), Failure> {
-        self.refuse_flags_of_rows()?;
+        self.reject_row_flags()?;
         self.nodes.with_spread_client(async |client| {
             redis::dump::import(&client, &self.file, &self.redis, self.json).await
         })
     }
 
     fn copy_server(&self, address: &str) -> Result<(), Failure> {
-        self.refuse_flags_of_rows()?;
-        let address = Address::read(address)?;
+        self.reject_row_flags()?;
+        let address = Address::parse(address)?;
         self.nodes.with_spread_client(async |client| {
             redis::live::import(&client, &address, &self.redis, self.json).await
         })
@@ -166,12 +166,12 @@ impl Import {
             rows: self.rows.clone(),
         };
         let reader =
-            Reader::new(input, format, &options, self.key.as_deref()).map_err(|why| match self.key {
-                Some(_) => Failure::failed(self.naming(&why)),
-                None => Failure::usage(self.naming(&why)),
+            Reader::new(input, format, &options, self.key.as_deref()).map_err(|reason| match self.key {
+                Some(_) => Failure::failed(self.with_file_name(&reason)),
+                None => Failure::usage(self.with_file_name(&reason)),
             })?;
         match &self.key {
-            Some(key) if reader.has_keys() && key != "key" => Err(Failure::usage(self.naming(
+            Some(key) if reader.has_keys() && key != "key" => Err(Failure::usage(self.with_file_name(
                 "it holds entries, as `export --format entries` writes them, which have keys of their own: leave --key out",
             ))),
             _ => Ok(reader),
@@ -180,29 +180,29 @@ impl Import {
 
     /// Parses the whole file before anything is stored, to reject a file that cannot be split into rows. Returns whether it contains
     /// collections.
-    fn look_through(&self, format: Format) -> Result<bool, Failure> {
+    fn prescan(&self, format: Format) -> Result<bool, Failure> {
         let input = Input::open(&self.file)?;
-        let (bytes, passed) = (input.bytes, input.passed.clone());
+        let (bytes, bytes_read) = (input.bytes, input.bytes_read.clone());
         let mut reader = self.reader(input, format)?;
         let mut progress = Progress::begin(bytes, self.json);
-        if !self.json && bytes.is_some_and(|bytes| bytes > LONG_BYTES) {
+        if !self.json && bytes.is_some_and(|bytes| bytes > LARGE_FILE_BYTES) {
             progress.remark("reading the file to its end before anything is stored");
         }
         let (mut rows, mut has_collections) = (0, false);
-        let broken = loop {
+        let error = loop {
             match reader.next() {
                 Ok(Some(row)) => {
                     rows += 1;
-                    has_collections |= row.is_ok_and(|row| row.values.iter().any(Stored::is_collection));
+                    has_collections |= row.is_ok_and(|row| row.values.iter().any(RowValue::is_collection));
                 }
                 Ok(None) => break None,
-                Err(why) => break Some(why),
+                Err(reason) => break Some(reason),
             }
-            progress.at(rows, passed.get());
+            progress.at(rows, bytes_read.get());
         };
         progress.end();
-        broken.map_or(Ok(has_collections), |why| {
-            Err(Failure::failed(format!("{}; nothing was stored", self.naming(&why))))
+        error.map_or(Ok(has_collections), |reason| {
+            Err(Failure::failed(format!("{}; nothing was stored", self.with_file_name(&reason))))
         })
     }
 
@@ -211,86 +211,86 @@ impl Import {
         &self,
         client: &Client,
         mut reader: Reader<R>,
-        passed: &Cell<u64>,
-        count: &mut Count,
+        bytes_read: &Cell<u64>,
+        totals: &mut Totals,
         progress: &mut Progress,
     ) -> Result<(), String> {
-        let mut under_way = UnderWay::default();
-        let mut seen = Seen::default();
-        let mut file = Ok(());
+        let mut in_flight = InFlight::default();
+        let mut seen = KeySet::default();
+        let mut result = Ok(());
         loop {
             let row = match reader.next() {
                 Ok(Some(row)) => row,
                 Ok(None) => break,
-                Err(why) => {
-                    file = Err(format!("{why}; the rows above are stored"));
+                Err(reason) => {
+                    result = Err(format!("{reason}; the rows above are stored"));
                     break;
                 }
             };
-            count.rows += 1;
-            progress.at(count.rows, passed.get());
+            totals.rows += 1;
+            progress.at(totals.rows, bytes_read.get());
             let row = match row {
                 Ok(row) => row,
                 Err(bad) => {
-                    count.bad(&bad);
+                    totals.add_invalid(&bad);
                     continue;
                 }
             };
-            count.repeated += u64::from(!seen.insert(&row.key));
+            totals.repeated += u64::from(!seen.insert(&row.key));
             // A row must wait for an earlier row with the same key, or it would not see that row's write.
-            while under_way.tasks.len() >= self.concurrency.into()
-                || under_way.bytes > IMPORT_BYTES_MAX
-                || under_way.keys.contains(&row.key)
+            while in_flight.tasks.len() >= self.concurrency.into()
+                || in_flight.bytes > IMPORT_BYTES_MAX
+                || in_flight.keys.contains(&row.key)
             {
-                if !under_way.end_one(count).await {
+                if !in_flight.join_next(totals).await {
                     break;
                 }
             }
-            if count.failed_in_a_row >= FAILURES_IN_A_ROW_MAX {
-                file = Err(format!(
+            if totals.failed_in_a_row >= FAILURES_IN_A_ROW_MAX {
+                result = Err(format!(
                     "stopped after {FAILURES_IN_A_ROW_MAX} failures in a row; the rows from line {} on were not tried",
                     row.line
                 ));
-                count.rows -= 1;
+                totals.rows -= 1;
                 break;
             }
-            under_way.keys.insert(row.key.clone());
-            under_way.bytes += row.bytes();
-            under_way.tasks.spawn(store(client.clone(), self.bucket.clone(), row));
+            in_flight.keys.insert(row.key.clone());
+            in_flight.bytes += row.bytes();
+            in_flight.tasks.spawn(store(client.clone(), self.bucket.clone(), row));
         }
-        while under_way.end_one(count).await {}
-        count.remarks = reader.remarks();
-        if count.rows == 0 && file.is_ok() {
-            count.remarks.push("there is no row in it".to_string());
+        while in_flight.join_next(totals).await {}
+        totals.remarks = reader.remarks();
+        if totals.rows == 0 && result.is_ok() {
+            totals.remarks.push("there is no row in it".to_string());
         }
-        file
+        result
     }
 
-    fn naming(&self, why: &str) -> String {
+    fn with_file_name(&self, reason: &str) -> String {
         let name = if self.file == Path::new("-") { "stdin".into() } else { self.file.display().to_string() };
-        format!("{name}: {why}")
+        format!("{name}: {reason}")
     }
 }
 
 /// The rows that are being stored.
 #[derive(Default)]
-struct UnderWay {
-    tasks: JoinSet<Tried>,
+struct InFlight {
+    tasks: JoinSet<RowResult>,
     keys: BTreeSet<Vec<u8>>,
     bytes: usize,
 }
 
-impl UnderWay {
+impl InFlight {
     /// Waits for one row to succeed or fail. Returns false if none is in flight.
-    async fn end_one(&mut self, count: &mut Count) -> bool {
+    async fn join_next(&mut self, totals: &mut Totals) -> bool {
         match self.tasks.join_next().await {
             None => return false,
-            Some(Ok(tried)) => {
-                self.keys.remove(&tried.key);
-                self.bytes -= tried.bytes;
-                count.take(tried);
+            Some(Ok(result)) => {
+                self.keys.remove(&result.key);
+                self.bytes -= result.bytes;
+                totals.add_result(result);
             }
-            Some(Err(broken)) => count.fail(format!("a row was lost: {broken}")),
+            Some(Err(error)) => totals.fail(format!("a row was lost: {error}")),
         }
         true
     }
@@ -298,12 +298,12 @@ impl UnderWay {
 
 /// A set of keys, stored as 128-bit hashes. Each takes 16 bytes, and a collision is less likely than a disk failure.
 #[derive(Default)]
-struct Seen {
+struct KeySet {
     hashers: [RandomState; 2],
     hashes: HashSet<u128>,
 }
 
-impl Seen {
+impl KeySet {
     fn insert(&mut self, key: &[u8]) -> bool {
         self.hashes.insert(self.hash(key))
     }
@@ -319,16 +319,16 @@ impl Seen {
 }
 
 /// Rejects duplicate column names.
-pub(crate) fn no_twins(columns: &[String]) -> Result<(), Failure> {
-    match columns.iter().enumerate().find(|(at, name)| columns[..*at].contains(name)) {
-        Some((_, twice)) => Err(Failure::usage(format!("--columns names {twice:?} twice"))),
+pub(crate) fn reject_duplicate_columns(columns: &[String]) -> Result<(), Failure> {
+    match columns.iter().enumerate().find(|(index, name)| columns[..*index].contains(name)) {
+        Some((_, duplicate)) => Err(Failure::usage(format!("--columns names {duplicate:?} twice"))),
         None => Ok(()),
     }
 }
 
 /// Parses `--separator`.
-fn separator(typed: &str) -> Result<u8, String> {
-    match typed.as_bytes() {
+fn separator(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if byte.is_ascii() && !b"\"\r\n\\".contains(byte) => Ok(*byte),
         _ => Err("write one character of ASCII, such as \";\", or tab".to_string()),
@@ -336,6 +336,6 @@ fn separator(typed: &str) -> Result<u8, String> {
 }
 
 /// For files larger than this, the user is told that the file is read twice.
-const LONG_BYTES: u64 = 16 << 20;
+const LARGE_FILE_BYTES: u64 = 16 << 20;
 /// The import stops after this many consecutive failures, because the cluster is probably unreachable.
 const FAILURES_IN_A_ROW_MAX: u64 = 100;

@@ -5,7 +5,7 @@ use crate::support::failure::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use gramme_server::escapes::is_obeyed;
+use gramme_server::escapes::needs_escape;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use serde_json::Value as Json;
 use std::ffi::OsString;
@@ -34,7 +34,7 @@ pub(crate) struct Notation {
 impl KeyArguments {
     /// Returns the bytes of the key.
     pub(crate) fn key(&self) -> Vec<u8> {
-        self.notation.read(&self.key)
+        self.notation.decode(&self.key)
     }
 
     /// Returns `bucket/key`, as messages show it.
@@ -44,24 +44,25 @@ impl KeyArguments {
 
     /// Fails if no node would accept the bucket or the key.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        gramme_core::Key::new(&self.bucket, &self.key()).map_err(|bad| Failure::usage(bad.to_string()))?;
+        gramme_core::Key::new(&self.bucket, &self.key())
+            .map_err(|error| Failure::usage(error.to_string()))?;
         Ok(())
     }
 }
 
 impl Notation {
     /// Returns the bytes of a key that the user typed.
-    pub(crate) fn read(self, typed: &OsString) -> Vec<u8> {
+    pub(crate) fn decode(self, argument: &OsString) -> Vec<u8> {
         match self.percent {
-            true => percent_decode(typed.as_bytes()).collect(),
-            false => typed.as_bytes().to_vec(),
+            true => percent_decode(argument.as_bytes()).collect(),
+            false => argument.as_bytes().to_vec(),
         }
     }
 
     /// Formats a key so that another command can read it back. For a terminal, a key with control characters is percent-encoded.
-    pub(crate) fn written(self, key: &[u8], to_terminal: bool) -> Vec<u8> {
+    pub(crate) fn encode(self, key: &[u8], to_terminal: bool) -> Vec<u8> {
         match (self.percent, to_terminal) {
-            (true, _) => percent_encode(key, UNPRINTED).to_string().into_bytes(),
+            (true, _) => percent_encode(key, ESCAPED).to_string().into_bytes(),
             (false, true) => readable(key).into_bytes(),
             (false, false) => key.to_vec(),
         }
@@ -71,20 +72,20 @@ impl Notation {
 /// Returns a key in human-readable form.
 pub(crate) fn readable(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
-        Ok(text) if !text.contains(is_obeyed) => text.to_string(),
-        _ => percent_encode(key, UNPRINTED).to_string(),
+        Ok(text) if !text.contains(needs_escape) => text.to_string(),
+        _ => percent_encode(key, ESCAPED).to_string(),
     }
 }
 
 /// Returns a human-readable `bucket/key` from a JSON object in a node's response.
-pub(crate) fn named_in(json: &Json) -> String {
+pub(crate) fn key_name_from_json(json: &Json) -> String {
     let text = json["key"].as_str().map(|key| key.as_bytes().to_vec());
     let key = text.or_else(|| STANDARD.decode(json["key_base64"].as_str()?).ok());
     format!("{}/{}", json["bucket"].as_str().unwrap_or("-"), readable(&key.unwrap_or_default()))
 }
 
 /// Formats a bucket and a key as shell arguments, ready to paste after a command's flags.
-pub(crate) fn pasted(bucket: &str, key: &[u8]) -> String {
+pub(crate) fn shell_arguments(bucket: &str, key: &[u8]) -> String {
     let shown = readable(key);
     let percent = if shown.as_bytes() == key { "" } else { "--percent " };
     let end = if bucket.starts_with('-') || key.starts_with(b"-") { "-- " } else { "" };
@@ -93,12 +94,12 @@ pub(crate) fn pasted(bucket: &str, key: &[u8]) -> String {
 
 /// Quotes a word for the shell.
 fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "_-./:@%+=,".contains(c);
-    if word.chars().all(is_plain) { word.to_string() } else { format!("'{}'", word.replace('\'', "'\\''")) }
+    let is_safe = |c: char| c.is_alphanumeric() || "_-./:@%+=,".contains(c);
+    if word.chars().all(is_safe) { word.to_string() } else { format!("'{}'", word.replace('\'', "'\\''")) }
 }
 
 /// The ASCII characters that are percent-encoded; all bytes beyond ASCII are encoded anyway.
-const UNPRINTED: &AsciiSet = &CONTROLS.add(b'%');
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 #[cfg(test)]
 mod tests {
@@ -109,34 +110,34 @@ mod tests {
     fn any_key_can_be_typed_and_printed() {
         let percent = Notation { percent: true };
         for key in [&b"plain"[..], b"100%", b"\0\xff\n", "ä".as_bytes()] {
-            let typed = String::from_utf8(percent.written(key, false)).unwrap();
-            assert_eq!(percent.read(&OsString::from(typed)), key);
+            let typed = String::from_utf8(percent.encode(key, false)).unwrap();
+            assert_eq!(percent.decode(&OsString::from(typed)), key);
         }
-        assert_eq!(Notation { percent: false }.read(&OsString::from("100%25")), b"100%25");
+        assert_eq!(Notation { percent: false }.decode(&OsString::from("100%25")), b"100%25");
     }
 
     #[test]
     fn names_in_messages_stay_on_one_line() {
         assert_eq!(readable("ärmel".as_bytes()), "ärmel");
         assert_eq!(readable(b"a\nb\xff"), "a%0Ab%FF");
-        assert_eq!(named_in(&json!({ "bucket": "b", "key": "a\u{1b}[31m" })), "b/a%1B[31m");
-        assert_eq!(named_in(&json!({ "bucket": "b", "key_base64": "AP8=" })), "b/%00%FF");
+        assert_eq!(key_name_from_json(&json!({ "bucket": "b", "key": "a\u{1b}[31m" })), "b/a%1B[31m");
+        assert_eq!(key_name_from_json(&json!({ "bucket": "b", "key_base64": "AP8=" })), "b/%00%FF");
     }
 
     #[test]
     fn a_key_cannot_give_orders_to_a_terminal_and_goes_through_a_pipe_as_it_is() {
         let plain = Notation { percent: false };
         let evil = b"evil\n\x1b[31m";
-        assert_eq!(plain.written(evil, true), b"evil%0A%1B[31m");
-        assert_eq!(plain.written(evil, false), evil);
-        assert_eq!(plain.written("100% ä".as_bytes(), true), "100% ä".as_bytes());
+        assert_eq!(plain.encode(evil, true), b"evil%0A%1B[31m");
+        assert_eq!(plain.encode(evil, false), evil);
+        assert_eq!(plain.encode("100% ä".as_bytes(), true), "100% ä".as_bytes());
     }
 
     #[test]
     fn a_key_in_a_hint_can_be_pasted_into_a_shell() {
-        assert_eq!(pasted("carts", b"user/7"), "carts user/7");
-        assert_eq!(pasted("carts", b"Ann's $5"), r"carts 'Ann'\''s $5'");
-        assert_eq!(pasted("carts", b"a\nb"), "--percent carts a%0Ab");
-        assert_eq!(pasted("carts", b"-n"), "-- carts -n");
+        assert_eq!(shell_arguments("carts", b"user/7"), "carts user/7");
+        assert_eq!(shell_arguments("carts", b"Ann's $5"), r"carts 'Ann'\''s $5'");
+        assert_eq!(shell_arguments("carts", b"a\nb"), "--percent carts a%0Ab");
+        assert_eq!(shell_arguments("carts", b"-n"), "-- carts -n");
     }
 }

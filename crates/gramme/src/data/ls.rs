@@ -1,6 +1,6 @@
 //! `gramme ls`: streams the keys of a bucket, one per line. Without a bucket, it lists the buckets.
 
-use crate::data::keys::{Notation, pasted};
+use crate::data::keys::{Notation, shell_arguments};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, print_line, stdout};
@@ -54,7 +54,7 @@ impl Ls {
     }
 
     async fn keys(&self, client: &Client, bucket: &str) -> Result<(), Failure> {
-        let prefix = self.prefix.as_ref().map(|typed| self.notation.read(typed)).unwrap_or_default();
+        let prefix = self.prefix.as_ref().map(|argument| self.notation.decode(argument)).unwrap_or_default();
         let mut list = client.list(bucket, Listing { prefix: prefix.into(), ..Listing::default() })?;
         let to_terminal = std::io::stdout().is_terminal();
         let mut out = std::io::BufWriter::new(stdout());
@@ -69,26 +69,26 @@ impl Ls {
             }
             match self.json {
                 true => out.write_all(&entry.line)?,
-                false => out.write_all(&self.notation.written(&entry.key, to_terminal))?,
+                false => out.write_all(&self.notation.encode(&entry.key, to_terminal))?,
             }
             out.write_all(b"\n")?;
             keys += 1;
         }
         out.flush()?;
         if let Some(first) = first {
-            eprintln!("{}", self.hint(bucket, conflicts, &first));
+            eprintln!("{}", self.conflict_advice(bucket, conflicts, &first));
         }
         Ok(())
     }
 
     /// Returns advice on keys with several values, using `first` as the example.
-    fn hint(&self, bucket: &str, conflicts: u64, first: &[u8]) -> String {
-        let (keys, one) = (counted(conflicts, "key has", "keys have"), pasted(bucket, first));
+    fn conflict_advice(&self, bucket: &str, conflicts: u64, first: &[u8]) -> String {
+        let (keys, example) = (counted(conflicts, "key has", "keys have"), shell_arguments(bucket, first));
         let them = if conflicts == 1 { "them" } else { "those of one" };
         let all = match self.conflicts || conflicts == 1 {
             true => String::new(),
             false => format!(", and all of these keys with `gramme ls {bucket} --conflicts`"),
         };
-        format!("{keys} several values: see {them} with `gramme get --siblings {one}`{all}")
+        format!("{keys} several values: see {them} with `gramme get --siblings {example}`{all}")
     }
 }

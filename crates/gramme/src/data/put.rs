@@ -3,7 +3,7 @@
 use crate::data::keys::KeyArguments;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{print_json, remark_explanation};
+use crate::support::output::{print_explanation, print_json};
 use bytes::Bytes;
 use clap::Args;
 use gramme_client::{Client, ContextToken, Error, Expected, Write, Written};
@@ -38,7 +38,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
     /// Metadata to store with the value; may be repeated
-    #[arg(long, value_name = "NAME=TEXT", value_parser = named)]
+    #[arg(long, value_name = "NAME=TEXT", value_parser = parse_meta)]
     meta: Vec<(String, String)>,
     /// The value's time to live, in seconds
     #[arg(long, value_name = "SECONDS")]
@@ -73,7 +73,7 @@ impl Put {
         self.key.check()?;
         let value = match self.value.take() {
             Some(value) => {
-                remark(&value);
+                warn_if_literal(&value);
                 value.into_vec()
             }
             None => from_stdin(&self.key.name())?,
@@ -107,11 +107,11 @@ impl Put {
         };
         let meta = self.meta.iter().cloned().collect();
         let written = match self.replace {
-            true => put_over(client, bucket, &key, value.into(), &write, &meta).await?,
+            true => put_replacing(client, bucket, &key, value.into(), &write, &meta).await?,
             false => client.put_with_meta(bucket, &key, value, &write, &meta).await?,
         };
         if self.explain {
-            remark_explanation(&written.via);
+            print_explanation(&written.via);
         }
         if self.json { print_json(&as_json(&written)) } else { Ok(()) }
     }
@@ -119,7 +119,7 @@ impl Put {
 
 /// Writes a value that replaces what a read returned. A read of a key that was never written has no context, and some buckets reject writes
 /// without one. In that case the write is resent, on condition that the key is still absent.
-pub(crate) async fn put_over(
+pub(crate) async fn put_replacing(
     client: &Client,
     bucket: &str,
     key: &[u8],
@@ -128,16 +128,16 @@ pub(crate) async fn put_over(
     meta: &BTreeMap<String, String>,
 ) -> Result<Written, Error> {
     match client.put_with_meta(bucket, key, value.clone(), write, meta).await {
-        Err(refused) if refused.status() == Some(CONTEXT_REQUIRED) => {
-            let new = Write { expect: Some(Expected::Absent), ..write.clone() };
-            client.put_with_meta(bucket, key, value, &new, meta).await
+        Err(error) if error.status() == Some(CONTEXT_REQUIRED) => {
+            let if_absent = Write { expect: Some(Expected::Absent), ..write.clone() };
+            client.put_with_meta(bucket, key, value, &if_absent, meta).await
         }
-        put => put,
+        result => result,
     }
 }
 
 /// Warns that `-` and `@FILE` are stored literally, for users of tools that treat them specially.
-fn remark(value: &OsStr) {
+fn warn_if_literal(value: &OsStr) {
     if value == "-" {
         eprintln!("the value is \"-\" itself: leave it out to read the value from stdin");
     }
@@ -165,8 +165,8 @@ pub(crate) fn as_json(written: &Written) -> Json {
     })
 }
 
-fn named(typed: &str) -> Result<(String, String), String> {
-    let (name, text) = typed.split_once('=').ok_or("write NAME=TEXT, such as by=ann")?;
+fn parse_meta(argument: &str) -> Result<(String, String), String> {
+    let (name, text) = argument.split_once('=').ok_or("write NAME=TEXT, such as by=ann")?;
     Ok((name.to_string(), text.to_string()))
 }
 
@@ -181,10 +181,10 @@ fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
     if stdin.is_terminal() {
         eprintln!("type the value of {name}, then Ctrl-D on a line of its own; or give it after the key");
     }
-    let given =
+    let metadata =
         File::from(stdin.as_fd().try_clone_to_owned().map_err(unreadable)?).metadata().map_err(unreadable)?;
-    if given.file_type().is_char_device()
-        && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == given.rdev())
+    if metadata.file_type().is_char_device()
+        && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == metadata.rdev())
     {
         return Err(Failure::usage(format!(
             "there is no value for {name}: write it after the key, \"\" for an empty one, or give it to stdin"

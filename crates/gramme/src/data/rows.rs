@@ -19,7 +19,7 @@ mod remarks;
 mod values;
 mod write;
 
-pub(crate) use decode::named as encoding;
+pub(crate) use decode::by_label as encoding;
 pub(crate) use entry::{entry_values, may_be_collection};
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
@@ -45,12 +45,12 @@ pub(crate) enum Format {
 
 impl Format {
     /// Infers the format of an input file, whose name may have one more extension, as in `rows.csv.gz`.
-    pub(crate) fn promised(path: &Path) -> Option<Format> {
-        Format::of(path).or_else(|| Format::of(Path::new(path.file_stem()?)))
+    pub(crate) fn infer(path: &Path) -> Option<Format> {
+        Format::from_extension(path).or_else(|| Format::from_extension(Path::new(path.file_stem()?)))
     }
 
     /// Returns the format for a file's extension.
-    pub(crate) fn of(path: &Path) -> Option<Format> {
+    pub(crate) fn from_extension(path: &Path) -> Option<Format> {
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
             "tsv" | "tab" => Some(Format::Tsv),
             "csv" => Some(Format::Csv),
@@ -82,16 +82,16 @@ pub(crate) struct Row {
     pub(crate) line: u64,
     pub(crate) key: Vec<u8>,
     /// The values; several are siblings.
-    pub(crate) values: Vec<Stored>,
+    pub(crate) values: Vec<RowValue>,
 }
 
 /// A value and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct RowValue {
     pub(crate) bytes: Vec<u8>,
     pub(crate) content_type: Option<String>,
     pub(crate) meta: BTreeMap<String, String>,
-    pub(crate) life: Life,
+    pub(crate) expiry: Expiry,
     /// The same value in the exact format, if it comes from an entry.
     pub(crate) exact: Option<Exact>,
 }
@@ -107,7 +107,7 @@ pub(crate) struct Exact {
     pub(crate) is_required: bool,
 }
 
-impl Stored {
+impl RowValue {
     pub(crate) fn is_collection(&self) -> bool {
         self.exact.as_ref().is_some_and(|exact| exact.is_collection)
     }
@@ -119,19 +119,19 @@ impl Stored {
 
 /// When a value expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Life {
+pub(crate) enum Expiry {
     /// After the bucket's default TTL.
-    Usual,
-    Forever,
+    BucketDefault,
+    Never,
     /// At this time, in Unix milliseconds.
-    Until(u64),
+    At(u64),
 }
 
 /// A row that cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BadRow {
     pub(crate) line: u64,
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 fn utf8(text: Vec<u8>) -> Result<String, String> {

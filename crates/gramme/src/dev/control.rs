@@ -3,7 +3,7 @@
 //!
 //! The socket has the directory's permissions: any user who can write there can send requests.
 
-use super::Place;
+use super::GlobalOptions;
 use super::directory::DevCluster;
 use crate::support::failure::Failure;
 use crate::support::nodes::runtime;
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// A request to a running `gramme dev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum Request {
     /// Create and start another node, optionally in this zone.
     Add(Option<String>),
     /// Return the nodes through which this node's leave can be staged.
@@ -34,46 +34,49 @@ pub(super) enum Order {
 }
 
 /// A request, and the channel for its reply.
-pub(super) type Ordered = (Order, oneshot::Sender<Json>);
+pub(super) type PendingRequest = (Request, oneshot::Sender<Json>);
 
-impl fmt::Display for Order {
+impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Order::Add(None) => write!(f, "add"),
-            Order::Add(Some(zone)) => write!(f, "add {zone}"),
-            Order::Remove(node) => write!(f, "remove {node}"),
-            Order::Forget(node) => write!(f, "forget {node}"),
-            Order::Kill(node) => write!(f, "kill {node}"),
-            Order::Start(node) => write!(f, "start {node}"),
-            Order::Pause(node) => write!(f, "pause {node}"),
-            Order::Resume(node) => write!(f, "resume {node}"),
-            Order::Status => write!(f, "status"),
+            Request::Add(None) => write!(f, "add"),
+            Request::Add(Some(zone)) => write!(f, "add {zone}"),
+            Request::Remove(node) => write!(f, "remove {node}"),
+            Request::Forget(node) => write!(f, "forget {node}"),
+            Request::Kill(node) => write!(f, "kill {node}"),
+            Request::Start(node) => write!(f, "start {node}"),
+            Request::Pause(node) => write!(f, "pause {node}"),
+            Request::Resume(node) => write!(f, "resume {node}"),
+            Request::Status => write!(f, "status"),
         }
     }
 }
 
-impl FromStr for Order {
+impl FromStr for Request {
     type Err = String;
-    fn from_str(text: &str) -> Result<Order, String> {
+    fn from_str(text: &str) -> Result<Request, String> {
         let unknown = || format!("unknown command {text:?}");
         let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
         let node = || rest.parse().map_err(|_| unknown());
         match word {
-            "add" => Ok(Order::Add(Some(rest.to_string()).filter(|zone| !zone.is_empty()))),
-            "remove" => node().map(Order::Remove),
-            "forget" => node().map(Order::Forget),
-            "kill" => node().map(Order::Kill),
-            "start" => node().map(Order::Start),
-            "pause" => node().map(Order::Pause),
-            "resume" => node().map(Order::Resume),
-            "status" => Ok(Order::Status),
+            "add" => Ok(Request::Add(Some(rest.to_string()).filter(|zone| !zone.is_empty()))),
+            "remove" => node().map(Request::Remove),
+            "forget" => node().map(Request::Forget),
+            "kill" => node().map(Request::Kill),
+            "start" => node().map(Request::Start),
+            "pause" => node().map(Request::Pause),
+            "resume" => node().map(Request::Resume),
+            "status" => Ok(Request::Status),
             _ => Err(unknown()),
         }
     }
 }
 
 /// Listens for requests. This process holds the directory lock, so any existing socket is stale.
-pub(super) fn listen(cluster: &DevCluster, orders: mpsc::Sender<Ordered>) -> Result<Listening, Failure> {
+pub(super) fn listen(
+    cluster: &DevCluster,
+    requests: mpsc::Sender<PendingRequest>,
+) -> Result<SocketGuard, Failure> {
     let path = cluster.socket();
     if path.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
         return Err(Failure::usage(format!(
@@ -88,73 +91,73 @@ pub(super) fn listen(cluster: &DevCluster, orders: mpsc::Sender<Ordered>) -> Res
     let listener = UnixListener::bind(&path).map_err(|e| Failure::io("cannot listen on", &path, &e))?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream, orders.clone()));
+            tokio::spawn(serve(stream, requests.clone()));
         }
     });
-    Ok(Listening { path })
+    Ok(SocketGuard { path })
 }
 
 /// Removes the socket file when dropped.
-pub(super) struct Listening {
+pub(super) struct SocketGuard {
     path: PathBuf,
 }
 
-impl Drop for Listening {
+impl Drop for SocketGuard {
     fn drop(&mut self) {
         // If this fails, the next start removes the socket.
         drop(std::fs::remove_file(&self.path));
     }
 }
 
-async fn serve(stream: UnixStream, orders: mpsc::Sender<Ordered>) -> Option<()> {
+async fn serve(stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -> Option<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
-    (&mut stream).take(ORDER_BYTES_MAX).read_line(&mut line).await.ok()?;
-    let answer = match line.trim().parse::<Order>() {
-        Err(why) => json!({ "error": why }),
-        Ok(order) => {
-            let (sender, answer) = oneshot::channel();
-            orders.send((order, sender)).await.ok()?;
-            answer.await.unwrap_or_else(|_| json!({ "error": "the cluster is stopping" }))
+    (&mut stream).take(REQUEST_BYTES_MAX).read_line(&mut line).await.ok()?;
+    let reply = match line.trim().parse::<Request>() {
+        Err(error) => json!({ "error": error }),
+        Ok(request) => {
+            let (sender, receiver) = oneshot::channel();
+            requests.send((request, sender)).await.ok()?;
+            receiver.await.unwrap_or_else(|_| json!({ "error": "the cluster is stopping" }))
         }
     };
-    stream.write_all(format!("{answer}\n").as_bytes()).await.ok()
+    stream.write_all(format!("{reply}\n").as_bytes()).await.ok()
 }
 
 /// Sends a request to the `gramme dev` that runs on a directory, and prints its reply.
-pub(super) fn give(place: &Place, order: Order) -> Result<(), Failure> {
-    let answer = order_at(place, order)?;
-    if place.json {
-        return print_json(&answer);
+pub(super) fn send_and_print(options: &GlobalOptions, request: Request) -> Result<(), Failure> {
+    let reply = send_request(options, request)?;
+    if options.json {
+        return print_json(&reply);
     }
-    match answer["nodes"].as_array() {
+    match reply["nodes"].as_array() {
         Some(nodes) => print_nodes(nodes),
-        None => print_line(answer["ok"].as_str().unwrap_or("done")),
+        None => print_line(reply["ok"].as_str().unwrap_or("done")),
     }
 }
 
 /// Sends a request to the `gramme dev` that runs on a directory, and returns its reply.
-pub(super) fn order_at(place: &Place, order: Order) -> Result<Json, Failure> {
-    let path = place.dir.join("dev.sock");
-    let answer = runtime()?.block_on(ask(&path, order)).map_err(|e| match e.kind() {
+pub(super) fn send_request(options: &GlobalOptions, request: Request) -> Result<Json, Failure> {
+    let path = options.dir.join("dev.sock");
+    let reply = runtime()?.block_on(exchange(&path, request)).map_err(|e| match e.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => Failure::failed(format!(
             "no `gramme dev` runs on {}: start it there, or name its directory with --dir",
-            place.dir.display()
+            options.dir.display()
         )),
         _ => Failure::io("cannot send a command through", &path, &e),
     })?;
-    match answer["error"].as_str() {
-        Some(why) => Err(Failure::failed(why)),
-        None => Ok(answer),
+    match reply["error"].as_str() {
+        Some(error) => Err(Failure::failed(error)),
+        None => Ok(reply),
     }
 }
 
-async fn ask(path: &Path, order: Order) -> std::io::Result<Json> {
+async fn exchange(path: &Path, request: Request) -> std::io::Result<Json> {
     let mut stream = UnixStream::connect(path).await?;
-    stream.write_all(format!("{order}\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    serde_json::from_str(&answer).map_err(|_| std::io::Error::other("it stopped before replying"))
+    stream.write_all(format!("{request}\n").as_bytes()).await?;
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await?;
+    serde_json::from_str(&reply).map_err(|_| std::io::Error::other("it stopped before replying"))
 }
 
 fn print_nodes(nodes: &[Json]) -> Result<(), Failure> {
@@ -171,7 +174,7 @@ fn print_nodes(nodes: &[Json]) -> Result<(), Failure> {
 }
 
 /// The maximum length of a request: its name and the longest zone.
-const ORDER_BYTES_MAX: u64 = 512;
+const REQUEST_BYTES_MAX: u64 = 512;
 /// The longest Unix socket path that all systems allow. Linux allows 107 bytes before the terminating NUL, others only 103.
 const SOCKET_PATH_BYTES_MAX: usize = 103;
 
@@ -181,21 +184,21 @@ mod tests {
 
     #[test]
     fn orders_are_read_as_they_are_written() {
-        for order in [
-            Order::Add(None),
-            Order::Add(Some("rack a".to_string())),
-            Order::Remove(3),
-            Order::Forget(3),
-            Order::Kill(0),
-            Order::Start(12),
-            Order::Pause(1),
-            Order::Resume(2),
-            Order::Status,
+        for request in [
+            Request::Add(None),
+            Request::Add(Some("rack a".to_string())),
+            Request::Remove(3),
+            Request::Forget(3),
+            Request::Kill(0),
+            Request::Start(12),
+            Request::Pause(1),
+            Request::Resume(2),
+            Request::Status,
         ] {
-            assert_eq!(order.to_string().parse(), Ok(order));
+            assert_eq!(request.to_string().parse(), Ok(request));
         }
         for bad in ["", "kill", "kill x", "kill -1", "dance 1", "remove"] {
-            assert!(bad.parse::<Order>().is_err(), "{bad}");
+            assert!(bad.parse::<Request>().is_err(), "{bad}");
         }
     }
 }

@@ -12,7 +12,7 @@
 //! ```
 
 use super::{Engine, Start};
-use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, fresh_id};
+use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
 use crate::support::failure::Failure;
 use gramme_core::limits::PARTITIONS_DEFAULT;
 use gramme_core::{Layout, Member, NodeId};
@@ -28,15 +28,15 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug)]
 pub(super) struct DevCluster {
     pub(super) dir: PathBuf,
-    pub(super) made: Made,
+    pub(super) spec: ClusterSpec,
     /// Whether this command created the directory.
-    pub(super) new: bool,
+    pub(super) is_new: bool,
 }
 
 /// The contents of `dev.toml`: how the cluster was created, and which nodes were added and removed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Made {
+pub(super) struct ClusterSpec {
     /// How many nodes were ever created. Node numbers are never reused.
     pub(super) nodes: u16,
     pub(super) port: u16,
@@ -47,56 +47,56 @@ pub(super) struct Made {
 }
 
 /// The lock on the directory. While it is held, no other `gramme dev` can start there.
-pub(super) struct Owned {
+pub(super) struct DirectoryLock {
     _lock: File,
 }
 
 /// Opens or creates the directory, and locks it. Fails without changing anything if the existing cluster does not match the flags, or if a
 /// port is in use.
-pub(super) fn open(start: &Start) -> Result<(DevCluster, Owned), Failure> {
+pub(super) fn open(start: &Start) -> Result<(DevCluster, DirectoryLock), Failure> {
     let cluster = read(start)?;
-    if cluster.new {
+    if cluster.is_new {
         check_empty(&cluster.dir)?;
         cluster.check_ports()?;
-        make(&cluster.dir, &cluster.made)?;
-        return Ok((cluster.clone(), own(&cluster)?));
+        create(&cluster.dir, &cluster.spec)?;
+        return Ok((cluster.clone(), lock_directory(&cluster)?));
     }
-    let owned = own(&cluster)?;
+    let lock = lock_directory(&cluster)?;
     cluster.check_ports()?;
-    Ok((cluster, owned))
+    Ok((cluster, lock))
 }
 
 fn read(start: &Start) -> Result<DevCluster, Failure> {
     let dir = start.place.dir.clone();
-    let (made, new) = match fs::read_to_string(dir.join(DEV_FILE)) {
+    let (spec, is_new) = match fs::read_to_string(dir.join(DEV_FILE)) {
         Ok(text) => {
-            let made: Made = toml::from_str(&text).map_err(|e| {
+            let spec: ClusterSpec = toml::from_str(&text).map_err(|e| {
                 Failure::failed(format!("{} cannot be understood: {e}", dir.join(DEV_FILE).display()))
             })?;
-            agree(&dir, start, &made)?;
-            (made, false)
+            check_flags_match(&dir, start, &spec)?;
+            (spec, false)
         }
         Err(e) if e.kind() == ErrorKind::NotFound => {
-            let made = Made {
+            let spec = ClusterSpec {
                 nodes: start.nodes.unwrap_or(NODES_DEFAULT),
                 port: start.port.unwrap_or(PORT_DEFAULT),
                 engine: start.engine.unwrap_or(Engine::Log),
                 removed: BTreeSet::new(),
             };
-            check_room(&made)?;
-            (made, true)
+            check_port_range(&spec)?;
+            (spec, true)
         }
         Err(e) => return Err(Failure::io("cannot read", &dir.join(DEV_FILE), &e)),
     };
-    Ok(DevCluster { dir, made, new })
+    Ok(DevCluster { dir, spec, is_new })
 }
 
 /// Locks the directory until this process exits.
-fn own(cluster: &DevCluster) -> Result<Owned, Failure> {
+fn lock_directory(cluster: &DevCluster) -> Result<DirectoryLock, Failure> {
     let path = cluster.dir.join("dev.lock");
     let file = File::create(&path).map_err(|e| Failure::io("cannot write", &path, &e))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(Owned { _lock: file }),
+        Ok(()) => Ok(DirectoryLock { _lock: file }),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Failure::failed(format!(
             "a `gramme dev` is running on {} already: stop it with Ctrl-C, or choose another --dir and --port",
             cluster.dir.display()
@@ -111,19 +111,19 @@ impl DevCluster {
     }
 
     pub(super) fn nodes(&self) -> usize {
-        self.made.nodes.into()
+        self.spec.nodes.into()
     }
 
     pub(super) fn http(&self, node: usize) -> String {
-        self.made.address(node, HTTP)
+        self.spec.address(node, HTTP)
     }
 
     pub(super) fn resp(&self, node: usize) -> String {
-        self.made.address(node, RESP)
+        self.spec.address(node, RESP)
     }
 
     pub(super) fn peer(&self, node: usize) -> String {
-        self.made.address(node, PEER)
+        self.spec.address(node, PEER)
     }
 
     pub(super) fn socket(&self) -> PathBuf {
@@ -131,12 +131,12 @@ impl DevCluster {
     }
 
     /// Returns how many nodes the cluster was created with. Nodes with higher numbers were added later.
-    pub(super) fn first_nodes(&self) -> usize {
-        first_nodes(&self.dir, &self.made).into()
+    pub(super) fn initial_nodes(&self) -> usize {
+        initial_nodes(&self.dir, &self.spec).into()
     }
 
     pub(super) fn is_removed(&self, node: usize) -> bool {
-        self.made.removed.iter().any(|removed| usize::from(*removed) == node)
+        self.spec.removed.iter().any(|removed| usize::from(*removed) == node)
     }
 
     /// Fails if another program listens on a port that a node needs.
@@ -147,13 +147,13 @@ impl DevCluster {
     }
 
     pub(super) fn check_ports_of(&self, node: usize) -> Result<(), Failure> {
-        for (what, address) in
+        for (protocol, address) in
             [("HTTP", self.http(node)), ("Redis", self.resp(node)), ("peer", self.peer(node))]
         {
             TcpListener::bind(&address).map_err(|e| match e.kind() {
                 ErrorKind::AddrInUse => Failure::failed(format!(
-                    "{address} is in use, and node {node} needs it as its {what} port: stop what listens there{}",
-                    if self.new { ", or choose another --port" } else { "" }
+                    "{address} is in use, and node {node} needs it as its {protocol} port: stop what listens there{}",
+                    if self.is_new { ", or choose another --port" } else { "" }
                 )),
                 _ => Failure::failed(format!("node {node} could not listen on {address}: {e}")),
             })?;
@@ -162,9 +162,9 @@ impl DevCluster {
     }
 }
 
-impl Made {
+impl ClusterSpec {
     /// Returns the text of `dev.toml`.
-    pub(super) fn text(&self) -> Result<String, Failure> {
+    pub(super) fn to_toml(&self) -> Result<String, Failure> {
         toml::to_string(self).map_err(|e| Failure::failed(format!("{DEV_FILE} cannot be written: {e}")))
     }
 
@@ -173,46 +173,46 @@ impl Made {
     }
 }
 
-pub(super) fn check_room(made: &Made) -> Result<(), Failure> {
-    let last = usize::from(made.port) + PORTS_PER_NODE * usize::from(made.nodes - 1) + PEER;
+pub(super) fn check_port_range(spec: &ClusterSpec) -> Result<(), Failure> {
+    let last = usize::from(spec.port) + PORTS_PER_NODE * usize::from(spec.nodes - 1) + PEER;
     if last > u16::MAX.into() {
         return Err(Failure::usage(format!(
             "{} nodes from port {} on do not fit: choose a lower --port",
-            made.nodes, made.port
+            spec.nodes, spec.port
         )));
     }
     Ok(())
 }
 
-fn agree(dir: &Path, start: &Start, made: &Made) -> Result<(), Failure> {
-    let differs = |what: &str, is: String, asked: String| {
+fn check_flags_match(dir: &Path, start: &Start, spec: &ClusterSpec) -> Result<(), Failure> {
+    let differs = |flag: &str, actual: String, requested: String| {
         Failure::usage(format!(
-            "{} was made with {what} {is}, not {asked}: leave {what} out to start it again, or choose another --dir",
+            "{} was made with {flag} {actual}, not {requested}: leave {flag} out to start it again, or choose another --dir",
             dir.display()
         ))
     };
     match (start.nodes, start.port, start.engine) {
-        (Some(asked), ..) if asked != first_nodes(dir, made) => {
-            Err(differs("--nodes", first_nodes(dir, made).to_string(), asked.to_string()))
+        (Some(requested), ..) if requested != initial_nodes(dir, spec) => {
+            Err(differs("--nodes", initial_nodes(dir, spec).to_string(), requested.to_string()))
         }
-        (_, Some(asked), _) if asked != made.port => {
-            Err(differs("--port", made.port.to_string(), asked.to_string()))
+        (_, Some(requested), _) if requested != spec.port => {
+            Err(differs("--port", spec.port.to_string(), requested.to_string()))
         }
-        (.., Some(asked)) if asked != made.engine => {
-            Err(differs("--engine", made.engine.as_str().into(), asked.as_str().into()))
+        (.., Some(requested)) if requested != spec.engine => {
+            Err(differs("--engine", spec.engine.as_str().into(), requested.as_str().into()))
         }
         _ => Ok(()),
     }
 }
 
 /// Returns how many nodes the cluster was created with. The cluster file lists exactly those, even if nodes were added or removed since.
-fn first_nodes(dir: &Path, made: &Made) -> u16 {
+fn initial_nodes(dir: &Path, spec: &ClusterSpec) -> u16 {
     let file = ClusterFile::read(&dir.join(CLUSTER_FILE)).ok();
-    file.and_then(|file| u16::try_from(file.layout.members().len()).ok()).unwrap_or(made.nodes)
+    file.and_then(|file| u16::try_from(file.layout.members().len()).ok()).unwrap_or(spec.nodes)
 }
 
 fn check_empty(dir: &Path) -> Result<(), Failure> {
-    let in_use = fs::read_dir(dir).is_ok_and(|mut inside| inside.next().is_some());
+    let in_use = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
     if in_use || dir.is_file() {
         return Err(Failure::failed(format!(
             "{} exists and is no directory of `gramme dev`: choose another --dir, or an empty one",
@@ -222,42 +222,43 @@ fn check_empty(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn make(dir: &Path, made: &Made) -> Result<(), Failure> {
-    let mut draft = dir.as_os_str().to_owned();
-    draft.push(format!(".{}.draft", std::process::id()));
-    let draft = PathBuf::from(draft);
-    let filled = fill(&draft, made)
-        .and_then(|()| fs::rename(&draft, dir).map_err(|e| Failure::io("cannot make", dir, &e)));
-    if filled.is_err() {
+fn create(dir: &Path, spec: &ClusterSpec) -> Result<(), Failure> {
+    let mut temporary = dir.as_os_str().to_owned();
+    temporary.push(format!(".{}.draft", std::process::id()));
+    let temporary = PathBuf::from(temporary);
+    let result = populate(&temporary, spec)
+        .and_then(|()| fs::rename(&temporary, dir).map_err(|e| Failure::io("cannot make", dir, &e)));
+    if result.is_err() {
         // Return the original error. If the cleanup fails too, the temporary directory stays, but is never started.
-        drop(fs::remove_dir_all(&draft));
+        drop(fs::remove_dir_all(&temporary));
     }
-    filled
+    result
 }
 
-fn fill(draft: &Path, made: &Made) -> Result<(), Failure> {
-    fs::create_dir_all(draft).map_err(|e| Failure::io("cannot make", draft, &e))?;
+fn populate(dir: &Path, spec: &ClusterSpec) -> Result<(), Failure> {
+    fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
     let members =
-        (0..usize::from(made.nodes)).map(|node| member(made, node)).collect::<Result<Vec<_>, _>>()?;
-    let layout = Layout::first(members.clone(), usize::from(made.nodes).min(COPIES), PARTITIONS_DEFAULT)
-        .map_err(|bad| Failure::failed(format!("these nodes form no cluster: {bad}")))?;
+        (0..usize::from(spec.nodes)).map(|node| member(spec, node)).collect::<Result<Vec<_>, _>>()?;
+    let layout =
+        Layout::first(members.clone(), usize::from(spec.nodes).min(REPLICATION_FACTOR), PARTITIONS_DEFAULT)
+            .map_err(|error| Failure::failed(format!("these nodes form no cluster: {error}")))?;
     let file = ClusterFile::create(layout)
         .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
-    file.write(&draft.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
+    file.write(&dir.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
     for (node, member) in members.iter().enumerate() {
-        let node_dir = draft.join(&member.name);
+        let node_dir = dir.join(&member.name);
         fs::create_dir_all(&node_dir).map_err(|e| Failure::io("cannot make", &node_dir, &e))?;
-        write(&node_dir.join(SETTINGS_FILE), &settings(made, node, member.id, &Guest::default()))?;
+        write(&node_dir.join(SETTINGS_FILE), &settings(spec, node, member.id, &JoinSettings::default()))?;
     }
-    write(&draft.join(DEV_FILE), &made.text()?)
+    write(&dir.join(DEV_FILE), &spec.to_toml()?)
 }
 
-fn member(made: &Made, node: usize) -> Result<Member, Failure> {
+fn member(spec: &ClusterSpec, node: usize) -> Result<Member, Failure> {
     Ok(Member {
-        id: fresh_id()?,
+        id: random_node_id()?,
         name: format!("node-{node}"),
-        address: made.address(node, PEER),
-        http: made.address(node, HTTP),
+        address: spec.address(node, PEER),
+        http: spec.address(node, HTTP),
         // On one machine, nodes are killed individually, so each gets its own zone.
         zone: format!("zone-{node}"),
         weight: 1,
@@ -266,27 +267,27 @@ fn member(made: &Made, node: usize) -> Result<Member, Failure> {
 
 /// The extra settings of a node that is not in the cluster file; empty for the other nodes.
 #[derive(Default)]
-pub(super) struct Guest {
+pub(super) struct JoinSettings {
     /// The extra lines of `[node]`.
     pub(super) node: String,
     /// The extra lines of `[cluster]`.
     pub(super) cluster: String,
 }
 
-pub(super) fn settings(made: &Made, node: usize, id: NodeId, guest: &Guest) -> String {
+pub(super) fn settings(spec: &ClusterSpec, node: usize, id: NodeId, join: &JoinSettings) -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     format!(
         "# Node {node} of a development cluster. Every key is explained in docs/settings.md.\n\n\
          [node]\nid = \"{id}\"\n{own}\n[cluster]\nfile = \"../{CLUSTER_FILE}\"\n{of_cluster}\n\
          [storage]\ndata_dir = \"data\"\nengine = \"{engine}\"\n\n\
          [listen]\nhttp = \"{http}\"\nresp = \"{resp}\"\npeer = \"{peer}\"\n\n[server]\nshards = {shards}\n",
-        own = guest.node,
-        of_cluster = guest.cluster,
-        engine = made.engine.as_str(),
-        http = made.address(node, HTTP),
-        resp = made.address(node, RESP),
-        peer = made.address(node, PEER),
-        shards = (cores / usize::from(made.nodes)).max(1),
+        own = join.node,
+        of_cluster = join.cluster,
+        engine = spec.engine.as_str(),
+        http = spec.address(node, HTTP),
+        resp = spec.address(node, RESP),
+        peer = spec.address(node, PEER),
+        shards = (cores / usize::from(spec.nodes)).max(1),
     )
 }
 
@@ -299,7 +300,7 @@ const SOCKET: &str = "dev.sock";
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 7400;
 /// The replication factor, N. A smaller cluster has one copy on each node.
-const COPIES: usize = 3;
+const REPLICATION_FACTOR: usize = 3;
 const PORTS_PER_NODE: usize = 10;
 const HTTP: usize = 0;
 const RESP: usize = 1;
@@ -308,14 +309,14 @@ const PEER: usize = 2;
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::dev::Place;
+    use crate::dev::GlobalOptions;
     use gramme_server::settings::Settings;
 
     pub(in crate::dev) fn start(dir: &Path, nodes: Option<u16>, port: Option<u16>) -> Start {
-        Start { nodes, port, engine: None, place: Place { dir: dir.to_path_buf(), json: false } }
+        Start { nodes, port, engine: None, place: GlobalOptions { dir: dir.to_path_buf(), json: false } }
     }
 
-    fn refusal(result: Result<(DevCluster, Owned), Failure>) -> String {
+    fn refusal(result: Result<(DevCluster, DirectoryLock), Failure>) -> String {
         format!("{:?}", result.err().expect("should be refused"))
     }
 
@@ -326,15 +327,15 @@ pub(super) mod tests {
 
     #[test]
     fn a_new_directory_holds_sound_settings_for_every_node_and_opens_again() {
-        let place = tempfile::tempdir().unwrap();
-        let dir = place.path().join("two");
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("two");
         let port = free_port(0);
-        let (made, owned) = open(&start(&dir, Some(2), Some(port))).unwrap();
-        assert!(made.new);
+        let (created, lock) = open(&start(&dir, Some(2), Some(port))).unwrap();
+        assert!(created.is_new);
         let cluster = ClusterFile::read(&dir.join(CLUSTER_FILE)).unwrap();
         assert_eq!((cluster.layout.members().len(), cluster.layout.n()), (2, 2));
         for node in 0..2 {
-            let path = made.node_dir(node).join(SETTINGS_FILE);
+            let path = created.node_dir(node).join(SETTINGS_FILE);
             let settings = Settings::load(Some(&path), [], &[]).unwrap();
             let member = cluster.layout.member(settings.node_id).unwrap();
             assert_eq!((&member.http, &member.address), (&settings.http, &settings.peer));
@@ -344,18 +345,18 @@ pub(super) mod tests {
         }
         let second = refusal(open(&start(&dir, None, None)));
         assert!(second.contains("is running on"), "{second}");
-        drop(owned);
-        let (again, _owned) = open(&start(&dir, None, None)).unwrap();
-        assert_eq!((again.made, again.new), (made.made, false));
+        drop(lock);
+        let (again, _lock) = open(&start(&dir, None, None)).unwrap();
+        assert_eq!((again.spec, again.is_new), (created.spec, false));
         let inside: Vec<_> =
-            fs::read_dir(place.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            fs::read_dir(temp.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(inside, ["two"], "no draft is left behind");
     }
 
     #[test]
     fn a_directory_is_started_as_what_it_was_made_or_not_at_all() {
-        let place = tempfile::tempdir().unwrap();
-        let dir = place.path().join("dev");
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("dev");
         let port = free_port(1);
         drop(open(&start(&dir, Some(1), Some(port))).unwrap());
         let nodes = refusal(open(&start(&dir, Some(4), None)));
@@ -367,28 +368,32 @@ pub(super) mod tests {
     #[test]
     fn a_directory_of_an_earlier_release_is_started_as_it_is() {
         let text = "nodes = 3\nport = 7400\nengine = \"fjall\"\n";
-        let made: Made = toml::from_str(text).unwrap();
-        assert!(made.removed.is_empty());
-        assert_eq!(made.text().unwrap(), text, "and can be started by it again, as long as no node is gone");
+        let spec: ClusterSpec = toml::from_str(text).unwrap();
+        assert!(spec.removed.is_empty());
+        assert_eq!(
+            spec.to_toml().unwrap(),
+            text,
+            "and can be started by it again, as long as no node is gone"
+        );
     }
 
     #[test]
     fn somebody_elses_directory_is_left_alone() {
-        let place = tempfile::tempdir().unwrap();
-        fs::write(place.path().join("thesis.tex"), "").unwrap();
-        assert!(refusal(open(&start(place.path(), None, None))).contains("is no directory of `gramme dev`"));
-        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 1);
+        let temp = tempfile::tempdir().unwrap();
+        fs::write(temp.path().join("thesis.tex"), "").unwrap();
+        assert!(refusal(open(&start(temp.path(), None, None))).contains("is no directory of `gramme dev`"));
+        assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn ports_that_do_not_exist_or_are_taken_are_refused_before_anything_is_made() {
-        let place = tempfile::tempdir().unwrap();
-        let dir = place.path().join("dev");
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("dev");
         assert!(refusal(open(&start(&dir, Some(3), Some(65530)))).contains("do not fit"));
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let told = refusal(open(&start(&dir, Some(1), Some(port))));
-        assert!(told.contains(&format!("127.0.0.1:{port} is in use")), "{told}");
+        let message = refusal(open(&start(&dir, Some(1), Some(port))));
+        assert!(message.contains(&format!("127.0.0.1:{port} is in use")), "{message}");
         assert!(!dir.exists());
     }
 }

@@ -5,8 +5,8 @@
 //! `dev.toml` does not count was therefore never started, and is recreated.
 
 use super::NODES_MAX;
-use super::directory::{DEV_FILE, DevCluster, Guest, Made, check_room, settings, write};
-use crate::cluster::{SETTINGS_FILE, fresh_id};
+use super::directory::{ClusterSpec, DEV_FILE, DevCluster, JoinSettings, check_port_range, settings, write};
+use crate::cluster::{SETTINGS_FILE, random_node_id};
 use crate::support::failure::Failure;
 use gramme_core::limits::MEMBER_TEXT_BYTES_MAX;
 use std::fs::{self, File};
@@ -15,13 +15,13 @@ impl DevCluster {
     /// Creates the directory of a new node, which will reach the cluster through the peer addresses in `seeds`. Returns the node's number.
     pub(super) fn add(&mut self, zone: Option<&str>, seeds: &[String]) -> Result<usize, Failure> {
         let node = self.nodes();
-        let made = Made { nodes: self.made.nodes + 1, ..self.made.clone() };
-        if i64::from(made.nodes) > NODES_MAX {
+        let spec = ClusterSpec { nodes: self.spec.nodes + 1, ..self.spec.clone() };
+        if i64::from(spec.nodes) > NODES_MAX {
             return Err(Failure::failed(format!(
                 "a development cluster can have at most {NODES_MAX} nodes, including removed ones: for more, set up a real cluster"
             )));
         }
-        check_room(&made)?;
+        check_port_range(&spec)?;
         self.check_ports_of(node)?;
         let dir = self.node_dir(node);
         if dir.join(DATA_DIR).exists() {
@@ -32,41 +32,41 @@ impl DevCluster {
         }
         fs::create_dir_all(&dir).map_err(|e| Failure::io("cannot make", &dir, &e))?;
         let path = dir.join(SETTINGS_FILE);
-        write(&path, &settings(&made, node, fresh_id()?, &guest(node, zone, seeds)))?;
-        for place in [&path, &dir] {
-            File::open(place)
+        write(&path, &settings(&spec, node, random_node_id()?, &join_settings(node, zone, seeds)))?;
+        for target in [&path, &dir] {
+            File::open(target)
                 .and_then(|file| file.sync_all())
-                .map_err(|e| Failure::io("cannot sync", place, &e))?;
+                .map_err(|e| Failure::io("cannot sync", target, &e))?;
         }
-        self.record(made)?;
+        self.record(spec)?;
         Ok(node)
     }
 
     /// Records that a node was permanently removed.
     pub(super) fn remove(&mut self, node: usize) -> Result<(), Failure> {
-        let mut made = self.made.clone();
-        made.removed.extend(u16::try_from(node));
-        self.record(made)
+        let mut spec = self.spec.clone();
+        spec.removed.extend(u16::try_from(node));
+        self.record(spec)
     }
 
     /// Writes the new state to disk, and only then uses it.
-    fn record(&mut self, made: Made) -> Result<(), Failure> {
-        let (path, draft) = (self.dir.join(DEV_FILE), self.dir.join(format!("{DEV_FILE}.draft")));
-        let cannot = |e| Failure::io("cannot write", &path, &e);
-        write(&draft, &made.text()?)?;
-        File::open(&draft).and_then(|file| file.sync_all()).map_err(cannot)?;
-        fs::rename(&draft, &path).map_err(cannot)?;
-        File::open(&self.dir).and_then(|dir| dir.sync_all()).map_err(cannot)?;
-        self.made = made;
+    fn record(&mut self, spec: ClusterSpec) -> Result<(), Failure> {
+        let (path, temporary) = (self.dir.join(DEV_FILE), self.dir.join(format!("{DEV_FILE}.draft")));
+        let write_failed = |e| Failure::io("cannot write", &path, &e);
+        write(&temporary, &spec.to_toml()?)?;
+        File::open(&temporary).and_then(|file| file.sync_all()).map_err(write_failed)?;
+        fs::rename(&temporary, &path).map_err(write_failed)?;
+        File::open(&self.dir).and_then(|dir| dir.sync_all()).map_err(write_failed)?;
+        self.spec = spec;
         Ok(())
     }
 }
 
 /// Returns the settings of a node that is not in any layout yet. By default it gets its own zone, like the initial nodes.
-fn guest(node: usize, zone: Option<&str>, seeds: &[String]) -> Guest {
+fn join_settings(node: usize, zone: Option<&str>, seeds: &[String]) -> JoinSettings {
     let zone = zone.map_or_else(|| format!("zone-{node}"), str::to_string);
     let quoted = |text: String| toml::Value::String(text).to_string();
-    Guest {
+    JoinSettings {
         node: format!("name = \"node-{node}\"\nzone = {}\n", quoted(zone)),
         cluster: format!("seeds = {}\n", quoted(seeds.join(","))),
     }
@@ -94,16 +94,16 @@ mod tests {
 
     #[test]
     fn a_node_that_comes_has_the_next_number_and_one_that_is_gone_leaves_its_own_unused() {
-        let place = tempfile::tempdir().unwrap();
-        let dir = place.path().join("dev");
-        let (mut cluster, owned) = open(&start(&dir, Some(1), Some(free_port(2)))).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("dev");
+        let (mut cluster, lock) = open(&start(&dir, Some(1), Some(free_port(2)))).unwrap();
         let seeds = [cluster.peer(0)];
         assert_eq!(cluster.add(None, &seeds).unwrap(), 1);
         assert_eq!(cluster.add(Some("rack \"a\""), &seeds).unwrap(), 2);
         cluster.remove(1).unwrap();
-        drop(owned);
+        drop(lock);
 
-        let (again, _owned) = open(&start(&dir, Some(1), None)).unwrap();
+        let (again, _lock) = open(&start(&dir, Some(1), None)).unwrap();
         assert_eq!((again.nodes(), again.is_removed(1), again.is_removed(2)), (3, true, false));
         let settings: toml::Table =
             fs::read_to_string(again.node_dir(2).join(SETTINGS_FILE)).unwrap().parse().unwrap();
@@ -115,15 +115,15 @@ mod tests {
 
     #[test]
     fn a_directory_that_was_never_counted_is_made_anew_unless_it_holds_data() {
-        let place = tempfile::tempdir().unwrap();
-        let dir = place.path().join("dev");
-        let (mut cluster, _owned) = open(&start(&dir, Some(1), Some(free_port(3)))).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("dev");
+        let (mut cluster, _lock) = open(&start(&dir, Some(1), Some(free_port(3)))).unwrap();
         fs::create_dir(cluster.node_dir(1)).unwrap();
         fs::write(cluster.node_dir(1).join(SETTINGS_FILE), "half of it").unwrap();
         assert_eq!(cluster.add(None, &[]).unwrap(), 1);
         fs::create_dir_all(cluster.node_dir(2).join(DATA_DIR)).unwrap();
         let refusal = cluster.add(None, &[]).unwrap_err();
-        assert!(refusal.sentence().contains("knows nothing of"), "{}", refusal.sentence());
+        assert!(refusal.message().contains("knows nothing of"), "{}", refusal.message());
         assert_eq!(cluster.nodes(), 2);
     }
 

@@ -1,8 +1,8 @@
 //! `gramme dev add` and `remove`. The supervisor creates, starts and stops the nodes. This module stages the join or leave through the
 //! running nodes, as `gramme cluster` does.
 
-use super::Place;
-use super::control::{Order, order_at};
+use super::GlobalOptions;
+use super::control::{Request, send_request};
 use super::grow::check_zone;
 use super::ready::client;
 use crate::support::failure::Failure;
@@ -14,58 +14,58 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// Adds a node, and stages its join.
-pub(super) fn add(place: &Place, zone: Option<String>) -> Result<(), Failure> {
+pub(super) fn add(options: &GlobalOptions, zone: Option<String>) -> Result<(), Failure> {
     zone.as_deref().map_or(Ok(()), check_zone)?;
-    let made = order_at(place, Order::Add(zone))?;
-    let (number, name) = (&made["node"], made["name"].as_str().unwrap_or_default());
-    if !place.json {
+    let reply = send_request(options, Request::Add(zone))?;
+    let (number, name) = (&reply["node"], reply["name"].as_str().unwrap_or_default());
+    if !options.json {
         eprintln!("node {number} runs");
     }
-    stage(&made, &json!({ "change": "join", "node": name }), HEARD_OF).map_err(|why| {
+    stage(&reply, &json!({ "change": "join", "node": name }), DISCOVERY_TIMEOUT).map_err(|error| {
         Failure::failed(format!(
             "node {number} runs, and its join could not be staged ({}): stage it with `gramme cluster join {name}{}`",
-            why.sentence(),
-            named(&made)
+            error.message(),
+            node_flag(&reply)
         ))
     })?;
-    tell(place, &made, &format!("node {number} runs and its join is staged"))
+    print_staged(options, &reply, &format!("node {number} runs and its join is staged"))
 }
 
 /// Stages a node's leave, or stops it immediately if it was never a member.
-pub(super) fn remove(place: &Place, node: usize) -> Result<(), Failure> {
-    let found = order_at(place, Order::Remove(node))?;
-    let name = found["name"].as_str().unwrap_or_default();
-    let asked = runtime()?.block_on(was_member(&through(&found), name));
-    if !asked.map_err(Failure::from)? {
-        return forget(place, node);
+pub(super) fn remove(options: &GlobalOptions, node: usize) -> Result<(), Failure> {
+    let reply = send_request(options, Request::Remove(node))?;
+    let name = reply["name"].as_str().unwrap_or_default();
+    let membership = runtime()?.block_on(was_member(&node_urls(&reply), name));
+    if !membership.map_err(Failure::from)? {
+        return forget(options, node);
     }
-    let change = json!({ "change": "leave", "node": found["name"] });
-    stage(&found, &change, Duration::ZERO).map_err(|why| {
-        Failure::failed(format!("the leave of node {node} could not be staged: {}", why.sentence()))
+    let change = json!({ "change": "leave", "node": reply["name"] });
+    stage(&reply, &change, Duration::ZERO).map_err(|error| {
+        Failure::failed(format!("the leave of node {node} could not be staged: {}", error.message()))
     })?;
-    let later = if found["running"] == true {
+    let later = if reply["running"] == true {
         "is stopped once it has handed over what it has".to_string()
     } else {
         format!("does not run, and hands over what it has once it does (`gramme dev start {node}`)")
     };
-    tell(place, &found, &format!("the leave of node {node} is staged; after the commit it {later}"))
+    print_staged(options, &reply, &format!("the leave of node {node} is staged; after the commit it {later}"))
 }
 
 /// Returns whether a node is a member, or was one in any layout that the cluster remembers.
-async fn was_member(through: &[String], name: &str) -> Result<bool, Error> {
-    let client = client(through)?;
+async fn was_member(urls: &[String], name: &str) -> Result<bool, Error> {
+    let client = client(urls)?;
     let (status, history) = (client.status().await?, client.history().await?);
     let members = status["members"].as_array().into_iter().flatten().map(|member| &member["name"]);
     let layouts = history["layouts"].as_array().into_iter().flatten();
-    let came = layouts.flat_map(|layout| layout["came"].as_array().into_iter().flatten());
-    Ok(members.chain(came).any(|other| other == name))
+    let joined = layouts.flat_map(|layout| layout["came"].as_array().into_iter().flatten());
+    Ok(members.chain(joined).any(|other| other == name))
 }
 
 /// Permanently stops a node that was never a member, and so has nothing to hand over.
-fn forget(place: &Place, node: usize) -> Result<(), Failure> {
-    let told = order_at(place, Order::Forget(node))?;
-    if place.json {
-        return print_json(&told);
+fn forget(options: &GlobalOptions, node: usize) -> Result<(), Failure> {
+    let reply = send_request(options, Request::Forget(node))?;
+    if options.json {
+        return print_json(&reply);
     }
     print_line(&format!(
         "node {node} was no member and is stopped for good; if its join is staged, `gramme cluster clear` takes that back"
@@ -73,35 +73,35 @@ fn forget(place: &Place, node: usize) -> Result<(), Failure> {
 }
 
 /// Stages a change through the running nodes. Retries until `timeout`, because the cluster may not know a new node yet.
-fn stage(answer: &Json, change: &Json, patience: Duration) -> Result<(), Failure> {
-    let through = through(answer);
+fn stage(reply: &Json, change: &Json, timeout: Duration) -> Result<(), Failure> {
+    let urls = node_urls(reply);
     runtime()?.block_on(async {
-        let until = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
-            match stage_once(&through, change).await {
+            match stage_once(&urls, change).await {
                 Ok(()) => return Ok(()),
-                Err(why) if Instant::now() >= until => return Err(Failure::failed(why.to_string())),
-                Err(_) => sleep(AGAIN).await,
+                Err(error) if Instant::now() >= deadline => return Err(Failure::failed(error.to_string())),
+                Err(_) => sleep(RETRY_INTERVAL).await,
             }
         }
     })
 }
 
-async fn stage_once(through: &[String], change: &Json) -> Result<(), Error> {
-    client(through)?.stage(change).await.map(drop)
+async fn stage_once(urls: &[String], change: &Json) -> Result<(), Error> {
+    client(urls)?.stage(change).await.map(drop)
 }
 
-fn tell(place: &Place, answer: &Json, what: &str) -> Result<(), Failure> {
-    if place.json {
+fn print_staged(options: &GlobalOptions, reply: &Json, message: &str) -> Result<(), Failure> {
+    if options.json {
         return print_json(
-            &json!({ "ok": what, "node": answer["node"], "name": answer["name"], "staged": true }),
+            &json!({ "ok": message, "node": reply["node"], "name": reply["name"], "staged": true }),
         );
     }
-    print_line(&format!("{what}\nsee what it would do: gramme cluster plan{}", named(answer)))
+    print_line(&format!("{message}\nsee what it would do: gramme cluster plan{}", node_flag(reply)))
 }
 
-fn through(answer: &Json) -> Vec<String> {
-    answer["through"]
+fn node_urls(reply: &Json) -> Vec<String> {
+    reply["through"]
         .as_array()
         .into_iter()
         .flatten()
@@ -110,8 +110,8 @@ fn through(answer: &Json) -> Vec<String> {
 }
 
 /// Returns the `--node` flag that other commands need to find the cluster, or nothing if they find it by default.
-fn named(answer: &Json) -> String {
-    match through(answer).first().map(String::as_str) {
+fn node_flag(reply: &Json) -> String {
+    match node_urls(reply).first().map(String::as_str) {
         None | Some("http://127.0.0.1:7400" | "http://127.0.0.1:7410" | "http://127.0.0.1:7420") => {
             String::new()
         }
@@ -120,5 +120,5 @@ fn named(answer: &Json) -> String {
 }
 
 /// How long to wait for the cluster to learn of a new node.
-const HEARD_OF: Duration = Duration::from_secs(10);
-const AGAIN: Duration = Duration::from_millis(250);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);

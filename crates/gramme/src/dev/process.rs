@@ -17,7 +17,7 @@ use tokio::process::{Child, ChildStdin, Command};
 pub(crate) struct Process {
     pid: Pid,
     /// The pipe to the server. When it is dropped, the server stops.
-    _life: ChildStdin,
+    _stdin: ChildStdin,
 }
 
 impl Process {
@@ -38,16 +38,16 @@ impl Process {
             .process_group(0);
         for (name, _) in std::env::vars_os() {
             // Remove variables that would override every node's settings file with the same value.
-            if OWN_SETTINGS.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            if PER_NODE_VARIABLES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
                 command.env_remove(name);
             }
         }
         let mut child =
             command.spawn().map_err(|e| Failure::failed(format!("node {node} could not be started: {e}")))?;
         let started = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).zip(child.stdin.take());
-        let (pid, life) =
+        let (pid, stdin) =
             started.ok_or_else(|| Failure::failed(format!("node {node} ended before it was started")))?;
-        Ok((Process { pid, _life: life }, child))
+        Ok((Process { pid, _stdin: stdin }, child))
     }
 
     pub(crate) fn pid(&self) -> i32 {
@@ -63,10 +63,10 @@ impl Process {
 /// Returns the path of this program. If a build has replaced the file while the cluster runs, returns the running executable instead, so
 /// that all nodes run the same release.
 fn own_binary() -> Result<PathBuf, Failure> {
-    let named = std::env::current_exe()
+    let path = std::env::current_exe()
         .map_err(|e| Failure::failed(format!("this program's own file cannot be found: {e}")))?;
     let running = Path::new("/proc/self/exe");
-    Ok(if !named.exists() && running.exists() { running.to_path_buf() } else { named })
+    Ok(if !path.exists() && running.exists() { running.to_path_buf() } else { path })
 }
 
 /// Returns the last lines of a node's log, to report why it exited.
@@ -85,7 +85,7 @@ pub(crate) fn last_words(dir: &Path) -> Vec<String> {
 }
 
 fn open_log(path: &Path) -> Result<File, Failure> {
-    let too_long = path.metadata().is_ok_and(|about| about.len() > LOG_BYTES_MAX);
+    let too_long = path.metadata().is_ok_and(|metadata| metadata.len() > LOG_BYTES_MAX);
     let mut options = OpenOptions::new();
     options.create(true).append(!too_long).write(true).truncate(too_long);
     options.open(path).map_err(|e| Failure::io("cannot write", path, &e))
@@ -97,7 +97,7 @@ pub(crate) const LOG: &str = "log";
 const LOG_BYTES_MAX: u64 = 16 << 20;
 const TAIL_BYTES: u64 = 4 << 10;
 const LAST_LINES: usize = 3;
-const OWN_SETTINGS: &[&str] = &[
+const PER_NODE_VARIABLES: &[&str] = &[
     "GRAMME_NODE__",
     "GRAMME_CLUSTER__",
     "GRAMME_LISTEN__",

@@ -10,33 +10,36 @@ use tokio::time::{sleep, timeout};
 
 /// Waits until the node at `http` (host:port) serves requests.
 pub(crate) async fn ready(http: &str) {
-    while !timeout(ANSWER, says_ready(http)).await.is_ok_and(|answer| answer.is_ok_and(|ready| ready)) {
-        sleep(BETWEEN_QUESTIONS).await;
+    while !timeout(RESPONSE_TIMEOUT, check_ready(http))
+        .await
+        .is_ok_and(|result| result.is_ok_and(|ready| ready))
+    {
+        sleep(READY_POLL_INTERVAL).await;
     }
 }
 
 /// Waits until the node serves requests, or is asking to join.
-pub(crate) async fn ready_or_asking(http: &str) {
-    let asks = async {
-        while layout_of(http).await.is_none_or(|layout| layout["is_member"] != false) {
-            sleep(BETWEEN_LOOKS).await;
+pub(crate) async fn ready_or_joining(http: &str) {
+    let joining = async {
+        while fetch_layout(http).await.is_none_or(|layout| layout["is_member"] != false) {
+            sleep(LAYOUT_POLL_INTERVAL).await;
         }
     };
     tokio::select! {
         () = ready(http) => {}
-        () = asks => {}
+        () = joining => {}
     }
 }
 
 /// Waits until the node has been removed from its cluster, and has handed over all its data.
 pub(super) async fn gone(http: &str) {
-    while layout_of(http).await.is_none_or(|layout| layout["is_gone"] != true) {
-        sleep(BETWEEN_LOOKS).await;
+    while fetch_layout(http).await.is_none_or(|layout| layout["is_gone"] != true) {
+        sleep(LAYOUT_POLL_INTERVAL).await;
     }
 }
 
 /// Returns the layout as the node at `http` sees it, or `None` if the node does not respond.
-async fn layout_of(http: &str) -> Option<Json> {
+async fn fetch_layout(http: &str) -> Option<Json> {
     let client = client(&[format!("http://{http}")]).ok()?;
     client.layout().await.ok()
 }
@@ -47,7 +50,7 @@ pub(super) fn client(nodes: &[String]) -> Result<Client, gramme_client::Error> {
     Client::without_asking(nodes, Options { token, spread: false })
 }
 
-async fn says_ready(http: &str) -> std::io::Result<bool> {
+async fn check_ready(http: &str) -> std::io::Result<bool> {
     let mut stream = TcpStream::connect(http).await?;
     stream
         .write_all(format!("GET /readyz HTTP/1.1\r\nhost: {http}\r\nconnection: close\r\n\r\n").as_bytes())
@@ -57,7 +60,7 @@ async fn says_ready(http: &str) -> std::io::Result<bool> {
     Ok(&status[9..] == b"200")
 }
 
-const ANSWER: Duration = Duration::from_secs(1);
-const BETWEEN_QUESTIONS: Duration = Duration::from_millis(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Longer than the other interval, because layout changes take longer than starts.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+const LAYOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);

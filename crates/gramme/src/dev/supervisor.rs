@@ -3,10 +3,10 @@
 //!
 //! One loop handles all events and requests, one at a time, so that a request never finds a node between two states.
 
-use super::control::{Order, Ordered, listen};
-use super::directory::{DevCluster, Owned};
+use super::control::{PendingRequest, Request, listen};
+use super::directory::{DevCluster, DirectoryLock};
 use super::process::{LOG, Process, last_words};
-use super::ready::{gone, ready_or_asking};
+use super::ready::{gone, ready_or_joining};
 use crate::support::failure::Failure;
 use crate::support::output::{counted, lines, print_line, table};
 use rustix::process::Signal;
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 /// Something that happened to a node. The first two fields are the node's number and the generation of its process.
 enum Event {
     /// The node's process exited.
-    Ended(usize, u64, ExitStatus),
+    Exited(usize, u64, ExitStatus),
     /// The node serves requests, or is asking to join.
     Ready(usize, u64),
     /// The node was removed from the cluster, and has handed over all its data.
@@ -31,7 +31,7 @@ struct Node {
     process: Option<Process>,
     state: State,
     /// How many times the node has been started. It lets the loop ignore late events from an earlier process.
-    life: u64,
+    generation: u64,
     /// Requests that get their reply at the node's next event.
     waiting: Vec<oneshot::Sender<Json>>,
 }
@@ -53,39 +53,39 @@ enum State {
 struct Supervisor {
     cluster: DevCluster,
     /// How many nodes the cluster was created with. Later nodes may never have become members.
-    first_nodes: usize,
+    initial_nodes: usize,
     json: bool,
     nodes: Vec<Node>,
     events: mpsc::Sender<Event>,
 }
 
 /// Runs the cluster until a stop signal arrives.
-pub(super) async fn supervise(cluster: DevCluster, json: bool, owned: Owned) -> Result<(), Failure> {
-    let begun = Instant::now();
+pub(super) async fn supervise(cluster: DevCluster, json: bool, lock: DirectoryLock) -> Result<(), Failure> {
+    let started = Instant::now();
     let no_signals = |e| Failure::failed(format!("signals cannot be received: {e}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(no_signals)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(no_signals)?;
-    let (orders_in, mut orders) = mpsc::channel(QUEUE);
-    let (events_in, mut events) = mpsc::channel(QUEUE);
-    let listening = listen(&cluster, orders_in)?;
+    let (request_sender, mut requests) = mpsc::channel(QUEUE_CAPACITY);
+    let (event_sender, mut events) = mpsc::channel(QUEUE_CAPACITY);
+    let socket = listen(&cluster, request_sender)?;
     let state = |node| if cluster.is_removed(node) { State::Removed } else { State::Dead };
     let nodes = (0..cluster.nodes()).map(|node| Node::new(state(node))).collect();
-    let first_nodes = cluster.first_nodes();
-    let mut supervisor = Supervisor { cluster, first_nodes, json, nodes, events: events_in };
-    let mut greeted = false;
-    let mut result = supervisor.there().into_iter().try_for_each(|node| supervisor.start(node));
+    let initial_nodes = cluster.initial_nodes();
+    let mut supervisor = Supervisor { cluster, initial_nodes, json, nodes, events: event_sender };
+    let mut announced = false;
+    let mut result = supervisor.active_nodes().into_iter().try_for_each(|node| supervisor.start(node));
     while result.is_ok() {
         tokio::select! {
-            Some(event) = events.recv() => result = supervisor.event(event, greeted),
-            Some(ordered) = orders.recv() => supervisor.order(ordered),
+            Some(event) = events.recv() => result = supervisor.handle_event(event, announced),
+            Some(request) = requests.recv() => supervisor.request(request),
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
             _ = hangup.recv() => break,
         }
-        if !greeted && result.is_ok() && supervisor.is_ready() {
-            greeted = true;
-            result = supervisor.greet(begun.elapsed());
+        if !announced && result.is_ok() && supervisor.is_ready() {
+            announced = true;
+            result = supervisor.announce_ready(started.elapsed());
         }
     }
     // A second Ctrl-C ends the wait.
@@ -101,102 +101,102 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, owned: Owned) -> 
             .filter_map(|node| node.process.as_ref())
             .for_each(|process| process.signal(Signal::KILL));
     }
-    drop((listening, owned));
+    drop((socket, lock));
     result
 }
 
 impl Supervisor {
     fn start(&mut self, node: usize) -> Result<(), Failure> {
         let (process, mut child) = Process::start(&self.cluster.node_dir(node), node, self.nodes.len())?;
-        let life = self.nodes[node].life + 1;
-        self.nodes[node].life = life;
+        let generation = self.nodes[node].generation + 1;
+        self.nodes[node].generation = generation;
         self.nodes[node].process = Some(process);
         self.nodes[node].state = State::Starting;
         let (events, http) = (self.events.clone(), self.cluster.http(node));
         tokio::spawn(async move {
-            let ended = tokio::select! {
-                ended = child.wait() => ended,
-                () = ready_or_asking(&http) => {
+            let exit = tokio::select! {
+                exit = child.wait() => exit,
+                () = ready_or_joining(&http) => {
                     // Sending fails only if the loop has ended, and then nobody needs the event.
-                    let _over = events.send(Event::Ready(node, life)).await;
+                    let _sent = events.send(Event::Ready(node, generation)).await;
                     tokio::select! {
-                        ended = child.wait() => ended,
+                        exit = child.wait() => exit,
                         () = gone(&http) => {
-                            let _over = events.send(Event::Gone(node, life)).await;
+                            let _sent = events.send(Event::Gone(node, generation)).await;
                             child.wait().await
                         }
                     }
                 }
             };
-            let status = ended.unwrap_or_default();
-            let _over = events.send(Event::Ended(node, life, status)).await;
+            let status = exit.unwrap_or_default();
+            let _sent = events.send(Event::Exited(node, generation, status)).await;
         });
         Ok(())
     }
 
-    fn event(&mut self, event: Event, greeted: bool) -> Result<(), Failure> {
-        match event {
-            Event::Ready(node, life) if life == self.nodes[node].life => {
+    fn handle_event(&mut self, handle_event: Event, announced: bool) -> Result<(), Failure> {
+        match handle_event {
+            Event::Ready(node, generation) if generation == self.nodes[node].generation => {
                 if self.nodes[node].state == State::Starting {
                     self.nodes[node].state = State::Running;
                 }
                 let mut ready = json!({ "ok": format!("node {node} is running") });
                 self.describe(node, &mut ready);
-                self.answer(node, ready);
+                self.reply(node, ready);
             }
-            Event::Gone(node, life) if life == self.nodes[node].life => self.gone(node),
-            Event::Ended(node, life, status) if life == self.nodes[node].life => {
+            Event::Gone(node, generation) if generation == self.nodes[node].generation => self.gone(node),
+            Event::Exited(node, generation, status) if generation == self.nodes[node].generation => {
                 self.nodes[node].process = None;
                 if self.nodes[node].state == State::Removed {
-                    self.answer(node, json!({ "ok": format!("node {node} was stopped: it is removed") }));
-                    return self.tell_removed(node);
+                    self.reply(node, json!({ "ok": format!("node {node} was stopped: it is removed") }));
+                    return self.report_removed(node);
                 }
                 if self.nodes[node].state == State::Dying {
                     self.nodes[node].state = State::Killed;
-                    self.answer(node, json!({ "ok": format!("node {node} was killed") }));
+                    self.reply(node, json!({ "ok": format!("node {node} was killed") }));
                     return Ok(());
                 }
                 self.nodes[node].state = State::Dead;
-                return self.died(node, status, greeted);
+                return self.died(node, status, announced);
             }
-            Event::Ready(..) | Event::Ended(..) | Event::Gone(..) => {}
+            Event::Ready(..) | Event::Exited(..) | Event::Gone(..) => {}
         }
         Ok(())
     }
 
     /// Handles a node that exited unexpectedly. If it is an initial node and the cluster is not ready yet, the whole command fails.
     /// Otherwise the user is notified, and the other nodes keep running.
-    fn died(&mut self, node: usize, status: ExitStatus, greeted: bool) -> Result<(), Failure> {
-        let words = last_words(&self.cluster.node_dir(node));
+    fn died(&mut self, node: usize, status: ExitStatus, announced: bool) -> Result<(), Failure> {
+        let tail = last_words(&self.cluster.node_dir(node));
         let log = self.cluster.node_dir(node).join(LOG);
-        let mut told = format!("node {node} ended by itself ({status}); its log is {}", log.display());
-        for line in &words {
-            told.push_str(&format!("\n  {line}"));
+        let mut message = format!("node {node} ended by itself ({status}); its log is {}", log.display());
+        for line in &tail {
+            message.push_str(&format!("\n  {line}"));
         }
-        self.answer(node, json!({ "error": told }));
-        if !greeted && node < self.first_nodes {
-            return Err(Failure::failed(told));
+        self.reply(node, json!({ "error": message }));
+        if !announced && node < self.initial_nodes {
+            return Err(Failure::failed(message));
         }
         if self.json {
             return print_line(
-                &json!({ "event": "died", "node": node, "status": status.to_string(), "log": words })
+                &json!({ "event": "died", "node": node, "status": status.to_string(), "log": tail })
                     .to_string(),
             );
         }
-        eprintln!("{told}\n  start it again with: {}", self.command(&format!("start {node}")));
+        eprintln!("{message}\n  start it again with: {}", self.command(&format!("start {node}")));
         Ok(())
     }
 
     /// Stops a node that has handed over all its data. If that cannot be recorded, the node keeps running, and is stopped after its next
     /// start.
     fn gone(&mut self, node: usize) {
-        if let Err(failure) = self.stop_for_good(node) {
-            eprintln!("node {node} has handed over all it had, and runs on: {}", failure.sentence());
+        if let Err(failure) = self.stop_permanently(node) {
+            eprintln!("node {node} has handed over all it had, and runs on: {}", failure.message());
         }
     }
 
     /// Durably records that the node was removed, and then stops its process.
-    fn stop_for_good(&mut self, node: usize) -> Result<(), Failure> {
+    fn stop_permanently(&mut self, node: usize) -> Result<(), Failure> {
         self.cluster.remove(node)?;
         self.nodes[node].state = State::Removed;
         if let Some(process) = &self.nodes[node].process {
@@ -207,7 +207,7 @@ impl Supervisor {
         Ok(())
     }
 
-    fn tell_removed(&self, node: usize) -> Result<(), Failure> {
+    fn report_removed(&self, node: usize) -> Result<(), Failure> {
         if self.json {
             return print_line(&json!({ "event": "removed", "node": node }).to_string());
         }
@@ -216,78 +216,78 @@ impl Supervisor {
     }
 
     /// Returns the nodes that were not removed.
-    fn there(&self) -> Vec<usize> {
+    fn active_nodes(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].state != State::Removed).collect()
     }
 
     /// Returns whether all nodes are ready, ignoring any that were added later and have exited.
     fn is_ready(&self) -> bool {
-        self.there().into_iter().all(|node| match self.nodes[node].state {
+        self.active_nodes().into_iter().all(|node| match self.nodes[node].state {
             State::Running => true,
-            State::Dead => node >= self.first_nodes,
+            State::Dead => node >= self.initial_nodes,
             _ => false,
         })
     }
 
     /// Returns the running nodes, except for one.
-    fn running_but(&self, but: usize) -> Vec<usize> {
+    fn running_except(&self, excluded: usize) -> Vec<usize> {
         (0..self.nodes.len())
-            .filter(|node| *node != but && self.nodes[*node].state == State::Running)
+            .filter(|node| *node != excluded && self.nodes[*node].state == State::Running)
             .collect()
     }
 
     /// Adds the node's name to a reply, and the URLs of the other nodes, through which its join or leave can be staged.
-    fn describe(&self, node: usize, answer: &mut Json) {
-        answer["node"] = node.into();
-        answer["name"] = format!("node-{node}").into();
-        answer["running"] = self.nodes[node].process.is_some().into();
-        let others = self.running_but(node);
-        answer["through"] =
+    fn describe(&self, node: usize, reply: &mut Json) {
+        reply["node"] = node.into();
+        reply["name"] = format!("node-{node}").into();
+        reply["running"] = self.nodes[node].process.is_some().into();
+        let others = self.running_except(node);
+        reply["through"] =
             others.iter().map(|other| format!("http://{}", self.cluster.http(*other))).collect();
     }
 
-    fn answer(&mut self, node: usize, answer: Json) {
+    fn reply(&mut self, node: usize, reply: Json) {
         for waiting in self.nodes[node].waiting.drain(..) {
             // Sending fails if the client has stopped waiting, which is fine.
-            let _gone = waiting.send(answer.clone());
+            let _gone = waiting.send(reply.clone());
         }
     }
 
-    fn order(&mut self, (order, answer): Ordered) {
-        let (now, node) = match order {
-            Order::Status => (Some(json!({ "dir": self.cluster.dir, "nodes": self.status() })), 0),
-            Order::Add(zone) => match self.add(zone.as_deref()) {
+    fn request(&mut self, (request, sender): PendingRequest) {
+        let (reply, node) = match request {
+            Request::Status => (Some(json!({ "dir": self.cluster.dir, "nodes": self.status() })), 0),
+            Request::Add(zone) => match self.add(zone.as_deref()) {
                 Ok(node) => (None, node),
-                Err(failure) => (Some(json!({ "error": failure.sentence() })), 0),
+                Err(failure) => (Some(json!({ "error": failure.message() })), 0),
             },
-            Order::Remove(node)
-            | Order::Forget(node)
-            | Order::Kill(node)
-            | Order::Start(node)
-            | Order::Pause(node)
-            | Order::Resume(node)
+            Request::Remove(node)
+            | Request::Forget(node)
+            | Request::Kill(node)
+            | Request::Start(node)
+            | Request::Pause(node)
+            | Request::Resume(node)
                 if node >= self.nodes.len() =>
             {
                 let last = self.nodes.len() - 1;
                 let none = format!("there is no node {node}: this cluster has 0 to {last}");
                 (Some(json!({ "error": none })), node)
             }
-            Order::Remove(node) => (Some(self.remove(node)), node),
-            Order::Forget(node) => (self.forget(node), node),
-            Order::Kill(node) => (self.kill(node), node),
-            Order::Start(node) => (self.start_again(node), node),
-            Order::Pause(node) => (Some(self.pause(node)), node),
-            Order::Resume(node) => (Some(self.resume(node)), node),
+            Request::Remove(node) => (Some(self.remove(node)), node),
+            Request::Forget(node) => (self.forget(node), node),
+            Request::Kill(node) => (self.kill(node), node),
+            Request::Start(node) => (self.start_again(node), node),
+            Request::Pause(node) => (Some(self.pause(node)), node),
+            Request::Resume(node) => (Some(self.resume(node)), node),
         };
-        match now {
-            Some(now) => drop(answer.send(now)),
-            None => self.nodes[node].waiting.push(answer),
+        match reply {
+            Some(reply) => drop(sender.send(reply)),
+            None => self.nodes[node].waiting.push(sender),
         }
     }
 
     /// Creates and starts another node. The request gets its reply when the node is ready.
     fn add(&mut self, zone: Option<&str>) -> Result<usize, Failure> {
-        let running = self.running_but(self.nodes.len());
+        let running = self.running_except(self.nodes.len());
         if running.is_empty() {
             return Err(Failure::failed("no node runs that another could join: start one first"));
         }
@@ -303,12 +303,12 @@ impl Supervisor {
         if self.nodes[node].state == State::Removed {
             return json!({ "error": format!("node {node} was removed already") });
         }
-        if self.running_but(node).is_empty() {
+        if self.running_except(node).is_empty() {
             return json!({ "error": format!("no other node runs to which node {node} could hand over what it has") });
         }
-        let mut found = json!({ "ok": format!("node {node} can be told to leave") });
-        self.describe(node, &mut found);
-        found
+        let mut reply = json!({ "ok": format!("node {node} can be told to leave") });
+        self.describe(node, &mut reply);
+        reply
     }
 
     /// Permanently stops a node that is not a member.
@@ -316,8 +316,8 @@ impl Supervisor {
         if self.nodes[node].state == State::Removed {
             return Some(json!({ "error": format!("node {node} was removed already") }));
         }
-        match self.stop_for_good(node) {
-            Err(failure) => Some(json!({ "error": failure.sentence() })),
+        match self.stop_permanently(node) {
+            Err(failure) => Some(json!({ "error": failure.message() })),
             Ok(()) if self.nodes[node].process.is_some() => None,
             Ok(()) => Some(json!({ "ok": format!("node {node} stays stopped: it is removed") })),
         }
@@ -347,7 +347,7 @@ impl Supervisor {
                 json!({ "error": format!("node {node} was removed for good: a new one comes with `{add}`") }),
             );
         }
-        self.start(node).err().map(|failure| json!({ "error": failure.sentence() }))
+        self.start(node).err().map(|failure| json!({ "error": failure.message() }))
     }
 
     fn pause(&mut self, node: usize) -> Json {
@@ -375,32 +375,32 @@ impl Supervisor {
     }
 
     fn status(&self) -> Vec<Json> {
-        let of = |(at, node): (usize, &Node)| {
+        let describe = |(index, node): (usize, &Node)| {
             json!({
-                "node": at,
+                "node": index,
                 "process": node.state.as_str(),
                 "pid": node.process.as_ref().map(Process::pid),
-                "http": format!("http://{}", self.cluster.http(at)),
-                "resp": format!("redis://{}", self.cluster.resp(at)),
-                "peer": self.cluster.peer(at),
+                "http": format!("http://{}", self.cluster.http(index)),
+                "resp": format!("redis://{}", self.cluster.resp(index)),
+                "peer": self.cluster.peer(index),
             })
         };
-        self.nodes.iter().enumerate().map(of).collect()
+        self.nodes.iter().enumerate().map(describe).collect()
     }
 
-    fn greet(&self, time: Duration) -> Result<(), Failure> {
+    fn announce_ready(&self, elapsed: Duration) -> Result<(), Failure> {
         if self.json {
             let ready = json!({ "event": "ready", "dir": self.cluster.dir, "nodes": self.status() });
             return print_line(&ready.to_string());
         }
         let mut nodes = table(["NODE", "HTTP", "REDIS", "PEERS"]);
-        let there = self.there();
+        let active = self.active_nodes();
         for node in self.status().into_iter().filter(|node| node["process"] != State::Removed.as_str()) {
             nodes.add_row(["node", "http", "resp", "peer"].map(|key| node[key].to_string().replace('"', "")));
         }
         // Never empty: a cluster has at least N members.
-        let (first, last) = (there.first().copied().unwrap_or(0), there.last().copied().unwrap_or(0));
-        let example = there.get(1).copied().unwrap_or(first);
+        let (first, last) = (active.first().copied().unwrap_or(0), active.last().copied().unwrap_or(0));
+        let example = active.get(1).copied().unwrap_or(first);
         let to_default = self.cluster.http(first) == "127.0.0.1:7400";
         let node =
             if to_default { String::new() } else { format!(" --node http://{}", self.cluster.http(first)) };
@@ -408,9 +408,9 @@ impl Supervisor {
             "{} in {}, ready in {:.1} s\n\n{}\n\nIn a browser: http://{}/ui\n\nTry\n  curl -X PUT -d pen http://{}/v1/kv/carts/u42\n  curl -i http://{}/v1/kv/carts/u42\n  \
              redis-cli -p {} set greeting hello\n  gramme import FILE.tsv --bucket packages --key COLUMN{node}\n  gramme status{node}\n  {}\n\n\
              Ctrl-C stops all nodes; {} keeps the data.",
-            counted(there.len() as u64, "node", "nodes"),
+            counted(active.len() as u64, "node", "nodes"),
             self.cluster.dir.display(),
-            time.as_secs_f64(),
+            elapsed.as_secs_f64(),
             lines(&nodes),
             self.cluster.http(first),
             self.cluster.http(first),
@@ -422,11 +422,11 @@ impl Supervisor {
     }
 
     /// Returns a `gramme dev` command line for this directory.
-    fn command(&self, order: &str) -> String {
+    fn command(&self, subcommand: &str) -> String {
         let dir = &self.cluster.dir;
         match dir.to_str() {
-            Some("gramme-dev") => format!("gramme dev {order}"),
-            _ => format!("gramme dev {order} --dir {}", dir.display()),
+            Some("gramme-dev") => format!("gramme dev {subcommand}"),
+            _ => format!("gramme dev {subcommand} --dir {}", dir.display()),
         }
     }
 
@@ -437,21 +437,21 @@ impl Supervisor {
             process.signal(Signal::CONT);
             process.signal(Signal::TERM);
         }
-        if timeout(POLITE, self.all_ended(events)).await.is_err() {
-            for (at, node) in self.nodes.iter().enumerate() {
+        if timeout(STOP_TIMEOUT, self.all_exited(events)).await.is_err() {
+            for (index, node) in self.nodes.iter().enumerate() {
                 if let Some(process) = &node.process {
-                    eprintln!("node {at} did not stop within {} s and is killed", POLITE.as_secs());
+                    eprintln!("node {index} did not stop within {} s and is killed", STOP_TIMEOUT.as_secs());
                     process.signal(Signal::KILL);
                 }
             }
-            self.all_ended(events).await;
+            self.all_exited(events).await;
         }
     }
 
-    async fn all_ended(&mut self, events: &mut mpsc::Receiver<Event>) {
+    async fn all_exited(&mut self, events: &mut mpsc::Receiver<Event>) {
         while self.nodes.iter().any(|node| node.process.is_some()) {
-            if let Some(Event::Ended(node, life, _)) = events.recv().await
-                && self.nodes[node].life == life
+            if let Some(Event::Exited(node, generation, _)) = events.recv().await
+                && self.nodes[node].generation == generation
             {
                 self.nodes[node].process = None;
             }
@@ -461,7 +461,7 @@ impl Supervisor {
 
 impl Node {
     fn new(state: State) -> Node {
-        Node { process: None, state, life: 0, waiting: Vec::new() }
+        Node { process: None, state, generation: 0, waiting: Vec::new() }
     }
 }
 
@@ -479,6 +479,6 @@ impl State {
 }
 
 /// The capacity of the event and request queues. Senders wait when one is full.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 /// Slightly longer than a server takes to finish its requests.
-const POLITE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -46,20 +46,20 @@ impl Config {
 impl Check {
     fn run(self) -> Result<(), Failure> {
         let file = self.file.or(self.config).unwrap_or_default();
-        let found = problems(&file);
-        let (mistakes, warnings) = match found {
+        let result = problems(&file);
+        let (errors, warnings) = match result {
             Ok(warnings) => (Vec::new(), warnings),
-            Err(mistakes) => (mistakes, Vec::new()),
+            Err(errors) => (errors, Vec::new()),
         };
         if self.json {
-            print_json(&json!({ "ok": mistakes.is_empty(), "mistakes": mistakes, "warnings": warnings }))?;
+            print_json(&json!({ "ok": errors.is_empty(), "mistakes": errors, "warnings": warnings }))?;
         } else {
             warnings.iter().try_for_each(|warning| print_line(&format!("warning: {warning}")))?;
         }
-        match mistakes.is_empty() {
+        match errors.is_empty() {
             true if self.json => Ok(()),
             true => print_line(&format!("{} is fine", file.display())),
-            false => Err(Failure::failed(mistakes.join("\ngramme: "))),
+            false => Err(Failure::failed(errors.join("\ngramme: "))),
         }
     }
 }
@@ -67,15 +67,15 @@ impl Check {
 /// Returns the errors that would stop a node with these settings from starting, or the warnings if there are none.
 fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
     let settings =
-        Settings::load(Some(file), crate::node::server::environment(), &[]).map_err(|wrong| wrong.0)?;
-    let mut mistakes = Vec::new();
+        Settings::load(Some(file), crate::node::server::environment(), &[]).map_err(|error| error.0)?;
+    let mut errors = Vec::new();
     let checked = settings.check().and_then(|mut warnings| {
         warnings.extend(settings.check_tls()?);
-        warnings.extend(settings.without_effect.map(str::to_owned));
+        warnings.extend(settings.obsolete_warning.map(str::to_owned));
         Ok(warnings)
     });
-    let warnings = checked.unwrap_or_else(|wrong| {
-        mistakes.extend(wrong.0);
+    let warnings = checked.unwrap_or_else(|error| {
+        errors.extend(error.0);
         Vec::new()
     });
     // A node that has asked to join before has a data directory, and may be a member by now.
@@ -84,13 +84,13 @@ fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
         is_member || !settings.seeds.is_empty() || settings.data_dir.exists()
     };
     match ClusterFile::read(&settings.cluster_file) {
-        Err(wrong) => mistakes.push(wrong.to_string()),
-        Ok(cluster) if !may_start(&cluster) => mistakes.push(format!(
+        Err(error) => errors.push(error.to_string()),
+        Ok(cluster) if !may_start(&cluster) => errors.push(format!(
             "node.id {} is not among the members in {}: copy the settings that `gramme cluster init` wrote, or name members in cluster.seeds to ask to join",
             settings.node_id,
             settings.cluster_file.display()
         )),
         Ok(_) => {}
     }
-    if mistakes.is_empty() { Ok(warnings) } else { Err(mistakes) }
+    if errors.is_empty() { Ok(warnings) } else { Err(errors) }
 }

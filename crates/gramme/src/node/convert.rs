@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme convert /var/lib/gramme --to log\n  gramme convert dev/node-0/data --to fjall --json\n\nStop the node first. The disk needs room for both stores until the old one is removed."
+    after_help = "Examples:\n  gramme convert /var/lib/gramme --to log\n  gramme convert dev/node-0/data --to fjall --json\n\nStop the node first. The disk needs space for both stores until the old one is removed."
 )]
 pub(crate) struct Convert {
     /// The node's data directory (storage.data_dir)
@@ -42,13 +42,13 @@ impl Convert {
         };
         let mut progress = Progress::begin(None, self.json);
         let result = runtime()?.block_on(convert(&self.dir, to, |rows| progress.at(rows, 0)));
-        let took = progress.end();
+        let elapsed = progress.end();
         let dir = self.dir.display();
         let Converted { rows, damaged } =
             result.map_err(|e| Failure::failed(format!("{dir} was not converted: {e}")))?;
         if self.json {
             return print_json(
-                &json!({ "rows": rows, "damaged": damaged, "engine": to.to_string(), "took_ms": took.as_millis() as u64 }),
+                &json!({ "rows": rows, "damaged": damaged, "engine": to.to_string(), "took_ms": elapsed.as_millis() as u64 }),
             );
         }
         if damaged > 0 {
@@ -58,6 +58,6 @@ impl Convert {
             ))?;
         }
         let rows = counted(rows, "row", "rows");
-        print_line(&format!("the engine of {dir} is {to} now: {rows} in {:.1} s", took.as_secs_f64()))
+        print_line(&format!("the engine of {dir} is {to} now: {rows} in {:.1} s", elapsed.as_secs_f64()))
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory --set log.level=debug\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery key of the file is also a variable, such as GRAMME_LISTEN__HTTP, and a --set;\ndocs/settings.md explains them."
+    after_help = "Examples:\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory --set log.level=debug\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery setting can also be given with --set, or as an environment variable such as\nGRAMME_LISTEN__HTTP. docs/settings.md explains them."
 )]
 pub(crate) struct Server {
     /// The settings file
@@ -74,7 +74,7 @@ impl Server {
             })?;
             flags.push((key, value.to_string()));
         }
-        let settings = self.settings(flags).map_err(|wrong| Failure::usage(wrong.0.join("\ngramme: ")))?;
+        let settings = self.settings(flags).map_err(|error| Failure::usage(error.0.join("\ngramme: ")))?;
         let settings = Settings { nodes_on_machine: self.nodes_on_machine, ..settings };
         gramme_alloc::save_address_space();
         if self.with_parent {
@@ -93,8 +93,8 @@ impl Server {
             return Settings::load(Some(&self.config), environment(), &flags);
         }
         flags.push(("cluster.seeds", self.join.join(",")));
-        let (settings, made) = Settings::load_to_join(&self.config, environment(), &flags)?;
-        if let Some(id) = made {
+        let (settings, new_id) = Settings::load_to_join(&self.config, environment(), &flags)?;
+        if let Some(id) = new_id {
             eprintln!(
                 "gramme: this node is {id} from now on: node.id was written into {}, and must stay there",
                 self.config.display()

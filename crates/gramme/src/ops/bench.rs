@@ -20,7 +20,7 @@ use std::time::Duration;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme bench                                    32 clients, half reads, for ten seconds\n  gramme bench --rate 5000 --svg load.svg         5,000 operations a second, and a picture\n  gramme bench --pipeline 16\n  gramme bench --ycsb a --http\n  gramme bench --redis 127.0.0.1:6379 --json >redis.json\n  gramme bench --svg both.svg --beside redis.json\n  gramme bench --check --seconds 60               also read all writes again\n  gramme bench --commands set,incr,lpop,job       other commands than GET and SET\n\nThe keys are called bench:000000000000 and so on. They stay in the store."
+    after_help = "Examples:\n  gramme bench                                    32 clients, half reads, for ten seconds\n  gramme bench --rate 5000 --svg load.svg         5,000 operations per second, with a chart\n  gramme bench --pipeline 16\n  gramme bench --ycsb a --http\n  gramme bench --redis 127.0.0.1:6379 --json >redis.json\n  gramme bench --svg both.svg --beside redis.json\n  gramme bench --check --seconds 60               also verify all writes\n  gramme bench --commands set,incr,lpop,job       commands other than GET and SET\n\nThe keys are called bench:000000000000 and so on. They stay in the store."
 )]
 pub(crate) struct Bench {
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(crate) struct Bench {
     reads: u8,
     /// How requests are distributed over the keys
     #[arg(long, default_value = "zipfian", ignore_case = true)]
-    spread: Popularity,
+    spread: Distribution,
     /// Use the operation mix and key distribution of a Yahoo! Cloud Serving Benchmark workload
     #[arg(long, value_name = "A|B|C|D|F", conflicts_with_all = ["reads", "spread"], value_parser = ycsb)]
     ycsb: Option<char>,
@@ -96,7 +96,7 @@ pub(crate) struct Bench {
 
 /// How requests are distributed over the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Popularity {
+enum Distribution {
     /// A few keys get most of the requests
     Zipfian,
     /// All keys are equally likely
@@ -125,13 +125,13 @@ impl Bench {
         }
         let mut steps = Steps::begin(self.seconds, self.json);
         let report = load.run(|stage| {
-            let (at, words) = words_of(stage);
-            steps.at(at, &words);
+            let (done, message) = progress_of(stage);
+            steps.at(done, &message);
         });
         steps.end();
         let report = report.map_err(Failure::failed)?;
         if let Some(file) = &self.svg {
-            let names: Vec<String> = self.beside.iter().map(|file| name_of(file)).collect();
+            let names: Vec<String> = self.beside.iter().map(|file| plot_label(file)).collect();
             let mut results: Vec<(&str, &Report)> = names.iter().map(String::as_str).zip(&earlier).collect();
             results.push(("this run", &report));
             fs::write(file, plot::svg(&title(&report), &results))
@@ -140,7 +140,7 @@ impl Bench {
         if self.json {
             print_json(&serde_json::to_value(&report).map_err(std::io::Error::from)?)?;
         } else {
-            print_line(&text(&report))?;
+            print_line(&render(&report))?;
         }
         if !self.pids.is_empty() && report.cpu_us.is_none() {
             eprintln!("a server's process has ended, so nobody knows the processor time of the servers");
@@ -161,7 +161,7 @@ impl Bench {
     fn load(&self) -> Result<Load, Failure> {
         let (mix, spread) = match self.ycsb.and_then(Mix::ycsb) {
             Some(workload) => workload,
-            None => (Mix::of_reads(self.reads), self.spread.into()),
+            None => (Mix::with_reads(self.reads), self.spread.into()),
         };
         let size = self.size.unwrap_or(if self.ycsb.is_some() { 1000 } else { 100 }) as usize;
         if self.check && size < CHECKED_SIZE_MIN {
@@ -173,7 +173,7 @@ impl Bench {
             return Err(Failure::usage("workload F reads before each write: leave --pipeline out"));
         }
         let addresses = self.addresses()?;
-        let nodes = addresses.iter().map(|address| resolved(address)).collect::<Result<Vec<_>, _>>()?;
+        let nodes = addresses.iter().map(|address| resolve(address)).collect::<Result<Vec<_>, _>>()?;
         Ok(Load {
             tls: self.tls(&addresses, &nodes)?,
             nodes,
@@ -185,7 +185,7 @@ impl Bench {
             pipeline: self.pipeline as usize,
             pace: self.rate.map(|rate| Pace { rate: f64::from(rate), days: self.days }),
             duration: Duration::from_secs(self.seconds),
-            patience: Duration::from_millis(self.patience_ms),
+            timeout: Duration::from_millis(self.patience_ms),
             seed: self.seed,
             fills: !self.no_fill,
             checks: self.check,
@@ -215,20 +215,20 @@ impl Bench {
     /// Returns the clients' TLS settings for these nodes, or `None` without TLS.
     fn tls(&self, addresses: &[String], nodes: &[SocketAddr]) -> Result<Option<Tls>, Failure> {
         let is_cluster = self.redis.is_empty();
-        let is_wanted = match is_cluster {
-            true => self.nodes.names_tls(),
+        let uses_tls = match is_cluster {
+            true => self.nodes.uses_tls(),
             false => addresses.iter().any(|address| address.trim().starts_with("rediss://")),
         };
-        if !is_wanted {
+        if !uses_tls {
             return Ok(None);
         }
         let authority = self.nodes.ca();
-        let mut config = crate::support::tls::trusting(authority.as_deref())?;
+        let mut config = crate::support::tls::client_config(authority.as_deref())?;
         if is_cluster && authority.is_some() {
             config.alpn_protocols = vec![OWN_AUTHORITY.to_vec()];
         }
         let name = |address: &String| {
-            let host = place_of(address).rsplit_once(':')?.0;
+            let host = host_port(address).rsplit_once(':')?.0;
             host.trim_matches(['[', ']']).to_owned().try_into().ok()
         };
         let names = nodes.iter().zip(addresses).filter_map(|(node, address)| Some((*node, name(address)?)));
@@ -236,18 +236,18 @@ impl Bench {
     }
 }
 
-impl From<Popularity> for Spread {
-    fn from(popularity: Popularity) -> Spread {
-        match popularity {
-            Popularity::Zipfian => Spread::Zipfian,
-            Popularity::Uniform => Spread::Uniform,
-            Popularity::Latest => Spread::Latest,
+impl From<Distribution> for Spread {
+    fn from(distribution: Distribution) -> Spread {
+        match distribution {
+            Distribution::Zipfian => Spread::Zipfian,
+            Distribution::Uniform => Spread::Uniform,
+            Distribution::Latest => Spread::Latest,
         }
     }
 }
 
 /// Returns the `host:port` of an address, which may be a URL.
-fn place_of(address: &str) -> &str {
+fn host_port(address: &str) -> &str {
     let address = address.trim().trim_end_matches('/');
     ["redis://", "rediss://", "http://"]
         .iter()
@@ -255,32 +255,32 @@ fn place_of(address: &str) -> &str {
         .unwrap_or(address)
 }
 
-fn resolved(address: &str) -> Result<SocketAddr, Failure> {
-    let found = place_of(address)
+fn resolve(address: &str) -> Result<SocketAddr, Failure> {
+    let addresses = host_port(address)
         .to_socket_addrs()
         .map_err(|e| Failure::usage(format!("{address} is no HOST:PORT: {e}")))?;
-    found.into_iter().next().ok_or_else(|| Failure::usage(format!("{address} has no address")))
+    addresses.into_iter().next().ok_or_else(|| Failure::usage(format!("{address} has no address")))
 }
 
 fn read_result(file: &Path) -> Result<Report, Failure> {
-    let wrong = |why: String| {
-        Failure::usage(format!("{} is no result of gramme bench --json: {why}", file.display()))
+    let invalid = |reason: String| {
+        Failure::usage(format!("{} is no result of gramme bench --json: {reason}", file.display()))
     };
-    let text = fs::read_to_string(file).map_err(|e| wrong(e.to_string()))?;
-    let json: Json = serde_json::from_str(&text).map_err(|e| wrong(e.to_string()))?;
-    serde_json::from_value(json).map_err(|e| wrong(e.to_string()))
+    let text = fs::read_to_string(file).map_err(|e| invalid(e.to_string()))?;
+    let json: Json = serde_json::from_str(&text).map_err(|e| invalid(e.to_string()))?;
+    serde_json::from_value(json).map_err(|e| invalid(e.to_string()))
 }
 
-fn name_of(file: &Path) -> String {
+fn plot_label(file: &Path) -> String {
     file.file_stem().map_or_else(|| file.display().to_string(), |name| name.to_string_lossy().into_owned())
 }
 
 /// Returns the completed steps and a status message for the progress bar.
-fn words_of(stage: Stage<'_>) -> (u64, String) {
+fn progress_of(stage: Stage<'_>) -> (u64, String) {
     match stage {
         Stage::Filling(..) => (0, "writes every key once".into()),
-        Stage::Working(second, passed) => (
-            passed as u64,
+        Stage::Working(second, elapsed) => (
+            elapsed as u64,
             format!(
                 "{}/s, 99th percentile {}, {} failed",
                 grouped(second.done),
@@ -294,10 +294,10 @@ fn words_of(stage: Stage<'_>) -> (u64, String) {
 
 fn title(report: &Report) -> String {
     let Workload { mix, keys, size, .. } = report.workload;
-    let most = if report.days > 0 { "up to " } else { "" };
+    let up_to = if report.days > 0 { "up to " } else { "" };
     let pace = report
         .rate
-        .map_or("as fast as they can".into(), |rate| format!("{most}{} a second", grouped(rate as u64)));
+        .map_or("as fast as they can".into(), |rate| format!("{up_to}{} a second", grouped(rate as u64)));
     format!(
         "{}, {pace}, {} % reads, {} of {size} bytes",
         counted(report.clients as u64, "client", "clients"),
@@ -306,7 +306,7 @@ fn title(report: &Report) -> String {
     )
 }
 
-fn text(report: &Report) -> String {
+fn render(report: &Report) -> String {
     let mut rows = table(["", "OPERATIONS", "P50", "P90", "P99", "P99.9", "P99.99", "MAX"]);
     for (name, times) in [("reads", &report.reads), ("writes", &report.writes)] {
         let &Latency { count, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us } = times;
@@ -315,7 +315,7 @@ fn text(report: &Report) -> String {
             rows.add_row([name.to_string(), grouped(count)].into_iter().chain(times));
         }
     }
-    let mut said = vec![
+    let mut output = vec![
         title(report),
         String::new(),
         lines(&rows),
@@ -324,31 +324,33 @@ fn text(report: &Report) -> String {
         format!("{} failed, {} were sent to a second node", grouped(report.failed), grouped(report.retried)),
         format!("the longest time without an answer was {}", millis(report.gap_us)),
     ];
-    said.extend(report.reasons.iter().map(|(why, count)| format!("  {} times: {why}", grouped(*count))));
+    output.extend(
+        report.reasons.iter().map(|(reason, count)| format!("  {} times: {reason}", grouped(*count))),
+    );
     if report.unsent > 0 {
         let unsent = grouped(report.unsent);
-        said.push(format!(
+        output.push(format!(
             "{unsent} operations were due and never sent: the store did not keep up with the rate"
         ));
     }
     if report.missing > 0 {
-        said.push(format!("{} found no value", counted(report.missing, "read", "reads")));
+        output.push(format!("{} found no value", counted(report.missing, "read", "reads")));
     }
     if let Some(cpu_us) = report.cpu_us {
-        said.push(format!("the servers used {cpu_us:.1} us of processor time for each operation"));
+        output.push(format!("the servers used {cpu_us:.1} us of processor time for each operation"));
     }
     if let Some(checked) = &report.checked {
         let keys = grouped(checked.keys - checked.unread);
         let examples = checked.examples.join(", ");
-        said.push(match checked.lost {
+        output.push(match checked.lost {
             0 => format!("{keys} keys show what was acknowledged last"),
             lost => format!("{} of {keys} keys lost an acknowledged write: {examples}", grouped(lost)),
         });
         if checked.unread > 0 {
-            said.push(format!("{} keys could not be read", grouped(checked.unread)));
+            output.push(format!("{} keys could not be read", grouped(checked.unread)));
         }
     }
-    said.join("\n")
+    output.join("\n")
 }
 
 /// Formats microseconds as milliseconds.

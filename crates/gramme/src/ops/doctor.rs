@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme doctor\n  gramme doctor --data shop/n1/data      measure that disk too\n\nEnds with code 1 if something is bad. docs/cli.md says what each check looks at."
+    after_help = "Examples:\n  gramme doctor\n  gramme doctor --data shop/n1/data      measure that disk too\n\nExits with code 1 if any finding is bad. docs/cli.md describes the checks."
 )]
 pub(crate) struct Doctor {
     /// A data directory on this machine, to measure its sync latency with at most 64 small writes to a temporary file
@@ -53,25 +53,25 @@ impl Verdict {
 struct Finding {
     check: &'static str,
     verdict: Verdict,
-    says: String,
+    message: String,
 }
 
 impl Doctor {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let here = self.data.as_deref().map(disk::examine).transpose()?.unwrap_or_default();
+        let local_findings = self.data.as_deref().map(disk::examine).transpose()?.unwrap_or_default();
         self.nodes.clone().try_with_client(|client| async move {
             let (mut findings, readings) = match client {
                 Ok(client) => self.examine(&client).await?,
                 // Findings for a local directory are shown even if no node responds.
-                Err(error) if !here.is_empty() && error.kind() != Kind::Argument => {
-                    (vec![gone(&error)], BTreeMap::new())
+                Err(error) if !local_findings.is_empty() && error.kind() != Kind::Argument => {
+                    (vec![unreachable_finding(&error)], BTreeMap::new())
                 }
                 Err(error) => return Err(error.into()),
             };
-            findings.extend(here);
+            findings.extend(local_findings);
             // Worst findings first. The sort is stable, so ties keep the order of the checks.
             findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
-            self.tell(&findings, &readings)
+            self.report(&findings, &readings)
         })
     }
 
@@ -84,17 +84,19 @@ impl Doctor {
             readings.extend(clocks::read(client, &node).await);
         }
         let mut findings = checks::all(&overview, &buckets, &readings);
-        let gone =
-            crate::ops::status::outside(client).await.into_iter().flat_map(|layout| ring::gone(&layout));
-        findings.extend(gone.map(|(verdict, says)| Finding { check: "ring", verdict, says }));
+        let gone = crate::ops::status::non_member_layouts(client)
+            .await
+            .into_iter()
+            .flat_map(|layout| ring::gone(&layout));
+        findings.extend(gone.map(|(verdict, message)| Finding { check: "ring", verdict, message }));
         Ok((findings, readings))
     }
 
-    fn tell(&self, findings: &[Finding], readings: &BTreeMap<String, Reading>) -> Result<(), Failure> {
+    fn report(&self, findings: &[Finding], readings: &BTreeMap<String, Reading>) -> Result<(), Failure> {
         let worst = findings.iter().map(|finding| finding.verdict).max().unwrap_or(Verdict::Ok);
         if self.json {
             let checks = findings.iter().map(|finding| {
-                json!({ "check": finding.check, "verdict": finding.verdict.as_str(), "says": finding.says })
+                json!({ "check": finding.check, "verdict": finding.verdict.as_str(), "says": finding.message })
             });
             let clocks = readings.iter().map(|(node, reading)| {
                 json!({ "node": node, "ahead_ms": reading.ahead_ms, "uncertain_ms": reading.uncertain_ms })
@@ -105,7 +107,7 @@ impl Doctor {
                 "clocks": clocks.collect::<Vec<_>>(),
             }))?;
         } else {
-            print_line(&screen(findings))?;
+            print_line(&render(findings))?;
         }
         let bad = findings.iter().filter(|finding| finding.verdict == Verdict::Bad).count() as u64;
         if bad == 0 {
@@ -115,23 +117,23 @@ impl Doctor {
     }
 }
 
-fn gone(error: &gramme_client::Error) -> Finding {
-    let says = format!("{error}: start a node, or name one with --node or GRAMME_NODE");
-    Finding { check: "nodes", verdict: Verdict::Bad, says }
+fn unreachable_finding(error: &gramme_client::Error) -> Finding {
+    let message = format!("{error}: start a node, or name one with --node or GRAMME_NODE");
+    Finding { check: "nodes", verdict: Verdict::Bad, message }
 }
 
-fn screen(findings: &[Finding]) -> String {
+fn render(findings: &[Finding]) -> String {
     let mut rows = table(["VERDICT", "CHECK", "SAYS"]);
     for finding in findings {
-        rows.add_row([finding.verdict.as_str(), finding.check, &finding.says]);
+        rows.add_row([finding.verdict.as_str(), finding.check, &finding.message]);
     }
-    let of = |verdict: Verdict| findings.iter().filter(|finding| finding.verdict == verdict).count();
+    let count = |verdict: Verdict| findings.iter().filter(|finding| finding.verdict == verdict).count();
     format!(
         "{}\n{} ok, {} to look at, {} bad",
         lines(&rows),
-        of(Verdict::Ok),
-        of(Verdict::Warn),
-        of(Verdict::Bad)
+        count(Verdict::Ok),
+        count(Verdict::Warn),
+        count(Verdict::Bad)
     )
 }
 
@@ -141,7 +143,8 @@ mod tests {
 
     #[test]
     fn what_is_found_fits_a_line_each_under_its_verdict() {
-        let finding = |verdict, check, says: &str| Finding { check, verdict, says: says.to_string() };
+        let finding =
+            |verdict, check, message: &str| Finding { check, verdict, message: message.to_string() };
         let findings = [
             finding(Verdict::Bad, "nodes", "n1 is down: start it"),
             finding(Verdict::Ok, "clocks", "they agree"),
@@ -150,6 +153,6 @@ mod tests {
             bad      nodes   n1 is down: start it\n\
             ok       clocks  they agree\n\
             1 ok, 0 to look at, 1 bad";
-        assert_eq!(screen(&findings), expected);
+        assert_eq!(render(&findings), expected);
     }
 }

@@ -1,7 +1,7 @@
 //! `gramme repair`: shows whether the replicas of each partition agree, and starts audits manually. It queries every member about its own
 //! replicas. The command only watches, so an audit continues if it exits.
 
-use crate::data::keys::named_in;
+use crate::data::keys::key_name_from_json;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme repair status\n  gramme repair now\n  gramme repair verify carts\n  gramme repair verify --all\n\nThe nodes do all of this by themselves too; these commands show it, or do it now."
+    after_help = "Examples:\n  gramme repair status\n  gramme repair now\n  gramme repair verify carts\n  gramme repair verify --all\n\nThe nodes also do all of this automatically. These commands show its status, or run it now."
 )]
 pub(crate) struct Repair {
     #[command(subcommand)]
@@ -24,7 +24,7 @@ pub(crate) struct Repair {
 enum Action {
     /// Show how each node's partitions compare with their other homes
     #[command(after_help = "Example:\n  gramme repair status")]
-    Status(Look),
+    Status(Status),
     /// Compare all replicas now, and repair any differences
     #[command(after_help = "Example:\n  gramme repair now --wait 120")]
     Now(Now),
@@ -34,7 +34,7 @@ enum Action {
 }
 
 #[derive(Args)]
-struct Look {
+struct Status {
     /// Print each node's response as JSON
     #[arg(long)]
     json: bool,
@@ -72,9 +72,9 @@ struct Verify {
 impl Repair {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
-            Action::Status(look) => look.nodes.clone().with_client(|client| async move {
-                let told = Told::of(client.repairs().await)?;
-                if look.json { print_json(&told.json()) } else { print_line(&told.screen()) }
+            Action::Status(args) => args.nodes.clone().with_client(|client| async move {
+                let reports = RepairReports::of(client.repairs().await)?;
+                if args.json { print_json(&reports.json()) } else { print_line(&reports.screen()) }
             }),
             Action::Now(now) => {
                 now.nodes.clone().with_client(|client| async move { now.watch(&client).await })
@@ -88,30 +88,30 @@ impl Repair {
 
 impl Now {
     async fn watch(&self, client: &Client) -> Result<(), Failure> {
-        let until = Instant::now() + Duration::from_secs(self.wait);
-        let mut told = Told::of(client.repair_now().await)?;
+        let deadline = Instant::now() + Duration::from_secs(self.wait);
+        let mut reports = RepairReports::of(client.repair_now().await)?;
         let mut shown = None;
         loop {
-            let left = told.waiting();
-            if !self.json && shown != Some(left) {
-                eprintln!("{} to be compared", counted(left, "copy", "copies"));
-                shown = Some(left);
+            let remaining = reports.waiting();
+            if !self.json && shown != Some(remaining) {
+                eprintln!("{} to be compared", counted(remaining, "copy", "copies"));
+                shown = Some(remaining);
             }
-            if left == 0 || Instant::now() >= until {
+            if remaining == 0 || Instant::now() >= deadline {
                 break;
             }
-            tokio::time::sleep(LOOK).await;
-            told = Told::of(client.repairs().await)?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            reports = RepairReports::of(client.repairs().await)?;
         }
         if self.json {
-            return print_json(&told.json());
+            return print_json(&reports.json());
         }
-        print_line(&told.screen())?;
-        match told.waiting() {
+        print_line(&reports.screen())?;
+        match reports.waiting() {
             0 => Ok(()),
-            left => Err(Failure::failed(format!(
+            remaining => Err(Failure::failed(format!(
                 "{} could not be compared within {} s, and will be: look at `gramme repair status`",
-                counted(left, "copy", "copies"),
+                counted(remaining, "copy", "copies"),
                 self.wait
             ))),
         }
@@ -120,23 +120,23 @@ impl Now {
 
 impl Verify {
     async fn watch(&self, client: &Client) -> Result<(), Failure> {
-        let mut told = Told::of(client.repair_verify(self.bucket.as_deref()).await)?;
+        let mut reports = RepairReports::of(client.repair_verify(self.bucket.as_deref()).await)?;
         let mut shown = 0;
-        while told.verifying() {
-            tokio::time::sleep(LOOK).await;
-            told = Told::of(client.repairs().await)?;
-            let (done, of) = (told.verified("done"), told.verified("of"));
+        while reports.verifying() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            reports = RepairReports::of(client.repairs().await)?;
+            let (done, total) = (reports.verify_total("done"), reports.verify_total("of"));
             if !self.json && done > shown {
-                eprintln!("{} of {} partitions read", grouped(done), grouped(of));
+                eprintln!("{} of {} partitions read", grouped(done), grouped(total));
                 shown = done;
             }
         }
         if self.json {
-            return print_json(&told.json());
+            return print_json(&reports.json());
         }
-        print_line(&told.verdict())?;
-        let (corrupt, failed) = (told.verified("corrupt"), told.verified("failed"));
-        if corrupt + failed == 0 && told.silent.is_empty() {
+        print_line(&reports.render_verify())?;
+        let (corrupt, failed) = (reports.verify_total("corrupt"), reports.verify_total("failed"));
+        if corrupt + failed == 0 && reports.silent.is_empty() {
             return Ok(());
         }
         Err(Failure::failed(
@@ -147,38 +147,38 @@ impl Verify {
 }
 
 /// The repair status of all nodes.
-struct Told {
+struct RepairReports {
     /// The responses, by node name.
     nodes: BTreeMap<String, Json>,
     /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
 
-impl Told {
-    fn of(answers: Vec<(String, Result<Json, Error>)>) -> Result<Told, Failure> {
-        let mut told = Told { nodes: BTreeMap::new(), silent: Vec::new() };
-        let mut first = None;
-        for (address, answer) in answers {
-            match answer {
+impl RepairReports {
+    fn of(responses: Vec<(String, Result<Json, Error>)>) -> Result<RepairReports, Failure> {
+        let mut reports = RepairReports { nodes: BTreeMap::new(), silent: Vec::new() };
+        let mut first_error = None;
+        for (address, response) in responses {
+            match response {
                 Ok(status) => {
                     let name = status["name"].as_str().unwrap_or(&address).to_string();
-                    told.nodes.insert(name, status);
+                    reports.nodes.insert(name, status);
                 }
-                Err(why) => {
-                    told.silent.push((address, why.to_string()));
-                    first.get_or_insert(why);
+                Err(error) => {
+                    reports.silent.push((address, error.to_string()));
+                    first_error.get_or_insert(error);
                 }
             }
         }
-        match first {
-            Some(why) if told.nodes.is_empty() => Err(why.into()),
-            _ => Ok(told),
+        match first_error {
+            Some(error) if reports.nodes.is_empty() => Err(error.into()),
+            _ => Ok(reports),
         }
     }
 
     fn json(&self) -> Json {
         let silent: Vec<Json> =
-            self.silent.iter().map(|(node, why)| json!({ "node": node, "why": why })).collect();
+            self.silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason })).collect();
         json!({ "nodes": self.nodes.values().collect::<Vec<_>>(), "silent": silent })
     }
 
@@ -191,21 +191,21 @@ impl Told {
         self.nodes.values().any(|status| status["verify"]["running"] == true)
     }
 
-    fn verified(&self, what: &str) -> u64 {
-        self.nodes.values().filter_map(|status| status["verify"][what].as_u64()).sum()
+    fn verify_total(&self, field: &str) -> u64 {
+        self.nodes.values().filter_map(|status| status["verify"][field].as_u64()).sum()
     }
 
-    fn verdict(&self) -> String {
+    fn render_verify(&self) -> String {
         let mut rows = table(["NODE", "PARTITIONS", "KEYS", "UNREADABLE", "WRONG TREES", "NOT READ"]);
         for (name, status) in &self.nodes {
-            let of = |what: &str| grouped(status["verify"][what].as_u64().unwrap_or(0));
+            let count = |field: &str| grouped(status["verify"][field].as_u64().unwrap_or(0));
             rows.add_row([
                 name.clone(),
-                of("done"),
-                of("keys"),
-                of("corrupt"),
-                of("mismatches"),
-                of("failed"),
+                count("done"),
+                count("keys"),
+                count("corrupt"),
+                count("mismatches"),
+                count("failed"),
             ]);
         }
         self.with_silent(lines(&rows))
@@ -237,22 +237,22 @@ impl Told {
     }
 
     fn with_silent(&self, text: String) -> String {
-        let silent = self.silent.iter().map(|(node, why)| format!("\nwarning  {node}: {why}"));
+        let silent = self.silent.iter().map(|(node, reason)| format!("\nwarning  {node}: {reason}"));
         silent.fold(text, |text, line| text + &line)
     }
 }
 
 /// Returns how many of one node's replicas have not been verified as equal since the last audit was requested.
 pub(crate) fn copies_waiting(status: &Json) -> u64 {
-    let asked = status["asked_ms"].as_u64().unwrap_or(u64::MAX);
-    let stale = |peer: &&Json| peer["verified_ms"].as_u64().is_none_or(|ago| ago > asked);
+    let requested_ms_ago = status["asked_ms"].as_u64().unwrap_or(u64::MAX);
+    let stale = |peer: &&Json| peer["verified_ms"].as_u64().is_none_or(|ago| ago > requested_ms_ago);
     peers(status).filter(stale).count() as u64
 }
 
 fn copies_row(name: &str, peer: &str, copies: &[&Json]) -> [String; 8] {
-    let greatest = |what: &str| copies.iter().filter_map(|copy| copy[what].as_u64()).max();
-    let count = |what: &str| copies.iter().filter(|copy| copy[what].is_u64()).count() as u64;
-    let age = |what: &str| greatest(what).map_or_else(|| "-".to_string(), span);
+    let max = |field: &str| copies.iter().filter_map(|copy| copy[field].as_u64()).max();
+    let count = |field: &str| copies.iter().filter(|copy| copy[field].is_u64()).count() as u64;
+    let age = |field: &str| max(field).map_or_else(|| "-".to_string(), span);
     [
         name.to_string(),
         peer.to_string(),
@@ -266,25 +266,31 @@ fn copies_row(name: &str, peer: &str, copies: &[&Json]) -> [String; 8] {
 }
 
 fn remark(name: &str, status: &Json) -> Vec<String> {
-    let of = |wanted: &dyn Fn(&Json) -> bool| {
+    let count_partitions = |filter: &dyn Fn(&Json) -> bool| {
         let partitions = status["partitions"].as_array().into_iter().flatten();
-        partitions.filter(|partition| wanted(partition)).count() as u64
+        partitions.filter(|partition| filter(partition)).count() as u64
     };
     let mut remarks = Vec::new();
-    let mut say = |count: u64, one: &str, many: &str, what: &str| {
+    let mut add = |count: u64, one: &str, many: &str, text: &str| {
         if count > 0 {
-            remarks.push(format!("{name}: {} {what}", counted(count, one, many)));
+            remarks.push(format!("{name}: {} {text}", counted(count, one, many)));
         }
     };
-    let refilling = of(&|partition| partition["standing"] == "unproven");
-    say(refilling, "partition", "partitions", "refilled from the other homes, or not yet trusted");
-    say(of(&|partition| partition["keys"].is_null()), "hash tree", "hash trees", "still to be built");
+    let refilling = count_partitions(&|partition| partition["standing"] == "unproven");
+    add(refilling, "partition", "partitions", "refilled from the other homes, or not yet trusted");
+    add(
+        count_partitions(&|partition| partition["keys"].is_null()),
+        "hash tree",
+        "hash trees",
+        "still to be built",
+    );
     let damaged = status["damaged_rows"].as_u64().unwrap_or(0);
-    let keys: Vec<String> = status["damaged_keys"].as_array().into_iter().flatten().map(named_in).collect();
-    let of = if keys.is_empty() { String::new() } else { format!(": {}", keys.join(", ")) };
-    say(damaged, "row", "rows", &format!("cannot be read and wait to be mended, or written again{of}"));
+    let keys: Vec<String> =
+        status["damaged_keys"].as_array().into_iter().flatten().map(key_name_from_json).collect();
+    let key_list = if keys.is_empty() { String::new() } else { format!(": {}", keys.join(", ")) };
+    add(damaged, "row", "rows", &format!("cannot be read and wait to be mended, or written again{key_list}"));
     let audits = status["audits_waiting"].as_u64().unwrap_or(0);
-    say(audits, "copy", "copies", "found different, and waiting for an audit");
+    add(audits, "copy", "copies", "found different, and waiting for an audit");
     remarks
 }
 
@@ -302,35 +308,35 @@ fn span(ms: u64) -> String {
     }
 }
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn status(name: &str, asked_ms: Option<u64>, verified_ms: [Option<u64>; 2]) -> Json {
-        let peer = |peer: &str, at: usize| json!({ "name": peer, "verified_ms": verified_ms[at], "differs_ms": null, "unseen": 3 * at, "unseen_ms": null });
+        let peer = |peer: &str, index: usize| json!({ "name": peer, "verified_ms": verified_ms[index], "differs_ms": null, "unseen": 3 * index, "unseen_ms": null });
         json!({
             "name": name, "asked_ms": asked_ms, "damaged_rows": 1, "damaged_keys": [{ "bucket": "carts", "key": "ann" }], "audits_waiting": 0, "verify": null,
             "partitions": [{ "partition": 0, "standing": "continuous", "keys": 7, "peers": [peer("n2", 0), peer("n3", 1)] }],
         })
     }
 
-    fn told(status: Json) -> Told {
-        let answers = vec![("http://h:1".to_string(), Ok(status))];
-        Told::of(answers).unwrap_or_else(|_| panic!("a node answered"))
+    fn reports(status: Json) -> RepairReports {
+        let responses = vec![("http://h:1".to_string(), Ok(status))];
+        RepairReports::of(responses).unwrap_or_else(|_| panic!("a node answered"))
     }
 
     #[test]
     fn a_copy_waits_until_it_was_verified_after_somebody_asked() {
-        assert_eq!(told(status("n1", Some(2000), [Some(100), Some(9000)])).waiting(), 1);
-        assert_eq!(told(status("n1", Some(2000), [Some(100), None])).waiting(), 1);
-        assert_eq!(told(status("n1", Some(2000), [Some(100), Some(1999)])).waiting(), 0);
+        assert_eq!(reports(status("n1", Some(2000), [Some(100), Some(9000)])).waiting(), 1);
+        assert_eq!(reports(status("n1", Some(2000), [Some(100), None])).waiting(), 1);
+        assert_eq!(reports(status("n1", Some(2000), [Some(100), Some(1999)])).waiting(), 0);
     }
 
     #[test]
     fn the_screen_has_a_line_for_each_pair_of_nodes() {
-        let screen = told(status("n1", None, [Some(100), None])).screen();
+        let screen = reports(status("n1", None, [Some(100), None])).screen();
         let expected = "NODE  PEER  PARTITIONS  UNSEEN  MISSING FOR  OLDEST AUDIT  NOT AUDITED  DIFFERENT\n\
             n1    n2    1           0       -            100 ms        0            0\n\
             n1    n3    1           3       -            -             1            0\n\

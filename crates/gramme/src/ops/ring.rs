@@ -32,31 +32,31 @@ pub(crate) struct Ring {
 impl Ring {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let (bucket, key) = match &self.key {
-            Some(key) => (self.first.to_string_lossy().into_owned(), self.notation.read(key)),
-            None => ("default".to_owned(), self.notation.read(&self.first)),
+            Some(key) => (self.first.to_string_lossy().into_owned(), self.notation.decode(key)),
+            None => ("default".to_owned(), self.notation.decode(&self.first)),
         };
-        gramme_core::Key::new(&bucket, &key).map_err(|bad| Failure::usage(bad.to_string()))?;
+        gramme_core::Key::new(&bucket, &key).map_err(|error| Failure::usage(error.to_string()))?;
         self.nodes.clone().with_client(|client| async move {
-            let found = client.ring(&bucket, &key).await?;
-            if self.json { print_json(&found) } else { print_line(&text(&bucket, &key, &found)) }
+            let placement = client.ring(&bucket, &key).await?;
+            if self.json { print_json(&placement) } else { print_line(&render(&bucket, &key, &placement)) }
         })
     }
 }
 
-fn text(bucket: &str, key: &[u8], found: &Json) -> String {
+fn render(bucket: &str, key: &[u8], placement: &Json) -> String {
     let mut homes = table(["HOME", "ID", "VERSION", "HOLDS"]);
-    let listed = found["homes"].as_array().map_or(&[][..], Vec::as_slice);
+    let listed = placement["homes"].as_array().map_or(&[][..], Vec::as_slice);
     for home in listed {
         homes.add_row([word(&home["name"]), word(&home["node"]), version(home), holds(home)]);
     }
     let mut text =
-        format!("{bucket}/{} is in partition {}\n{}", readable(key), found["partition"], lines(&homes));
+        format!("{bucket}/{} is in partition {}\n{}", readable(key), placement["partition"], lines(&homes));
     let versions: Vec<String> = listed.iter().filter(|home| home["error"].is_null()).map(version).collect();
     if versions.windows(2).any(|pair| pair[0] != pair[1]) {
         text.push_str("\nthe homes hold different versions: reading the key repairs them");
     }
     let fallbacks: Vec<String> =
-        found["fallbacks"].as_array().into_iter().flatten().map(|node| word(&node["name"])).collect();
+        placement["fallbacks"].as_array().into_iter().flatten().map(|node| word(&node["name"])).collect();
     if !fallbacks.is_empty() {
         text.push_str(&format!("\nfallbacks, in order: {}", fallbacks.join(", ")));
     }
@@ -71,8 +71,8 @@ fn version(home: &Json) -> String {
 }
 
 fn holds(home: &Json) -> String {
-    if let Some(why) = home["error"].as_str() {
-        return format!("did not answer: {why}");
+    if let Some(error) = home["error"].as_str() {
+        return format!("did not answer: {error}");
     }
     let Some(siblings) = home["holds"]["siblings"].as_array() else {
         return "nothing".to_string();
@@ -105,12 +105,12 @@ mod tests {
     #[test]
     fn homes_that_differ_are_told_apart() {
         let value = json!({ "id": "a.1", "time": "T1", "bytes": 3, "deleted": false });
-        let gone = json!({ "id": "a.2", "time": "T2", "bytes": null, "deleted": true });
-        let found = json!({
+        let tombstone = json!({ "id": "a.2", "time": "T2", "bytes": null, "deleted": true });
+        let placement = json!({
             "partition": 7,
             "homes": [
                 { "node": "0a", "name": "n1", "holds": { "etag": "11", "siblings": [value.clone()] } },
-                { "node": "0b", "name": "n2", "holds": { "etag": "22", "siblings": [value, gone] } },
+                { "node": "0b", "name": "n2", "holds": { "etag": "22", "siblings": [value, tombstone] } },
                 { "node": "0c", "name": "n3", "holds": null },
                 { "node": "0d", "name": "n4", "error": "no connection" },
             ],
@@ -124,6 +124,6 @@ mod tests {
                         n4    0d  -        did not answer: no connection\n\
                         the homes hold different versions: reading the key repairs them\n\
                         fallbacks, in order: n5";
-        assert_eq!(text("carts", b"u42", &found), expected);
+        assert_eq!(render("carts", b"u42", &placement), expected);
     }
 }

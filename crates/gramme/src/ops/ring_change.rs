@@ -1,31 +1,31 @@
 //! Describes a ring change in words, based on what the nodes report (`/v1/cluster/layout`, `/v1/cluster/transfers`).
 
-use crate::cluster::numbered;
+use crate::cluster::layout_label;
 use crate::ops::status::word;
 use crate::support::output::counted;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
 /// Describes the change in progress, given one node's layout and all nodes' transfers. Returns `None` if the ring is not changing.
-pub(crate) fn course(layout: &Json, transfers: &[Json]) -> Option<String> {
-    Some(course_parts(layout, transfers)?.join(", "))
+pub(crate) fn describe_change(layout: &Json, transfers: &[Json]) -> Option<String> {
+    Some(change_parts(layout, transfers)?.join(", "))
 }
 
 /// Like [`describe_change`], but in parts: the layouts, the partitions transferred so far (if any must move), and the rest.
-pub(crate) fn course_parts(layout: &Json, transfers: &[Json]) -> Option<Vec<String>> {
+pub(crate) fn change_parts(layout: &Json, transfers: &[Json]) -> Option<Vec<String>> {
     if layout["changing"] != true {
         return None;
     }
     // If the node knows of a new layout but has not started moving to it, show that layout.
     let to = if layout["target"] == layout["reads"] { &layout["head"] } else { &layout["target"] };
     let mut parts = vec![if layout["reads"] == *to {
-        format!("reads go by layout {} here", numbered(to))
+        format!("reads go by layout {} here", layout_label(to))
     } else {
-        format!("layout {} -> {}", numbered(&layout["reads"]), numbered(to))
+        format!("layout {} -> {}", layout_label(&layout["reads"]), layout_label(to))
     }];
-    let (there, all) = partitions(transfers);
-    if all > 0 {
-        parts.push(format!("{there} of {} there", counted(all, "partition is", "partitions are")));
+    let (received, total) = partitions(transfers);
+    if total > 0 {
+        parts.push(format!("{received} of {} there", counted(total, "partition is", "partitions are")));
     }
     let silent = silent_sources(transfers);
     let awaited = names(&layout["awaited"]);
@@ -50,20 +50,20 @@ pub(crate) fn course_parts(layout: &Json, transfers: &[Json]) -> Option<Vec<Stri
 /// Returns the nodes that do not respond although others still have to fetch data from them. The change is really waiting for these, not
 /// for the fetching nodes.
 fn silent_sources(transfers: &[Json]) -> Vec<String> {
-    let answers: BTreeSet<&str> = transfers
+    let responding: BTreeSet<&str> = transfers
         .iter()
         .filter(|node| node["error"].is_null())
         .filter_map(|node| node["name"].as_str())
         .collect();
     let sources = transfers.iter().filter(|node| coming(node) > 0).flat_map(|node| names(&node["from"]));
-    let silent: BTreeSet<String> = sources.filter(|name| !answers.contains(name.as_str())).collect();
+    let silent: BTreeSet<String> = sources.filter(|name| !responding.contains(name.as_str())).collect();
     silent.into_iter().collect()
 }
 
 /// Returns suggestions for what the operator may want to do about the ring.
 pub(crate) fn remarks(layout: &Json) -> Vec<String> {
     let list = |name: &str| layout[name].as_array().map_or(&[][..], Vec::as_slice);
-    let staged: BTreeSet<&str> = list("staged").iter().filter_map(|one| one["node"].as_str()).collect();
+    let staged: BTreeSet<&str> = list("staged").iter().filter_map(|change| change["node"].as_str()).collect();
     let is_staged = |node: &&Json| node["node"].as_str().is_some_and(|id| staged.contains(id));
     let mut remarks: Vec<String> = list("asking")
         .iter()
@@ -71,19 +71,19 @@ pub(crate) fn remarks(layout: &Json) -> Vec<String> {
         .map(|node| format!("{0} asks to join: gramme cluster join {0}", word(&node["name"])))
         .collect();
     if !staged.is_empty() {
-        let all = counted(list("staged").len() as u64, "change is staged", "changes are staged");
-        remarks.push(format!("{all}: gramme cluster plan"));
+        let summary = counted(list("staged").len() as u64, "change is staged", "changes are staged");
+        remarks.push(format!("{summary}: gramme cluster plan"));
     }
     let leaving = names(&layout["leaving"]);
     if !leaving.is_empty() {
         remarks.push(format!("still handing over what they have: {}", leaving.join(", ")));
     }
-    remarks.extend(standing(layout));
+    remarks.extend(non_member_notice(layout));
     remarks
 }
 
 /// Returns a message if the node that reported this layout is not a member.
-pub(crate) fn standing(layout: &Json) -> Option<String> {
+pub(crate) fn non_member_notice(layout: &Json) -> Option<String> {
     let name = word(&layout["name"]);
     if layout["is_gone"] == true {
         return Some(format!("{name} was removed and has handed over all it had: it may be stopped"));
@@ -93,8 +93,8 @@ pub(crate) fn standing(layout: &Json) -> Option<String> {
 
 /// Returns how many partitions have arrived at their new homes, and how many must move in total, over all nodes.
 pub(crate) fn partitions(transfers: &[Json]) -> (u64, u64) {
-    let there: u64 = transfers.iter().map(arrived).sum();
-    (there, there + transfers.iter().map(coming).sum::<u64>())
+    let received: u64 = transfers.iter().map(arrived).sum();
+    (received, received + transfers.iter().map(coming).sum::<u64>())
 }
 
 /// Returns how many of its incoming partitions a node has received.
@@ -129,22 +129,25 @@ mod tests {
 
     #[test]
     fn a_change_is_told_by_what_is_there_and_who_is_awaited() {
-        let node = |name: &str, arrived: u64, coming: usize, paused: bool| json!({ "name": name, "arrived": arrived, "incoming": vec![0; coming], "paused": paused });
+        let node = |name: &str, arrived: u64, pending: usize, paused: bool| json!({ "name": name, "arrived": arrived, "incoming": vec![0; pending], "paused": paused });
         let transfers = [node("n3", 7, 40, false), node("n4", 30, 8, true)];
         assert_eq!(
-            course(&layout(4, 5, 5), &transfers).as_deref(),
+            describe_change(&layout(4, 5, 5), &transfers).as_deref(),
             Some("layout 4 -> 5, 37 of 85 partitions are there, waiting for n3, paused at n4")
         );
         let mut queued = layout(4, 4, 6);
         queued["waiting"] = 2.into();
         assert_eq!(
-            course(&queued, &[]).as_deref(),
+            describe_change(&queued, &[]).as_deref(),
             Some("layout 4 -> 6, waiting for n3, 2 layouts wait in line")
         );
-        assert_eq!(course(&layout(5, 5, 5), &transfers), None);
+        assert_eq!(describe_change(&layout(5, 5, 5), &transfers), None);
         let mut awaits = layout(5, 5, 5);
         awaits["changing"] = true.into();
-        assert_eq!(course(&awaits, &[]).as_deref(), Some("reads go by layout 5 here, waiting for n3"));
+        assert_eq!(
+            describe_change(&awaits, &[]).as_deref(),
+            Some("reads go by layout 5 here, waiting for n3")
+        );
     }
 
     #[test]
@@ -154,8 +157,8 @@ mod tests {
         let others = json!({ "name": "n2", "arrived": 0, "incoming": [], "from": [] });
         let dead = json!({ "name": "n1", "error": "connection refused" });
         for transfers in [vec![filling.clone(), others.clone()], vec![dead, filling, others]] {
-            let course = course(&layout(4, 5, 5), &transfers).unwrap_or_default();
-            assert!(course.ends_with("waiting for n1, which does not answer"), "{course}");
+            let description = describe_change(&layout(4, 5, 5), &transfers).unwrap_or_default();
+            assert!(description.ends_with("waiting for n1, which does not answer"), "{description}");
         }
     }
 

@@ -3,7 +3,7 @@
 
 pub(crate) mod load;
 
-use crate::ops::ring_change::{course, partitions, remarks, standing};
+use crate::ops::ring_change::{describe_change, non_member_notice, partitions, remarks};
 use crate::ops::top::latency::Histogram;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
@@ -35,21 +35,22 @@ impl Status {
         self.nodes.clone().with_client(|client| async move {
             let mut overview = client.overview().await?;
             if self.load {
-                let load = Load::of(client.loads().await)?;
+                let load = Load::from_responses(client.loads().await)?;
                 let nodes = overview["nodes"].as_array().map_or(&[][..], Vec::as_slice);
                 return if self.json {
                     print_json(&load.json(nodes))
                 } else {
-                    print_line(&load.screen(nodes))
+                    print_line(&load.render(nodes))
                 };
             }
-            let ring = Ring::of(&client).await;
+            let ring = RingStatus::fetch(&client).await;
             if !self.json {
                 let mut lines = ring.lines();
-                let outside: Vec<String> = outside(&client).await.iter().filter_map(standing).collect();
+                let outside: Vec<String> =
+                    non_member_layouts(&client).await.iter().filter_map(non_member_notice).collect();
                 lines.retain(|line| !outside.contains(line));
                 lines.extend(outside);
-                return print_line(&screen(&overview, &lines));
+                return print_line(&render(&overview, &lines));
             }
             overview["ring"] = ring.json();
             print_json(&overview)
@@ -58,65 +59,71 @@ impl Status {
 }
 
 /// The ring as the queried node sees it and, during a change, the transfers of all nodes.
-enum Ring {
-    Told { layout: Json, transfers: Vec<Json> },
-    Silent(Error),
+enum RingStatus {
+    Known { layout: Json, transfers: Vec<Json> },
+    Unknown(Error),
 }
 
-impl Ring {
-    async fn of(client: &Client) -> Ring {
+impl RingStatus {
+    async fn fetch(client: &Client) -> RingStatus {
         match client.layout().await {
-            Err(why) => Ring::Silent(why),
+            Err(error) => RingStatus::Unknown(error),
             Ok(layout) if layout["changing"] == true => {
-                let told = client.transfers().await.into_iter();
-                Ring::Told { layout, transfers: told.filter_map(|(_, answer)| answer.ok()).collect() }
+                let responses = client.transfers().await.into_iter();
+                RingStatus::Known {
+                    layout,
+                    transfers: responses.filter_map(|(_, response)| response.ok()).collect(),
+                }
             }
-            Ok(layout) => Ring::Told { layout, transfers: Vec::new() },
+            Ok(layout) => RingStatus::Known { layout, transfers: Vec::new() },
         }
     }
 
     fn json(&self) -> Json {
         match self {
-            Ring::Told { layout, transfers } => {
-                let (there, all) = partitions(transfers);
-                json!({ "layout": layout, "partitions_there": there, "partitions": all })
+            RingStatus::Known { layout, transfers } => {
+                let (received, total) = partitions(transfers);
+                json!({ "layout": layout, "partitions_there": received, "partitions": total })
             }
-            Ring::Silent(why) => json!({ "error": why.to_string() }),
+            RingStatus::Unknown(error) => json!({ "error": error.to_string() }),
         }
     }
 
     fn lines(&self) -> Vec<String> {
         match self {
-            Ring::Told { layout, transfers } => {
-                let course =
-                    course(layout, transfers).map(|course| format!("the ring is changing: {course}"));
-                course.into_iter().chain(remarks(layout)).collect()
+            RingStatus::Known { layout, transfers } => {
+                let change = describe_change(layout, transfers)
+                    .map(|change| format!("the ring is changing: {change}"));
+                change.into_iter().chain(remarks(layout)).collect()
             }
-            Ring::Silent(why) => vec![format!("warning  it is not known whether the ring changes: {why}")],
+            RingStatus::Unknown(error) => {
+                vec![format!("warning  it is not known whether the ring changes: {error}")]
+            }
         }
     }
 }
 
 /// Fetches the layouts of the nodes that reported that they are not members.
-pub(crate) async fn outside(client: &Client) -> Vec<Json> {
-    let asked = client.outside().into_iter().map(|node| async move { client.layout_of(&node).await.ok() });
-    let mut told = Vec::new();
-    for layout in asked {
-        told.extend(layout.await);
+pub(crate) async fn non_member_layouts(client: &Client) -> Vec<Json> {
+    let requests = client.outside().into_iter().map(|node| async move { client.layout_of(&node).await.ok() });
+    let mut layouts = Vec::new();
+    for layout in requests {
+        layouts.extend(layout.await);
     }
-    told
+    layouts
 }
 
-fn screen(overview: &Json, ring: &[String]) -> String {
-    let (asked, nodes) = (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
-    let layout = &asked["layout"];
+fn render(overview: &Json, ring: &[String]) -> String {
+    let (own_status, nodes) =
+        (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
+    let layout = &own_status["layout"];
     let zones: BTreeSet<&str> = nodes.iter().filter_map(|node| node["described"]["zone"].as_str()).collect();
     let mut text = format!(
         "{:<10}{}\ncluster {}  v{}   {}, {}, {} partitions, N={}\n",
         word(&overview["verdict"]["level"]).to_uppercase(),
         word(&overview["verdict"]["sentence"]),
-        word(&asked["cluster"]),
-        word(&asked["version"]),
+        word(&own_status["cluster"]),
+        word(&own_status["version"]),
         counted(zones.len() as u64, "zone", "zones"),
         counted(nodes.len() as u64, "node", "nodes"),
         layout["partitions"],
@@ -136,8 +143,8 @@ fn screen(overview: &Json, ring: &[String]) -> String {
         "UPTIME",
     ]);
     for node in nodes {
-        let own = |section: &str, key: &str, shown: fn(u64) -> String| {
-            node["says"][section][key].as_u64().map_or_else(|| "-".to_string(), shown)
+        let metric = |section: &str, key: &str, display: fn(u64) -> String| {
+            node["says"][section][key].as_u64().map_or_else(|| "-".to_string(), display)
         };
         let star = if node["described"]["self"] == true { "*" } else { "" };
         rows.add_row([
@@ -145,17 +152,17 @@ fn screen(overview: &Json, ring: &[String]) -> String {
             word(&node["described"]["zone"]),
             format!("{} {}", word(&node["colour"]), word(&node["state"])),
             format!("{:.1}%", node["share"].as_f64().unwrap_or(0.0) * 100.0),
-            own("store", "stored_bytes", bytes),
+            metric("store", "stored_bytes", bytes),
             memory_percent(&node["says"]).map_or_else(|| "-".to_string(), |percent| format!("{percent}%")),
-            own("node", "hints", |hints| hints.to_string()),
-            own("node", "in_flight", |calls| calls.to_string()),
+            metric("node", "hints", |hints| hints.to_string()),
+            metric("node", "in_flight", |calls| calls.to_string()),
             // Hide the latency of a node that is down, because it would be stale.
             node["described"]["p99_us"]
                 .as_u64()
                 .filter(|us| *us > 0 && node["state"] != "down")
                 .map_or_else(|| "-".to_string(), micros),
-            own("store", "sync_mean_us", micros),
-            own("node", "uptime_ms", |ms| span(ms / 1000)),
+            metric("store", "sync_mean_us", micros),
+            metric("node", "uptime_ms", |ms| span(ms / 1000)),
         ]);
     }
     text.push_str(&lines(&rows));
@@ -204,37 +211,41 @@ pub(crate) struct NodeProblem<'a> {
 /// Returns the outages, and then the problems of the nodes that are in none of them.
 pub(crate) fn node_problems(overview: &Json) -> Vec<NodeProblem<'_>> {
     let sentence = |problem: &Json| format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for outage in overview["outages"].as_array().into_iter().flatten() {
-        found.push(NodeProblem { node: None, subject: word(&outage["subject"]), sentence: sentence(outage) });
+        problems.push(NodeProblem {
+            node: None,
+            subject: word(&outage["subject"]),
+            sentence: sentence(outage),
+        });
     }
     for node in overview["nodes"].as_array().into_iter().flatten().filter(|node| node["in_outage"] != true) {
         for problem in node["problems"].as_array().into_iter().flatten() {
             let subject = word(&node["name"]);
-            found.push(NodeProblem { node: Some(node), subject, sentence: sentence(problem) });
+            problems.push(NodeProblem { node: Some(node), subject, sentence: sentence(problem) });
         }
     }
-    found
+    problems
 }
 
 /// Returns the number of keys with several values, for each bucket that has any.
 pub(crate) fn conflicts(nodes: &[Json]) -> BTreeMap<String, u64> {
-    let mut found = BTreeMap::new();
-    for told in nodes.iter().flat_map(|node| node["says"]["conflicts"]["buckets"].as_array()).flatten() {
-        *found.entry(word(&told["bucket"])).or_default() += told["keys"].as_u64().unwrap_or(0);
+    let mut counts = BTreeMap::new();
+    for report in nodes.iter().flat_map(|node| node["says"]["conflicts"]["buckets"].as_array()).flatten() {
+        *counts.entry(word(&report["bucket"])).or_default() += report["keys"].as_u64().unwrap_or(0);
     }
-    found
+    counts
 }
 
 /// Describes how many siblings reads have found (section 6.3 of the paper), if there were any reads.
 pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
-    let found = |at: usize| -> u64 {
-        nodes.iter().filter_map(|node| node["says"]["conflicts"]["versions"][at].as_u64()).sum()
+    let reads = |index: usize| -> u64 {
+        nodes.iter().filter_map(|node| node["says"]["conflicts"]["versions"][index].as_u64()).sum()
     };
-    let (one, two, more) = (found(0), found(1), found(2) + found(3));
-    let all = one + two + more;
-    let percent = |part: u64| 100.0 * part as f64 / all as f64;
-    (all > 0).then(|| {
+    let (one, two, more) = (reads(0), reads(1), reads(2) + reads(3));
+    let total = one + two + more;
+    let percent = |part: u64| 100.0 * part as f64 / total as f64;
+    (total > 0).then(|| {
         format!(
             "{:.2}% of reads found one value, {:.2}% two and {:.2}% more since the nodes started",
             percent(one),
@@ -248,9 +259,9 @@ pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
 fn buffered(nodes: &[Json]) -> Option<String> {
     let mut all = Histogram::default();
     let known = nodes.iter().filter_map(|node| Histogram::read(&node["says"]["latency"]["buffered"]));
-    known.for_each(|of_node| all.merge(&of_node));
-    let (most, longest) = (micros(all.quantile_us(0.999)?), micros(all.quantile_us(1.0)?));
-    Some(format!("99.9% of buffered writes were on disk within {most} of their answer, all within {longest}"))
+    known.for_each(|histogram| all.merge(&histogram));
+    let (p999, longest) = (micros(all.quantile_us(0.999)?), micros(all.quantile_us(1.0)?));
+    Some(format!("99.9% of buffered writes were on disk within {p999} of their answer, all within {longest}"))
 }
 
 /// Returns a JSON value as text, without quotes.
@@ -268,14 +279,14 @@ mod tests {
 
     #[test]
     fn a_healthy_cluster_fits_one_screen() {
-        let node = |at: usize| {
+        let node = |index: usize| {
             json!({
-                "name": format!("n{at}"), "state": "up", "colour": "green", "share": 1.0 / 3.0,
-                "described": { "zone": format!("z{at}"), "self": at == 0, "p99_us": at * 1500 },
+                "name": format!("n{index}"), "state": "up", "colour": "green", "share": 1.0 / 3.0,
+                "described": { "zone": format!("z{index}"), "self": index == 0, "p99_us": index * 1500 },
                 "says": {
                     "node": { "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
                     "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850 },
-                    "memory": (at > 0).then(|| json!({ "used_bytes": 420, "limit_bytes": 1000 })),
+                    "memory": (index > 0).then(|| json!({ "used_bytes": 420, "limit_bytes": 1000 })),
                 },
                 "problems": [],
             })
@@ -295,7 +306,7 @@ mod tests {
             n1    z1    green up  33.3%  1.5 MiB  42%     0      2          1.5 ms  0.8 ms  1 min\n\
             n2    z2    green up  33.3%  1.5 MiB  42%     0      2          3.0 ms  0.8 ms  1 min\n\
             * the queried node. P99: the 99th percentile latency of its last few thousand requests to each node";
-        assert_eq!(screen(&overview, &[]), expected);
+        assert_eq!(render(&overview, &[]), expected);
 
         overview["change"] =
             json!({ "problems": [{ "what": "it waits for n3", "remedy": "start it again" }] });
@@ -307,17 +318,17 @@ mod tests {
         }
         overview["nodes"][2]["says"] = Json::Null;
         overview["nodes"][2]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
-        let screen = screen(&overview, &["n4 asks to join: gramme cluster join n4".to_string()]);
+        let output = render(&overview, &["n4 asks to join: gramme cluster join n4".to_string()]);
         let buffered =
             "\n99.9% of buffered writes were on disk within 5.4 ms of their answer, all within 12 ms\n";
-        assert!(screen.contains(buffered), "{screen}");
+        assert!(output.contains(buffered), "{output}");
         let versions =
             "\n99.88% of reads found one value, 0.10% two and 0.02% more since the nodes started\n";
-        assert!(screen.contains(versions), "{screen}");
+        assert!(output.contains(versions), "{output}");
         let conflicts = "\nbucket carts: 3 keys have several values: gramme ls carts --conflicts\n";
-        assert!(screen.contains(conflicts), "{screen}");
-        assert!(screen.contains("\nn4 asks to join: gramme cluster join n4\nwarning  the ring: it waits for n3: start it again\nwarning  n2"), "{screen}");
-        assert!(screen.contains("\nwarning  n2: it is down: start it again\n"), "{screen}");
+        assert!(output.contains(conflicts), "{output}");
+        assert!(output.contains("\nn4 asks to join: gramme cluster join n4\nwarning  the ring: it waits for n3: start it again\nwarning  n2"), "{output}");
+        assert!(output.contains("\nwarning  n2: it is down: start it again\n"), "{output}");
     }
 
     #[test]
@@ -328,8 +339,8 @@ mod tests {
             "nodes": [node("n1", true), node("n2", true), node("n3", false)],
             "outages": [{ "subject": "zone a", "what": "all its 2 nodes are down", "remedy": "start them" }],
         });
-        let screen = screen(&overview, &[]);
-        let warnings: Vec<&str> = screen.lines().filter_map(|line| line.strip_prefix("warning  ")).collect();
+        let output = render(&overview, &[]);
+        let warnings: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("warning  ")).collect();
         assert_eq!(
             warnings,
             ["zone a: all its 2 nodes are down: start them", "n3: it is down: start it again"]

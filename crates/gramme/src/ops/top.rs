@@ -25,7 +25,7 @@ use clap::Args;
 use gramme_client::{Client, Error};
 use gramme_server::time::iso;
 use rustix::process::{Signal, getpid, kill_process};
-use screen::{Shown, screen};
+use screen::{Frame, screen};
 use serde_json::Value as Json;
 use std::future::Future;
 use std::pin::pin;
@@ -57,18 +57,18 @@ impl Top {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             // If the first request fails, exit with an error message rather than show an empty screen.
-            let first = ask(&client, true).await.map_err(Failure::from)?;
+            let first = poll(&client, true).await.map_err(Failure::from)?;
             let mut watch = Watch::begin(self.json)?;
-            watch.take(Ok(first));
-            watch.tell()?;
-            let looks = self.count.unwrap_or(u64::MAX);
-            for _ in 1..looks {
+            watch.update(Ok(first));
+            watch.render()?;
+            let polls = self.count.unwrap_or(u64::MAX);
+            for _ in 1..polls {
                 let wait = sleep(Duration::from_secs(self.every));
                 let Some(()) = watch.during(wait).await? else { return Ok(()) };
-                let look = ask(&client, watch.is_load_due());
-                let Some(answer) = watch.during(look).await? else { return Ok(()) };
-                watch.take(answer);
-                watch.tell()?;
+                let request = poll(&client, watch.is_load_due());
+                let Some(result) = watch.during(request).await? else { return Ok(()) };
+                watch.update(result);
+                watch.render()?;
             }
             watch.end()
         })
@@ -76,13 +76,13 @@ impl Top {
 }
 
 /// An overview, and the nodes' load if it was requested.
-type Answer = (Json, Option<Load>);
+type Snapshot = (Json, Option<Load>);
 
-async fn ask(client: &Client, with_load: bool) -> Result<Answer, Error> {
+async fn poll(client: &Client, with_load: bool) -> Result<Snapshot, Error> {
     let loads = async {
-        let answers = if with_load { client.loads().await } else { return None };
+        let responses = if with_load { client.loads().await } else { return None };
         // If no node reports its load, the screen shows none.
-        Load::of(answers).ok()
+        Load::from_responses(responses).ok()
     };
     let (overview, load) = tokio::join!(client.overview(), loads);
     Ok((overview?, load))
@@ -90,7 +90,7 @@ async fn ask(client: &Client, with_load: bool) -> Result<Answer, Error> {
 
 /// The command's state between polls.
 struct Watch {
-    begun: Instant,
+    started: Instant,
     /// `None` if the command prints lines of JSON.
     terminal: Option<Terminal>,
     signals: Signals,
@@ -99,9 +99,9 @@ struct Watch {
     /// When the load was last fetched, relative to `started`.
     load_at: Duration,
     /// When the last response arrived, in Unix milliseconds by this machine's clock.
-    answered_ms: u64,
+    responded_ms: u64,
     /// Why the last request failed.
-    silent: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Watch {
@@ -109,45 +109,45 @@ impl Watch {
         // Install the signal handlers first, or an early signal could leave the terminal on the alternate screen.
         let signals =
             Signals::new().map_err(|e| Failure::failed(format!("signals cannot be received: {e}")))?;
-        let terminal = if json || !Terminal::is_there() { None } else { Some(Terminal::enter()?) };
+        let terminal = if json || !Terminal::is_available() { None } else { Some(Terminal::enter()?) };
         Ok(Watch {
-            begun: Instant::now(),
+            started: Instant::now(),
             terminal,
             signals,
             view: None,
             load: None,
             load_at: Duration::ZERO,
-            answered_ms: 0,
-            silent: None,
+            responded_ms: 0,
+            last_error: None,
         })
     }
 
     fn is_load_due(&self) -> bool {
-        self.load.is_none() || self.begun.elapsed() >= self.load_at + LOAD_EVERY
+        self.load.is_none() || self.started.elapsed() >= self.load_at + LOAD_INTERVAL
     }
 
-    fn take(&mut self, answer: Result<Answer, Error>) {
-        let at = self.begun.elapsed();
-        match answer {
+    fn update(&mut self, result: Result<Snapshot, Error>) {
+        let at = self.started.elapsed();
+        match result {
             Ok((overview, load)) => {
                 self.view = Some(View::next(self.view.as_ref(), overview, at));
                 if load.is_some() {
                     (self.load, self.load_at) = (load, at);
                 }
-                (self.answered_ms, self.silent) = (now_ms(), None);
+                (self.responded_ms, self.last_error) = (now_ms(), None);
             }
-            Err(error) => self.silent = Some(error.to_string()),
+            Err(error) => self.last_error = Some(error.to_string()),
         }
     }
 
     /// Draws the screen, or prints a line of JSON.
-    fn tell(&mut self) -> Result<(), Failure> {
+    fn render(&mut self) -> Result<(), Failure> {
         if self.terminal.is_some() {
             return self.draw();
         }
-        let line = match (&self.silent, &self.view) {
-            (Some(why), _) => json::silent(why, now_ms()),
-            (None, Some(view)) => json::answered(view, self.load.as_ref(), self.answered_ms),
+        let line = match (&self.last_error, &self.view) {
+            (Some(error), _) => json::error_line(error, now_ms()),
+            (None, Some(view)) => json::response_line(view, self.load.as_ref(), self.responded_ms),
             (None, None) => return Ok(()),
         };
         print_line(&line.to_string())
@@ -161,30 +161,30 @@ impl Watch {
 
     fn lines(&self, size: terminal::Size) -> Vec<terminal::Line> {
         let Some(view) = &self.view else { return Vec::new() };
-        let answered = iso(self.answered_ms);
-        let shown = Shown {
+        let response_time = iso(self.responded_ms);
+        let frame = Frame {
             view,
             load: self.load.as_ref(),
-            answered: answered.get(11..19).unwrap_or_default(),
-            now: self.begun.elapsed(),
-            silent: self.silent.as_deref(),
+            response_time: response_time.get(11..19).unwrap_or_default(),
+            now: self.started.elapsed(),
+            last_error: self.last_error.as_deref(),
         };
-        screen(&shown, size)
+        screen(&frame, size)
     }
 
     /// Awaits `future`, while refreshing the ages on the screen and following terminal resizes. Returns `None` if the user quits.
-    async fn during<T>(&mut self, what: impl Future<Output = T>) -> Result<Option<T>, Failure> {
-        let mut what = pin!(what);
+    async fn during<T>(&mut self, future: impl Future<Output = T>) -> Result<Option<T>, Failure> {
+        let mut future = pin!(future);
         loop {
             tokio::select! {
                 biased;
-                order = self.signals.next() => match order {
-                    Order::End => return Ok(None),
-                    Order::Draw => self.draw()?,
-                    Order::Suspend => self.suspend()?,
+                action = self.signals.next() => match action {
+                    SignalAction::Quit => return Ok(None),
+                    SignalAction::Draw => self.draw()?,
+                    SignalAction::Suspend => self.suspend()?,
                 },
-                done = &mut what => return Ok(Some(done)),
-                () = sleep(AGES_EVERY) => self.draw()?,
+                done = &mut future => return Ok(Some(done)),
+                () = sleep(REDRAW_INTERVAL) => self.draw()?,
             }
         }
     }
@@ -210,13 +210,13 @@ impl Watch {
                 print_line(&line.fitted(size.columns, false))?;
             }
         }
-        self.silent.map_or(Ok(()), |why| Err(Failure::failed(why)))
+        self.last_error.map_or(Ok(()), |error| Err(Failure::failed(error)))
     }
 }
 
 /// What to do on a signal.
-enum Order {
-    End,
+enum SignalAction {
+    Quit,
     Draw,
     Suspend,
 }
@@ -240,18 +240,18 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> Order {
+    async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.interrupt.recv() => Order::End,
-            _ = self.terminate.recv() => Order::End,
-            _ = self.hangup.recv() => Order::End,
-            _ = self.resized.recv() => Order::Draw,
-            _ = self.stop.recv() => Order::Suspend,
+            _ = self.interrupt.recv() => SignalAction::Quit,
+            _ = self.terminate.recv() => SignalAction::Quit,
+            _ = self.hangup.recv() => SignalAction::Quit,
+            _ = self.resized.recv() => SignalAction::Draw,
+            _ = self.stop.recv() => SignalAction::Suspend,
         }
     }
 }
 
 /// The redraw interval while nothing else happens.
-const AGES_EVERY: Duration = Duration::from_secs(1);
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 /// The load is fetched less often, because it covers the last minute or two, and has an entry for each partition.
-const LOAD_EVERY: Duration = Duration::from_secs(5);
+const LOAD_INTERVAL: Duration = Duration::from_secs(5);

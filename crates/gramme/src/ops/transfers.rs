@@ -21,26 +21,26 @@ use std::time::Duration;
 )]
 pub(crate) struct Transfers {
     #[command(subcommand)]
-    order: Option<Order>,
+    order: Option<Action>,
     /// Update the output every second, until Ctrl-C
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
-    how: How,
+    how: TransferOptions,
 }
 
 #[derive(Subcommand)]
-enum Order {
+enum Action {
     /// Pause all transfers on all nodes; data that has arrived is kept
     #[command(after_help = "Example:\n  gramme transfers pause")]
-    Pause(How),
+    Pause(TransferOptions),
     /// Resume all transfers
     #[command(after_help = "Example:\n  gramme transfers resume")]
-    Resume(How),
+    Resume(TransferOptions),
 }
 
 #[derive(Args)]
-struct How {
+struct TransferOptions {
     /// Print each node's response as JSON; with --watch, one line per update
     #[arg(long)]
     json: bool,
@@ -51,67 +51,70 @@ struct How {
 impl Transfers {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.order {
-            Some(Order::Pause(how)) => how.pause(true),
-            Some(Order::Resume(how)) => how.pause(false),
+            Some(Action::Pause(options)) => options.pause(true),
+            Some(Action::Resume(options)) => options.pause(false),
             None => self.how.nodes.clone().with_client(|client| async move {
                 if self.watch {
                     watch(&client, self.how.json).await
                 } else {
-                    self.how.show(look(&client).await?)
+                    self.how.show(poll(&client).await?)
                 }
             }),
         }
     }
 }
 
-impl How {
-    fn show(&self, told: Told) -> Result<(), Failure> {
-        if self.json { print_json(&told.json()) } else { print_line(&told.screen()) }
+impl TransferOptions {
+    fn show(&self, reports: TransferReports) -> Result<(), Failure> {
+        if self.json { print_json(&reports.json()) } else { print_line(&reports.render()) }
     }
 
     fn pause(self, paused: bool) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
-            let told = Told::of(client.pause_transfers(paused).await?, &client.statuses().await)?;
-            let left_out = counted(told.silent.len() as u64, "node", "nodes");
-            let is_whole = told.silent.is_empty();
-            self.show(told)?;
-            if is_whole {
+            let reports = TransferReports::from_responses(
+                client.pause_transfers(paused).await?,
+                &client.statuses().await,
+            )?;
+            let missed = counted(reports.silent.len() as u64, "node", "nodes");
+            let all_responded = reports.silent.is_empty();
+            self.show(reports)?;
+            if all_responded {
                 return Ok(());
             }
-            let word = if paused { "pause" } else { "resume" };
+            let verb = if paused { "pause" } else { "resume" };
             Err(Failure::failed(format!(
-                "{left_out} did not answer: give the order again with `gramme transfers {word}` once they do"
+                "{missed} did not answer: give the order again with `gramme transfers {verb}` once they do"
             )))
         })
     }
 }
 
-async fn look(client: &Client) -> Result<Told, Failure> {
+async fn poll(client: &Client) -> Result<TransferReports, Failure> {
     let (transfers, statuses, layout) = tokio::join!(client.transfers(), client.statuses(), client.layout());
     let changing = layout.is_ok_and(|layout| layout["changing"] == true);
-    Ok(Told { changing, ..Told::of(transfers, &statuses)? })
+    Ok(TransferReports { changing, ..TransferReports::from_responses(transfers, &statuses)? })
 }
 
 /// Polls the nodes every second. On a terminal it shows progress bars. Otherwise it prints the table, or a line of JSON, whenever that
 /// changes.
 async fn watch(client: &Client, json: bool) -> Result<(), Failure> {
     // If the first poll fails, exit with its error.
-    let mut told = look(client).await?;
+    let mut reports = poll(client).await?;
     let mut bars = (!json && std::io::stderr().is_terminal()).then(Bars::default);
     let mut shown = String::new();
     loop {
-        let text = if json { told.json().to_string() } else { told.screen() };
+        let text = if json { reports.json().to_string() } else { reports.render() };
         match &mut bars {
-            Some(bars) => bars.show(&told),
+            Some(bars) => bars.show(&reports),
             None if text != shown => print_line(&text)?,
             None => {}
         }
         shown = text;
-        tokio::time::sleep(LOOK).await;
-        match look(client).await {
-            Ok(next) => told = next,
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match poll(client).await {
+            Ok(next) => reports = next,
             // The next poll may succeed. Until then, the last response stays on the screen.
-            Err(failure) => eprintln!("{}", failure.sentence()),
+            Err(failure) => eprintln!("{}", failure.message()),
         }
     }
 }
@@ -124,27 +127,27 @@ struct Bars {
 }
 
 impl Bars {
-    fn show(&mut self, told: &Told) {
+    fn show(&mut self, reports: &TransferReports) {
         for (name, bar) in &self.nodes {
-            if told.nodes.iter().all(|node| node.name != *name) {
+            if reports.nodes.iter().all(|node| node.name != *name) {
                 bar.set_message("does not answer");
             }
         }
-        for node in &told.nodes {
+        for node in &reports.nodes {
             let bar = self.nodes.entry(node.name.clone()).or_insert_with(|| {
                 let style = ProgressStyle::with_template("{prefix:12} {bar:32} {pos}/{len}  {msg}");
                 let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
                 self.all.add(ProgressBar::new(0).with_style(style).with_prefix(node.name.clone()))
             });
-            bar.set_length(node.arrived + node.coming);
+            bar.set_length(node.arrived + node.pending);
             bar.set_position(node.arrived);
-            bar.set_message(node.words());
+            bar.set_message(node.message());
         }
     }
 }
 
 /// The transfer status of all nodes.
-struct Told {
+struct TransferReports {
     /// The nodes that responded, sorted by name.
     nodes: Vec<Node>,
     /// The addresses of the nodes that did not respond, each with the reason.
@@ -156,50 +159,50 @@ struct Told {
 /// One node's transfers.
 struct Node {
     name: String,
-    says: Json,
+    report: Json,
     arrived: u64,
-    coming: u64,
+    pending: u64,
     bytes_per_s: u64,
     /// The estimated bytes still to transfer, assuming replicas of average size.
-    left_bytes: Option<u64>,
+    remaining_bytes: Option<u64>,
 }
 
-impl Told {
-    fn of(
-        answers: Vec<(String, Result<Json, Error>)>,
+impl TransferReports {
+    fn from_responses(
+        responses: Vec<(String, Result<Json, Error>)>,
         statuses: &[(String, Result<Json, Error>)],
-    ) -> Result<Told, Failure> {
+    ) -> Result<TransferReports, Failure> {
         let size = replica_bytes(statuses.iter().filter_map(|(_, status)| status.as_ref().ok()));
-        let mut told = Told { nodes: Vec::new(), silent: Vec::new(), changing: false };
-        let mut first = None;
-        for (address, answer) in answers {
-            match answer {
-                Ok(says) => told.nodes.push(Node::of(says, size)),
-                Err(why) => {
-                    told.silent.push((address, why.to_string()));
-                    first.get_or_insert(why);
+        let mut reports = TransferReports { nodes: Vec::new(), silent: Vec::new(), changing: false };
+        let mut first_error = None;
+        for (address, response) in responses {
+            match response {
+                Ok(report) => reports.nodes.push(Node::from_report(report, size)),
+                Err(error) => {
+                    reports.silent.push((address, error.to_string()));
+                    first_error.get_or_insert(error);
                 }
             }
         }
-        told.nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        match first {
-            Some(why) if told.nodes.is_empty() => Err(why.into()),
-            _ => Ok(told),
+        reports.nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        match first_error {
+            Some(error) if reports.nodes.is_empty() => Err(error.into()),
+            _ => Ok(reports),
         }
     }
 
     fn json(&self) -> Json {
         let node = |node: &Node| {
-            let mut says = node.says.clone();
-            says["left_bytes"] = node.left_bytes.into();
-            says["left_s"] = node.left_s().into();
-            says
+            let mut report = node.report.clone();
+            report["left_bytes"] = node.remaining_bytes.into();
+            report["left_s"] = node.remaining_s().into();
+            report
         };
-        let silent = self.silent.iter().map(|(node, why)| json!({ "node": node, "why": why }));
+        let silent = self.silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason }));
         json!({ "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(), "silent": silent.collect::<Vec<_>>() })
     }
 
-    fn screen(&self) -> String {
+    fn render(&self) -> String {
         let mut rows = table([
             "NODE",
             "PARTITIONS THERE",
@@ -214,9 +217,9 @@ impl Told {
             rows.add_row(node.row());
         });
         // Connection errors already start with the address.
-        let silent = self.silent.iter().map(|(node, why)| match why.strip_prefix(node.as_str()) {
-            Some(_) => format!("\nwarning  {why}"),
-            None => format!("\nwarning  {node}: {why}"),
+        let silent = self.silent.iter().map(|(node, reason)| match reason.strip_prefix(node.as_str()) {
+            Some(_) => format!("\nwarning  {reason}"),
+            None => format!("\nwarning  {node}: {reason}"),
         });
         let text = silent.fold(lines(&rows), |text, line| text + &line);
         if !self.changing || self.nodes.iter().any(|node| node.state() != "idle") {
@@ -230,31 +233,32 @@ impl Told {
 }
 
 impl Node {
-    fn of(says: Json, replica_bytes: Option<u64>) -> Node {
-        let incoming = says["incoming"].as_array().map_or(&[][..], Vec::as_slice);
+    fn from_report(report: Json, replica_bytes: Option<u64>) -> Node {
+        let incoming = report["incoming"].as_array().map_or(&[][..], Vec::as_slice);
         // Each home sends its whole copy of a partition.
-        let copies: usize = incoming.iter().filter_map(|one| Some(one["left"].as_array()?.len())).sum();
-        let left_bytes = replica_bytes.map(|bytes| bytes * copies as u64);
+        let copies: usize =
+            incoming.iter().filter_map(|partition| Some(partition["left"].as_array()?.len())).sum();
+        let remaining_bytes = replica_bytes.map(|bytes| bytes * copies as u64);
         Node {
-            name: word(&says["name"]),
-            arrived: arrived(&says),
-            coming: coming(&says),
-            bytes_per_s: says["bytes_per_s"].as_u64().unwrap_or(0),
-            left_bytes,
-            says,
+            name: word(&report["name"]),
+            arrived: arrived(&report),
+            pending: coming(&report),
+            bytes_per_s: report["bytes_per_s"].as_u64().unwrap_or(0),
+            remaining_bytes,
+            report,
         }
     }
 
-    fn left_s(&self) -> Option<u64> {
-        match self.coming {
+    fn remaining_s(&self) -> Option<u64> {
+        match self.pending {
             0 => None,
-            _ => self.left_bytes?.checked_div(self.bytes_per_s),
+            _ => self.remaining_bytes?.checked_div(self.bytes_per_s),
         }
     }
 
     fn state(&self) -> &'static str {
-        let handing_over = self.says["outgoing"].as_array().is_some_and(|outgoing| !outgoing.is_empty());
-        match (self.says["paused"] == true, self.coming > 0, handing_over) {
+        let handing_over = self.report["outgoing"].as_array().is_some_and(|outgoing| !outgoing.is_empty());
+        match (self.report["paused"] == true, self.pending > 0, handing_over) {
             (true, ..) => "paused",
             (_, true, _) => "filling",
             (_, false, true) => "handing over",
@@ -263,38 +267,38 @@ impl Node {
     }
 
     fn row(&self) -> [String; 8] {
-        let outgoing = self.says["outgoing"].as_array().map_or(0, Vec::len) as u64;
-        let all = self.arrived + self.coming;
+        let outgoing = self.report["outgoing"].as_array().map_or(0, Vec::len) as u64;
+        let total = self.arrived + self.pending;
         [
             self.name.clone(),
-            if all == 0 {
+            if total == 0 {
                 "-".to_string()
             } else {
-                format!("{} {}/{all}", bar(self.arrived, all), self.arrived)
+                format!("{} {}/{total}", bar(self.arrived, total), self.arrived)
             },
-            bytes(self.says["bytes"].as_u64().unwrap_or(0)),
+            bytes(self.report["bytes"].as_u64().unwrap_or(0)),
             if self.bytes_per_s == 0 { "-".to_string() } else { format!("{}/s", bytes(self.bytes_per_s)) },
-            self.left_s().map_or_else(|| "-".to_string(), |seconds| format!("about {}", span(seconds))),
+            self.remaining_s().map_or_else(|| "-".to_string(), |seconds| format!("about {}", span(seconds))),
             self.awaited("from"),
             match outgoing {
                 0 => "-".to_string(),
                 // All homes have these partitions, and the node is about to delete them.
-                some if self.awaited("to") == "-" => grouped(some),
-                some => format!("{}, to {}", grouped(some), self.awaited("to")),
+                count if self.awaited("to") == "-" => grouped(count),
+                count => format!("{}, to {}", grouped(count), self.awaited("to")),
             },
             self.state().to_string(),
         ]
     }
 
     /// Lists the nodes in the report's `field`, each with its number of partitions.
-    fn awaited(&self, whom: &str) -> String {
-        let of = |node: &Json| format!("{} ({})", word(&node["name"]), node["partitions"]);
-        let all: Vec<String> = self.says[whom].as_array().into_iter().flatten().map(of).collect();
+    fn awaited(&self, field: &str) -> String {
+        let describe = |node: &Json| format!("{} ({})", word(&node["name"]), node["partitions"]);
+        let all: Vec<String> = self.report[field].as_array().into_iter().flatten().map(describe).collect();
         if all.is_empty() { "-".to_string() } else { all.join(", ") }
     }
 
     /// Returns the message next to the node's progress bar.
-    fn words(&self) -> String {
+    fn message(&self) -> String {
         let [_, _, bytes, rate, left, from, _, state] = self.row();
         let mut parts = vec![state];
         parts.extend((rate != "-").then_some(format!("{bytes}, {rate}")));
@@ -317,20 +321,20 @@ fn replica_bytes<'s>(statuses: impl Iterator<Item = &'s Json>) -> Option<u64> {
     stored.checked_div(homes)
 }
 
-fn bar(done: u64, of: u64) -> String {
-    let full = (done * BAR / of.max(1)) as usize;
-    format!("[{}{}]", "#".repeat(full), ".".repeat(BAR as usize - full))
+fn bar(done: u64, total: u64) -> String {
+    let full = (done * BAR_WIDTH / total.max(1)) as usize;
+    format!("[{}{}]", "#".repeat(full), ".".repeat(BAR_WIDTH as usize - full))
 }
 
 /// The width of a bar in the table, in characters.
-const BAR: u64 = 12;
-const LOOK: Duration = Duration::from_secs(1);
+const BAR_WIDTH: u64 = 12;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told() -> Told {
+    fn sample_reports() -> TransferReports {
         let n4 = json!({
             "node": "04", "name": "n4", "paused": false, "arrived": 48, "bytes": 3_145_728, "bytes_per_s": 1024,
             "from": [{ "name": "n2", "partitions": 2 }, { "name": "n3", "partitions": 1 }], "to": [],
@@ -341,9 +345,9 @@ mod tests {
             "to": [{ "name": "n4", "partitions": 3 }], "incoming": [], "outgoing": [{}, {}, {}],
         });
         let status = json!({ "node": { "homes": 64 }, "store": { "stored_bytes": 64 * 8192 } });
-        let answers = vec![("http://h:4".to_string(), Ok(n4)), ("http://h:1".to_string(), Ok(n1))];
-        Told::of(answers, &[("http://h:1".to_string(), Ok(status))])
-            .unwrap_or_else(|failure| panic!("{}", failure.sentence()))
+        let responses = vec![("http://h:4".to_string(), Ok(n4)), ("http://h:1".to_string(), Ok(n1))];
+        TransferReports::from_responses(responses, &[("http://h:1".to_string(), Ok(status))])
+            .unwrap_or_else(|failure| panic!("{}", failure.message()))
     }
 
     #[test]
@@ -352,9 +356,9 @@ mod tests {
             NODE  PARTITIONS THERE      BYTES    RATE       LEFT        WAITING FOR     HANDING OVER  STATE\n\
             n1    -                     0 B      -          -           -               3, to n4 (3)  paused\n\
             n4    [###########.] 48/50  3.0 MiB  1.0 KiB/s  about 24 s  n2 (2), n3 (1)  -             filling";
-        assert_eq!(told().screen(), expected);
+        assert_eq!(sample_reports().render(), expected);
         assert_eq!(
-            told().nodes[1].words(),
+            sample_reports().nodes[1].message(),
             "filling  3.0 MiB, 1.0 KiB/s  about 24 s left  waiting for n2 (2), n3 (1)"
         );
     }
@@ -363,19 +367,19 @@ mod tests {
     fn a_change_that_moves_no_data_at_the_moment_is_not_taken_for_none() {
         let idle = |arrived: u64| {
             let idle = json!({ "name": "n1", "arrived": arrived, "incoming": [], "outgoing": [] });
-            let told = Told::of(vec![("http://h:1".to_string(), Ok(idle))], &[]);
-            told.unwrap_or_else(|failure| panic!("{}", failure.sentence()))
+            let reports = TransferReports::from_responses(vec![("http://h:1".to_string(), Ok(idle))], &[]);
+            reports.unwrap_or_else(|failure| panic!("{}", failure.message()))
         };
-        assert!(idle(0).screen().ends_with("idle"));
-        let begun = Told { changing: true, ..idle(0) };
-        assert!(begun.screen().ends_with("data moves as soon as every node knows the new layout"));
-        let nearly_done = Told { changing: true, ..idle(64) };
-        assert!(nearly_done.screen().ends_with("all data is there, and reads go over to the new layout"));
+        assert!(idle(0).render().ends_with("idle"));
+        let begun = TransferReports { changing: true, ..idle(0) };
+        assert!(begun.render().ends_with("data moves as soon as every node knows the new layout"));
+        let nearly_done = TransferReports { changing: true, ..idle(64) };
+        assert!(nearly_done.render().ends_with("all data is there, and reads go over to the new layout"));
     }
 
     #[test]
     fn programs_are_told_what_is_left_too() {
-        let json = told().json();
+        let json = sample_reports().json();
         assert_eq!(
             (&json["nodes"][1]["left_bytes"], &json["nodes"][1]["left_s"]),
             (&24_576.into(), &24.into())

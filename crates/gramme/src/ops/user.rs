@@ -20,7 +20,7 @@ pub(crate) struct User {
 enum Action {
     /// Add a user, and print their token, which cannot be retrieved later
     #[command(after_help = "Example:\n  gramme user add shop read:carts write:carts")]
-    Add(Rights),
+    Add(Permissions),
     /// List all users
     #[command(visible_alias = "ls", after_help = "Example:\n  gramme user list")]
     List(List),
@@ -29,10 +29,10 @@ enum Action {
     Show(Name),
     /// Grant permissions to a user
     #[command(after_help = "Example:\n  gramme user grant shop read:flags")]
-    Grant(Rights),
+    Grant(Permissions),
     /// Revoke permissions from a user
     #[command(after_help = "Example:\n  gramme user revoke shop write:carts")]
-    Revoke(Rights),
+    Revoke(Permissions),
     /// Add or remove a token, so that tokens can be rotated without downtime
     Token(Token),
     /// Remove a user; clients that use its tokens are refused from then on
@@ -61,7 +61,7 @@ struct Name {
 }
 
 #[derive(Args)]
-struct Rights {
+struct Permissions {
     /// The user
     user: String,
     /// Permissions: read, write, metrics, admin, or limited ones such as read:BUCKET and write:BUCKET/PREFIX
@@ -111,8 +111,8 @@ impl User {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Add(add) => {
-                let wanted = json!({ "add": true, "grant": add.rights, "token": true });
-                change(&add.nodes, &add.user, wanted, add.json)
+                let request = json!({ "add": true, "grant": add.rights, "token": true });
+                change(&add.nodes, &add.user, request, add.json)
             }
             Action::Grant(grant) => {
                 change(&grant.nodes, &grant.user, json!({ "grant": grant.rights }), grant.json)
@@ -138,19 +138,19 @@ impl User {
                 }
             }),
             Action::List(list) => {
-                list.nodes.with_client(|client| async move { all(&client, list.json).await })
+                list.nodes.with_client(|client| async move { list_users(&client, list.json).await })
             }
         }
     }
 }
 
-fn change(nodes: &Nodes, user: &str, wanted: Json, json: bool) -> Result<(), Failure> {
+fn change(nodes: &Nodes, user: &str, request: Json, json: bool) -> Result<(), Failure> {
     nodes.with_client(|client| async move {
-        let changed = client.change_user(user, &wanted).await?;
+        let changed = client.change_user(user, &request).await?;
         match changed["token"].as_str() {
             // Only the token goes to stdout, so that it can be redirected straight into a token file.
             Some(token) if !json => {
-                eprintln!("{}\nKeep the token: nobody can read it again.", described(&changed));
+                eprintln!("{}\nKeep the token: nobody can read it again.", describe(&changed));
                 print_line(token)
             }
             _ => show(&changed, json),
@@ -159,20 +159,20 @@ fn change(nodes: &Nodes, user: &str, wanted: Json, json: bool) -> Result<(), Fai
 }
 
 fn show(user: &Json, json: bool) -> Result<(), Failure> {
-    if json { print_json(user) } else { print_line(&described(user)) }
+    if json { print_json(user) } else { print_line(&describe(user)) }
 }
 
-fn described(user: &Json) -> String {
+fn describe(user: &Json) -> String {
     let off = if user["off"] == true { " (off)" } else { "" };
     format!(
         "user    {}{off}\nrights  {}\ntokens  {}",
         text(&user["user"]),
-        words(&user["rights"]),
-        words(&user["tokens"])
+        join_list(&user["rights"]),
+        join_list(&user["tokens"])
     )
 }
 
-async fn all(client: &Client, json: bool) -> Result<(), Failure> {
+async fn list_users(client: &Client, json: bool) -> Result<(), Failure> {
     let users = client.users().await?;
     if json {
         return print_json(&users["users"]);
@@ -180,7 +180,7 @@ async fn all(client: &Client, json: bool) -> Result<(), Failure> {
     let mut rows = table(["USER", "RIGHTS", "TOKENS"]);
     for user in users["users"].as_array().into_iter().flatten() {
         let off = if user["off"] == true { " (off)" } else { "" };
-        rows.add_row([text(&user["user"]) + off, words(&user["rights"]), words(&user["tokens"])]);
+        rows.add_row([text(&user["user"]) + off, join_list(&user["rights"]), join_list(&user["tokens"])]);
     }
     match rows.is_empty() {
         true => print_line("there are no users: add one with `gramme user add NAME admin`"),
@@ -192,7 +192,7 @@ fn text(json: &Json) -> String {
     json.as_str().unwrap_or_default().to_string()
 }
 
-fn words(list: &Json) -> String {
+fn join_list(list: &Json) -> String {
     let words: Vec<&str> = list.as_array().into_iter().flatten().filter_map(Json::as_str).collect();
     if words.is_empty() { "none".to_string() } else { words.join(" ") }
 }

@@ -9,50 +9,50 @@ use std::process::ExitCode;
 pub(crate) struct Failure {
     exit: u8,
     /// Empty if stdout's reader has gone away, so that nothing should be printed.
-    sentence: String,
+    message: String,
 }
 
 impl Failure {
     /// A general failure.
-    pub(crate) fn failed(sentence: impl Into<String>) -> Failure {
-        Failure { exit: 1, sentence: sentence.into() }
+    pub(crate) fn failed(message: impl Into<String>) -> Failure {
+        Failure { exit: 1, message: message.into() }
     }
 
     /// A usage error.
-    pub(crate) fn usage(sentence: impl Into<String>) -> Failure {
-        Failure { exit: 2, sentence: sentence.into() }
+    pub(crate) fn usage(message: impl Into<String>) -> Failure {
+        Failure { exit: 2, message: message.into() }
     }
 
     /// The command needs one value, but the key has siblings.
-    pub(crate) fn conflict(sentence: impl Into<String>) -> Failure {
-        Failure { exit: 3, sentence: sentence.into() }
+    pub(crate) fn conflict(message: impl Into<String>) -> Failure {
+        Failure { exit: 3, message: message.into() }
     }
 
     /// The key does not exist.
-    pub(crate) fn missing(sentence: impl Into<String>) -> Failure {
-        Failure { exit: 4, sentence: sentence.into() }
+    pub(crate) fn missing(message: impl Into<String>) -> Failure {
+        Failure { exit: 4, message: message.into() }
     }
 
     /// A running node's store failed.
-    pub(crate) fn store(sentence: impl Into<String>) -> Failure {
-        Failure { exit: gramme_server::run::STORE_FAILED_EXIT as u8, sentence: sentence.into() }
+    pub(crate) fn store(message: impl Into<String>) -> Failure {
+        Failure { exit: gramme_server::run::STORE_FAILED_EXIT as u8, message: message.into() }
     }
 
     /// Prints the message, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
-        if !self.sentence.is_empty() {
-            remark(&format!("gramme: {}", self.sentence));
+        if !self.message.is_empty() {
+            remark(&format!("gramme: {}", self.message));
         }
         ExitCode::from(self.exit)
     }
 
-    pub(crate) fn sentence(&self) -> &str {
-        &self.sentence
+    pub(crate) fn message(&self) -> &str {
+        &self.message
     }
 
     /// An I/O error on a file or directory, with its path.
-    pub(crate) fn io(what: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
-        Failure::failed(format!("{what} {}: {error}", path.display()))
+    pub(crate) fn io(context: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
+        Failure::failed(format!("{context} {}: {error}", path.display()))
     }
 }
 
@@ -83,7 +83,7 @@ impl From<gramme_client::Error> for Failure {
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Failure {
         match error.kind() {
-            std::io::ErrorKind::BrokenPipe => Failure { exit: 1, sentence: String::new() },
+            std::io::ErrorKind::BrokenPipe => Failure { exit: 1, message: String::new() },
             _ => Failure::failed(format!("the output could not be written: {error}")),
         }
     }

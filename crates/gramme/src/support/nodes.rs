@@ -40,7 +40,7 @@ impl Nodes {
         &self,
         command: impl FnOnce(Client) -> F,
     ) -> Result<(), Failure> {
-        self.run(self.named().len() > 1, command)
+        self.run(self.addresses().len() > 1, command)
     }
 
     /// Like `with_client`, for a command that has something to print even if no node responds.
@@ -62,7 +62,7 @@ impl Nodes {
             match self.connect(builder).await {
                 Ok(client) => command(client).await,
                 // The user gave nodes with TLS, so advice on how to start or specify a node would not help.
-                Err(e) if e.kind() == Kind::Unreachable && self.names_tls() => {
+                Err(e) if e.kind() == Kind::Unreachable && self.uses_tls() => {
                     Err(Failure::failed(e.to_string()))
                 }
                 Err(e) => Err(e.into()),
@@ -71,17 +71,17 @@ impl Nodes {
     }
 
     /// Returns whether the user gave an https:// address or a CA.
-    pub(crate) fn names_tls(&self) -> bool {
-        self.ca().is_some() || self.named().iter().any(|node| node.trim_start().starts_with("https://"))
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.ca().is_some() || self.addresses().iter().any(|node| node.trim_start().starts_with("https://"))
     }
 
     /// Returns the addresses that the user gave. Here and below, a flag overrides the environment.
-    fn named(&self) -> Vec<String> {
+    fn addresses(&self) -> Vec<String> {
         if !self.node.is_empty() {
             return self.node.clone();
         }
-        let named = text_of("GRAMME_NODE").unwrap_or_default();
-        named.split(',').filter(|node| !node.is_empty()).map(str::to_string).collect()
+        let list = text_variable("GRAMME_NODE").unwrap_or_default();
+        list.split(',').filter(|node| !node.is_empty()).map(str::to_string).collect()
     }
 
     pub(crate) fn ca(&self) -> Option<PathBuf> {
@@ -89,15 +89,15 @@ impl Nodes {
     }
 
     async fn connect(&self, builder: Builder) -> Result<Client, Error> {
-        match self.named() {
+        match self.addresses() {
             none if none.is_empty() => builder.connect(DEV_NODES).await,
-            named => builder.connect(&named).await,
+            addresses => builder.connect(&addresses).await,
         }
     }
 
     /// Returns a client for a single node, given its advertised HTTP address.
-    pub(crate) fn only(&self, address: &str) -> Result<Client, Failure> {
-        let scheme = if self.names_tls() { "https" } else { "http" };
+    pub(crate) fn single_node_client(&self, address: &str) -> Result<Client, Failure> {
+        let scheme = if self.uses_tls() { "https" } else { "http" };
         Ok(self.builder()?.without_asking(&[format!("{scheme}://{address}")])?)
     }
 
@@ -115,7 +115,7 @@ impl Nodes {
     /// Returns the token from the flags, the environment or a token file.
     pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
         let given = match (&self.token, &self.token_file) {
-            (None, None) => (text_of("GRAMME_TOKEN"), variable("GRAMME_TOKEN_FILE").map(PathBuf::from)),
+            (None, None) => (text_variable("GRAMME_TOKEN"), variable("GRAMME_TOKEN_FILE").map(PathBuf::from)),
             flags => (flags.0.clone(), flags.1.clone()),
         };
         let file = match given {
@@ -139,7 +139,7 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-fn text_of(name: &str) -> Option<String> {
+fn text_variable(name: &str) -> Option<String> {
     variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 

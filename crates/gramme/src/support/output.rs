@@ -55,7 +55,7 @@ pub(crate) fn lines(table: &Table) -> String {
 }
 
 /// Prints to stderr which nodes were contacted, and which replied.
-pub(crate) fn remark_explanation(via: &gramme_client::Via) {
+pub(crate) fn print_explanation(via: &gramme_client::Via) {
     if via.retried {
         eprintln!("a first attempt at another node was not answered");
     }

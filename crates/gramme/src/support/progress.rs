@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     quiet: bool,
-    begun: Instant,
-    told: Instant,
+    started: Instant,
+    last_printed: Instant,
     rows: u64,
 }
 
@@ -19,14 +19,14 @@ impl Progress {
     pub(crate) fn begin(bytes: Option<u64>, quiet: bool) -> Progress {
         let bar = (!quiet && std::io::stderr().is_terminal()).then(|| bar(bytes));
         let now = Instant::now();
-        Progress { bar, quiet, begun: now, told: now, rows: 0 }
+        Progress { bar, quiet, started: now, last_printed: now, rows: 0 }
     }
 
     /// Records that `rows` rows are done, and `bytes` bytes have been read.
     pub(crate) fn at(&mut self, rows: u64, bytes: u64) {
         self.rows = rows;
         // Reading the clock for every row would be too slow.
-        if self.quiet || !rows.is_multiple_of(ROWS_BETWEEN_LOOKS) {
+        if self.quiet || !rows.is_multiple_of(ROWS_PER_UPDATE) {
             return;
         }
         match &self.bar {
@@ -34,8 +34,8 @@ impl Progress {
                 bar.set_position(bytes);
                 bar.set_message(format!("{} rows, {}", grouped(rows), self.rate()));
             }
-            None if self.told.elapsed() >= BETWEEN_LINES => {
-                self.told = Instant::now();
+            None if self.last_printed.elapsed() >= LINE_INTERVAL => {
+                self.last_printed = Instant::now();
                 eprintln!("{} rows, {}", grouped(rows), self.rate());
             }
             None => {}
@@ -47,7 +47,7 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 
     /// Prints a line above the bar.
@@ -59,7 +59,7 @@ impl Progress {
     }
 
     fn rate(&self) -> String {
-        rate(self.rows, self.begun.elapsed())
+        rate(self.rows, self.started.elapsed())
     }
 }
 
@@ -67,8 +67,8 @@ impl Progress {
 pub(crate) struct Steps {
     bar: Option<ProgressBar>,
     quiet: bool,
-    begun: Instant,
-    told: String,
+    started: Instant,
+    last_message: String,
 }
 
 impl Steps {
@@ -78,19 +78,19 @@ impl Steps {
             let style = ProgressStyle::with_template("{bar:32} {percent:>3}%  {msg}");
             ProgressBar::new(steps).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
         });
-        Steps { bar, quiet, begun: Instant::now(), told: String::new() }
+        Steps { bar, quiet, started: Instant::now(), last_message: String::new() }
     }
 
     /// Records how many steps are done, and what is happening now. Without a terminal, the message is printed only when it changes.
-    pub(crate) fn at(&mut self, steps: u64, words: &str) {
+    pub(crate) fn at(&mut self, steps: u64, message: &str) {
         match &self.bar {
             Some(bar) => {
                 bar.set_position(steps);
-                bar.set_message(words.to_string());
+                bar.set_message(message.to_string());
             }
-            None if !self.quiet && self.told != words => {
-                eprintln!("{words}");
-                self.told = words.to_string();
+            None if !self.quiet && self.last_message != message => {
+                eprintln!("{message}");
+                self.last_message = message.to_string();
             }
             None => {}
         }
@@ -101,13 +101,13 @@ impl Steps {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 }
 
 /// Returns the rows per second as text.
-pub(crate) fn rate(rows: u64, time: Duration) -> String {
-    format!("{}/s", grouped((rows as f64 / time.as_secs_f64().max(0.001)) as u64))
+pub(crate) fn rate(rows: u64, elapsed: Duration) -> String {
+    format!("{}/s", grouped((rows as f64 / elapsed.as_secs_f64().max(0.001)) as u64))
 }
 
 fn bar(bytes: Option<u64>) -> ProgressBar {
@@ -119,5 +119,5 @@ fn bar(bytes: Option<u64>) -> ProgressBar {
     bar.with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-const ROWS_BETWEEN_LOOKS: u64 = 64;
-const BETWEEN_LINES: Duration = Duration::from_secs(2);
+const ROWS_PER_UPDATE: u64 = 64;
+const LINE_INTERVAL: Duration = Duration::from_secs(2);

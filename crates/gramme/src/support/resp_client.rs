@@ -12,49 +12,49 @@ pub(crate) type Command<'a> = Vec<&'a [u8]>;
 
 /// A reply from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum RespReply {
     Text(Bytes),
     Number(i64),
-    List(Vec<Answer>),
-    Nothing,
-    Refused(String),
+    List(Vec<RespReply>),
+    Null,
+    Error(String),
     /// Larger than any Gramme key can be. It was read and discarded, so the connection is still usable.
     TooLarge,
 }
 
-impl Answer {
+impl RespReply {
     pub(crate) fn text(self) -> Option<Bytes> {
-        if let Answer::Text(text) = self { Some(text) } else { None }
+        if let RespReply::Text(text) = self { Some(text) } else { None }
     }
 
-    pub(crate) fn list(self) -> Option<Vec<Answer>> {
-        if let Answer::List(list) = self { Some(list) } else { None }
+    pub(crate) fn list(self) -> Option<Vec<RespReply>> {
+        if let RespReply::List(list) = self { Some(list) } else { None }
     }
 
     pub(crate) fn number(&self) -> Option<i64> {
-        if let Answer::Number(number) = self { Some(*number) } else { None }
+        if let RespReply::Number(number) = self { Some(*number) } else { None }
     }
 
     /// Returns the strings of an array, or `None` if it contains anything else.
     pub(crate) fn texts(self) -> Option<Vec<Bytes>> {
-        self.list()?.into_iter().map(Answer::text).collect()
+        self.list()?.into_iter().map(RespReply::text).collect()
     }
 
     /// Looks up a value in an array of alternating names and values.
-    pub(crate) fn field(&self, name: &str) -> Option<&Answer> {
-        let Answer::List(list) = self else { return None };
-        let is_named = |pair: &&[Answer]| matches!(&pair[0], Answer::Text(text) if text == name);
+    pub(crate) fn field(&self, name: &str) -> Option<&RespReply> {
+        let RespReply::List(list) = self else { return None };
+        let is_named = |pair: &&[RespReply]| matches!(&pair[0], RespReply::Text(text) if text == name);
         list.chunks_exact(2).find(is_named).map(|pair| &pair[1])
     }
 
-    pub(crate) fn refusal(&self) -> Option<&str> {
-        if let Answer::Refused(why) = self { Some(why) } else { None }
+    pub(crate) fn error(&self) -> Option<&str> {
+        if let RespReply::Error(message) = self { Some(message) } else { None }
     }
 
     /// Describes a reply that is not what `command` should return.
-    pub(crate) fn complaint(&self, command: &str) -> String {
-        match self.refusal() {
-            Some(why) => format!("the server refuses {command} ({})", why.trim_end()),
+    pub(crate) fn describe_unexpected(&self, command: &str) -> String {
+        match self.error() {
+            Some(message) => format!("the server refuses {command} ({})", message.trim_end()),
             None => format!("the server does not answer {command} as Redis does"),
         }
     }
@@ -70,12 +70,12 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn over(stream: Box<dyn Stream>) -> Connection {
+    pub(crate) fn new(stream: Box<dyn Stream>) -> Connection {
         Connection { stream: BufReader::with_capacity(BUFFER_BYTES, stream), budget: None }
     }
 
     /// Sends a pipeline. Returns one reply for each command.
-    pub(crate) async fn exchange(&mut self, commands: &[Command<'_>]) -> io::Result<Vec<Answer>> {
+    pub(crate) async fn exchange(&mut self, commands: &[Command<'_>]) -> io::Result<Vec<RespReply>> {
         let mut request = Vec::new();
         for command in commands {
             request.extend(format!("*{}\r\n", command.len()).into_bytes());
@@ -94,20 +94,20 @@ impl Connection {
         Ok(replies)
     }
 
-    pub(crate) async fn read_reply(&mut self) -> io::Result<Answer> {
+    pub(crate) async fn read_reply(&mut self) -> io::Result<RespReply> {
         self.budget = Some(REPLY_BYTES_MAX);
         let reply = self.element(0).await?;
-        Ok(if self.budget.is_some() { reply } else { Answer::TooLarge })
+        Ok(if self.budget.is_some() { reply } else { RespReply::TooLarge })
     }
 
-    fn element(&mut self, depth: usize) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + '_>> {
+    fn element(&mut self, depth: usize) -> Pin<Box<dyn Future<Output = io::Result<RespReply>> + Send + '_>> {
         Box::pin(async move {
             let (kind, rest) = self.line().await?;
             let number = || rest.parse::<i64>().map_err(|_| not_resp());
             match kind {
-                b'+' => Ok(Answer::Text(rest.into())),
-                b'-' => Ok(Answer::Refused(rest)),
-                b':' => Ok(Answer::Number(number()?)),
+                b'+' => Ok(RespReply::Text(rest.into())),
+                b'-' => Ok(RespReply::Error(rest)),
+                b':' => Ok(RespReply::Number(number()?)),
                 b'$' => self.bulk(number()?).await,
                 b'*' if depth < DEPTH_MAX => {
                     let count = number()?;
@@ -126,7 +126,7 @@ impl Connection {
                             list.push(element);
                         }
                     }
-                    Ok(if count < 0 { Answer::Nothing } else { Answer::List(list) })
+                    Ok(if count < 0 { RespReply::Null } else { RespReply::List(list) })
                 }
                 _ => Err(not_resp()),
             }
@@ -144,8 +144,8 @@ impl Connection {
         }
     }
 
-    async fn bulk(&mut self, bytes: i64) -> io::Result<Answer> {
-        let Ok(bytes) = usize::try_from(bytes) else { return Ok(Answer::Nothing) };
+    async fn bulk(&mut self, bytes: i64) -> io::Result<RespReply> {
+        let Ok(bytes) = usize::try_from(bytes) else { return Ok(RespReply::Null) };
         self.budget =
             self.budget.and_then(|budget| budget.checked_sub(bytes)).filter(|_| bytes <= BULK_BYTES_MAX);
         if self.budget.is_none() {
@@ -153,7 +153,7 @@ impl Connection {
             let skipped =
                 tokio::io::copy_buf(&mut (&mut self.stream).take(length), &mut tokio::io::sink()).await?;
             return if skipped == length {
-                Ok(Answer::TooLarge)
+                Ok(RespReply::TooLarge)
             } else {
                 Err(io::ErrorKind::UnexpectedEof.into())
             };
@@ -161,7 +161,7 @@ impl Connection {
         let mut text = vec![0; bytes + 2];
         self.stream.read_exact(&mut text).await?;
         text.truncate(bytes);
-        Ok(Answer::Text(text.into()))
+        Ok(RespReply::Text(text.into()))
     }
 }
 
@@ -188,9 +188,9 @@ mod tests {
         let replies =
             [&large[..], &vec![0; BULK_BYTES_MAX + 1], b"\r\n$4\r\nnext\r\n", &b"*1\r\n".repeat(100)]
                 .concat();
-        let mut connection = Connection::over(Box::new(io::Cursor::new(replies)));
-        assert_eq!(connection.read_reply().await.unwrap(), Answer::TooLarge);
-        assert_eq!(connection.read_reply().await.unwrap(), Answer::Text("next".into()));
+        let mut connection = Connection::new(Box::new(io::Cursor::new(replies)));
+        assert_eq!(connection.read_reply().await.unwrap(), RespReply::TooLarge);
+        assert_eq!(connection.read_reply().await.unwrap(), RespReply::Text("next".into()));
         assert_eq!(connection.read_reply().await.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Returns a client configuration that trusts the CA in this PEM file, or else the system's CAs.
-pub(crate) fn trusting(authority: Option<&Path>) -> Result<ClientConfig, Failure> {
+pub(crate) fn client_config(authority: Option<&Path>) -> Result<ClientConfig, Failure> {
     let certs = match authority {
         None => rustls_native_certs::load_native_certs().certs,
         Some(file) => CertificateDer::pem_file_iter(file)

@@ -5,17 +5,17 @@ use clap::{Arg, Command};
 use std::ffi::OsString;
 
 /// Returns the arguments, with each flag moved after the subcommand that it belongs to.
-pub(crate) fn in_order(program: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
-    let called = |command: &Command, word: Option<&OsString>| {
+pub(crate) fn reorder(program: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
+    let subcommand = |command: &Command, word: Option<&OsString>| {
         word.and_then(|word| command.find_subcommand(word)).cloned()
     };
-    let (mut command, mut at) = (called(program, words.get(1)), 2);
+    let (mut command, mut at) = (subcommand(program, words.get(1)), 2);
     while let Some(outer) = command {
         let Some((flags, verb_at)) = flags_before_verb(&outer, &words, at) else { break };
-        command = called(&outer, words.get(verb_at));
+        command = subcommand(&outer, words.get(verb_at));
         let Some(verb) = &command else { break };
-        let is_of_verb = |flag: &Vec<OsString>| flag_named(verb, &flag[0]).is_some();
-        let (moved, stay): (Vec<_>, Vec<_>) = flags.into_iter().partition(is_of_verb);
+        let belongs_to_verb = |flag: &Vec<OsString>| flag_named(verb, &flag[0]).is_some();
+        let (moved, stay): (Vec<_>, Vec<_>) = flags.into_iter().partition(belongs_to_verb);
         let after = verb_at + 1 - moved.iter().map(Vec::len).sum::<usize>();
         let ordered = stay.into_iter().flatten().chain([words[verb_at].clone()]);
         let ordered: Vec<OsString> = ordered.chain(moved.into_iter().flatten()).collect();
@@ -57,7 +57,7 @@ mod tests {
     use clap::CommandFactory;
 
     fn ordered(line: &str) -> String {
-        let words = in_order(&Arguments::command(), line.split(' ').map(OsString::from).collect());
+        let words = reorder(&Arguments::command(), line.split(' ').map(OsString::from).collect());
         words.join(" ".as_ref()).into_string().expect("it was text")
     }
 

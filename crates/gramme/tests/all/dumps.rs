@@ -1,13 +1,13 @@
 //! A Redis dump is imported completely or not at all. `dumps/README.md` describes the contents of the test dumps.
 
-use crate::local::{Local, told};
+use crate::local::{Local, output_text};
 use serde_json::{Value as Json, json};
 use std::process::Output;
 
 const DUMP: &[u8] = include_bytes!("dumps/redis-7.rdb");
 
 fn import(cluster: &Local, name: &str, dump: &[u8]) -> Output {
-    let file = cluster.place.path().join(name);
+    let file = cluster.dir.path().join(name);
     std::fs::write(&file, dump).unwrap();
     cluster.run(0, &["import", file.to_str().unwrap(), "--json"], b"")
 }
@@ -17,7 +17,8 @@ fn all_types_come_and_the_rest_is_named() {
     let cluster = Local::start(1);
     cluster.ok(0, &["put", "default", "taken", "written here"], b"");
     let output = import(&cluster, "backup-of-monday", DUMP);
-    let count: Json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", told(&output)));
+    let count: Json =
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", output_text(&output)));
     assert_eq!(
         (output.status.code(), &count["keys"], &count["kept"]),
         (Some(1), &json!(10), &json!(1)),
@@ -46,7 +47,7 @@ fn all_types_come_and_the_rest_is_named() {
 fn expired_fields_stay_away_and_hashes_with_expiring_fields_are_named() {
     let cluster = Local::start(1);
     let output = import(&cluster, "dump.rdb", include_bytes!("dumps/field-ttls.rdb"));
-    assert_eq!(output.status.code(), Some(1), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
     let report: Json = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["field_ttls_keys"], json!([{ "bucket": "default", "key": "later" }]));
     assert_eq!(cluster.ok(0, &["get", "default", "partly"], b""), r#"{"alive":"2"}"#);
@@ -60,9 +61,13 @@ fn nothing_of_a_damaged_dump_is_stored() {
     let damaged = (0..DUMP.len()).step_by(37).flat_map(|at| [flipped(at), DUMP[..at].to_vec()]);
     for dump in damaged.chain([flipped(DUMP.len() - 1), b"VALKEY080".to_vec(), b"REDIS0099".to_vec()]) {
         let output = import(&cluster, "dump.rdb", &dump);
-        let words = String::from_utf8_lossy(&output.stderr);
-        let is_clear = words.ends_with("nothing was stored\n") && words.lines().count() == 1;
-        assert!(output.status.code() == Some(1) && output.stdout.is_empty() && is_clear, "{}", told(&output));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let is_clear = stderr.ends_with("nothing was stored\n") && stderr.lines().count() == 1;
+        assert!(
+            output.status.code() == Some(1) && output.stdout.is_empty() && is_clear,
+            "{}",
+            output_text(&output)
+        );
     }
     assert_eq!(cluster.ok(0, &["ls", "default"], b""), "");
 }

@@ -3,21 +3,21 @@
 mod cluster;
 mod servers;
 
-use crate::local::{Local, told};
+use crate::local::{Local, output_text};
 use serde_json::{Value as Json, json};
 use servers::{Connection, Redis, Scripted};
 
 /// Runs an import that must exit with this code, and returns its report.
 fn import(gramme: &Local, arguments: &[&str], code: i32) -> Json {
     let output = gramme.run(0, &[&["import", "--json"], arguments].concat(), b"");
-    assert_eq!(output.status.code(), Some(code), "{}", told(&output));
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", told(&output)))
+    assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", output_text(&output)))
 }
 
 /// Runs an import that must fail, and returns what it prints to stderr.
-fn complaints(gramme: &Local, arguments: &[&str]) -> String {
+fn import_errors(gramme: &Local, arguments: &[&str]) -> String {
     let output = gramme.run(0, &[&["import"], arguments].concat(), b"");
-    assert!(!output.status.success(), "{}", told(&output));
+    assert!(!output.status.success(), "{}", output_text(&output));
     String::from_utf8(output.stderr).unwrap()
 }
 
@@ -65,8 +65,8 @@ fn a_refused_command_is_either_not_needed_or_reported_in_the_words_of_the_server
         ("-xinfo", "stream (database 9): the server refuses XINFO (NOPERM"),
     ] {
         allow(rules);
-        let complaints = complaints(&gramme, &[&url]);
-        assert!(complaints.contains(expected), "{rules}: {complaints}");
+        let errors = import_errors(&gramme, &[&url]);
+        assert!(errors.contains(expected), "{rules}: {errors}");
     }
     allow("");
     assert_eq!(import(&gramme, &[&url], 0)["same"], 3, "no refusal has deleted a key");
@@ -80,7 +80,7 @@ fn databases_that_gramme_lacks_are_reported_also_without_info() {
     let report = import(&gramme, &[&redis.url().replace("redis://", "valkey://a/b=@")], 1);
     assert_eq!(report["brought"], 1);
     assert_eq!(report["reasons"], json!(["database 18: Gramme has only the databases 0 to 15"]));
-    assert!(complaints(&gramme, &[&redis.url()["redis://".len()..]]).contains("write redis://HOST:PORT"));
+    assert!(import_errors(&gramme, &[&redis.url()["redis://".len()..]]).contains("write redis://HOST:PORT"));
 }
 
 const ONE_KEY: [(&str, &str); 3] =
@@ -94,7 +94,7 @@ fn a_key_in_its_last_millisecond_is_gone_and_so_is_its_earlier_copy() {
     assert_eq!(import(&gramme, &[&with_ttl(":0")], 0)["brought"], 0);
     assert_eq!(import(&gramme, &[&with_ttl(":-1")], 0)["brought"], 1);
     assert_eq!(import(&gramme, &[&with_ttl(":0"), "--allow-empty"], 0)["deleted"], 1);
-    assert_eq!(connect(&gramme, 0).ask("EXISTS k"), 0);
+    assert_eq!(connect(&gramme, 0).call("EXISTS k"), 0);
 }
 
 #[test]
@@ -106,7 +106,8 @@ fn hashes_whose_fields_expire_are_named() {
     assert_eq!(keys(&import(&gramme, &[&with_ttls("*2|:-1|:9000")], 1)["field_ttls_keys"]), ["k"]);
     assert_eq!(import(&gramme, &[&with_ttls("*2|:-1|:9000"), "--accept", "field-ttls"], 0)["equal"], false);
     assert!(
-        complaints(&gramme, &[&with_ttls("-NOPERM no")]).contains("k: the server refuses HPTTL (NOPERM no)")
+        import_errors(&gramme, &[&with_ttls("-NOPERM no")])
+            .contains("k: the server refuses HPTTL (NOPERM no)")
     );
 }
 
@@ -114,13 +115,10 @@ fn hashes_whose_fields_expire_are_named() {
 fn keys_that_are_too_large_are_named_and_the_others_come() {
     let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
     redis.client.run(&format!("SETBIT bitmap 600000000 1; SET {} 1; MSET a 1 b 2 c 3", "k".repeat(5000)));
-    let complaints = complaints(&gramme, &[&redis.url()]);
-    assert!(
-        complaints.contains("bitmap: it is larger") && complaints.contains("this one has 5000"),
-        "{complaints}"
-    );
-    assert!(complaints.len() < 500, "{complaints}");
-    assert_eq!(connect(&gramme, 0).ask("MGET a b c"), json!(["1", "2", "3"]));
+    let errors = import_errors(&gramme, &[&redis.url()]);
+    assert!(errors.contains("bitmap: it is larger") && errors.contains("this one has 5000"), "{errors}");
+    assert!(errors.len() < 500, "{errors}");
+    assert_eq!(connect(&gramme, 0).call("MGET a b c"), json!(["1", "2", "3"]));
 }
 
 #[test]
@@ -140,16 +138,16 @@ fn streams_keep_their_last_id_and_their_groups_from_a_server_and_from_its_dump()
         import(&gramme, &[source], 0);
         assert_eq!(import(&gramme, &[&url, "--accept", "groups"], 0)["same"], 4);
         let mut here = connect(&gramme, 0);
-        for question in ["XINFO GROUPS new", "XINFO GROUPS jobs", "XPENDING jobs a"] {
-            assert_eq!(here.ask(question), redis.client.ask(question), "{question}");
+        for command in ["XINFO GROUPS new", "XINFO GROUPS jobs", "XPENDING jobs a"] {
+            assert_eq!(here.call(command), redis.client.call(command), "{command}");
         }
-        assert_eq!(here.ask("XPENDING jobs a - + 1 ann")[0][3], 2);
+        assert_eq!(here.call("XPENDING jobs a - + 1 ann")[0][3], 2);
         for (stream, length) in [("cut", 1), ("empty", 0)] {
-            assert_eq!(here.ask(&format!("XLEN {stream}")), length);
+            assert_eq!(here.call(&format!("XLEN {stream}")), length);
             assert!(here.text(&format!("XADD {stream} 6-0 f 3")).contains("equal or smaller"));
-            assert_eq!(here.ask(&format!("XADD {stream} 9-* f 3")), "9-1");
+            assert_eq!(here.call(&format!("XADD {stream} 9-* f 3")), "9-1");
         }
-        assert_eq!((here.ask("TYPE new"), here.ask("XLEN new")), (json!("stream"), json!(0)));
+        assert_eq!((here.call("TYPE new"), here.call("XLEN new")), (json!("stream"), json!(0)));
     }
 }
 
@@ -160,7 +158,7 @@ fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decid
     redis.client.run("SET shared there; SELECT 1; RPUSH jobs pay-1");
     import(&gramme, &[&url], 0);
     redis.client.run("LPOP jobs");
-    let drained = complaints(&gramme, &[&url]);
+    let drained = import_errors(&gramme, &[&url]);
     assert!(drained.contains("  jobs (database 1)\n") && drained.contains("add --allow-empty"), "{drained}");
     let report = import(&gramme, &[&format!("{url}/1"), "--accept", "extra"], 1);
     assert_eq!(keys(&report["emptied_keys"]), ["jobs"], "accepting keys written here does not hide them");
@@ -173,9 +171,9 @@ fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decid
     connect(&gramme, 1).run(&format!("MSET shared here{many}"));
     let report = import(&gramme, &[&url, "--allow-empty"], 1);
     assert_eq!((keys(&report["kept_keys"]), keys(&report["extra_keys"]).len()), (vec!["shared"], 150));
-    assert!(complaints(&gramme, &[&url]).ends_with("add --accept kept,extra\n"));
+    assert!(import_errors(&gramme, &[&url]).ends_with("add --accept kept,extra\n"));
     import(&gramme, &[&url, "--accept", "kept,extra"], 0);
-    assert_eq!(connect(&gramme, 2).ask("MGET shared own-149"), json!(["here", "1"]));
+    assert_eq!(connect(&gramme, 2).call("MGET shared own-149"), json!(["here", "1"]));
 }
 
 #[test]
@@ -188,5 +186,5 @@ fn after_a_failover_the_earlier_address_hands_its_keys_on() {
     let report = import(&gramme, &[&new_url], 1);
     assert_eq!((keys(&report["kept_keys"]), keys(&report["extra_keys"])), (vec!["changed"], vec!["deleted"]));
     import(&gramme, &[&new_url, "--from", &old.url()], 0);
-    assert_eq!(connect(&gramme, 0).ask("MGET changed deleted"), json!(["new", null]));
+    assert_eq!(connect(&gramme, 0).call("MGET changed deleted"), json!(["new", null]));
 }

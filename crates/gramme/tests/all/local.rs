@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 pub(crate) struct Local {
     child: Child,
     events: BufReader<ChildStdout>,
-    pub(crate) place: tempfile::TempDir,
+    pub(crate) dir: tempfile::TempDir,
     pub(crate) port: u16,
 }
 
@@ -25,62 +25,66 @@ impl Local {
 
     /// Like `start`, with these environment variables for every node.
     pub(crate) fn start_with(nodes: u16, environment: &[(String, String)]) -> Local {
-        Local::start_given(nodes, "", environment)
+        Local::start_with_flags(nodes, "", environment)
     }
 
     /// Like `start_with`, with this storage engine instead of the default.
-    pub(crate) fn start_as(nodes: u16, engine: &str, environment: &[(String, String)]) -> Local {
-        Local::start_given(nodes, &format!("--engine {engine}"), environment)
+    pub(crate) fn start_with_engine(nodes: u16, engine: &str, environment: &[(String, String)]) -> Local {
+        Local::start_with_flags(nodes, &format!("--engine {engine}"), environment)
     }
 
-    fn start_given(nodes: u16, more: &str, environment: &[(String, String)]) -> Local {
-        let place = tempfile::tempdir().unwrap();
+    fn start_with_flags(nodes: u16, extra_flags: &str, environment: &[(String, String)]) -> Local {
+        let dir = tempfile::tempdir().unwrap();
         let port = free_ports(nodes);
-        let given = format!("--nodes {nodes} --port {port} {more}");
-        let given: Vec<String> = given.split_whitespace().map(str::to_string).collect();
-        let (child, events) = spawn(&place.path().join("dev"), &given, environment);
-        Local { child, events, place, port }
+        let flags = format!("--nodes {nodes} --port {port} {extra_flags}");
+        let flags: Vec<String> = flags.split_whitespace().map(str::to_string).collect();
+        let (child, events) = spawn(&dir.path().join("dev"), &flags, environment);
+        Local { child, events, dir, port }
     }
 
     /// Starts a cluster in which `ulimit -d` limits each process to this many MiB.
     pub(crate) fn start_under_ulimit(nodes: u16, engine: &str, mib: u32) -> Local {
-        let (place, port) = (tempfile::tempdir().unwrap(), free_ports(nodes));
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(nodes));
         let script = format!(
             "ulimit -d {} && exec \"$0\" dev --json --dir \"$1\" --nodes {nodes} --port {port} --engine {engine}",
             mib << 10
         );
         let mut command = Command::new("sh");
-        command.args(["-c", &script, env!("CARGO_BIN_EXE_gramme")]).arg(place.path().join("dev"));
+        command.args(["-c", &script, env!("CARGO_BIN_EXE_gramme")]).arg(dir.path().join("dev"));
         let (child, events) = spawn_until_ready(command.env("GRAMME_SERVER__SHARDS", "1"));
-        Local { child, events, place, port }
+        Local { child, events, dir, port }
     }
 
     /// Starts a cluster from an existing directory. `fill` gets a temporary directory, in which it must create `dev`, and the first of
     /// enough free ports for `nodes` nodes.
     pub(crate) fn start_on(nodes: u16, fill: impl FnOnce(&Path, u16)) -> Local {
-        let place = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let port = free_ports(nodes);
-        fill(place.path(), port);
-        let (child, events) = spawn(&place.path().join("dev"), &[], &[]);
-        Local { child, events, place, port }
+        fill(dir.path(), port);
+        let (child, events) = spawn(&dir.path().join("dev"), &[], &[]);
+        Local { child, events, dir, port }
     }
 
     /// Stops the cluster as an operator would, and starts it again on the same directory.
     pub(crate) fn restart(mut self) -> Local {
         self.signal(Signal::TERM);
         assert!(self.child.wait().unwrap().success());
-        let (child, events) = spawn(&self.place.path().join("dev"), &[], &[]);
+        let (child, events) = spawn(&self.dir.path().join("dev"), &[], &[]);
         self.child = child;
         self.events = events;
         self
     }
 
     /// Kills `gramme dev`, lets `modify` change its directory, and starts it again.
-    pub(crate) fn back_after(mut self, environment: &[(String, String)], what: impl FnOnce(&Local)) -> Local {
+    pub(crate) fn restart_after(
+        mut self,
+        environment: &[(String, String)],
+        modify: impl FnOnce(&Local),
+    ) -> Local {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
-        what(&self);
-        let (child, events) = spawn(&self.place.path().join("dev"), &[], environment);
+        modify(&self);
+        let (child, events) = spawn(&self.dir.path().join("dev"), &[], environment);
         self.child = child;
         self.events = events;
         self
@@ -88,7 +92,7 @@ impl Local {
 
     /// The process of each node.
     pub(crate) fn pids(&self) -> Vec<Pid> {
-        let dir = self.place.path().join("dev");
+        let dir = self.dir.path().join("dev");
         let output = gramme(&["dev", "status", "--json", "--dir"]).arg(dir).output().unwrap();
         let status: Json = serde_json::from_slice(&output.stdout).unwrap();
         let nodes = status["nodes"].as_array().unwrap().iter();
@@ -105,15 +109,15 @@ impl Local {
 
     /// Runs a client command against `node`. Retries if the nodes refuse it because they were frozen, which happens on a busy machine.
     pub(crate) fn run(&self, node: u16, arguments: &[&str], stdin: &[u8]) -> Output {
-        let mut times = 0;
+        let mut attempts = 0;
         loop {
             let mut child = self.begin(node, arguments);
             child.stdin.take().unwrap().write_all(stdin).unwrap();
             let output = child.wait_with_output().unwrap();
-            let words = String::from_utf8_lossy(&output.stderr);
-            let frozen = words.contains(FROZEN) && words.contains("nothing was written");
-            times += 1;
-            if output.status.success() || !frozen || times == FROZEN_TIMES_MAX {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let frozen = stderr.contains(FROZEN) && stderr.contains("nothing was written");
+            attempts += 1;
+            if output.status.success() || !frozen || attempts == FROZEN_RETRIES_MAX {
                 return output;
             }
             std::thread::sleep(std::time::Duration::from_millis(50));
@@ -123,13 +127,13 @@ impl Local {
     /// Like `run`, for a command that must succeed. Returns its stdout.
     pub(crate) fn ok(&self, node: u16, arguments: &[&str], stdin: &[u8]) -> String {
         let output = self.run(node, arguments, stdin);
-        assert!(output.status.success(), "gramme {}: {}", arguments.join(" "), told(&output));
+        assert!(output.status.success(), "gramme {}: {}", arguments.join(" "), output_text(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Starts a client command and leaves it running.
     pub(crate) fn begin(&self, node: u16, arguments: &[&str]) -> Child {
-        let arguments = patient(arguments);
+        let arguments = with_long_timeout(arguments);
         gramme(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
             .env("GRAMME_NODE", self.url(node))
             .stdin(Stdio::piped())
@@ -140,10 +144,10 @@ impl Local {
     }
 
     /// Runs a `gramme dev` subcommand, as if from another terminal.
-    pub(crate) fn order(&self, order: &[&str]) {
-        let dir = self.place.path().join("dev");
-        let output = gramme(&["dev"]).args(order).arg("--dir").arg(dir).output().unwrap();
-        assert!(output.status.success(), "{order:?}: {}", told(&output));
+    pub(crate) fn control(&self, control: &[&str]) {
+        let dir = self.dir.path().join("dev");
+        let output = gramme(&["dev"]).args(control).arg("--dir").arg(dir).output().unwrap();
+        assert!(output.status.success(), "{control:?}: {}", output_text(&output));
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -175,44 +179,44 @@ pub(crate) fn gramme(arguments: &[&str]) -> Command {
 }
 
 /// Adds a much longer request timeout than the default, so that a slow machine fails no test.
-fn patient(arguments: &[&str]) -> Vec<String> {
-    let mut patient: Vec<String> = arguments.iter().map(ToString::to_string).collect();
+fn with_long_timeout(arguments: &[&str]) -> Vec<String> {
+    let mut extended: Vec<String> = arguments.iter().map(ToString::to_string).collect();
     if !["get", "put", "del"].contains(&arguments[0]) {
-        return patient;
+        return extended;
     }
-    match patient.iter().position(|argument| argument == "--consistency") {
-        Some(at) => patient[at + 1].push_str(&format!("; {PATIENCE}")),
-        None => patient.extend(["--consistency".to_string(), PATIENCE.to_string()]),
+    match extended.iter().position(|argument| argument == "--consistency") {
+        Some(at) => extended[at + 1].push_str(&format!("; {LONG_TIMEOUT}")),
+        None => extended.extend(["--consistency".to_string(), LONG_TIMEOUT.to_string()]),
     }
-    patient
+    extended
 }
 
 /// Part of the error from a node that was stalled, and refuses the requests that may have been waiting meanwhile.
 pub(crate) const FROZEN: &str = "was frozen";
-pub(crate) const FROZEN_TIMES_MAX: usize = 200;
+pub(crate) const FROZEN_RETRIES_MAX: usize = 200;
 /// The timeout for a test's own requests.
-pub(crate) const PATIENCE: &str = "timeout=20s";
+pub(crate) const LONG_TIMEOUT: &str = "timeout=20s";
 
 /// Formats a command's exit status and output, for assertions and their messages.
-pub(crate) fn told(output: &Output) -> String {
+pub(crate) fn output_text(output: &Output) -> String {
     let texts = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     format!("{}, {}", output.status, texts.join("\n"))
 }
 
 /// Compiles a shim from `tests/faults`, and returns the path of the library.
-pub(crate) fn shim(place: &Path, name: &str) -> PathBuf {
-    let library = place.join(format!("{name}.so"));
+pub(crate) fn shim(dir: &Path, name: &str) -> PathBuf {
+    let library = dir.join(format!("{name}.so"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/faults/{name}.c"));
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).args(["-ldl", "-lpthread"]);
     let output = compiler.output().expect("these tests need a C compiler, `cc`");
-    assert!(output.status.success(), "{name}.c does not compile: {}", told(&output));
+    assert!(output.status.success(), "{name}.c does not compile: {}", output_text(&output));
     library
 }
 
-fn spawn(dir: &Path, given: &[String], environment: &[(String, String)]) -> (Child, BufReader<ChildStdout>) {
+fn spawn(dir: &Path, flags: &[String], environment: &[(String, String)]) -> (Child, BufReader<ChildStdout>) {
     let mut command = gramme(&["dev", "--json", "--dir"]);
-    spawn_until_ready(command.arg(dir).args(given).envs(environment.iter().cloned()))
+    spawn_until_ready(command.arg(dir).args(flags).envs(environment.iter().cloned()))
 }
 
 fn spawn_until_ready(command: &mut Command) -> (Child, BufReader<ChildStdout>) {
@@ -235,8 +239,8 @@ fn next_event(events: &mut BufReader<ChildStdout>, child: &mut Child) -> Json {
 fn free_ports(nodes: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
-        let turn = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = 20_000 + ((std::process::id() % 40) as u16 * 300 + turn * 50) % 12_000;
+        let attempt = NEXT.fetch_add(1, Ordering::Relaxed);
+        let port = 20_000 + ((std::process::id() % 40) as u16 * 300 + attempt * 50) % 12_000;
         let mut needed = (0..nodes).flat_map(|node| (0..3).map(move |door| port + 10 * node + door));
         if needed.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return port;

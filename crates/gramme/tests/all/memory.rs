@@ -55,13 +55,13 @@ fn is_timeout(reply: &str) -> bool {
 }
 
 /// Repeats an attempt until it returns something.
-fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
+fn eventually<T>(description: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         if let Some(result) = attempt() {
             return result;
         }
-        assert!(Instant::now() < deadline, "gave up on: {what}");
+        assert!(Instant::now() < deadline, "gave up on: {description}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -146,8 +146,8 @@ fn a_log_whose_index_has_filled_the_memory_starts_again_and_can_be_emptied() {
     let (keys, _) = fill(&mut [Redis::connect(&cluster, 0)], 900, "v", 100);
     assert!(keys.len() > 2000, "only {} keys fit", keys.len());
 
-    cluster.order(&["kill", "0"]);
-    cluster.order(&["start", "0"]);
+    cluster.control(&["kill", "0"]);
+    cluster.control(&["start", "0"]);
     let mut node = Redis::connect(&cluster, 0);
     for key in keys.iter().rev().step_by(100) {
         assert_eq!(node.call(&["GET", key]), "v");

@@ -5,7 +5,7 @@ use crate::redis::history::{Reply, Request, Words};
 use crate::redis::scripts::{LOWEST_BALANCE, Script};
 
 /// The iterations of a slow script's loop, each two Lua instructions.
-const SLOW_TURNS: &str = "50000";
+const SLOW_ITERATIONS: &str = "50000";
 const ACCOUNTS: u64 = 3;
 const REGISTERS: u64 = 4;
 /// The elements `v0` to `v95` have different registers in a HyperLogLog, which therefore counts them exactly.
@@ -300,7 +300,9 @@ impl Client {
     fn slow_script(&mut self, keys: &Keys) -> Request {
         let (hot, result) = (keys.named("hot"), keys.named("result"));
         match self.rng.below(12) {
-            0 => Request::Command(Script::ReadThenSet.eval(&[&hot, &result], &[&self.token(), SLOW_TURNS])),
+            0 => Request::Command(
+                Script::ReadThenSet.eval(&[&hot, &result], &[&self.token(), SLOW_ITERATIONS]),
+            ),
             1 => Request::Command(Script::ReadThenSet.eval(&[&hot, &result], &[&self.token(), "0"])),
             2 => command(&["MGET", &result, &hot]),
             3 => command(&["GET", &result]),

@@ -19,7 +19,7 @@ impl Calls<'_> {
         };
         if bucket != self.bucket {
             self.bucket = bucket;
-            let Reply::Integer(default_ttl_ms) = self.ask(draft, "select", &[])? else {
+            let Reply::Integer(default_ttl_ms) = self.query_door(draft, "select", &[])? else {
                 return Err(failed("select", "the database cannot be opened"));
             };
             draft.ttl_ms = default_ttl_ms as u64;
@@ -43,7 +43,7 @@ impl Calls<'_> {
         if name == "flushdb" {
             return self.delete_all_keys(draft).map(|()| Reply::Ok);
         }
-        let Reply::Array(are_open) = self.ask(draft, "flushall", &[])? else {
+        let Reply::Array(are_open) = self.query_door(draft, "flushall", &[])? else {
             return Err(failed(name, "the databases cannot be listed"));
         };
         let selected = self.bucket;

@@ -54,13 +54,13 @@ impl Query {
 
 impl Calls<'_> {
     /// Returns the door's reply to a command in the selected database.
-    pub(super) fn ask(
+    pub(super) fn query_door(
         &self,
         draft: &mut Draft<'_>,
         name: &'static str,
         arguments: &[Bytes],
     ) -> Result<Reply, Abort> {
-        answer(draft, name, self.query(name, arguments))
+        door_reply(draft, name, self.query(name, arguments))
     }
 
     fn query(&self, name: &'static str, arguments: &[Bytes]) -> Query {
@@ -70,7 +70,7 @@ impl Calls<'_> {
     }
 
     pub(super) fn keys(&self, draft: &mut Draft<'_>, pattern: &Bytes) -> Result<Reply, Abort> {
-        match self.ask(draft, "keys", std::slice::from_ref(pattern))? {
+        match self.query_door(draft, "keys", std::slice::from_ref(pattern))? {
             Reply::Array(mut names) => {
                 let mut written = self.written(draft, pattern, None);
                 names.iter().filter_map(key_name).for_each(|name| _ = written.remove(name));
@@ -84,7 +84,7 @@ impl Calls<'_> {
 
     /// Keys that the draft has created are added to the last page.
     pub(super) fn scan(&self, draft: &mut Draft<'_>, arguments: &[Bytes]) -> Result<Reply, Abort> {
-        let reply = self.ask(draft, "scan", arguments)?;
+        let reply = self.query_door(draft, "scan", arguments)?;
         let Some((cursor, names)) = scan_page(&reply) else { return Ok(reply) };
         let mut names = names.to_vec();
         self.drop_deleted(draft, &mut names);
@@ -108,7 +108,7 @@ impl Calls<'_> {
 
     /// A large database's count is an estimate anyway, so it ignores the draft.
     pub(super) fn count_keys(&self, draft: &mut Draft<'_>) -> Result<Reply, Abort> {
-        match self.ask(draft, "dbsize", &[])? {
+        match self.query_door(draft, "dbsize", &[])? {
             Reply::Integer(count)
                 if (count as u64) < DBSIZE_COUNTED_MAX && draft.changed_keys().next().is_some() =>
             {
@@ -121,7 +121,7 @@ impl Calls<'_> {
     pub(super) fn random_key(&mut self, draft: &mut Draft<'_>) -> Result<Reply, Abort> {
         // The counter makes each call a distinct query.
         self.random_keys += 1;
-        let mut names = vec![self.ask(draft, "randomkey", &[self.random_keys.to_string().into()])?];
+        let mut names = vec![self.query_door(draft, "randomkey", &[self.random_keys.to_string().into()])?];
         self.drop_deleted(draft, &mut names);
         if names.is_empty() || names == [Reply::Null] && draft.changed_keys().next().is_some() {
             names = self.all_keys(draft)?;
@@ -150,7 +150,7 @@ impl Calls<'_> {
 
     /// Returns the keys that the draft has written, filtered by pattern and type.
     fn written(&self, draft: &Draft<'_>, pattern: &[u8], wanted_type: Option<String>) -> BTreeSet<Bytes> {
-        let Ok(pattern) = Pattern::read(pattern) else { return BTreeSet::new() };
+        let Ok(pattern) = Pattern::parse(pattern) else { return BTreeSet::new() };
         let type_of = |key| {
             type_name(draft.change_of(key).and_then(|change| Some(elements_of(&change.sibling)?.kind())))
         };
@@ -165,9 +165,9 @@ impl Calls<'_> {
 }
 
 /// Returns the door's reply to a query. If there is none yet, interrupts the script so that the door can provide it.
-fn answer(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
+fn door_reply(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
     let query = query.encode();
-    if let Some((_, reply)) = draft.query_replies.iter().find(|(answered, _)| *answered == query) {
+    if let Some((_, reply)) = draft.query_replies.iter().find(|(earlier, _)| *earlier == query) {
         return abort_if_unsupported(name, reply.clone());
     }
     if draft.query_replies.len() < SCRIPT_QUERIES_MAX {

@@ -137,12 +137,10 @@ impl Accessor {
     /// Changes the setting unless the argument is nil, and returns it.
     fn apply(&self, settings: &mut Settings, args: &Arguments<'_>, position: usize) -> mlua::Result<Value> {
         match *self {
-            Accessor::Integer(field, least, greatest) => {
+            Accessor::Integer(field, min, max) => {
                 let value = args.integer_or(position, *field(settings) as i64)? as i32;
-                if !(least..=greatest).contains(&value) {
-                    return Err(
-                        args.invalid(1, format_args!("expected integer between {least} and {greatest}"))
-                    );
+                if !(min..=max).contains(&value) {
+                    return Err(args.invalid(1, format_args!("expected integer between {min} and {max}")));
                 }
                 *field(settings) = value as usize;
                 Ok(Value::Integer(value.into()))

@@ -145,8 +145,8 @@ impl<'a> Reader<'a> {
                 Item::Array(length) | Item::Map(length) => {
                     let is_map = matches!(item, Item::Map(_));
                     if open.len() == NESTING_MAX {
-                        let why = if is_map { TOO_MANY } else { "in function mp_decode_to_lua_array" };
-                        return Err(native::error(self.lua, format!("stack overflow ({why})")));
+                        let reason = if is_map { TOO_MANY } else { "in function mp_decode_to_lua_array" };
+                        return Err(native::error(self.lua, format!("stack overflow ({reason})")));
                     }
                     // No preallocation: the length is untrusted, and the table's layout affects what `#` returns for an array with nils.
                     open.push(Unfinished {

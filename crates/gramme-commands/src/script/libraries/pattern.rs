@@ -71,11 +71,11 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns a capture of the last match, counted from 0. If the pattern has none, the first is the whole match.
-    pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> mlua::Result<Capture> {
+    pub(super) fn capture(&self, index: usize, matched: &Range<usize>) -> mlua::Result<Capture> {
         match index < self.state.captures {
             true if self.is_unfinished(index) => Err(self.error("unfinished capture")),
             true => Ok(self.captures[index].clone()),
-            false if index == 0 => Ok(Capture::Text(whole.clone())),
+            false if index == 0 => Ok(Capture::Text(matched.clone())),
             false => Err(self.error("invalid capture index")),
         }
     }
@@ -121,7 +121,7 @@ impl<'a> Matcher<'a> {
         let State { in_text: start, in_pattern: class_at, .. } = self.state;
         let class = self.class_at(class_at)?;
         let suffix = self.pattern.get(class_at + class.len()).filter(|suffix| b"?*+-".contains(suffix));
-        let (least, most) = match suffix {
+        let (min, max) = match suffix {
             None => (1, 1),
             Some(b'?') => (0, 1),
             Some(b'*') => (0, usize::MAX),
@@ -129,17 +129,17 @@ impl<'a> Matcher<'a> {
             Some(_) => (0, 0),
         };
         let mut taken = 0;
-        while taken < most && self.has_class_at(start + taken, class)? {
+        while taken < max && self.has_class_at(start + taken, class)? {
             taken += 1;
         }
         self.state.in_pattern += class.len() + usize::from(suffix.is_some());
         self.state.in_text += taken;
-        if most == 0 {
+        if max == 0 {
             self.remember(Choice::Longer(class_at))?;
-        } else if taken > least {
-            self.remember(Choice::Shorter(start + least))?;
+        } else if taken > min {
+            self.remember(Choice::Shorter(start + min))?;
         }
-        Ok(taken >= least)
+        Ok(taken >= min)
     }
 
     fn remember(&mut self, choice: Choice) -> mlua::Result<()> {

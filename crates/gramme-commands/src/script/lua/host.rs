@@ -51,7 +51,7 @@ pub(super) fn table(lua: &Lua) -> mlua::Result<Table> {
 
     host.set("check", lua.create_function(|lua, ()| watchdog::check(lua))?)?;
     host.set("check_time", lua.create_function(|_, ()| watchdog::check_time())?)?;
-    host.set("abort", lua.create_function(|_, why| Err::<(), _>(Abort::Unsupported(why).raise()))?)?;
+    host.set("abort", lua.create_function(|_, reason| Err::<(), _>(Abort::Unsupported(reason).raise()))?)?;
     host.set("out_of_memory", lua.create_function(|_, ()| Err::<(), _>(Abort::Memory.raise()))?)?;
     host.set("error_value", lua.create_function(native::error_value)?)?;
     host.set("script_line", lua.create_function(|lua, ()| Ok(native::script_line(lua)))?)?;

@@ -43,7 +43,7 @@ fn a_missing_feature_aborts_a_script_and_is_named() {
         for script in caught(statement) {
             let result = eval(&script);
             assert!(
-                matches!(&result, Err(Abort::Unsupported(why)) if why.contains(name)),
+                matches!(&result, Err(Abort::Unsupported(reason)) if reason.contains(name)),
                 "{script}: {result:?}"
             );
         }
@@ -64,11 +64,11 @@ fn an_error_that_redis_has_too_can_be_caught() {
         "string.match('a', '[')",
         "local function f() return 1 + f() end f()",
     ] {
-        let [plain, others @ ..] = caught(statement);
-        let result = eval(&plain);
+        let [uncaught, others @ ..] = caught(statement);
+        let result = eval(&uncaught);
         assert!(
-            matches!(&result, Ok(Reply::Error(why)) if why.contains("user_script:1")),
-            "{plain}: {result:?}"
+            matches!(&result, Ok(Reply::Error(reason)) if reason.contains("user_script:1")),
+            "{uncaught}: {result:?}"
         );
         others.iter().for_each(|script| assert_eq!(eval(script), Ok(Reply::Null), "{script}"));
     }
@@ -267,7 +267,7 @@ fn mistakes_with_globals_and_tables_name_their_line() {
     ] {
         let result = eval(&format!("\n{statement}"));
         let expected = format!("ERR user_script:2: {message} script: ");
-        assert!(matches!(&result, Ok(Reply::Error(why)) if why.starts_with(&expected)), "{result:?}");
+        assert!(matches!(&result, Ok(Reply::Error(reason)) if reason.starts_with(&expected)), "{result:?}");
     }
 }
 
@@ -372,7 +372,7 @@ fn cost_of_a_run() {
     let options = r"\131\168attempts\3\165delay\205\3\232\167backoff\129\164type\165fixed";
     let helpers =
         "do local function f(a, b) if a > b then return {a, b} end return a .. b end end\n".repeat(200);
-    for (what, source) in [
+    for (label, source) in [
         ("return 1", "return 1".to_owned()),
         ("unlock", unlock.to_owned()),
         ("unlock after 16 KB of functions", helpers + unlock),
@@ -394,6 +394,6 @@ fn cost_of_a_run() {
         };
         let mut times: Vec<Duration> = (0..21).map(batch).collect();
         times.sort();
-        println!("{what}: fastest batch {:?}, median {:?}", times[0], times[10]);
+        println!("{label}: fastest batch {:?}, median {:?}", times[0], times[10]);
     }
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 /// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset increment | OVERFLOW WRAP|SAT|FAIL]...`.
 pub(crate) fn bitfield(args: &[Bytes]) -> Result<Action, Reply> {
-    let steps = read_steps(&args[2..])?;
+    let steps = parse_steps(&args[2..])?;
     let written = steps.iter().filter(|step| step.write.is_some());
     let Some(bits) = written.map(|step| step.field.bits().end).max() else { return Ok(get_all(steps)) };
     Ok(Action::change(move |draft| {
@@ -20,7 +20,7 @@ pub(crate) fn bitfield(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `BITFIELD_RO key [GET type offset]...`.
 pub(crate) fn bitfield_ro(args: &[Bytes]) -> Result<Action, Reply> {
-    let steps = read_steps(&args[2..])?;
+    let steps = parse_steps(&args[2..])?;
     if steps.iter().any(|step| step.write.is_some()) {
         return Err(Reply::err("BITFIELD_RO only supports the GET subcommand"));
     }
@@ -28,26 +28,26 @@ pub(crate) fn bitfield_ro(args: &[Bytes]) -> Result<Action, Reply> {
 }
 
 fn get_all(steps: Vec<Step>) -> Action {
-    Action::look(move |draft| {
+    Action::read_only(move |draft| {
         let bytes = draft.current(0).bytes();
         Reply::Array(steps.iter().map(|step| Reply::Integer(step.field.get(bytes))).collect())
     })
 }
 
-fn read_steps(mut args: &[Bytes]) -> Result<Vec<Step>, Reply> {
+fn parse_steps(mut args: &[Bytes]) -> Result<Vec<Step>, Reply> {
     let (mut steps, mut overflow) = (Vec::new(), Overflow::Wrap);
     while let Some((name, rest)) = args.split_first() {
         args = match (&*word(name), rest) {
             ("overflow", [mode, rest @ ..]) => {
-                overflow = Overflow::read(mode)?;
+                overflow = Overflow::parse(mode)?;
                 rest
             }
             ("get", [kind, offset, rest @ ..]) => {
-                steps.push(Step { field: Field::read(kind, offset)?, write: None, overflow });
+                steps.push(Step { field: Field::parse(kind, offset)?, write: None, overflow });
                 rest
             }
             (name @ ("set" | "incrby"), [kind, offset, number, rest @ ..]) => {
-                let (field, number) = (Field::read(kind, offset)?, integer(number)?);
+                let (field, number) = (Field::parse(kind, offset)?, integer(number)?);
                 let write = if name == "set" { Write::Set(number) } else { Write::Add(number) };
                 steps.push(Step { field, write: Some(write), overflow });
                 rest
@@ -97,7 +97,7 @@ struct Field {
 
 impl Field {
     /// Parses a type such as `i8` or `u16`, and an offset. An offset that begins with `#` counts in fields.
-    fn read(kind: &[u8], offset: &[u8]) -> Result<Field, Reply> {
+    fn parse(kind: &[u8], offset: &[u8]) -> Result<Field, Reply> {
         let width = kind.get(1..).and_then(|digits| integer(digits).ok());
         let (is_signed, width) = match (kind.first(), width) {
             (Some(b'i'), Some(width @ 1..=64)) => (true, width as u32),
@@ -146,7 +146,7 @@ enum Overflow {
 }
 
 impl Overflow {
-    fn read(mode: &Bytes) -> Result<Overflow, Reply> {
+    fn parse(mode: &Bytes) -> Result<Overflow, Reply> {
         match &*word(mode) {
             "wrap" => Ok(Overflow::Wrap),
             "sat" => Ok(Overflow::Saturate),

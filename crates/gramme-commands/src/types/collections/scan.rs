@@ -1,6 +1,6 @@
 //! HSCAN, SSCAN and ZSCAN. [`Elements::scan`] implements the cursors.
 
-use super::{look, unchanged};
+use super::{error_reply, read_only};
 use crate::Budget;
 use crate::action::Action;
 use crate::glob::Pattern;
@@ -12,10 +12,10 @@ use gramme_wire::resp::Reply;
 
 /// Parses `key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 pub(crate) fn scan(args: &[Bytes], kind: Kind) -> Result<Action, Reply> {
-    let cursor = read_cursor(&args[2]).ok_or_else(|| Reply::err("invalid cursor"))?;
+    let cursor = parse_cursor(&args[2]).ok_or_else(|| Reply::err("invalid cursor"))?;
     let options = Options::read(&args[3..], kind);
-    Ok(look(move |draft| {
-        let members = draft.members(0, kind).map_err(unchanged)?;
+    Ok(read_only(move |draft| {
+        let members = draft.members(0, kind).map_err(error_reply)?;
         // As in Redis, an invalid option is an error only if the key exists.
         if members.is_empty() {
             return Ok(page(0, Vec::new()));
@@ -25,7 +25,7 @@ pub(crate) fn scan(args: &[Bytes], kind: Kind) -> Result<Action, Reply> {
 }
 
 /// Parses a cursor as Redis does: a negative number wraps around.
-fn read_cursor(text: &[u8]) -> Option<u64> {
+fn parse_cursor(text: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(text).ok()?;
     match text.strip_prefix('-') {
         Some(digits) => digits.parse().ok().map(u64::wrapping_neg),
@@ -57,11 +57,11 @@ impl Options {
     fn read(args: &[Bytes], kind: Kind) -> Result<Options, Reply> {
         let syntax = || Reply::err("syntax error");
         let mut options =
-            Options { pattern: Pattern::read(b"*")?, count: 10, with_values: kind != Kind::Set };
+            Options { pattern: Pattern::parse(b"*")?, count: 10, with_values: kind != Kind::Set };
         let mut args = args.iter();
         while let Some(option) = args.next() {
             match (&*word(option), kind) {
-                ("match", _) => options.pattern = Pattern::read(args.next().ok_or_else(syntax)?)?,
+                ("match", _) => options.pattern = Pattern::parse(args.next().ok_or_else(syntax)?)?,
                 ("count", _) => {
                     let count = usize::try_from(integer(args.next().ok_or_else(syntax)?)?).ok();
                     options.count = count.filter(|&count| count > 0).ok_or_else(syntax)?;
@@ -90,8 +90,9 @@ impl Options {
                 }
                 Some(false) => {}
                 None => {
-                    let why = "matching the pattern takes too long: use a simpler pattern or a smaller COUNT";
-                    return Err(Reply::Unsupported(why.into()));
+                    let message =
+                        "matching the pattern takes too long: use a simpler pattern or a smaller COUNT";
+                    return Err(Reply::Unsupported(message.into()));
                 }
             }
         }

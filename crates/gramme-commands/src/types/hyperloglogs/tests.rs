@@ -1,7 +1,7 @@
 //! The replies, bytes and digests are those of redis-server 7.2.
 
 use crate::types::transcript::{call, expect, with_draft};
-use crate::{Draft, Over};
+use crate::{Draft, Precondition};
 use gramme_core::Key;
 use gramme_wire::resp::Reply;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -101,7 +101,8 @@ fn only_a_key_that_nothing_has_replaced_merges_with_concurrent_additions() {
     let merges = |lines: &[&str]| {
         with_draft(|draft| {
             lines.iter().for_each(|line| _ = call(draft, line.split(' ')));
-            draft.change_of(&Key::new("default", b"k").unwrap()).unwrap().over == Over::Registers
+            draft.change_of(&Key::new("default", b"k").unwrap()).unwrap().precondition
+                == Precondition::Registers
         })
     };
     assert!(merges(&["PFADD k a", "EXPIRE k 10", "PFMERGE k other"]));
@@ -115,10 +116,10 @@ fn only_a_key_that_nothing_has_replaced_merges_with_concurrent_additions() {
 fn before_the_upgrade_a_hyperloglog_can_be_counted_but_not_added_to() {
     with_draft(|draft| {
         call(draft, ["PFADD", "k", "a"]);
-        draft.level = gramme_core::gossip::level::NUMBERS_FROM;
+        draft.level = gramme_core::gossip::level::COUNTERS_FROM;
         for command in [["PFADD", "k", "b"], ["PFMERGE", "k", "k"]] {
             assert!(
-                matches!(call(draft, command), Reply::Unsupported(why) if why.contains("cluster upgrade"))
+                matches!(call(draft, command), Reply::Unsupported(reason) if reason.contains("cluster upgrade"))
             );
         }
         expect(draft, &[("PFCOUNT k", "1")]);

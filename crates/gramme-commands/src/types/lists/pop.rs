@@ -1,10 +1,10 @@
 //! Commands that pop or move items from the ends of lists. The blocking commands call the same functions.
 
-use super::{End, added, edit, from, gone, list};
+use super::{End, edit, iter_from_end, list, push_edits, removal};
 use crate::action::Action;
-use crate::errors::wrong_number;
-use crate::types::collections::{change, count_of, of_several};
-use crate::{Draft, ReliesOn};
+use crate::errors::wrong_arity;
+use crate::types::collections::{change, parse_count, parse_mpop_args};
+use crate::{Draft, ReadSet};
 use bytes::Bytes;
 use gramme_wire::resp::Reply;
 use std::ops::Range;
@@ -20,9 +20,9 @@ pub(crate) fn rpop(args: &[Bytes]) -> Result<Action, Reply> {
 
 fn pop(args: &[Bytes], command: &str, end: End) -> Result<Action, Reply> {
     if args.len() > 3 {
-        return Err(wrong_number(command));
+        return Err(wrong_arity(command));
     }
-    let count = args.get(2).map(|count| count_of(count, 0, "value is out of range, must be positive"));
+    let count = args.get(2).map(|count| parse_count(count, 0, "value is out of range, must be positive"));
     let count = count.transpose()?;
     Ok(change(move |draft| {
         if count == Some(0) && !list(draft, 0)?.is_empty() {
@@ -50,12 +50,12 @@ pub(crate) fn pop_first(
         if !list.is_empty() {
             draft.budget.visit(count.min(list.len()))?;
             let (names, items): (Vec<Bytes>, Vec<Bytes>) =
-                from(&list, end).take(count).map(|(_, name, item)| (name, item)).unzip();
+                iter_from_end(&list, end).take(count).map(|(_, name, item)| (name, item)).unzip();
             edit(
                 draft,
                 at,
-                names.into_iter().map(gone).collect(),
-                end.relied_on().if_found(items.len(), count),
+                names.into_iter().map(removal).collect(),
+                end.read_set().if_found(items.len(), count),
             )?;
             return Ok(Some((at, items)));
         }
@@ -65,7 +65,7 @@ pub(crate) fn pop_first(
 
 /// `LMPOP numkeys key [key...] LEFT|RIGHT [COUNT count]`.
 pub(crate) fn lmpop(args: &[Bytes]) -> Result<Action, Reply> {
-    let (keys, end, count) = of_several(&args[1..], End::read)?;
+    let (keys, end, count) = parse_mpop_args(&args[1..], End::parse)?;
     Ok(change(move |draft| {
         let popped = pop_first(draft, 0..keys.len(), end, count)?;
         Ok(popped.map_or(Reply::NoArray, |(at, items)| {
@@ -76,7 +76,7 @@ pub(crate) fn lmpop(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `LMOVE source destination LEFT|RIGHT LEFT|RIGHT`.
 pub(crate) fn lmove(args: &[Bytes]) -> Result<Action, Reply> {
-    Ok(moves(End::read(&args[3])?, End::read(&args[4])?))
+    Ok(moves(End::parse(&args[3])?, End::parse(&args[4])?))
 }
 
 /// `RPOPLPUSH source destination`.
@@ -91,13 +91,13 @@ fn moves(from: End, to: End) -> Action {
 /// Moves an item from the first key's list to the second's. Returns `None` if the first is empty.
 pub(crate) fn move_one(draft: &mut Draft<'_>, end: End, to: End) -> Result<Option<Bytes>, Reply> {
     let source = list(draft, 0)?;
-    let Some((_, name, item)) = from(&source, end).next() else { return Ok(None) };
-    let arrives = added(&*list(draft, 1)?, to, std::slice::from_ref(&item), draft.random());
+    let Some((_, name, item)) = iter_from_end(&source, end).next() else { return Ok(None) };
+    let push = push_edits(&*list(draft, 1)?, to, std::slice::from_ref(&item), draft.random());
     if draft.is_same(0, 1) {
-        edit(draft, 0, [arrives, vec![gone(name)]].concat(), ReliesOn::All)?;
+        edit(draft, 0, [push, vec![removal(name)]].concat(), ReadSet::All)?;
     } else {
-        edit(draft, 1, arrives, ReliesOn::Nothing)?;
-        edit(draft, 0, vec![gone(name)], end.relied_on())?;
+        edit(draft, 1, push, ReadSet::Nothing)?;
+        edit(draft, 0, vec![removal(name)], end.read_set())?;
     }
     Ok(Some(item))
 }

@@ -1,11 +1,11 @@
 //! Sorted set commands on a range of members: by rank, by score or lexicographically.
 
-use super::{Member, look, members, set_to, take, told};
+use super::{Member, members, members_reply, read_only, set_to, take};
 use crate::action::Action;
 use crate::numbers::integer;
-use crate::types::collections::{change, unchanged};
+use crate::types::collections::{change, error_reply};
 use crate::word;
-use crate::{Budget, ReliesOn};
+use crate::{Budget, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 use gramme_wire::resp::Reply;
@@ -19,21 +19,21 @@ enum By {
 }
 
 /// Returns the position at which a range starts, or the one after its end.
-type Edge = Box<dyn Fn(&Elements) -> usize>;
+type Bound = Box<dyn Fn(&Elements) -> usize>;
 
 impl By {
-    fn edges(self, low: &Bytes, high: &Bytes) -> Result<[Edge; 2], Reply> {
-        let edge = match self {
-            By::Rank => ranked,
-            By::Score => scored,
-            By::Name => named,
+    fn bounds(self, low: &Bytes, high: &Bytes) -> Result<[Bound; 2], Reply> {
+        let parse_bound = match self {
+            By::Rank => rank_bound,
+            By::Score => score_bound,
+            By::Name => lex_bound,
         };
-        Ok([edge(low, false)?, edge(high, true)?])
+        Ok([parse_bound(low, false)?, parse_bound(high, true)?])
     }
 }
 
 /// Parses a rank. Negative ones count from the end.
-fn ranked(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
+fn rank_bound(text: &Bytes, is_end: bool) -> Result<Bound, Reply> {
     let rank = integer(text)?;
     Ok(Box::new(move |members| {
         let all = members.len() as i64;
@@ -43,7 +43,7 @@ fn ranked(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
 }
 
 /// Parses `1.5`, or `(1.5` for an exclusive bound.
-fn scored(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
+fn score_bound(text: &Bytes, is_end: bool) -> Result<Bound, Reply> {
     let (text, excludes) = text.strip_prefix(b"(").map_or((&text[..], false), |text| (text, true));
     let text = std::str::from_utf8(text).ok().map(str::trim_ascii_start);
     let score = text.and_then(|text| if text.is_empty() { Some(0.0) } else { text.parse::<f64>().ok() });
@@ -53,7 +53,7 @@ fn scored(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
 }
 
 /// Parses `[name`, `(name` for an exclusive bound, `-` or `+`.
-fn named(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
+fn lex_bound(text: &Bytes, is_end: bool) -> Result<Bound, Reply> {
     let excludes = match (text.first(), text.len()) {
         (Some(b'-'), 1) => return Ok(Box::new(|_| 0)),
         (Some(b'+'), 1) => return Ok(Box::new(Elements::len)),
@@ -70,7 +70,7 @@ fn named(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
 /// A range of members, with its direction and LIMIT.
 struct Range {
     by: By,
-    edges: [Edge; 2],
+    bounds: [Bound; 2],
     is_reversed: bool,
     /// The offset and the count; `None` means all.
     limit: (usize, Option<usize>),
@@ -78,28 +78,28 @@ struct Range {
 
 impl Range {
     fn new(by: By, low: &Bytes, high: &Bytes) -> Result<Range, Reply> {
-        Ok(Range { by, edges: by.edges(low, high)?, is_reversed: false, limit: (0, None) })
+        Ok(Range { by, bounds: by.bounds(low, high)?, is_reversed: false, limit: (0, None) })
     }
 
     /// Returns the position of the first member, and the one after the last.
     fn ends(&self, members: &Elements) -> (usize, usize) {
-        let [low, high] = self.edges.each_ref().map(|edge| edge(members));
+        let [low, high] = self.bounds.each_ref().map(|bound| bound(members));
         (low, high.max(low))
     }
 
     /// Parses a command's bounds and options. `by` and `is_reversed` are `None` unless the command's name implies them.
-    fn read(
+    fn parse(
         args: &[Bytes],
         by: Option<By>,
         is_reversed: Option<bool>,
-        tells: bool,
+        allows_scores: bool,
     ) -> Result<(Range, bool), Reply> {
         let syntax = || Reply::err("syntax error");
         let (mut wanted, mut reversed, mut with_scores, mut limit) = (by, is_reversed, false, None);
         let mut options = args[2..].iter();
         while let Some(option) = options.next() {
             match &*word(option) {
-                "withscores" if tells => with_scores = true,
+                "withscores" if allows_scores => with_scores = true,
                 "limit" if options.len() >= 2 => {
                     let mut number = || options.next().map_or_else(|| Err(syntax()), |text| integer(text));
                     limit = Some((number()?, number()?));
@@ -155,8 +155,10 @@ impl Range {
 }
 
 fn find(args: &[Bytes], by: Option<By>, is_reversed: Option<bool>) -> Result<Action, Reply> {
-    let (range, with_scores) = Range::read(&args[2..], by, is_reversed, true)?;
-    Ok(look(move |draft| Ok(told(range.find(&draft.budget, &*members(draft, 0)?)?, with_scores))))
+    let (range, with_scores) = Range::parse(&args[2..], by, is_reversed, true)?;
+    Ok(read_only(move |draft| {
+        Ok(members_reply(range.find(&draft.budget, &*members(draft, 0)?)?, with_scores))
+    }))
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`.
@@ -191,7 +193,7 @@ pub(crate) fn zrevrangebylex(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `ZRANGESTORE destination source start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count]`.
 pub(crate) fn zrangestore(args: &[Bytes]) -> Result<Action, Reply> {
-    let (range, _) = Range::read(&args[3..], None, None, false)?;
+    let (range, _) = Range::parse(&args[3..], None, None, false)?;
     Ok(change(move |draft| {
         let found = range.find(&draft.budget, &*members(draft, 1)?)?;
         store(draft, found)
@@ -204,14 +206,14 @@ pub(super) fn store(draft: &mut crate::Draft<'_>, found: Vec<Member>) -> Result<
     draft.delete(0);
     if count > 0 {
         let edits = found.into_iter().map(set_to).collect();
-        draft.edit_members(0, Kind::Sorted, edits, ReliesOn::All).map_err(unchanged)?;
+        draft.edit_members(0, Kind::Sorted, edits, ReadSet::All).map_err(error_reply)?;
     }
     Ok(Reply::Integer(count))
 }
 
 fn count(args: &[Bytes], by: By) -> Result<Action, Reply> {
     let range = Range::new(by, &args[2], &args[3])?;
-    Ok(look(move |draft| {
+    Ok(read_only(move |draft| {
         let (low, high) = range.ends(&*members(draft, 0)?);
         Ok(Reply::Integer((high - low) as i64))
     }))
@@ -231,7 +233,7 @@ fn remove(args: &[Bytes], by: By) -> Result<Action, Reply> {
     let range = Range::new(by, &args[2], &args[3])?;
     Ok(change(move |draft| {
         let found = range.find(&draft.budget, &*members(draft, 0)?)?;
-        take(draft, 0, &found, ReliesOn::All)?;
+        take(draft, 0, &found, ReadSet::All)?;
         Ok(Reply::Integer(found.len() as i64))
     }))
 }

@@ -21,7 +21,7 @@ pub(crate) fn xclaim(args: &[Bytes]) -> Result<Action, Reply> {
         let (stream, mut group) = find(draft, 0, [&args[1], &args[2]], "")?;
         let mut claim = Claim::new(&args[3], min_idle_ms(&args[4], "XCLAIM")?, draft.now_ms())?;
         let ids: Vec<Id> = args[5..].iter().map_while(|text| id(text, 0).ok()).collect();
-        let (is_forced, last_id) = claim.read_options(&args[5 + ids.len()..], draft.now_ms())?;
+        let (is_forced, last_id) = claim.parse_options(&args[5 + ids.len()..], draft.now_ms())?;
         for id in ids {
             let pending = claim.changed.get(&id).cloned().unwrap_or_else(|| group.pending(&stream.0, id));
             if pending.is_some() || is_forced && stream.0.contains(&id.name()) {
@@ -110,7 +110,7 @@ impl Claim {
     }
 
     /// Parses the options of XCLAIM. Returns FORCE and LASTID.
-    fn read_options(&mut self, args: &[Bytes], now_ms: u64) -> Result<(bool, Id), Reply> {
+    fn parse_options(&mut self, args: &[Bytes], now_ms: u64) -> Result<(bool, Id), Reply> {
         let (mut is_forced, mut last_id, mut args) = (false, Id::ZERO, args.iter());
         while let Some(option) = args.next() {
             let name = word(option);

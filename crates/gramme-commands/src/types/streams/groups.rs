@@ -4,7 +4,7 @@ use super::options::{end, id};
 use super::{Stream, edit, require_level, stream};
 use crate::Draft;
 use crate::action::Action;
-use crate::errors::{SHOWN_BYTES_MAX, unknown_subcommand, wrong_number};
+use crate::errors::{SHOWN_BYTES_MAX, unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
 use crate::types::collections::change;
 use crate::word;
@@ -26,7 +26,7 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Result<Action, Reply> {
         ("createconsumer", 5) => create_consumer,
         ("delconsumer", 5) => delete_consumer,
         (name @ ("create" | "setid" | "destroy" | "createconsumer" | "delconsumer"), _) => {
-            return Err(wrong_number(&format!("xgroup|{name}")));
+            return Err(wrong_arity(&format!("xgroup|{name}")));
         }
         _ => return Err(unknown_subcommand("XGROUP", &args[1])),
     };
@@ -126,7 +126,7 @@ fn options(args: &[Bytes], creates: bool) -> Result<(bool, Option<u64>), Reply> 
 }
 
 fn existing_stream(draft: &Draft<'_>) -> Result<Stream, Reply> {
-    if !draft.is_there(0) {
+    if !draft.exists(0) {
         return Err(Reply::err(
             "The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
         ));
@@ -184,11 +184,11 @@ pub(super) fn commit(
 }
 
 /// Limits the names of groups and consumers, which each pending entry repeats.
-pub(super) fn check_name(what: &str, name: &[u8]) -> Result<(), Reply> {
+pub(super) fn check_name(kind: &str, name: &[u8]) -> Result<(), Reply> {
     match name.len() {
         ..=GROUP_NAME_BYTES_MAX => Ok(()),
         len => Err(Reply::Unsupported(format!(
-            "the name of a {what} may have {GROUP_NAME_BYTES_MAX} bytes, not {len}"
+            "the name of a {kind} may have {GROUP_NAME_BYTES_MAX} bytes, not {len}"
         ))),
     }
 }

@@ -4,9 +4,9 @@ use super::groups::{bad_syntax, existing_group};
 use super::options::id;
 use super::{Stream, edit, id_reply, number, require_level, stream};
 use crate::action::Action;
-use crate::errors::{unknown_subcommand, wrong_number};
+use crate::errors::{unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
-use crate::types::collections::{change, look};
+use crate::types::collections::{change, read_only};
 use crate::word;
 use crate::{Budget, Draft};
 use bytes::Bytes;
@@ -23,16 +23,16 @@ pub(crate) fn xinfo(args: &[Bytes]) -> Result<Action, Reply> {
         ("groups", 3) => groups,
         ("consumers", 4) => consumers,
         (name @ ("stream" | "groups" | "consumers"), _) => {
-            return Err(wrong_number(&format!("xinfo|{name}")));
+            return Err(wrong_arity(&format!("xinfo|{name}")));
         }
         _ => return Err(unknown_subcommand("XINFO", &args[1])),
     };
     let args = args.to_vec();
-    Ok(look(move |draft| describe(draft, &existing(draft)?, &args)))
+    Ok(read_only(move |draft| describe(draft, &existing(draft)?, &args)))
 }
 
 fn existing(draft: &Draft<'_>) -> Result<Stream, Reply> {
-    if draft.is_there(0) { stream(draft, 0) } else { Err(Reply::err("no such key")) }
+    if draft.exists(0) { stream(draft, 0) } else { Err(Reply::err("no such key")) }
 }
 
 fn brief(_: &Draft<'_>, stream: &Stream, _: &[Bytes]) -> Result<Reply, Reply> {
@@ -60,7 +60,7 @@ fn counters(stream: &Stream) -> [(&'static str, Reply); 7] {
 }
 
 fn full(draft: &Draft<'_>, stream: &Stream, args: &[Bytes]) -> Result<Reply, Reply> {
-    let most = match &args[3..] {
+    let count_max = match &args[3..] {
         [full] if word(full) == "full" => DEFAULT_COUNT,
         [full, option, count] if word(full) == "full" && word(option) == "count" => match integer(count)? {
             ..0 => DEFAULT_COUNT,
@@ -70,21 +70,26 @@ fn full(draft: &Draft<'_>, stream: &Stream, args: &[Bytes]) -> Result<Reply, Rep
         _ => return Err(bad_syntax("XINFO", &args[1])),
     };
     let budget = &draft.budget;
-    let entries = stream.between(budget, [Id::ZERO, Id::MAX], most, false)?;
-    let groups = Group::all(&stream.0).map(|group| full_group(budget, stream, &group, most));
+    let entries = stream.between(budget, [Id::ZERO, Id::MAX], count_max, false)?;
+    let groups = Group::all(&stream.0).map(|group| full_group(budget, stream, &group, count_max));
     let groups = groups.collect::<Result<_, _>>()?;
     Ok(map(counters(stream)
         .into_iter()
         .chain([("entries", Reply::Array(entries)), ("groups", Reply::Array(groups))])))
 }
 
-fn full_group(budget: &Budget, Stream(stream): &Stream, group: &Group, most: usize) -> Result<Reply, Reply> {
+fn full_group(
+    budget: &Budget,
+    Stream(stream): &Stream,
+    group: &Group,
+    count_max: usize,
+) -> Result<Reply, Reply> {
     let consumer = |(name, Consumer { seen_ms, active_ms }): (Bytes, Consumer)| {
         budget.visit(1)?;
-        let row = |(id, it): (Id, Pending)| {
-            Reply::Array(vec![id_reply(id), number(it.delivered_ms), number(it.deliveries)])
+        let row = |(id, entry): (Id, Pending)| {
+            Reply::Array(vec![id_reply(id), number(entry.delivered_ms), number(entry.deliveries)])
         };
-        let pending = list(budget, group.pending_at(stream, &name, Id::ZERO).take(most).map(row))?;
+        let pending = list(budget, group.pending_at(stream, &name, Id::ZERO).take(count_max).map(row))?;
         Ok(map([
             ("name", Reply::Value(name.clone())),
             ("seen-time", number(seen_ms)),
@@ -103,7 +108,7 @@ fn full_group(budget: &Budget, Stream(stream): &Stream, group: &Group, most: usi
         ("entries-read", group.entries_read.map_or(Reply::Null, number)),
         ("lag", group.lag(stream).map_or(Reply::Null, number)),
         ("pel-count", count(group.count_pending(stream))),
-        ("pending", list(budget, group.pending_from(stream, Id::ZERO).take(most).map(row))?),
+        ("pending", list(budget, group.pending_from(stream, Id::ZERO).take(count_max).map(row))?),
         ("consumers", Reply::Array(group.consumers(stream).map(consumer).collect::<Result<_, Reply>>()?)),
     ]))
 }

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 /// Parses `ms-number`, or `ms` with `number` as the default sequence number.
 pub(super) fn id(text: &[u8], number: u64) -> Result<Id, Reply> {
-    let read = || {
+    let parse = || {
         let text = std::str::from_utf8(text).ok()?;
-        let whole = |text: &str| text.trim_ascii_start().parse().ok();
+        let parse_u64 = |text: &str| text.trim_ascii_start().parse().ok();
         let (ms, number) = match text.split_once('-') {
-            Some((ms, number)) => (ms, whole(number)?),
+            Some((ms, number)) => (ms, parse_u64(number)?),
             None => (text, number),
         };
-        Some(Id { ms: whole(ms)?, number })
+        Some(Id { ms: parse_u64(ms)?, number })
     };
-    read().ok_or_else(|| Reply::err("Invalid stream ID specified as stream command argument"))
+    parse().ok_or_else(|| Reply::err("Invalid stream ID specified as stream command argument"))
 }
 
 /// Parses the start of a range: an id, `(id` for an exclusive bound, `-` or `+`.
@@ -51,14 +51,14 @@ pub(super) fn end(text: &[u8], number: u64) -> Result<Id, Reply> {
 /// The options of XADD and XTRIM.
 pub(super) struct Options {
     /// NOMKSTREAM: do not create a missing stream.
-    pub(super) only_known: bool,
+    pub(super) only_existing: bool,
     pub(super) trim: Option<Trim>,
 }
 
 /// Which entries a trim keeps, and how many it may remove.
 pub(super) struct Trim {
     pub(super) keep: Keep,
-    pub(super) most: usize,
+    pub(super) count_max: usize,
 }
 
 pub(super) enum Keep {
@@ -68,12 +68,13 @@ pub(super) enum Keep {
 
 impl Options {
     /// Parses options, and returns the arguments after them if the command adds an entry.
-    pub(super) fn read(args: &[Bytes], adds: bool) -> Result<(Options, &[Bytes]), Reply> {
+    pub(super) fn parse_leading(args: &[Bytes], adds: bool) -> Result<(Options, &[Bytes]), Reply> {
         let natural = |text: &Bytes, name: &str| {
-            let why = || Reply::err(format_args!("The {name} argument must be >= 0."));
-            usize::try_from(integer(text)?).map_err(|_| why())
+            let error = || Reply::err(format_args!("The {name} argument must be >= 0."));
+            usize::try_from(integer(text)?).map_err(|_| error())
         };
-        let (mut only_known, mut keep, mut is_near, mut most, mut rest) = (false, None, false, None, args);
+        let (mut only_existing, mut keep, mut is_approximate, mut count_max, mut rest) =
+            (false, None, false, None, args);
         while let [option, others @ ..] = rest {
             rest = match (&*word(option), others) {
                 ("maxlen" | "minid", [_, ..]) if keep.is_some() => {
@@ -86,7 +87,7 @@ impl Options {
                         (b"~" | b"=", [text, others @ ..]) => (text, others),
                         _ => (sign, others),
                     };
-                    is_near = &sign[..] == b"~";
+                    is_approximate = &sign[..] == b"~";
                     keep = Some(if name == "maxlen" {
                         Keep::Last(natural(text, "MAXLEN")?)
                     } else {
@@ -95,36 +96,39 @@ impl Options {
                     others
                 }
                 ("limit", [count, others @ ..]) => {
-                    most = Some(natural(count, "LIMIT")?);
+                    count_max = Some(natural(count, "LIMIT")?);
                     others
                 }
                 ("nomkstream", _) if adds => {
-                    only_known = true;
+                    only_existing = true;
                     others
                 }
                 _ if adds => break,
                 _ => return Err(Reply::err("syntax error")),
             };
         }
-        if most.is_some_and(|most| most > 0) && keep.is_none() {
+        if count_max.is_some_and(|count_max| count_max > 0) && keep.is_none() {
             return Err(Reply::err(
                 "syntax error, LIMIT cannot be used without specifying a trimming strategy",
             ));
         }
-        if most.is_some() && keep.is_some() && !is_near {
+        if count_max.is_some() && keep.is_some() && !is_approximate {
             return Err(Reply::err("syntax error, LIMIT cannot be used without the special ~ option"));
         }
-        let most = most.or(is_near.then_some(NEAR_MAX)).filter(|&most| most > 0).unwrap_or(usize::MAX);
-        Ok((Options { only_known, trim: keep.map(|keep| Trim { keep, most }) }, rest))
+        let count_max = count_max
+            .or(is_approximate.then_some(APPROXIMATE_TRIM_MAX))
+            .filter(|&count_max| count_max > 0)
+            .unwrap_or(usize::MAX);
+        Ok((Options { only_existing, trim: keep.map(|keep| Trim { keep, count_max }) }, rest))
     }
 }
 
 /// The arguments of XREAD or XREADGROUP.
-pub(super) struct Asked<'a> {
+pub(super) struct ReadArgs<'a> {
     pub(super) keys: &'a [Bytes],
     pub(super) ids: &'a [Bytes],
     /// The maximum number of entries per stream.
-    pub(super) most: usize,
+    pub(super) count_max: usize,
     /// How long to wait if there are none; `None` does not wait, and `Some(None)` waits forever.
     pub(super) timeout: Option<Option<Duration>>,
     /// The names of the group and the consumer.
@@ -133,12 +137,12 @@ pub(super) struct Asked<'a> {
 }
 
 /// Parses the arguments of XREAD, or with `has_group` those of XREADGROUP.
-pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Reply> {
-    let (mut most, mut timeout, mut group, mut no_ack, mut rest) = (0, None, None, false, args);
+pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<ReadArgs<'_>, Reply> {
+    let (mut count_max, mut timeout, mut group, mut no_ack, mut rest) = (0, None, None, false, args);
     while let [option, others @ ..] = rest {
         rest = match (&*word(option), others) {
             ("count", [count, others @ ..]) => {
-                most = integer(count)?.max(0) as usize;
+                count_max = integer(count)?.max(0) as usize;
                 others
             }
             ("block", [ms, others @ ..]) => {
@@ -154,8 +158,8 @@ pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Repl
             }
             ("streams", [_, ..]) => {
                 let (keys, ids) = others.split_at(others.len() / 2);
-                let most = if most == 0 { usize::MAX } else { most };
-                return Ok(Asked { keys, ids, most, timeout, group, no_ack });
+                let count_max = if count_max == 0 { usize::MAX } else { count_max };
+                return Ok(ReadArgs { keys, ids, count_max, timeout, group, no_ack });
             }
             (name @ "group", [_, _, ..]) | (name @ "noack", _) if !has_group => {
                 return Err(Reply::err(format_args!(
@@ -178,4 +182,4 @@ pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Repl
 }
 
 /// How many entries one command removes if `~` leaves that to the server.
-const NEAR_MAX: usize = 10_000;
+const APPROXIMATE_TRIM_MAX: usize = 10_000;

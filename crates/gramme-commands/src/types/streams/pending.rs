@@ -5,7 +5,7 @@ use super::options::{self, id};
 use super::{Stream, edit, id_reply, number, stream};
 use crate::action::Action;
 use crate::numbers::integer;
-use crate::types::collections::{change, look};
+use crate::types::collections::{change, read_only};
 use crate::word;
 use crate::{Budget, Draft};
 use bytes::Bytes;
@@ -34,11 +34,11 @@ pub(crate) fn xack(args: &[Bytes]) -> Result<Action, Reply> {
 pub(crate) fn xpending(args: &[Bytes]) -> Result<Action, Reply> {
     let filter = match args.len() {
         3 => None,
-        6..=9 => Some(Filter::read(&args[3..])?),
+        6..=9 => Some(Filter::parse(&args[3..])?),
         _ => return Err(Reply::err("syntax error")),
     };
     let (key, name) = (args[1].clone(), args[2].clone());
-    Ok(look(move |draft| {
+    Ok(read_only(move |draft| {
         let (stream, group) = find(draft, 0, [&key, &name], "")?;
         match &filter {
             None => summary(&draft.budget, &stream, &group),
@@ -69,7 +69,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn read(args: &[Bytes]) -> Result<Filter, Reply> {
+    fn parse(args: &[Bytes]) -> Result<Filter, Reply> {
         let (min_idle_ms, rest) = match args {
             [option, ms, rest @ ..] if word(option) == "idle" => (integer(ms)?.max(0) as u64, rest),
             rest => (0, rest),

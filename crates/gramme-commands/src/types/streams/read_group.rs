@@ -1,7 +1,7 @@
 //! XREADGROUP: delivers each entry of a stream to one consumer of a group.
 
 use super::groups::{check_name, commit, find};
-use super::options::{self, Asked, id};
+use super::options::{self, ReadArgs, id};
 use super::{Stream, blocking};
 use crate::Draft;
 use crate::action::Action;
@@ -15,11 +15,11 @@ use gramme_wire::resp::Reply;
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key...] id [id...]`. The id `>` asks for new entries,
 /// and any other for the consumer's pending entries after it.
 pub(crate) fn xreadgroup(args: &[Bytes]) -> Result<Action, Reply> {
-    let Asked { keys, ids, most, timeout, group, no_ack } = options::streams(&args[1..], true)?;
+    let ReadArgs { keys, ids, count_max, timeout, group, no_ack } = options::streams(&args[1..], true)?;
     let [name, consumer] = group.ok_or_else(|| Reply::err("Missing GROUP option for XREADGROUP"))?.clone();
     check_name("consumer", &consumer)?;
     let (keys, ids) = (keys.to_vec(), ids.iter().map(history_after).collect::<Vec<_>>());
-    let reader = Reader { consumer, most, no_ack };
+    let reader = Reader { consumer, count_max, no_ack };
     let read = change(move |draft| {
         let find =
             |draft: &Draft<'_>, at| find(draft, at, [&keys[at], &name], " in XREADGROUP with GROUP option");
@@ -62,7 +62,7 @@ fn history_after(text: &Bytes) -> Result<Option<Id>, Reply> {
 
 struct Reader {
     consumer: Bytes,
-    most: usize,
+    count_max: usize,
     no_ack: bool,
 }
 
@@ -74,7 +74,7 @@ impl Reader {
         group: &mut Group,
     ) -> Result<(Vec<Reply>, Vec<Edit>), Reply> {
         let (mut ids, mut entries) = (Vec::new(), Vec::new());
-        for id in group.unread(&stream.0).take(self.most) {
+        for id in group.unread(&stream.0).take(self.count_max) {
             entries.extend(stream.gather(&draft.budget, id, 2 * group.name.len() + self.consumer.len())?);
             ids.push(id);
         }
@@ -96,7 +96,7 @@ impl Reader {
     ) -> Result<(Vec<Reply>, Vec<Edit>), Reply> {
         let (mut entries, mut edits) = (Vec::new(), Vec::new());
         let first = after.next().unwrap_or(Id::MAX);
-        for (id, pending) in group.pending_at(&stream.0, &self.consumer, first).take(self.most) {
+        for (id, pending) in group.pending_at(&stream.0, &self.consumer, first).take(self.count_max) {
             let Some(entry) = stream.gather(&draft.budget, id, group.name.len() + self.consumer.len())?
             else {
                 entries.push(Reply::Array(vec![Reply::Text(id.to_string()), Reply::NoArray]));

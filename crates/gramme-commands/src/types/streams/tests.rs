@@ -1,16 +1,16 @@
 //! Tests consumer groups with a simulated clock. `scripts/beside-redis.py` compares the replies with those of redis-server.
 
-use crate::draft::tests::{Found, draft};
+use crate::draft::tests::{TestSource, draft};
 use crate::{Budget, KeyCommand, table};
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::gossip::level::{GROUPS_FROM, NUMBERS_FROM};
+use gramme_core::gossip::level::{COUNTERS_FROM, GROUPS_FROM};
 use gramme_core::limits::GROUPED_STREAM_BYTES_MAX;
 use gramme_wire::resp::Reply;
 
 /// Runs each command on the state that the earlier ones have left.
 struct Database {
-    found: Found,
+    values: TestSource,
     now_ms: u64,
     level: u32,
     seed: u64,
@@ -20,53 +20,53 @@ struct Database {
 
 impl Database {
     fn new() -> Database {
-        let found = ["s", "t"].map(|name| (Key::new("default", name.as_bytes()).unwrap(), None)).into();
-        Database { found, now_ms: 1000, level: GROUPS_FROM, seed: 0, work: (0, 0) }
+        let values = ["s", "t"].map(|name| (Key::new("default", name.as_bytes()).unwrap(), None)).into();
+        Database { values, now_ms: 1000, level: GROUPS_FROM, seed: 0, work: (0, 0) }
     }
 
-    fn ask(&mut self, line: &str) -> String {
+    fn run(&mut self, line: &str) -> String {
         let args: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
         let command = match KeyCommand::parse(table::find(&args[0]).unwrap(), "default", &args).unwrap() {
             Ok(command) => command,
             Err(error) => return text(&error),
         };
-        let run = |found: &mut Found, visits_max| {
-            let mut draft = draft(found, self.now_ms);
+        let run = |values: &mut TestSource, visits_max| {
+            let mut draft = draft(values, self.now_ms);
             (draft.level, draft.budget) = (self.level, Budget::default().with_visits_max(visits_max));
             let reply = draft.run(&command, self.seed);
             draft.budget.exceeded().is_none().then(|| (visits_max, reply, draft.finish().0))
         };
         let (visits, reply, changes) =
-            (0..30).chain([usize::MAX]).find_map(|max| run(&mut self.found, max)).unwrap();
+            (0..30).chain([usize::MAX]).find_map(|max| run(&mut self.values, max)).unwrap();
         self.work = (
             visits,
             changes.values().flat_map(|change| &change.edits).map(|(edits, _)| edits.list.len()).sum(),
         );
-        self.found.extend(changes.into_iter().map(|(key, change)| (key, Some(change.sibling))));
+        self.values.extend(changes.into_iter().map(|(key, change)| (key, Some(change.sibling))));
         text(&reply)
     }
 
     fn expect(&mut self, transcript: &[(&str, &str)]) {
         for (line, reply) in transcript {
-            assert_eq!(self.ask(line), *reply, "{line}");
+            assert_eq!(self.run(line), *reply, "{line}");
         }
     }
 
     /// Starts with the entries 1-0, 2-0 and so on, all pending for ann in the group g.
     fn with_pending(count: u64) -> Database {
         let mut database = Database::new();
-        database.ask("XGROUP CREATE s g $ MKSTREAM");
-        let (key, stream) = database.found.iter_mut().next().unwrap();
+        database.run("XGROUP CREATE s g $ MKSTREAM");
+        let (key, stream) = database.values.iter_mut().next().unwrap();
         assert_eq!(key.key(), b"s");
         let stream = stream.as_mut().unwrap();
         let mut elements = gramme_core::collection::elements_of(stream).unwrap().as_ref().clone();
         for ms in 1..=count {
-            let to = super::To::Value(super::entries::value_of(&["f".into(), "v".into()]));
+            let to = super::EditOp::Value(super::entries::value_of(&["f".into(), "v".into()]));
             let entry = super::Edit { name: super::Id { ms, number: 0 }.name(), to };
             elements.edit(&entry, Default::default(), Default::default(), None).unwrap();
         }
         gramme_core::collection::fill(stream, elements.into());
-        database.ask("XREADGROUP GROUP g ann STREAMS s >");
+        database.run("XREADGROUP GROUP g ann STREAMS s >");
         database
     }
 }
@@ -128,8 +128,8 @@ fn idle_entries_are_claimed_and_deleted_ones_are_dropped() {
 fn two_sides_of_a_partition_choose_different_ids_when_the_last_id_is_ahead_of_their_clocks() {
     let [one, other] = [1, 2].map(|seed| {
         let mut side = Database { seed, ..Database::new() };
-        side.ask("XADD s 9000-5 f v");
-        side.ask("XADD s * f v")
+        side.run("XADD s 9000-5 f v");
+        side.run("XADD s * f v")
     });
     assert!(one != other && one.starts_with("9000-") && other.starts_with("9000-"), "{one} {other}");
 }
@@ -137,8 +137,8 @@ fn two_sides_of_a_partition_choose_different_ids_when_the_last_id_is_ahead_of_th
 #[test]
 fn an_error_for_one_stream_delivers_nothing_of_another() {
     let mut database = Database::with_pending(0);
-    database.ask("XADD s 1 f v");
-    assert!(database.ask("XREADGROUP GROUP g ann STREAMS s t > >").starts_with("NOGROUP No such key 't'"));
+    database.run("XADD s 1 f v");
+    assert!(database.run("XREADGROUP GROUP g ann STREAMS s t > >").starts_with("NOGROUP No such key 't'"));
     assert_eq!(database.work.1, 0);
 }
 
@@ -149,7 +149,7 @@ fn a_consumer_that_finds_nothing_writes_once_a_second() {
     for (waited_ms, written) in [(999, 0), (1, 1), (1, 0)] {
         database.now_ms += waited_ms;
         assert_eq!(
-            (database.ask("XREADGROUP GROUP g ann STREAMS s >"), database.work.1),
+            (database.run("XREADGROUP GROUP g ann STREAMS s >"), database.work.1),
             ("nil".into(), written)
         );
     }
@@ -178,7 +178,7 @@ fn a_command_visits_and_writes_as_much_with_100_000_pending_entries_as_with_10()
             "XGROUP CREATE s other 0",
         ];
         database.now_ms = 1_000_000;
-        commands.map(|line| (line, database.ask(line).contains("ERR"), database.work))
+        commands.map(|line| (line, database.run(line).contains("ERR"), database.work))
     };
     let few = work(10);
     assert!(few.iter().all(|(_, has_failed, (visits, _))| !has_failed && *visits < 30), "{few:?}");
@@ -190,20 +190,20 @@ fn a_full_stream_keeps_room_for_pending_entries() {
     let (mut database, value) =
         (Database::with_pending(0), "v".repeat(GROUPED_STREAM_BYTES_MAX as usize / 8));
     for ms in 1..=8 {
-        assert_eq!(database.ask(&format!("XADD s {ms} f {value}")), format!("{ms}-0"));
+        assert_eq!(database.run(&format!("XADD s {ms} f {value}")), format!("{ms}-0"));
     }
-    assert!(database.ask("XADD s 9 f v").contains("acknowledge and trim some"));
-    assert_eq!(database.ask("XADD s MAXLEN 8 9 f v"), "9-0");
+    assert!(database.run("XADD s 9 f v").contains("acknowledge and trim some"));
+    assert_eq!(database.run("XADD s MAXLEN 8 9 f v"), "9-0");
 }
 
 #[test]
 fn before_the_upgrade_streams_keep_the_format_of_earlier_releases() {
-    let mut database = Database { level: NUMBERS_FROM, ..Database::new() };
+    let mut database = Database { level: COUNTERS_FROM, ..Database::new() };
     database.expect(&[("XADD s 1 f v", "1-0"), ("XADD s MAXLEN 1 2 f v", "2-0"), ("XDEL s 2", "1")]);
     for line in ["XGROUP CREATE s g 0", "XGROUP CREATE t g 0 MKSTREAM", "XSETID s 5"] {
-        assert!(database.ask(line).ends_with("run `gramme cluster upgrade`"), "{line}");
+        assert!(database.run(line).ends_with("run `gramme cluster upgrade`"), "{line}");
     }
-    let streams = database.found.values().flatten().filter_map(gramme_core::collection::elements_of);
+    let streams = database.values.values().flatten().filter_map(gramme_core::collection::elements_of);
     let elements: Vec<(Bytes, Bytes)> =
         streams.flat_map(|stream| stream.iter().map(|(name, value)| (name.clone(), value))).collect();
     assert_eq!(elements, [(Bytes::new(), super::Id { ms: 2, number: 0 }.name())]);

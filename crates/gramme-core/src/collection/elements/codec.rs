@@ -18,12 +18,12 @@ impl Elements {
     /// Reads [`Elements::write_summary`] back. The checksum is stored in the sibling.
     pub(crate) fn read_summary(bytes: &[u8], checksum: u64) -> Result<Elements, BadBytes> {
         let mut r = Reader::new(bytes);
-        let (kind, len, bytes) = (Kind::of_letter(r.u8()?)?, r.count(usize::MAX)?, r.varint()?);
+        let (kind, len, bytes) = (Kind::from_letter(r.u8()?)?, r.count(usize::MAX)?, r.varint()?);
         r.end()?;
         if len == 0 || bytes > u32::MAX.into() {
             return Err(BadBytes::Malformed);
         }
-        Ok(Elements { bytes, checksum, elsewhere: Some(len), ..Elements::new(kind) })
+        Ok(Elements { bytes, checksum, summary_len: Some(len), ..Elements::new(kind) })
     }
 
     /// Appends all elements.
@@ -34,15 +34,16 @@ impl Elements {
         let incarnations: Vec<Incarnation> = incarnations.into_iter().collect();
         w.varint(incarnations.len() as u64);
         incarnations.iter().for_each(|incarnation| w.u64(incarnation.0));
-        let mut table: BTreeMap<(Dot, Stamp), u64> = writes().map(|it| ((it.dot, it.stamp), 0)).collect();
+        let mut table: BTreeMap<(Dot, Stamp), u64> =
+            writes().map(|version| ((version.dot, version.stamp), 0)).collect();
         w.varint(table.len() as u64);
         let mut before = (0, 0);
         for (at, ((dot, stamp), number)) in table.iter_mut().enumerate() {
-            let place = incarnations.partition_point(|it| *it < dot.incarnation) as u64;
-            if place != before.0 {
-                before = (place, 0);
+            let index = incarnations.partition_point(|incarnation| *incarnation < dot.incarnation) as u64;
+            if index != before.0 {
+                before = (index, 0);
             }
-            w.varint(place);
+            w.varint(index);
             w.varint(dot.n - before.1);
             w.u64(stamp.0);
             (before.1, *number) = (dot.n, at as u64);
@@ -62,42 +63,42 @@ impl Elements {
     }
 
     /// Reads [`Elements::write`] back. Names and values are slices of `buffer`.
-    pub(crate) fn read(whole: &Bytes) -> Result<Elements, BadBytes> {
-        let r = &mut Reader::new(whole);
-        let kind = Kind::of_letter(r.u8()?)?;
+    pub(crate) fn read(buffer: &Bytes) -> Result<Elements, BadBytes> {
+        let r = &mut Reader::new(buffer);
+        let kind = Kind::from_letter(r.u8()?)?;
         let count = r.count_of(8)?;
         let incarnations = r.list(count, |r| r.u64().map(Incarnation))?;
         let count = r.count_of(10)?;
         let mut before = (0, 0_u64);
         let writes = r.list(count, |r| {
-            let (place, gap) = (r.varint()?, r.varint()?);
-            let n = if place == before.0 { before.1.checked_add(gap) } else { Some(gap) };
-            before = (place, n.ok_or(BadBytes::Malformed)?);
-            let incarnation = usize::try_from(place).ok().and_then(|place| incarnations.get(place));
+            let (index, gap) = (r.varint()?, r.varint()?);
+            let n = if index == before.0 { before.1.checked_add(gap) } else { Some(gap) };
+            before = (index, n.ok_or(BadBytes::Malformed)?);
+            let incarnation = usize::try_from(index).ok().and_then(|index| incarnations.get(index));
             Ok((Dot::new(*incarnation.ok_or(BadBytes::Malformed)?, before.1), Stamp(r.u64()?)))
         })?;
         let count = r.count_of(2)?;
         let mut all: Vec<(Bytes, Versions)> = Vec::with_capacity(count);
         let mut versions = Vec::new();
         for _ in 0..count {
-            let name = r.bytes_of(whole)?;
+            let name = r.bytes_of(buffer)?;
             loop {
                 let tag = r.varint()?;
                 let write = usize::try_from(tag >> 2).ok().and_then(|number| writes.get(number));
                 let (dot, stamp) = *write.ok_or(BadBytes::Malformed)?;
-                let value = if kind == Kind::Set { Bytes::new() } else { r.bytes_of(whole)? };
+                let value = if kind == Kind::Set { Bytes::new() } else { r.bytes_of(buffer)? };
                 versions.push(Version { dot, stamp, adds: tag & 1 != 0, value });
                 if tag & 2 == 0 {
                     break;
                 }
             }
-            if !ascend(&versions) || all.last().is_some_and(|(before, _)| *before >= name) {
+            if !is_sorted(&versions) || all.last().is_some_and(|(before, _)| *before >= name) {
                 return Err(BadBytes::Malformed);
             }
             all.push((name, versions.drain(..).collect()));
         }
         r.end()?;
-        if all.is_empty() { Err(BadBytes::Malformed) } else { Ok(Elements::of(kind, all)) }
+        if all.is_empty() { Err(BadBytes::Malformed) } else { Ok(Elements::from_sorted(kind, all)) }
     }
 }
 
@@ -121,9 +122,9 @@ pub fn read_versions(r: &mut Reader<'_>) -> Result<Vec<Version>, BadBytes> {
         let (stamp, adds) = (Stamp(r.u64()?), r.flag()?);
         Ok(Version { dot, stamp, adds, value: Bytes::copy_from_slice(r.slice()?) })
     })?;
-    if ascend(&versions) { Ok(versions) } else { Err(BadBytes::Malformed) }
+    if is_sorted(&versions) { Ok(versions) } else { Err(BadBytes::Malformed) }
 }
 
-fn ascend(versions: &[Version]) -> bool {
+fn is_sorted(versions: &[Version]) -> bool {
     versions.windows(2).all(|pair| (pair[0].stamp, pair[0].dot) < (pair[1].stamp, pair[1].dot))
 }

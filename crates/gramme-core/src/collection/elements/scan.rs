@@ -159,7 +159,7 @@ const LEAF_NAMES_MAX: usize = 32;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::{Edit, To};
+    use crate::collection::{Edit, EditOp};
     use crate::hlc::Stamp;
     use crate::id::Dot;
     use alloc::collections::BTreeSet;
@@ -170,7 +170,7 @@ mod tests {
         format!("session:eu-west:{number}").into()
     }
 
-    fn change(set: &mut Elements, numbers: impl Iterator<Item = usize>, to: &To) {
+    fn change(set: &mut Elements, numbers: impl Iterator<Item = usize>, to: &EditOp) {
         for number in numbers {
             let edit = Edit { name: name(number), to: to.clone() };
             set.edit(&edit, Dot::default(), Stamp::default(), None).expect("no edit is an addition");
@@ -179,7 +179,7 @@ mod tests {
 
     fn set_of(count: usize) -> Elements {
         let mut set = Elements::new(Kind::Set);
-        change(&mut set, 0..count, &To::Value(Bytes::new()));
+        change(&mut set, 0..count, &EditOp::Value(Bytes::new()));
         set
     }
 
@@ -195,8 +195,8 @@ mod tests {
             if cursor == 0 {
                 break;
             }
-            change(&mut set, (1000 + 40 * round..3000).take(40), &To::Gone);
-            change(&mut set, (3000 + 10 * round..).take(10), &To::Value(Bytes::new()));
+            change(&mut set, (1000 + 40 * round..3000).take(40), &EditOp::Remove);
+            change(&mut set, (3000 + 10 * round..).take(10), &EditOp::Value(Bytes::new()));
         }
         assert!((0..1000).all(|number| seen.contains(&name(number))));
     }
@@ -205,9 +205,9 @@ mod tests {
     fn pages_depend_on_the_elements_and_not_on_their_history() {
         let mut shrunk = set_of(4000);
         let before = shrunk.clone();
-        change(&mut shrunk, 500..4000, &To::Gone);
+        change(&mut shrunk, 500..4000, &EditOp::Remove);
         let rows = shrunk.versions().map(|(name, versions)| (name.clone(), versions.clone())).collect();
-        let loaded = Elements::of(Kind::Set, rows);
+        let loaded = Elements::from_sorted(Kind::Set, rows);
         for cursor in (0..64).map(|step| step << (HASH_BITS - 6)) {
             assert_eq!(shrunk.scan(cursor, 10), loaded.scan(cursor, 10));
         }

@@ -2,7 +2,7 @@
 
 use super::Group;
 use super::names::{self, Section};
-use crate::collection::entries::{self, Header, Id, LAST};
+use crate::collection::entries::{self, HEADER_NAME, Header, Id};
 use crate::collection::{Elements, Version};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ pub(in crate::collection) fn resolve(name: &[u8], versions: &[Version]) -> Optio
         return None;
     }
     let values = versions.iter().map(|version| &version.value);
-    if *name == LAST {
+    if *name == HEADER_NAME {
         return values.map(|value| Header::decode(value)).reduce(Header::join).map(|header| header.encode());
     }
     let (Section::Group, ..) = names::parse(name)? else { return None };
@@ -42,19 +42,21 @@ pub(in crate::collection) fn mark_late_entries(sides: [&Elements; 2], merged: &m
     for (name, ..) in sides[0].differences(sides[1]) {
         match names::parse(name) {
             Some((_, group, _)) if !merged.contains(&names::group(group)) => merged.put(name, Vec::new()),
-            Some((Section::Late, group, id)) => changed_marks.entry(group).or_default().extend(Id::of(id)),
+            Some((Section::Late, group, id)) => {
+                changed_marks.entry(group).or_default().extend(Id::from_name(id))
+            }
             Some(_) => {}
-            None => changed_entries.extend(Id::of(name)),
+            None => changed_entries.extend(Id::from_name(name)),
         }
     }
     for group in Group::all(merged).collect::<Vec<_>>() {
         let positions = sides.map(|side| Group::find(side, &group.name).map_or(Id::ZERO, |own| own.position));
         // An entry that both sides have, and neither has marked, is done if one of them has passed it.
         let unpassed = entries::ids_after(merged, positions[0].max(positions[1]));
-        let mut doubtful: BTreeSet<Id> = unpassed.take_while(|id| *id <= group.position).collect();
-        doubtful
+        let mut candidates: BTreeSet<Id> = unpassed.take_while(|id| *id <= group.position).collect();
+        candidates
             .extend(changed_entries.iter().chain(changed_marks.get(&group.name[..]).into_iter().flatten()));
-        for id in doubtful {
+        for id in candidates {
             let (entry, mark) = (id.name(), group.late_mark(id));
             let is_done = |(side, position): (&&Elements, Id)| {
                 id <= position && side.get(&entry) == merged.get(&entry) && !side.contains(&mark)

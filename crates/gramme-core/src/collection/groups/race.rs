@@ -3,8 +3,8 @@
 
 use super::Group;
 use super::names::{self, Section};
-use crate::collection::entries::{self, Header, Id, LAST};
-use crate::collection::{Edit, Elements, To};
+use crate::collection::entries::{self, HEADER_NAME, Header, Id};
+use crate::collection::{Edit, EditOp, Elements};
 use alloc::collections::BTreeSet;
 use bytes::Bytes;
 
@@ -22,15 +22,15 @@ impl RaceGuard {
     pub(in crate::collection) fn check(&mut self, stream: &Elements, edit: &Edit) -> Option<Edit> {
         let is_reset = self.removed.take().is_some_and(|name| name == edit.name);
         match &edit.to {
-            To::Gone => {
+            EditOp::Remove => {
                 self.marks.remove(&edit.name);
                 self.removed = Some(edit.name.clone());
             }
-            To::Value(_) if is_reset => {}
-            To::Value(value) if edit.name == LAST => {
+            EditOp::Value(_) if is_reset => {}
+            EditOp::Value(value) if edit.name == HEADER_NAME => {
                 return Some(Header::decode(value).join(Header::read(stream)).put());
             }
-            To::Value(value) => match (Id::of(&edit.name), names::parse(&edit.name)) {
+            EditOp::Value(value) => match (Id::from_name(&edit.name), names::parse(&edit.name)) {
                 (Some(id), _) if names::exist_in(stream) && id <= entries::last_id(stream) => {
                     let passed = Group::all(stream).filter(|group| id <= group.position);
                     self.marks.extend(passed.map(|group| group.late_mark(id)));
@@ -43,13 +43,13 @@ impl RaceGuard {
                 }
                 _ => {}
             },
-            To::Sum(_) => {}
+            EditOp::Sum(_) => {}
         }
         None
     }
 
     /// Returns the edits that must follow those of the write.
     pub(in crate::collection) fn finish(self) -> impl Iterator<Item = Edit> {
-        self.marks.into_iter().map(|name| Edit { name, to: To::Value(Bytes::new()) })
+        self.marks.into_iter().map(|name| Edit { name, to: EditOp::Value(Bytes::new()) })
     }
 }

@@ -38,7 +38,7 @@ impl Side {
     }
 
     fn stream(&self) -> Arc<Elements> {
-        collection::shown(&self.record, 0).expect("the stream exists")
+        collection::visible(&self.record, 0).expect("the stream exists")
     }
 
     fn group(&self) -> Group {
@@ -61,12 +61,15 @@ impl Side {
         let edits = Edits { kind: Kind::Stream, clears: false, list };
         let change = Change::Edit { edits: &edits, first: 0, expiry: None };
         assert_eq!(collection::write(&self.record, &mut sibling, change, None, 0), Ok(true));
-        self.record = self.record.put(&Context::of(&self.record, None), sibling);
+        self.record = self.record.put(&Context::from_record(&self.record, None), sibling);
     }
 
     fn add(&mut self, entries: impl IntoIterator<Item = u64>) {
         self.write(
-            entries.into_iter().map(|ms| Edit { name: id(ms).name(), to: To::Value("".into()) }).collect(),
+            entries
+                .into_iter()
+                .map(|ms| Edit { name: id(ms).name(), to: EditOp::Value("".into()) })
+                .collect(),
         );
     }
 
@@ -222,7 +225,7 @@ fn the_work_of_reading_writing_and_merging_does_not_grow_with_the_pending_entrie
 #[test]
 fn the_elements_of_a_group_keep_their_bytes() {
     let hex = |edit: Edit| {
-        let To::Value(value) = edit.to else { panic!("the edit stores a value") };
+        let EditOp::Value(value) = edit.to else { panic!("the edit stores a value") };
         let name = edit.name.strip_prefix(&[0; 16]).unwrap_or_default();
         [name, &value]
             .map(|bytes| bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect::<Vec<_>>().concat())

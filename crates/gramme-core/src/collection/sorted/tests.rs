@@ -23,7 +23,7 @@ proptest! {
         first in proptest::collection::btree_map(0..300u32, 0..9u32, 0..200),
         steps in proptest::collection::vec((0..300u32, 0..9u32, any::<bool>()), 0..300),
     ) {
-        let before = Sorted::of(first.clone().into_iter().collect());
+        let before = Sorted::from_sorted(first.clone().into_iter().collect());
         let (mut tree, mut map) = (before.clone(), first.clone());
         for (key, value, adds) in steps {
             if adds {
@@ -59,12 +59,12 @@ proptest! {
 
 #[test]
 fn what_two_copies_share_is_not_looked_at() {
-    let before = Sorted::of((0..100_000).map(|n| (n, 0_u32)).collect());
+    let before = Sorted::from_sorted((0..100_000).map(|n| (n, 0_u32)).collect());
     let mut after = before.clone();
     after.insert(70_000, 1);
     after.remove(&3);
     let changed: Vec<_> = after.differences(&before).collect();
     assert_eq!(changed, [(&3, None, Some(&0)), (&70_000, Some(&1), Some(&0))]);
-    let looked = allocation_counter::measure(|| _ = after.differences(&before).count());
-    assert!(looked.bytes_total < 10_000, "{} bytes for the traversal stack", looked.bytes_total);
+    let allocated = allocation_counter::measure(|| _ = after.differences(&before).count());
+    assert!(allocated.bytes_total < 10_000, "{} bytes for the traversal stack", allocated.bytes_total);
 }

@@ -71,7 +71,7 @@ pub fn fair_shares(members: &[Member], n: usize, q: usize) -> BTreeMap<NodeId, f
     let every_zone = zones.len() < n;
     let weight = |zone: &[&Member]| zone.iter().map(|m| f64::from(m.weight)).sum::<f64>();
     let shares_at = |level: f64| -> BTreeMap<NodeId, f64> {
-        let of_zone = |zone: &Vec<&Member>| -> Vec<(NodeId, f64)> {
+        let zone_shares = |zone: &Vec<&Member>| -> Vec<(NodeId, f64)> {
             let earned: Vec<f64> = zone.iter().map(|m| (level * f64::from(m.weight)).min(q)).collect();
             let sum: f64 = earned.iter().sum();
             let whole_copy = if every_zone { sum < q } else { sum > q };
@@ -82,7 +82,7 @@ pub fn fair_shares(members: &[Member], n: usize, q: usize) -> BTreeMap<NodeId, f
                 })
                 .collect()
         };
-        zones.values().flat_map(of_zone).collect()
+        zones.values().flat_map(zone_shares).collect()
     };
     let (mut low, mut high) = (0.0, 1e9);
     for _ in 0..200 {

@@ -5,23 +5,26 @@ use gramme_core::record::Spent;
 use gramme_core::{Clock, Dot, Incarnation, Record, Sibling, Stamp};
 
 /// Returns the dots of the siblings that stay, found by comparing every sibling with every other.
-fn kept_by_the_plain_rule(record: &Record) -> Vec<Dot> {
+fn kept_by_naive_rule(record: &Record) -> Vec<Dot> {
     let (siblings, spent) = (record.siblings(), record.spent().iter().collect::<Vec<Spent>>());
-    let is_of = |s: &Sibling, p: &Spent| (s.request, s.checksum) == (p.request, p.checksum);
-    let last_copy =
-        |(at, s): &(usize, &Sibling)| !siblings[at + 1..].iter().any(|later| is_of(later, &s.spent()));
+    let is_attempt_at = |s: &Sibling, p: &Spent| (s.request, s.checksum) == (p.request, p.checksum);
+    let last_copy = |(at, s): &(usize, &Sibling)| {
+        !siblings[at + 1..].iter().any(|later| is_attempt_at(later, &s.spent()))
+    };
     let writes: Vec<&Sibling> = siblings.iter().enumerate().filter(last_copy).map(|(_, s)| s).collect();
-    let fate = |s: &Sibling| spent.iter().filter(|p| is_of(s, p)).max_by_key(|p| (p.shown, p.stamp));
-    let is_there = |stamp: Stamp| writes.iter().any(|s| fate(s).is_none() && s.stamp == stamp);
+    let overwrite_of =
+        |s: &Sibling| spent.iter().filter(|p| is_attempt_at(s, p)).max_by_key(|p| (p.was_read, p.stamp));
+    let is_present = |stamp: Stamp| writes.iter().any(|s| overwrite_of(s).is_none() && s.stamp == stamp);
     let has_replaced_what_is_gone = |s: &Sibling| {
-        let is_gone = |p: &Spent| !writes.iter().any(|other| is_of(other, p));
-        spent.iter().any(|p| !p.shown && p.stamp == s.stamp && is_gone(p))
+        let is_gone = |p: &Spent| !writes.iter().any(|other| is_attempt_at(other, p));
+        spent.iter().any(|p| !p.was_read && p.stamp == s.stamp && is_gone(p))
     };
     let stays = |s: &&&Sibling| {
-        fate(s).is_none_or(|by| !by.shown && !is_there(by.stamp)) || has_replaced_what_is_gone(s)
+        overwrite_of(s).is_none_or(|by| !by.was_read && !is_present(by.stamp)) || has_replaced_what_is_gone(s)
     };
     let kept: Vec<Dot> = writes.iter().filter(stays).map(|s| s.dot).collect();
-    let last = writes.iter().max_by_key(|s| (fate(s).map(|by| by.stamp), s.stamp, s.dot)).map(|s| s.dot);
+    let last =
+        writes.iter().max_by_key(|s| (overwrite_of(s).map(|by| by.stamp), s.stamp, s.dot)).map(|s| s.dot);
     if kept.is_empty() { last.into_iter().collect() } else { kept }
 }
 
@@ -38,14 +41,15 @@ fn the_quick_way_to_collapse_keeps_what_the_plain_rule_keeps() {
         let siblings: Vec<Sibling> = (1..=below(9))
             .map(|n| Sibling { stamp: Stamp(below(stamps)), ..sibling(dot(1, n), below(writes).into(), "v") })
             .collect();
-        let spent = |of: Sibling, stamp, shown| Spent { stamp: Stamp(stamp), shown, ..of.spent() };
+        let spent =
+            |write: Sibling, stamp, was_read| Spent { stamp: Stamp(stamp), was_read, ..write.spent() };
         let spent: Vec<Spent> = (0..below(9))
             .map(|_| spent(sibling(dot(1, 1), below(writes).into(), "v"), below(stamps), below(2) == 0))
             .collect();
         let mut clock = Clock::new();
         clock.add(Incarnation(1), 0, 9);
         let mut record = Record::from_parts(clock, siblings, spent).expect("sound parts");
-        let (before, kept) = (record.siblings().len(), kept_by_the_plain_rule(&record));
+        let (before, kept) = (record.siblings().len(), kept_by_naive_rule(&record));
         let has_removed = record.collapse_retries();
         assert_eq!(has_removed, record.siblings().len() < before);
         assert_eq!(record.siblings().iter().map(|s| s.dot).collect::<Vec<Dot>>(), kept);

@@ -28,17 +28,17 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 fn states(steps: &[Step]) -> Vec<Record> {
     let mut replicas = [Replica::new(1), Replica::new(2), Replica::new(3)];
     let mut contexts: Vec<Context> = Vec::new();
-    let mut of_request: [Option<Context>; 5] = Default::default();
+    let mut by_request: [Option<Context>; 5] = Default::default();
     let mut states = Vec::new();
     for step in steps {
         match *step {
             Step::Put { at, request, context } => {
                 let nth = context.and_then(|nth| nth.checked_rem(contexts.len()));
                 let fresh = nth.map_or(Context::blind(), |nth| contexts[nth].clone());
-                let context = of_request[request as usize].get_or_insert(fresh).clone();
-                let answer = replicas[at].put_as(&context, request, "v");
+                let context = by_request[request as usize].get_or_insert(fresh).clone();
+                let next_context = replicas[at].put_as(&context, request, "v");
                 replicas[at].record.collapse_retries();
-                contexts.push(answer);
+                contexts.push(next_context);
             }
             Step::Read { at } => contexts.push(replicas[at].read()),
             Step::Send { from, to, collapse } => {

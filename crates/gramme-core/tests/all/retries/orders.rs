@@ -44,13 +44,13 @@ fn whatever_the_order_a_request_leaves_one_sibling_or_none_if_a_reader_overwrote
             delivered: 0,
         };
         let mut seen = BTreeSet::new();
-        let mut left = vec![start];
-        while let Some(world) = left.pop() {
+        let mut pending = vec![start];
+        while let Some(world) = pending.pop() {
             if seen.contains(&world) {
                 continue;
             }
             world.check();
-            left.extend(world.next());
+            pending.extend(world.next());
             seen.insert(world);
         }
         worlds += seen.len();
@@ -79,13 +79,13 @@ impl World {
             let (to, bytes) = world.wire.remove(message);
             let mut record = world.record(to).join(&decode(&bytes));
             record.collapse_retries();
-            world.keep(to, &record);
+            world.store(to, &record);
             next.push(world);
         }
         if self.overwritten == Overwritten::NotYet {
-            for of in 1..8usize {
+            for read_mask in 1..8usize {
                 for at in 0..3 {
-                    next.push(self.overwrite(of, at));
+                    next.push(self.overwrite(read_mask, at));
                 }
             }
         }
@@ -94,14 +94,14 @@ impl World {
     }
 
     /// A client reads the replicas in `read_mask`, and overwrites what it saw at replica `at`.
-    fn overwrite(&self, of: usize, at: usize) -> World {
-        let shown: Vec<Record> = (0..3).filter(|i| of >> i & 1 == 1).map(|i| self.record(i)).collect();
+    fn overwrite(&self, read_mask: usize, at: usize) -> World {
+        let shown: Vec<Record> = (0..3).filter(|i| read_mask >> i & 1 == 1).map(|i| self.record(i)).collect();
         let mut merged = joined(&shown);
         merged.collapse_retries();
         let saw = merged.sibling_of(RequestId(REQUEST)).is_some();
         let mut world = self.clone();
         world.overwritten = if saw { Overwritten::ByAReader } else { Overwritten::Unseen };
-        world.put(at, &Context::of(&merged, None), OVERWRITER, "overwriter");
+        world.put(at, &Context::from_record(&merged, None), OVERWRITER, "overwriter");
         world
     }
 
@@ -118,14 +118,14 @@ impl World {
             after.collapse_retries();
             after
         };
-        self.keep(at, &record);
+        self.store(at, &record);
         for to in (0..3).filter(|&to| to != at) {
             self.wire.push((to, self.records[at].clone()));
         }
         self.wire.sort();
     }
 
-    fn keep(&mut self, at: usize, record: &Record) {
+    fn store(&mut self, at: usize, record: &Record) {
         self.records[at] = encode_record(record).to_vec();
     }
 
@@ -146,15 +146,15 @@ impl World {
             (count(REQUEST), count(OVERWRITER))
         });
         assert_eq!(ends[0], ends[1], "both orders end alike");
-        let (of_request, of_overwriter) = ends[0];
+        let (requests, overwriters) = ends[0];
         match self.overwritten {
-            Overwritten::NotYet => assert!(of_request <= 1 && of_overwriter == 0),
-            Overwritten::Unseen => assert!(of_request <= 1 && of_overwriter == 1),
-            Overwritten::ByAReader => assert_eq!((of_request, of_overwriter), (0, 1)),
+            Overwritten::NotYet => assert!(requests <= 1 && overwriters == 0),
+            Overwritten::Unseen => assert!(requests <= 1 && overwriters == 1),
+            Overwritten::ByAReader => assert_eq!((requests, overwriters), (0, 1)),
         }
         let reached_somebody =
             (0..3).any(|at| self.counters[at] > 0) && self.overwritten == Overwritten::NotYet;
-        assert!(!reached_somebody || of_request == 1, "a write that nobody overwrote is there");
+        assert!(!reached_somebody || requests == 1, "a write that nobody overwrote is there");
     }
 }
 

@@ -1,11 +1,11 @@
 //! Starts gets on the fast path.
 
-use super::{Client, ask, has_a_whim, others, own_is};
+use super::{Client, forces_slow_path, on_own_durable, other_homes, send_to_peers};
 use crate::env::Mono;
 use crate::probe::Operation;
 use crate::request::{Get, Got};
 use crate::shard::Node;
-use crate::shard::state::{Asked, Open, Stage, What};
+use crate::shard::state::{AskedPeer, FastOp, FastRequest, Stage};
 use crate::store::StoredRecord;
 use gramme_core::codec::mark_of;
 use gramme_core::limits::IN_FLIGHT_MAX;
@@ -36,17 +36,17 @@ pub(crate) async fn get_with(
     let Some((client, own)) = begin_get(node, partition, &get, primary, began, deadline) else {
         return crate::coordinate::get::get_with(node, partition, get, primary, deadline).await;
     };
-    let acks = match client.end(|_, acks| acks).await {
+    let acks = match client.wait(|_, acks| acks).await {
         Ok(acks) => acks,
-        Err(left) => return crate::coordinate::get::go_on(node, get, primary, *left).await,
+        Err(handover) => return crate::coordinate::get::resume(node, get, primary, *handover).await,
     };
     node.0.hedges.set(node.0.hedges.get().saturating_sub(1));
     node.coordinated(Operation::Get, node.0.env.now().since(began), true);
     let mut record = own.record().clone();
     record.collapse_retries();
-    node.found(&record);
+    node.count_versions(&record);
     Ok(Got {
-        context: Context::of(&record, Some(node.id())),
+        context: Context::from_record(&record, Some(node.id())),
         record,
         mode: node.settings(get.key.bucket()).mode,
         now_ms: node.reading_ms(),
@@ -64,53 +64,53 @@ fn begin_get<'n>(
     now: Mono,
     deadline: Mono,
 ) -> Option<(Client<'n>, Rc<StoredRecord>)> {
-    if get.explain || get.min.is_some() || node.0.plain.len() >= IN_FLIGHT_MAX || has_a_whim(node) {
+    if get.explain || get.min.is_some() || node.0.fast_path.len() >= IN_FLIGHT_MAX || forces_slow_path(node) {
         return None;
     }
     let live = node.live();
-    let homes = live.plain_homes(partition)?;
+    let homes = live.fast_path_homes(partition)?;
     let need = get.r.unwrap_or(node.settings(get.key.bucket()).r).resolve(homes.len()).ok()?;
     let replica = node.home(partition).filter(|home| node.is_complete(home))?;
-    let mut asked = others(node, homes, now)?;
-    let (own, batch) = node.0.store.at_hand_to_show(&replica.row(&get.key))?;
+    let mut asked = other_homes(node, homes, now)?;
+    let (own, batch) = node.0.store.cached_for_read(&replica.row(&get.key))?;
     let siblings = own.record().siblings();
     if get.pr as usize > need || siblings.is_empty() || !siblings.iter().all(|sibling| sibling.verifies()) {
         return None;
     }
     if let Some(primary) = primary.filter(|&primary| primary != node.id()) {
-        let place = asked.iter().position(|asked| asked.is_some_and(|asked| asked.peer == primary));
-        asked.swap(0, place.filter(|_| need > 1)?);
+        let position = asked.iter().position(|asked| asked.is_some_and(|asked| asked.peer == primary));
+        asked.swap(0, position.filter(|_| need > 1)?);
     } else if need == 2 && asked[1].is_some() {
         let detector = node.0.detector.borrow();
-        let cost = |asked: &Option<Asked>| asked.map_or(u64::MAX, |asked| detector.cost(asked.peer, now));
+        let cost = |asked: &Option<AskedPeer>| asked.map_or(u64::MAX, |asked| detector.cost(asked.peer, now));
         let (one, other) = (cost(&asked[0]), cost(&asked[1]));
         if other < one || (other == one && node.0.env.random() & 1 == 1) {
             asked.swap(0, 1);
         }
     }
     asked.iter_mut().skip(need - 1).for_each(|asked| *asked = None);
-    let open = Open {
+    let open = FastRequest {
         partition,
         live,
         began: now,
         deadline,
         asked,
         missing: need - 1,
-        is_own_sure: batch == 0,
+        is_local_done: batch == 0,
         client: None,
-        stage: Stage::Waits,
-        what: What::Get(own.clone()),
+        stage: Stage::Waiting,
+        op: FastOp::Get(own.clone()),
     };
-    let number = node.0.plain.begin(open);
+    let number = node.0.fast_path.begin(open);
     let have = mark_of(&own.encoded);
     let base = own.large_collections().next().map(|elements| elements.checksum());
-    ask(node, number, (partition, now, deadline), asked, |peer| match Some(peer) == primary {
+    send_to_peers(node, number, (partition, now, deadline), asked, |peer| match Some(peer) == primary {
         true => PeerRequest::ReadPrimary { key: get.key.clone(), have, base },
         false => PeerRequest::Read { key: get.key.clone(), have, base },
     });
     if batch > 0 {
         let here = node.clone();
-        node.0.store.when_durable(batch, move |fate| own_is(&here, number, fate));
+        node.0.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
     }
     Some((Client { node, number }, own))
 }

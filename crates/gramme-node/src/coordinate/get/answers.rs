@@ -1,7 +1,7 @@
 //! Handles the replies to a read: verifies, merges and counts them.
 
-use super::{Answered, Reading};
-use crate::peers::Answer;
+use super::{Reading, ReplicaReply};
+use crate::peers::PeerOutcome;
 use crate::probe::Probe;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
@@ -11,18 +11,18 @@ use gramme_wire::{PeerReply, Reason};
 use std::rc::Rc;
 
 impl Reading {
-    pub(super) fn take(&mut self, from: NodeId, answer: Answer) {
-        match answer {
-            Answer::Said(PeerReply::Read { complete, record, frontier }) => {
+    pub(super) fn take(&mut self, from: NodeId, reply: PeerOutcome) {
+        match reply {
+            PeerOutcome::Replied(PeerReply::Read { complete, record, frontier }) => {
                 self.take_record(from, complete, record.unwrap_or_default(), &[], frontier)
             }
-            Answer::Said(PeerReply::Changed { record, changes, frontier }) => {
+            PeerOutcome::Replied(PeerReply::Changed { record, changes, frontier }) => {
                 self.take_record(from, true, record, &changes, frontier)
             }
-            Answer::Said(PeerReply::Same) if !self.have.is_empty() => {
+            PeerOutcome::Replied(PeerReply::Same) if !self.have.is_empty() => {
                 self.take_record(from, true, self.have.clone(), &[], Frontier::none());
             }
-            Answer::Said(PeerReply::Refused { failure }) => {
+            PeerOutcome::Replied(PeerReply::Refused { failure }) => {
                 self.damaged |= failure.reason == Reason::Damaged;
                 self.fail(from, &failure.reason.to_string());
                 if matches!(failure.reason, Reason::OutOfMemory(_)) {
@@ -42,11 +42,12 @@ impl Reading {
         frontier: Frontier,
     ) {
         // All homes nearly always return the same bytes.
-        let same = self.answered.iter().find(|held| held.encoded == encoded && changes.is_empty());
-        let record = match same.map_or_else(|| self.read(&encoded, changes), |held| Ok(held.record.clone())) {
-            Ok(record) => record,
-            Err(what) => return self.fail(from, &what),
-        };
+        let same = self.replies.iter().find(|earlier| earlier.encoded == encoded && changes.is_empty());
+        let record =
+            match same.map_or_else(|| self.decode(&encoded, changes), |earlier| Ok(earlier.record.clone())) {
+                Ok(record) => record,
+                Err(error) => return self.fail(from, &error),
+            };
         let home = self.live.reads().is_home(self.partition, from);
         self.explain.line(|| {
             let kind = if home { "home" } else { "fallback" };
@@ -55,11 +56,11 @@ impl Reading {
         self.fastest = self.fastest.or(home.then_some(from));
         // Only a complete home's frontier counts, since no other node reclaims.
         let frontier = if home && complete { frontier } else { Frontier::none() };
-        let adds_nothing = same.is_some_and(|held| held.frontier == frontier);
-        self.answered.push(Answered { node: from, home, encoded, record, frontier });
+        let adds_nothing = same.is_some_and(|earlier| earlier.frontier == frontier);
+        self.replies.push(ReplicaReply { node: from, home, encoded, record, frontier });
         self.note_primary(from, true);
         if !adds_nothing {
-            let replies: Vec<Reply<'_>> = self.answered.iter().map(Answered::reply).collect();
+            let replies: Vec<Reply<'_>> = self.replies.iter().map(ReplicaReply::reply).collect();
             let filled = reclaim::fill(&replies, self.node.past_ms());
             (self.merged, self.conflicts) = (filled.record, !filled.conflicts.is_empty());
         }
@@ -78,7 +79,7 @@ impl Reading {
     }
 
     /// Decodes a reply's record and verifies its values.
-    fn read(&self, encoded: &Bytes, changes: &[u8]) -> Result<Rc<Record>, String> {
+    fn decode(&self, encoded: &Bytes, changes: &[u8]) -> Result<Rc<Record>, String> {
         if encoded.is_empty() {
             return Ok(Rc::default());
         }
@@ -93,17 +94,17 @@ impl Reading {
         }
     }
 
-    fn fail(&mut self, from: NodeId, why: &str) {
-        self.explain.line(|| format!("{} did not answer: {why}", self.node.name_of(from)));
+    fn fail(&mut self, from: NodeId, cause: &str) {
+        self.explain.line(|| format!("{} did not answer: {cause}", self.node.name_of(from)));
         self.note_primary(from, false);
         self.quorum.fail(from);
     }
 }
 
 fn describe(record: &Record, complete: bool) -> String {
-    let held = match record.siblings() {
+    let dots = match record.siblings() {
         [] => "nothing".to_string(),
         siblings => siblings.iter().map(|s| s.dot.to_string()).collect::<Vec<_>>().join(", "),
     };
-    if complete { held } else { format!("{held}, and proves nothing by what it lacks") }
+    if complete { dots } else { format!("{dots}, and proves nothing by what it lacks") }
 }

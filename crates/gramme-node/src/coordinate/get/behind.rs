@@ -1,6 +1,6 @@
 //! What a read does after it has replied to its client: it collects late replies, and repairs stale homes.
 
-use super::{Answered, Reading};
+use super::{Reading, ReplicaReply};
 use crate::coordinate::repair::repair;
 use crate::peers::Step;
 use crate::probe::Probe;
@@ -10,23 +10,23 @@ use gramme_core::{Context, Frontier, NodeId, reclaim};
 impl Reading {
     /// Continues in the background once the client has its reply: collects late replies, and then repairs stale homes. If all homes agree,
     /// no repair is sent.
-    pub(super) fn go_on_behind(mut self) {
+    pub(super) fn continue_in_background(mut self) {
         if self.asked_peers == 0 {
             return;
         }
         let hedges = &self.node.0.hedges;
         hedges.set(hedges.get().saturating_sub(1));
-        self.look_aside();
+        self.query_other_homes();
         if !self.gather.is_waiting() {
             return self.repair();
         }
-        self.gather.heed_silence(false);
-        let Some(place) = self.node.linger() else { return self.repair() };
+        self.gather.watch_silence(false);
+        let Some(permit) = self.node.linger() else { return self.repair() };
         self.node.clone().spawn("late answers of a get", async move |_| {
-            let _place = place;
-            while let Step::Answer(peer, answer) = self.gather.next(self.gather.deadline()).await {
+            let _permit = permit;
+            while let Step::Outcome(peer, reply) = self.gather.next(self.gather.deadline()).await {
                 self.node.0.env.probe(Probe::LateAnswer);
-                self.take(peer, answer);
+                self.take(peer, reply);
             }
             self.repair();
         });
@@ -42,37 +42,37 @@ impl Reading {
         }
         let stale = self.stale_homes();
         // While a large collection is changing, the latest change is probably still in flight to the stale homes.
-        let is_passing = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
-        if !stale.is_empty() && !is_passing() {
-            let answers = self.answered.into_iter().map(|held| (held.node, held.record)).collect();
-            repair(&self.node, self.partition, &self.get.key, self.merged, answers, stale);
+        let is_transient = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
+        if !stale.is_empty() && !is_transient() {
+            let replies = self.replies.into_iter().map(|reply| (reply.node, reply.record)).collect();
+            repair(&self.node, self.partition, &self.get.key, self.merged, replies, stale);
         }
     }
 
     /// Returns the homes whose records are behind the merged one, or behind the client's `min` context, each with the frontier from its
     /// reply.
     fn stale_homes(&self) -> Vec<(NodeId, Frontier)> {
-        let fails_session = |held: &Answered| {
-            let holds = |min: &Context| reclaim::session_holds(&min.clock, [held.reply()]);
-            self.get.min.as_ref().is_some_and(|min| !holds(min)) && held.record.lacks(&self.merged)
+        let fails_session = |reply: &ReplicaReply| {
+            let holds = |min: &Context| reclaim::session_holds(&min.clock, [reply.reply()]);
+            self.get.min.as_ref().is_some_and(|min| !holds(min)) && reply.record.lacks(&self.merged)
         };
-        let is_stale = |held: &&Answered| {
-            held.home && (reclaim::is_behind(held.reply(), &self.merged) || fails_session(held))
+        let is_stale = |reply: &&ReplicaReply| {
+            reply.home && (reclaim::is_behind(reply.reply(), &self.merged) || fails_session(reply))
         };
-        self.answered.iter().filter(is_stale).map(|held| (held.node, held.frontier.clone())).collect()
+        self.replies.iter().filter(is_stale).map(|reply| (reply.node, reply.frontier.clone())).collect()
     }
 
     /// If none of the queried homes has a record, also queries the others in the background: one of them may have a record that the queried
     /// homes have lost.
-    fn look_aside(&mut self) {
+    fn query_other_homes(&mut self) {
         let now = self.node.0.env.now();
-        if !self.merged.is_empty() || !self.node.0.repairs.borrow_mut().may_look_aside(now) {
+        if !self.merged.is_empty() || !self.node.0.repairs.borrow_mut().try_extra_read(now) {
             return;
         }
         let layout = self.live.reads().clone();
         let homes = self.not_asked.iter().copied().filter(|&id| layout.is_home(self.partition, id));
-        let there = |id: &NodeId| self.node.health(*id) == Health::Up;
-        for home in homes.filter(there).collect::<Vec<_>>() {
+        let is_up = |id: &NodeId| self.node.health(*id) == Health::Up;
+        for home in homes.filter(is_up).collect::<Vec<_>>() {
             self.not_asked.retain(|&id| id != home);
             self.quorum.asked(home, true);
             self.ask(home);

@@ -12,9 +12,9 @@ use tokio::sync::oneshot;
 impl Reading {
     /// Fetches the elements that the merged record lacks. Returns `false` if some did not arrive.
     pub(super) async fn fetch_elements(&mut self) -> bool {
-        while let Some(dot) = self.lacking() {
-            let holders = self.answered.iter().filter(|held| held.record.sibling(dot).is_some());
-            let holder = holders.map(|held| held.node).min_by_key(|&id| id != self.node.id());
+        while let Some(dot) = self.next_missing() {
+            let holders = self.replies.iter().filter(|reply| reply.record.sibling(dot).is_some());
+            let holder = holders.map(|reply| reply.node).min_by_key(|&id| id != self.node.id());
             match self.fetch_from(holder.expect("each sibling came with an answer"), dot).await {
                 Some(record) => self.merged = record,
                 None => return false,
@@ -27,7 +27,7 @@ impl Reading {
     }
 
     /// Fills in the merged record's elements from memory. Returns the first sibling whose elements are still missing.
-    fn lacking(&mut self) -> Option<Dot> {
+    fn next_missing(&mut self) -> Option<Dot> {
         self.node.0.store.complete(&self.row, &mut self.merged, &[]);
         self.merged.summaries().next().map(|(dot, _)| dot)
     }
@@ -37,19 +37,19 @@ impl Reading {
     async fn fetch_from(&self, holder: NodeId, dot: Dot) -> Option<Record> {
         let (node, deadline) = (&self.node, self.gather.deadline());
         let (partition, key, mut record) = (self.partition, self.get.key.detached(), self.merged.clone());
-        let (answer, mut answered) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         now_or_later(node, "fetch for a read", async move |node| {
-            let is_wanted = |it: Dot| it == dot && !answer.is_closed();
+            let is_wanted = |candidate: Dot| candidate == dot && !sender.is_closed();
             let fetched = fetch::complete(&node, holder, partition, &key, &mut record, &[], is_wanted).await;
             // Fails if the read has ended.
-            let _ = answer.send(fetched.ok().map(|()| record));
+            let _ = sender.send(fetched.ok().map(|()| record));
         });
         loop {
-            if let Some(fetched) = within(node, deadline.min(node.0.env.now() + OVERDUE), &mut answered).await
+            if let Some(fetched) = within(node, deadline.min(node.0.env.now() + OVERDUE), &mut receiver).await
             {
                 return fetched.ok().flatten();
             }
-            node.listen();
+            node.detect_silence();
             if node.is_silent(holder) || node.0.env.now() >= deadline {
                 return None;
             }

@@ -1,13 +1,13 @@
 //! Waits until W nodes have a put's record, and then until each home or a fallback in its place has it.
 
 use crate::coordinate::explain::Explain;
-use crate::coordinate::fast_path::Left;
+use crate::coordinate::fast_path::Handover;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
 use crate::peers::merge_reply;
 use crate::replica::Minted;
-use crate::shard::state::{Open, Written};
+use crate::shard::state::{FastRequest, Written};
 use crate::shard::{Node, local};
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
@@ -38,9 +38,9 @@ impl Writing {
             local::buffer(node, partition, &key, minted.batch);
             own(PeerReply::Merge);
         } else {
-            node.0.store.when_durable(minted.batch, move |fate| own(merge_reply(fate)));
+            node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
-        let stamp = node.home(partition).map(|home| node.vouched(&home)).unwrap_or_default();
+        let stamp = node.home(partition).map(|home| node.vouched_frontier(&home)).unwrap_or_default();
         let live = node.live();
         let quorum = Quorums::new(&live, partition, need);
         let counted = (live, quorum);
@@ -53,22 +53,23 @@ impl Writing {
     }
 
     /// Takes over a put that the fast path has sent to the other homes.
-    pub(super) fn go_on(node: &Node, left: Left) -> Writing {
-        let Left { open: Open { partition, live, began, deadline, asked, what, .. }, gather } = left;
+    pub(super) fn resume(node: &Node, handover: Handover) -> Writing {
+        let Handover { open: FastRequest { partition, live, began, deadline, asked, op: what, .. }, gather } =
+            handover;
         let Written { key, minted, need, pw, buffered } =
             *what.written().expect("a put has written something");
         let own = gather.ask_here(node.id());
         if buffered {
             own(PeerReply::Merge);
         } else {
-            node.0.store.when_durable(minted.batch, move |fate| own(merge_reply(fate)));
+            node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
-        let stamp = node.home(partition).map(|home| node.vouched(&home)).unwrap_or_default();
+        let stamp = node.home(partition).map(|home| node.vouched_frontier(&home)).unwrap_or_default();
         let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
         spread.element_bytes = minted.element_bytes;
-        spread.go_on(asked.into_iter().flatten(), began, stamp);
+        spread.resume(asked.into_iter().flatten(), began, stamp);
         Writing { minted, spread, deadline }
     }
 
@@ -95,9 +96,9 @@ impl Writing {
     /// Waits until each home, or a fallback in its place, has the record, or there is no node left to ask. At the deadline, sends hints for
     /// the homes that are still silent. If too many puts are already waiting like this, sends the hints immediately and does not wait.
     pub(super) async fn collect_late(&mut self) {
-        self.spread.answered = true;
-        self.spread.gather.heed_silence(false);
-        let Some(_place) = self.spread.node.linger() else {
+        self.spread.replied_to_client = true;
+        self.spread.gather.watch_silence(false);
+        let Some(_permit) = self.spread.node.linger() else {
             self.spread.seats.give_up_homes(self.spread.node.0.env.now());
             return self.spread.fill_seats();
         };

@@ -5,11 +5,11 @@
 
 use crate::replica::{HintStore, Replica, beyond};
 use crate::shard::Node;
-use crate::shard::former::look_at_rows;
+use crate::shard::former::scan_former_home;
 use crate::store::rows::{self, KIND_HINT};
 use crate::store::{Pages, disk};
 use gramme_core::closed::Closed;
-use gramme_core::limits::{CLOSING_MS, SEEN_RUNS_MAX};
+use gramme_core::limits::{CLOSING_MS, SEEN_RANGES_MAX};
 use gramme_core::seen::SeenRow;
 use gramme_core::{Incarnation, NodeId, PartitionId, Seen};
 use gramme_storage::EngineError;
@@ -25,8 +25,8 @@ pub(crate) async fn survey(
     about: &[Incarnation],
 ) -> Result<PeerReply, Reason> {
     let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
-    let (home, lives, seen) = here(node, partition, about);
-    let live = lives.iter().find(|live| about.contains(live)).or(lives.first()).copied();
+    let (home, active, seen) = local_state(node, partition, about);
+    let live = active.iter().find(|live| about.contains(live)).or(active.first()).copied();
     let ends = ended.closed().clone();
     node.0.store.wait_all().await.map_err(disk)?;
     Ok(PeerReply::Survey { home, live, seen, ends })
@@ -40,14 +40,14 @@ pub(crate) async fn freeze(
     set: &SeenRow,
 ) -> Result<PeerReply, Reason> {
     let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
-    let (home, lives, seen) = here(node, partition, &[incarnation]);
+    let (home, active, seen) = local_state(node, partition, &[incarnation]);
     let row = seen.row(incarnation).cloned().unwrap_or_default();
     let is_complete = home.is_none_or(|generation| generation.complete);
     // A home shortens a row of its seen clock that has too many runs. So if the row is long, the home may have
     // forgotten writes that it has seen.
-    let is_hints_alone = home.is_none() && node.former_home(partition).is_none();
-    let knows = is_hints_alone || row.runs().len() <= SEEN_RUNS_MAX / 2;
-    if lives.contains(&incarnation) || !is_complete || !knows {
+    let has_only_hints = home.is_none() && node.former_home(partition).is_none();
+    let is_exact = has_only_hints || row.ranges().len() <= SEEN_RANGES_MAX / 2;
+    if active.contains(&incarnation) || !is_complete || !is_exact {
         return Err(Reason::Unsuitable);
     }
     // Checked first: if a promise changed in memory and a full disk refused its row, nothing would write it later.
@@ -58,7 +58,7 @@ pub(crate) async fn freeze(
     all.join(&ended.closed().end(incarnation).map(|end| end.set.clone()).unwrap_or_default());
     // Even a refusal waits until what this node has seen is durable: the leader then proposes a larger set, and relies on the smaller one
     // never being accepted.
-    node.0.store.append_plain(promise).map_err(disk)?;
+    node.0.store.append_raw(promise).map_err(disk)?;
     node.0.store.wait_all().await.map_err(disk)?;
     Ok(PeerReply::Freeze { frozen, seen: all })
 }
@@ -80,15 +80,15 @@ fn learn(
     set: &SeenRow,
 ) -> Result<(), EngineError> {
     let Some(ended) = node.0.ended.get(&partition) else { return Ok(()) };
-    let (home, lives, seen) = here(node, partition, &[incarnation]);
+    let (home, active, seen) = local_state(node, partition, &[incarnation]);
     // A node that was declared lost may come back as a former home, and the homes have ended its incarnation meanwhile.
     let is_over = || {
         let former_homes = node.0.former_homes.borrow();
         former_homes
             .get(&partition)
-            .is_some_and(|former| former.looked.get() && former.replica().incarnation() == incarnation)
+            .is_some_and(|former| former.scanned.get() && former.replica().incarnation() == incarnation)
     };
-    if lives.contains(&incarnation) && !is_over() {
+    if active.contains(&incarnation) && !is_over() {
         return Ok(());
     }
     // Checked first: if the set changed in memory and a full disk refused its row, nothing would write it later.
@@ -110,11 +110,11 @@ fn learn(
         if let Some(replica) = node.former_home(partition) {
             // A former home removes whole records with a void dot, as a hint store does. If this fails, the next offer
             // finds the remaining ones.
-            node.spawn("drop what is void", async move |node| _ = look_at_rows(&node, &replica).await);
+            node.spawn("drop what is void", async move |node| _ = scan_former_home(&node, &replica).await);
         }
     }
     if let Some(row) = row {
-        node.0.store.append_plain([row])?;
+        node.0.store.append_raw([row])?;
     }
     Ok(())
 }
@@ -123,21 +123,21 @@ fn learn(
 /// clock, homes would count writes that only the removed hints had as seen, and never receive them.
 async fn drop_all_void(node: &Node, partition: PartitionId, store: &HintStore) -> Result<(), EngineError> {
     let replica = store.replica();
-    for _ in 0..VOID_LOOKS_MAX {
+    for _ in 0..VOID_SCANS_MAX {
         let before = store.usage().changes;
-        let mut pages = Pages::of(rows::row(partition.0, KIND_HINT, &[]), 256, 1 << 20);
-        let mut shown = Seen::new();
+        let mut pages = Pages::new(rows::row(partition.0, KIND_HINT, &[]), 256, 1 << 20);
+        let mut rebuilt = Seen::new();
         node.0.store.wait_all().await?;
         while let Some(page) = pages.next(|scan| node.0.env.engine().scan(scan)).await? {
             for (row, _) in &page.rows {
                 let _lock = node.0.store.lock(row).await;
                 let local = node.0.store.latest(row).await?;
-                let left = replica.rid_of_void(row, local).await?;
-                left.record().siblings().iter().for_each(|s| _ = shown.add(s.dot));
+                let remaining = replica.drop_if_void(row, local).await?;
+                remaining.record().siblings().iter().for_each(|s| _ = rebuilt.add(s.dot));
             }
         }
         if store.usage().changes == before {
-            replica.set_seen(shown);
+            replica.set_seen(rebuilt);
             return Ok(());
         }
     }
@@ -145,34 +145,34 @@ async fn drop_all_void(node: &Node, partition: PartitionId, store: &HintStore) -
 }
 
 /// Wraps a reply callback so that, before a void record is refused, the peer is sent the closed incarnations.
-pub(crate) fn taught(
+pub(crate) fn send_closed_on_void(
     node: &Node,
     peer: NodeId,
     partition: PartitionId,
-    answer: impl FnOnce(PeerReply) + 'static,
+    respond: impl FnOnce(PeerReply) + 'static,
 ) -> impl FnOnce(PeerReply) + 'static {
     let node = node.clone();
     move |body: PeerReply| {
         let is_void = |failure: &Failure| failure.reason == Reason::Void;
         if matches!(&body, PeerReply::Refused { failure } if is_void(failure)) {
-            teach(&node, peer, partition);
+            send_closed(&node, peer, partition);
         }
-        answer(body);
+        respond(body);
     }
 }
 
 /// Sends a peer the closed incarnations of a partition.
-pub(crate) fn teach(node: &Node, peer: NodeId, partition: PartitionId) {
+pub(crate) fn send_closed(node: &Node, peer: NodeId, partition: PartitionId) {
     let Some(ends) = node.0.ended.get(&partition).map(|ended| ended.closed().finals()) else { return };
     if !ends.is_empty() {
         let deadline = node.0.env.now() + Duration::from_millis(CLOSING_MS);
-        node.0.routes.tell(peer, partition, PeerRequest::Ends { ends }, deadline);
+        node.0.routes.send(peer, partition, PeerRequest::Ends { ends }, deadline);
     }
 }
 
 /// What this node knows of a partition, as a home, a former home and a fallback: its generation as a home, the
 /// incarnations that it uses for its own writes, and what it has seen of the incarnations in `about`.
-fn here(
+fn local_state(
     node: &Node,
     partition: PartitionId,
     about: &[Incarnation],
@@ -196,4 +196,4 @@ fn here(
 
 /// How often a hint store is rescanned for void records if it keeps changing during the scan. After that, the next offer finds the
 /// remaining ones.
-const VOID_LOOKS_MAX: usize = 8;
+const VOID_SCANS_MAX: usize = 8;

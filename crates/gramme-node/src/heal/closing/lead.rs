@@ -5,7 +5,7 @@
 
 use crate::heal::closing::answer::{self, learn_all};
 use crate::heal::closing::plan::{Next, Report, next};
-use crate::peers::{Answer, Step, refused};
+use crate::peers::{PeerOutcome, Step, refused};
 use crate::probe::Probe;
 use crate::shard::Node;
 use gramme_core::closed::{Closed, End};
@@ -21,9 +21,9 @@ use std::time::Duration;
 pub(super) async fn round(node: &Node, partition: PartitionId, about: Vec<Incarnation>) -> BTreeSet<NodeId> {
     let fence = node.live().fence();
     let survey = PeerRequest::Survey { about: about.clone(), fence };
-    let said = ask_all(node, partition, &heard_of(node), survey).await;
-    let reports: Vec<Report> = said.into_iter().filter_map(|(from, body)| report(from, body)).collect();
-    let waits_for = without_word(node, partition, &reports);
+    let replies = ask_all(node, partition, &required_nodes(node), survey).await;
+    let reports: Vec<Report> = replies.into_iter().filter_map(|(from, body)| report(from, body)).collect();
+    let waits_for = missing_reports(node, partition, &reports);
     if !waits_for.is_empty() {
         node.0.env.probe(Probe::ClosingWaits);
         return waits_for;
@@ -36,7 +36,7 @@ pub(super) async fn round(node: &Node, partition: PartitionId, about: Vec<Incarn
             Next::Widen(set) => {
                 freeze(node, partition, incarnation, &set).await;
             }
-            Next::Tell(set) => tell(node, partition, incarnation, set),
+            Next::Announce(set) => announce(node, partition, incarnation, set),
         }
     }
     waits_for
@@ -61,7 +61,7 @@ async fn close(
         }
         None if silent.is_empty() => {
             node.0.env.probe(Probe::IncarnationClosed);
-            tell(node, partition, incarnation, set);
+            announce(node, partition, incarnation, set);
         }
         None => node.0.env.probe(Probe::ClosingWaits),
     }
@@ -76,12 +76,12 @@ async fn freeze(
     incarnation: Incarnation,
     set: &SeenRow,
 ) -> (BTreeSet<NodeId>, Option<SeenRow>) {
-    let asked = heard_of(node);
+    let asked = required_nodes(node);
     let mut silent: BTreeSet<NodeId> = asked.iter().copied().collect();
     let mut more: Option<SeenRow> = None;
     let fence = node.live().fence();
-    let ask = PeerRequest::Freeze { incarnation, set: set.clone(), fence };
-    for (from, body) in ask_all(node, partition, &asked, ask).await {
+    let request = PeerRequest::Freeze { incarnation, set: set.clone(), fence };
+    for (from, body) in ask_all(node, partition, &asked, request).await {
         match body {
             PeerReply::Freeze { frozen: true, .. } => {
                 silent.remove(&from);
@@ -94,20 +94,21 @@ async fn freeze(
 }
 
 /// Records locally that a set is final, and notifies all other nodes. A node that misses the message learns of the set from a home later.
-fn tell(node: &Node, partition: PartitionId, incarnation: Incarnation, set: SeenRow) {
+fn announce(node: &Node, partition: PartitionId, incarnation: Incarnation, set: SeenRow) {
     let mut ends = Closed::new();
     ends.set(incarnation, End { set, closed: true });
     learn_all(node, partition, &ends);
     let deadline = node.0.env.now() + Duration::from_millis(CLOSING_MS);
     for peer in node.peers() {
-        node.0.routes.tell(peer, partition, PeerRequest::Ends { ends: ends.clone() }, deadline);
+        node.0.routes.send(peer, partition, PeerRequest::Ends { ends: ends.clone() }, deadline);
     }
 }
 
 /// Asks a peer which incarnations are closed, and records them locally.
 pub(crate) async fn learn_from(node: &Node, partition: PartitionId, peer: NodeId) -> Result<(), Reason> {
-    let said = ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), fence: 0 }).await;
-    match said.into_iter().find_map(|(from, body)| report(from, body)) {
+    let replies =
+        ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), fence: 0 }).await;
+    match replies.into_iter().find_map(|(from, body)| report(from, body)) {
         Some(report) => {
             learn_all(node, partition, &report.ends);
             Ok(())
@@ -125,7 +126,7 @@ async fn ask_all(
 ) -> Vec<(NodeId, PeerReply)> {
     let deadline = node.0.env.now() + Duration::from_millis(SURVEY_MS);
     let mut gather = node.0.routes.open(partition, deadline);
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     for &peer in members.iter().filter(|&&member| member != node.id()) {
         gather.ask(peer, request.clone());
     }
@@ -135,16 +136,16 @@ async fn ask_all(
             PeerRequest::Freeze { incarnation, set, .. } => {
                 answer::freeze(node, partition, *incarnation, set).await
             }
-            _ => return answers,
+            _ => return replies,
         };
-        answers.push((node.id(), own.unwrap_or_else(refused)));
+        replies.push((node.id(), own.unwrap_or_else(refused)));
     }
-    while let Step::Answer(from, answer) = gather.next(deadline).await {
-        if let Answer::Said(said) = answer {
-            answers.push((from, said));
+    while let Step::Outcome(from, outcome) = gather.next(deadline).await {
+        if let PeerOutcome::Replied(reply) = outcome {
+            replies.push((from, reply));
         }
     }
-    answers
+    replies
 }
 
 fn report(node: NodeId, reply: PeerReply) -> Option<Report> {
@@ -155,15 +156,15 @@ fn report(node: NodeId, reply: PeerReply) -> Option<Report> {
 }
 
 /// The members that have not reported, and the homes whose copies are incomplete.
-fn without_word(node: &Node, partition: PartitionId, reports: &[Report]) -> BTreeSet<NodeId> {
+fn missing_reports(node: &Node, partition: PartitionId, reports: &[Report]) -> BTreeSet<NodeId> {
     let live = node.live();
     let is_home = |member| live.is_home(partition, member);
-    let speaks = |report: &&Report| match report.home {
+    let is_usable = |report: &&Report| match report.home {
         Some(generation) => generation.complete,
         None => !is_home(report.node),
     };
-    let heard: BTreeSet<NodeId> = reports.iter().filter(speaks).map(|report| report.node).collect();
-    heard_of(node).into_iter().filter(|member| !heard.contains(member)).collect()
+    let heard: BTreeSet<NodeId> = reports.iter().filter(is_usable).map(|report| report.node).collect();
+    required_nodes(node).into_iter().filter(|member| !heard.contains(member)).collect()
 }
 
 /// The nodes that must reply before anything is closed. A node with different live layouts refuses the request, because it may know a
@@ -172,10 +173,10 @@ fn without_word(node: &Node, partition: PartitionId, reports: &[Report]) -> BTre
 /// These are the members of all live layouts, and former members that are still handing over data. From a forced commit until the next ring
 /// change, they also include the nodes that it declared lost. A forced commit needs no majority, so those nodes may still be accepting
 /// writes, which would be void when they return.
-fn heard_of(node: &Node) -> Vec<NodeId> {
+fn required_nodes(node: &Node) -> Vec<NodeId> {
     let live = node.live();
     let is_forced = live.newest_decree().lineage > 0;
     let lost = live.newest().lost().iter().filter(|_| is_forced);
-    let heard: BTreeSet<NodeId> = live.voices().iter().chain(lost).copied().collect();
-    heard.into_iter().collect()
+    let required: BTreeSet<NodeId> = live.participants().iter().chain(lost).copied().collect();
+    required.into_iter().collect()
 }

@@ -27,7 +27,7 @@ pub(super) enum Next {
     /// those writes.
     Widen(SeenRow),
     /// The incarnation is already closed at this set, and the leader announces that to all nodes.
-    Tell(SeenRow),
+    Announce(SeenRow),
 }
 
 /// Decides what the leader does next. Every node must have reported, and every home must have a complete copy.
@@ -37,7 +37,7 @@ pub(super) fn next(incarnation: Incarnation, reports: &[Report]) -> Next {
     }
     let ends = || reports.iter().filter_map(|report| report.ends.end(incarnation));
     if let Some(end) = ends().find(|end| end.closed) {
-        return Next::Tell(end.set.clone());
+        return Next::Announce(end.set.clone());
     }
     let row = |report: &Report| report.seen.row(incarnation).cloned().unwrap_or_default();
     let (homes, others): (Vec<&Report>, Vec<&Report>) =
@@ -63,7 +63,7 @@ mod tests {
     const DEAD: Incarnation = Incarnation(9);
 
     fn row(numbers: &[u64]) -> SeenRow {
-        SeenRow::from_runs(numbers.iter().map(|&n| (n - 1, n)))
+        SeenRow::from_ranges(numbers.iter().map(|&n| (n - 1, n)))
     }
 
     fn report(node: u64, is_home: bool, numbers: &[u64]) -> Report {
@@ -81,13 +81,13 @@ mod tests {
 
     #[test]
     fn it_is_closed_once_nobody_lives_it_and_the_homes_agree() {
-        let of = |live| {
+        let plan = |live| {
             let mut last = report(3, false, &[3]);
             last.live = live;
             next(DEAD, &[report(1, true, &[1, 3]), report(2, true, &[1, 3]), last])
         };
-        assert_eq!(of(None), Next::Close(row(&[1, 3])));
-        assert_eq!(of(Some(DEAD)), Next::Wait, "a fallback lives it");
+        assert_eq!(plan(None), Next::Close(row(&[1, 3])));
+        assert_eq!(plan(Some(DEAD)), Next::Wait, "a fallback lives it");
     }
 
     #[test]
@@ -103,8 +103,12 @@ mod tests {
         assert_eq!(next(DEAD, &all()), Next::Widen(row(&[1, 3])));
         let wide = [ended(report(1, true, &[3]), &[1, 3], false), report(2, true, &[1, 3])];
         assert_eq!(next(DEAD, &wide), Next::Wait, "the home will pull what it takes now");
-        let told = [ended(report(1, true, &[3]), &[3], true), report(2, true, &[1, 3])];
-        assert_eq!(next(DEAD, &told), Next::Tell(row(&[3])), "a home that has more has lost its promise");
+        let closed = [ended(report(1, true, &[3]), &[3], true), report(2, true, &[1, 3])];
+        assert_eq!(
+            next(DEAD, &closed),
+            Next::Announce(row(&[3])),
+            "a home that has more has lost its promise"
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The receiver skips a broken record, and does not count the writes in its clock as seen. A shard runs only a few sessions at a time, and
-//! at most one per partition, peer and [`PullOf`]. Each page waits for a slice of the background budget.
+//! at most one per partition, peer and [`PullSource`]. Each page waits for a slice of the background budget.
 
 use crate::heal::closing;
 use crate::heal::exchange::refill;
@@ -19,14 +19,14 @@ use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, RECORD_COST_BYTES};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
-use gramme_wire::{PeerReply, PeerRequest, PullOf, PullPage, Pulled, Reason};
+use gramme_wire::{PeerReply, PeerRequest, PullPage, PullSource, Pulled, Reason};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// What a completed session has transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Brought {
+pub(crate) struct PullStats {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     /// Records that were broken at the sender or here. The writes in their clocks do not count as seen.
@@ -54,18 +54,18 @@ pub(crate) fn next(node: &Node) {
             continue;
         }
         // Takes the session's slot before the task runs. Otherwise this loop would begin all wanted sessions at once.
-        let Some(place) = PullSlot::take(node, (partition, peer, PullOf::Home)) else { continue };
-        node.spawn("pull", async move |asker| {
-            let result = run(&asker, &replica, partition, peer, PullOf::Home, full).await;
-            asker.0.env.probe(Probe::PullEnded { whole: result.is_ok() });
+        let Some(slot) = PullSlot::take(node, (partition, peer, PullSource::Home)) else { continue };
+        node.spawn("pull", async move |node| {
+            let result = run(&node, &replica, partition, peer, PullSource::Home, full).await;
+            node.0.env.probe(Probe::PullEnded { whole: result.is_ok() });
             if full && result.is_ok() {
-                refill::was_filled(&asker, &replica, peer).await;
+                refill::mark_pulled(&node, &replica, peer).await;
             }
-            drop(place);
-            next(&asker);
+            drop(slot);
+            next(&node);
             // The peer may have refused only because it does not yet know that this node is a new home, so retry soon.
             if full && result.is_err() && replica.is_filling() {
-                again(&asker, partition, peer).await;
+                retry_later(&node, partition, peer).await;
             }
         });
     }
@@ -76,16 +76,16 @@ pub(crate) fn next(node: &Node) {
 fn waits_for_memory(node: &Node, partition: PartitionId) -> bool {
     let refused_at = node.0.exchange.out_of_memory_at.borrow().get(&partition).copied();
     let was_refused = refused_at.is_some_and(|at| node.0.env.now().since(at) < OUT_OF_MEMORY_PAUSE);
-    was_refused && node.0.store.is_under(Pressure::Critical)
+    was_refused && node.0.store.is_under_pressure(Pressure::Critical)
 }
 
 /// Queues a failed session again after a delay, unless a retry is already pending.
-async fn again(node: &Node, partition: PartitionId, peer: NodeId) {
-    if !node.0.exchange.resting.borrow_mut().insert((partition, peer)) {
+async fn retry_later(node: &Node, partition: PartitionId, peer: NodeId) {
+    if !node.0.exchange.backing_off.borrow_mut().insert((partition, peer)) {
         return;
     }
-    node.0.env.sleep_until(node.0.env.now() + AGAIN).await;
-    node.0.exchange.resting.borrow_mut().remove(&(partition, peer));
+    node.0.env.sleep_until(node.0.env.now() + RETRY_DELAY).await;
+    node.0.exchange.backing_off.borrow_mut().remove(&(partition, peer));
     node.0.exchange.want(partition, peer);
     next(node);
 }
@@ -96,40 +96,40 @@ pub(crate) async fn pull(
     node: &Node,
     partition: PartitionId,
     peer: NodeId,
-    of: PullOf,
-) -> Result<Brought, Reason> {
+    source: PullSource,
+) -> Result<PullStats, Reason> {
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
     if waits_for_memory(node, partition) {
         return Err(Reason::Overloaded);
     }
-    let _place = PullSlot::take(node, (partition, peer, of)).ok_or(Reason::Overloaded)?;
-    let result = run(node, &replica, partition, peer, of, false).await;
+    let _slot = PullSlot::take(node, (partition, peer, source)).ok_or(Reason::Overloaded)?;
+    let result = run(node, &replica, partition, peer, source, false).await;
     node.0.env.probe(Probe::PullEnded { whole: result.is_ok() });
     result
 }
 
-/// The slot of one running session. While it exists, no other session with the same partition, peer and [`PullOf`]
+/// The slot of one running session. While it exists, no other session with the same partition, peer and [`PullSource`]
 /// begins.
 struct PullSlot {
     node: Node,
-    what: (PartitionId, NodeId, PullOf),
+    id: (PartitionId, NodeId, PullSource),
 }
 
 impl PullSlot {
-    fn take(node: &Node, what: (PartitionId, NodeId, PullOf)) -> Option<PullSlot> {
-        let is_free = node.0.exchange.asking.borrow_mut().insert(what);
-        is_free.then(|| PullSlot { node: node.clone(), what })
+    fn take(node: &Node, id: (PartitionId, NodeId, PullSource)) -> Option<PullSlot> {
+        let is_free = node.0.exchange.pulling.borrow_mut().insert(id);
+        is_free.then(|| PullSlot { node: node.clone(), id })
     }
 }
 
 impl Drop for PullSlot {
     fn drop(&mut self) {
-        self.node.0.exchange.asking.borrow_mut().remove(&self.what);
+        self.node.0.exchange.pulling.borrow_mut().remove(&self.id);
     }
 }
 
 /// The receiver's state of one session.
-struct Asking<'a> {
+struct PullReceiver<'a> {
     node: &'a Node,
     replica: &'a Rc<Replica>,
     partition: PartitionId,
@@ -138,12 +138,12 @@ struct Asking<'a> {
     /// The seen clock that the sender had at the beginning, without the writes in the clocks of broken records.
     sigma: Seen,
     /// Whether a record could not be read or decoded at all. Its writes are then unknown, so no write in `sigma` may count as seen.
-    blind: bool,
+    has_unreadable: bool,
     /// Whether a record was refused because it has a void dot.
     void: bool,
     /// Whether a record is still missing here because of a local disk error, a lack of memory, or a failed fetch of its elements.
     unsaved: bool,
-    brought: Brought,
+    stats: PullStats,
 }
 
 async fn run(
@@ -151,74 +151,74 @@ async fn run(
     replica: &Rc<Replica>,
     partition: PartitionId,
     peer: NodeId,
-    of: PullOf,
+    source: PullSource,
     full: bool,
-) -> Result<Brought, Reason> {
+) -> Result<PullStats, Reason> {
     if full {
         // This home must know which writes are void before its "not found" counts again.
         closing::learn_from(node, partition, peer).await?;
     }
     let (generation, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
-    let mut asking = Asking {
+    let mut receiver = PullReceiver {
         node,
         replica,
         partition,
         peer,
-        work: if of == PullOf::Home { Work::Exchange } else { Work::Handoff },
+        work: if source == PullSource::Home { Work::Exchange } else { Work::Handoff },
         sigma: Seen::new(),
-        blind: false,
+        has_unreadable: false,
         void: false,
         unsaved: false,
-        brought: Brought::default(),
+        stats: PullStats::default(),
     };
-    let _filling = full.then(|| Filling { replica, peer });
-    let mut ask = PeerRequest::Pull { generation, seen, of, full };
+    let _filling = full.then(|| FillGuard { replica, peer });
+    let mut request = PeerRequest::Pull { generation, seen, source, full };
     let mut after: Option<Key> = None;
     let frontier = loop {
-        let page = asking.page(ask).await?;
+        let page = receiver.page(request).await?;
         if let Some(sigma) = page.sigma {
-            asking.sigma = *sigma;
-            if of == PullOf::Home {
-                replica.note_member(peer, page.generation, replica.bases_of(&asking.sigma));
+            receiver.sigma = *sigma;
+            if source == PullSource::Home {
+                replica.note_member(peer, page.generation, replica.bases_of(&receiver.sigma));
             }
         }
-        asking.blind |= page.unreadable > 0;
-        asking.brought.broken += u64::from(page.unreadable);
+        receiver.has_unreadable |= page.unreadable > 0;
+        receiver.stats.broken += u64::from(page.unreadable);
         if full {
             replica.reclaim().filling_begins(peer, &page.frontier);
         }
-        let records = asking.merge_all(&page.pulled, &page.frontier).await?;
+        let records = receiver.merge_all(&page.pulled, &page.frontier).await?;
         if full {
-            node.0.transfers.came(partition, &page.pulled, node.0.env.now());
+            node.0.transfers.record_page(partition, &page.pulled, node.0.env.now());
             // `settle` scans the engine, which shows the merged records only once they are durable.
             node.0.store.wait_all().await.map_err(disk)?;
-            let sound = page.unreadable == 0;
-            asking.settle(after.as_ref(), page.next.as_ref(), &records, &page.frontier, sound).await?;
+            let is_intact = page.unreadable == 0;
+            receiver.settle(after.as_ref(), page.next.as_ref(), &records, &page.frontier, is_intact).await?;
         }
         node.0.store.wait_all().await.map_err(disk)?;
         let Some(next) = page.next else { break page.frontier };
         if node.generation_of(replica).number != generation.number {
             return Err(Reason::Unsuitable);
         }
-        ask = PeerRequest::PullMore { session: page.session, after: next.clone() };
+        request = PeerRequest::PullMore { session: page.session, after: next.clone() };
         after = Some(next);
     };
-    if asking.blind {
+    if receiver.has_unreadable {
         return Err(Reason::Disk(format!(
             "{} records of partition {partition} could not be read where they were pulled from",
-            asking.brought.broken
+            receiver.stats.broken
         )));
     }
-    if asking.unsaved && full {
+    if receiver.unsaved && full {
         return Err(Reason::Disk("this node could not store all records of a refill".to_string()));
     }
-    if !replica.join_seen(&asking.sigma, generation.number).await.map_err(disk)? {
+    if !replica.join_seen(&receiver.sigma, generation.number).await.map_err(disk)? {
         return Err(Reason::Unsuitable);
     }
-    if asking.void {
-        closing::teach(node, peer, partition);
+    if receiver.void {
+        closing::send_closed(node, peer, partition);
     }
-    if asking.void && full {
+    if receiver.void && full {
         // The refused records may also have writes that are not void and are still missing here.
         return Err(Reason::Void);
     }
@@ -228,27 +228,27 @@ async fn run(
         replica.advance_frontier(&frontier).map_err(disk)?;
     }
     node.0.exchange.caught_up(replica, partition, peer);
-    Ok(asking.brought)
+    Ok(receiver.stats)
 }
 
 /// A guard for a full session. From the first page until the guard is dropped, the home discards records from other nodes that are stale
 /// according to the sender's frontier.
-struct Filling<'a> {
+struct FillGuard<'a> {
     replica: &'a Replica,
     peer: NodeId,
 }
 
-impl Drop for Filling<'_> {
+impl Drop for FillGuard<'_> {
     fn drop(&mut self) {
         self.replica.reclaim().filling_ends(self.peer);
     }
 }
 
-impl Asking<'_> {
-    async fn page(&self, ask: PeerRequest) -> Result<PullPage, Reason> {
+impl PullReceiver<'_> {
+    async fn page(&self, request: PeerRequest) -> Result<PullPage, Reason> {
         self.node.admission().slice(self.work, PULL_PAGE_BYTES_MAX as u64 / 4).await;
-        let within = Duration::from_millis(PULL_PAGE_MS);
-        match self.node.0.routes.ask(self.peer, self.partition, ask, within).await {
+        let timeout = Duration::from_millis(PULL_PAGE_MS);
+        match self.node.0.routes.ask(self.peer, self.partition, request, timeout).await {
             Some(PeerReply::Pull(page)) => Ok(page),
             Some(PeerReply::Refused { failure }) => Err(failure.reason),
             _ => Err(Reason::Unavailable),
@@ -262,23 +262,25 @@ impl Asking<'_> {
         frontier: &Frontier,
     ) -> Result<BTreeMap<Key, Option<Record>>, Reason> {
         let mut records = BTreeMap::new();
-        let mut waiting = 0;
+        let mut unpaid_bytes = 0;
         for Pulled { key, record } in pulled {
             let key = key.detached();
-            waiting += record.len() as u64 + RECORD_COST_BYTES;
-            if waiting >= SLICE_BYTES {
-                self.node.admission().slice(self.work, waiting).await;
-                waiting = 0;
+            unpaid_bytes += record.len() as u64 + RECORD_COST_BYTES;
+            if unpaid_bytes >= SLICE_BYTES {
+                self.node.admission().slice(self.work, unpaid_bytes).await;
+                unpaid_bytes = 0;
             }
             let decoded = decode_record(record).ok();
-            let held =
-                self.node.0.store.base(&self.replica.row(&key)).map_or(0, |held| held.bytes() as usize);
+            let local_bytes =
+                self.node.0.store.base(&self.replica.row(&key)).map_or(0, |base| base.bytes() as usize);
             let merged = self.merge(&key, record, frontier).await;
             // Fetched elements are charged to the budget afterwards, because the sender keeps their state only briefly.
-            let fetched =
-                decoded.as_ref().filter(|it| it.summaries().next().is_some()).map_or(0, element_bytes);
-            if fetched > held {
-                self.node.admission().slice(self.work, (fetched - held) as u64).await;
+            let fetched = decoded
+                .as_ref()
+                .filter(|decoded_record| decoded_record.summaries().next().is_some())
+                .map_or(0, element_bytes);
+            if fetched > local_bytes {
+                self.node.admission().slice(self.work, (fetched - local_bytes) as u64).await;
             }
             if let Err(Reason::OutOfMemory(_)) = merged {
                 self.node
@@ -291,18 +293,18 @@ impl Asking<'_> {
             self.void |= matches!(merged, Err(Reason::Void));
             match (merged, &decoded) {
                 (Ok(()), _) => {
-                    self.brought.records += 1;
-                    self.brought.bytes += record.len() as u64;
+                    self.stats.records += 1;
+                    self.stats.bytes += record.len() as u64;
                 }
                 (Err(Reason::Overloaded), _) => return Err(Reason::Overloaded),
                 (Err(cause), _) if self.node.0.store.broken().is_some() => return Err(cause),
                 // The record has a void write, or is damaged, or could not be stored. The writes in its clock do not
                 // count as seen.
                 (Err(cause), broken) => {
-                    self.brought.broken += 1;
+                    self.stats.broken += 1;
                     self.unsaved |= broken.is_some()
                         && matches!(cause, Reason::Disk(_) | Reason::OutOfMemory(_) | Reason::Unavailable);
-                    self.blind |= broken.is_none();
+                    self.has_unreadable |= broken.is_none();
                     if let Some(broken) = broken {
                         self.sigma.remove(&broken.clock);
                     }
@@ -315,12 +317,12 @@ impl Asking<'_> {
 
     /// Merges one record, retrying after a pause while the store is overloaded.
     async fn merge(&self, key: &Key, record: &bytes::Bytes, frontier: &Frontier) -> Result<(), Reason> {
-        for _ in 0..ROOM_TRIES {
+        for _ in 0..OVERLOAD_TRIES {
             let incoming = fetch::receive(self.node, self.peer, self.partition, key, record, &[]).await?;
             match self.replica.merge(key, incoming, frontier, &[], || Ok(())).await {
                 Err(Reason::Overloaded) => {
                     let env = &self.node.0.env;
-                    env.sleep_until(env.now() + ROOM_PAUSE).await;
+                    env.sleep_until(env.now() + OVERLOAD_PAUSE).await;
                 }
                 merged => return merged.map(|_| ()),
             }
@@ -335,10 +337,10 @@ impl Asking<'_> {
         to: Option<&Key>,
         theirs: &BTreeMap<Key, Option<Record>>,
         frontier: &Frontier,
-        sound: bool,
+        is_intact: bool,
     ) -> Result<(), Reason> {
         let prefix = rows::row(self.partition.0, rows::KIND_DATA, &[]);
-        let mut pages = Pages::of(prefix.clone(), 256, 1 << 20).after(from.map(|key| self.replica.row(key)));
+        let mut pages = Pages::new(prefix.clone(), 256, 1 << 20).after(from.map(|key| self.replica.row(key)));
         while let Some(page) = pages.next(|scan| self.node.0.store.scan(scan)).await.map_err(disk)? {
             if page.damaged {
                 // Rows are missing from the page, so this session cannot purge their old values. Evict them from the cache as well: a read
@@ -353,12 +355,12 @@ impl Asking<'_> {
                 // `settle` removes nothing if it is given an empty frontier. That is right if the sender's record
                 // arrived broken, or may be missing only because the sender could not read it.
                 let nothing = Frontier::none();
-                let (shown, below) = match theirs.get(&key) {
+                let (remote, below) = match theirs.get(&key) {
                     Some(Some(record)) => (Some(record), frontier),
-                    None if sound => (None, frontier),
+                    None if is_intact => (None, frontier),
                     _ => (None, &nothing),
                 };
-                match self.replica.settle(row, shown, below).await {
+                match self.replica.settle(row, remote, below).await {
                     Err(cause) if self.node.0.store.broken().is_some() => return Err(cause),
                     // If this home's own record cannot be read, an audit finds and repairs it later.
                     _ => {}
@@ -370,11 +372,11 @@ impl Asking<'_> {
 }
 
 /// How long a new home waits after a failed session before it asks the same peer again.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// How long a node waits before it pulls a partition again after refusing its records for lack of memory.
 const OUT_OF_MEMORY_PAUSE: Duration = Duration::from_secs(10);
 /// How many bytes are merged before the receiver waits for the next slice of the background budget.
 const SLICE_BYTES: u64 = 64 << 10;
 /// How often a merge is attempted while the store is overloaded, and the pause between attempts.
-const ROOM_TRIES: usize = 200;
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
+const OVERLOAD_TRIES: usize = 200;
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(20);

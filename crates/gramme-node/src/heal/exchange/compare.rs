@@ -29,19 +29,19 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], first: bool) {
             (Digest { partition, generation, seen }, replica.bases_of(&replica.seen()))
         })
         .collect();
-    let hopeless = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
-    if digests.is_empty() || hopeless || node.0.store.wait_all().await.is_err() {
+    let should_skip = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
+    if digests.is_empty() || should_skip || node.0.store.wait_all().await.is_err() {
         return;
     }
     let live = node.live();
     for &peer in peers {
         let shared = |digest: &&(Digest, Frontier)| live.is_counted_home(digest.0.partition, peer);
-        let told = digests
+        let sent = digests
             .iter()
             .filter(shared)
             .map(|(d, bases)| (d.partition, (d.generation.number, bases.clone())));
-        let told: BTreeMap<_, _> = told.collect();
-        if told.is_empty() {
+        let sent: BTreeMap<_, _> = sent.collect();
+        if sent.is_empty() {
             continue;
         }
         let digests = digests.iter().filter(shared).map(|(digest, _)| *digest).collect();
@@ -49,17 +49,18 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], first: bool) {
         let asked = node.0.routes.announce(peer, PeerRequest::Digests { digests }, deadline);
         if let Some(correlation) = asked {
             node.0.env.probe(Probe::DigestsSent);
-            node.0.exchange.asked(peer, correlation, first, told);
+            node.0.exchange.asked(peer, correlation, first, sent);
         }
     }
 }
 
 /// Replies to a peer's digests. Each shard replies for its own partitions.
-pub(crate) fn answer(node: &Node, from: NodeId, correlation: u64, digests: &[Digest]) {
-    node.0.exchange.told_generations(from, digests.iter().map(|digest| digest.generation));
-    let compared: Vec<Compared> = digests.iter().filter_map(|digest| look(node, from, *digest)).collect();
-    let hopeless = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
-    if compared.is_empty() || hopeless {
+pub(crate) fn on_digests(node: &Node, from: NodeId, correlation: u64, digests: &[Digest]) {
+    node.0.exchange.note_generations(from, digests.iter().map(|digest| digest.generation));
+    let compared: Vec<Compared> =
+        digests.iter().filter_map(|digest| compare_digest(node, from, *digest)).collect();
+    let should_skip = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
+    if compared.is_empty() || should_skip {
         return;
     }
     now_or_later(node, "compare answer", async move |node| {
@@ -76,7 +77,7 @@ pub(crate) fn answer(node: &Node, from: NodeId, correlation: u64, digests: &[Dig
     });
 }
 
-fn look(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
+fn compare_digest(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
     let Digest { partition, generation: theirs, seen } = digest;
     let replica = co_home(node, partition, from)?;
     let generation = node.generation_of(&replica);
@@ -84,9 +85,9 @@ fn look(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
     let equal = replica.compared_digest() == seen;
     let bases = replica.bases_of(&mine);
     let members = replica.members();
-    let forgot = members.is_more_than(from, theirs, &bases);
+    let forgot = members.contradicts(from, theirs, &bases);
     let closed = replica.ended().closed().digest();
-    let remembered = || members.of(from).cloned();
+    let remembered = || members.get(from).cloned();
     let difference =
         (!equal || forgot).then(|| Difference { seen: mine.clone(), closed, remembered: remembered() });
     drop((members, mine));
@@ -97,25 +98,26 @@ fn look(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
 
 /// Handles a peer's reply to this shard's digests: records what the peer has seen, and pulls what is missing here. Starts a refill if the
 /// peer remembers writes or a later generation that this replica does not know.
-pub(crate) fn answered(node: &Node, from: NodeId, correlation: u64, compared: Vec<Compared>) {
+pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Vec<Compared>) {
     let exchange = &node.0.exchange;
-    let Some((first, mut told)) = exchange.answered(from, correlation, &compared) else { return };
-    exchange.told_generations(from, compared.iter().map(|compared| compared.generation));
+    let Some((first, mut sent)) = exchange.match_reply(from, correlation, &compared) else { return };
+    exchange.note_generations(from, compared.iter().map(|compared| compared.generation));
     let mut has_lost = false;
     for Compared { partition, generation, difference } in compared {
-        let Some((my_generation, bases)) = told.remove(&partition) else { continue };
+        let Some((my_generation, bases)) = sent.remove(&partition) else { continue };
         let Some(replica) = co_home(node, partition, from) else { continue };
         if node.generation_of(&replica).number != my_generation {
             continue;
         }
-        let mut told = true;
+        let mut is_conclusive = true;
         match difference {
             None => {
                 replica.note_member(from, generation, bases);
-                exchange.is_equal(partition, from);
+                exchange.mark_in_sync(partition, from);
             }
             Some(difference) => {
-                told = difference.remembered.as_ref().is_none_or(|remembered| replica.can_judge(remembered));
+                is_conclusive =
+                    difference.remembered.as_ref().is_none_or(|remembered| replica.can_judge(remembered));
                 if let Some(remembered) = &difference.remembered
                     && replica.has_forgotten(remembered)
                 {
@@ -134,7 +136,7 @@ pub(crate) fn answered(node: &Node, from: NodeId, correlation: u64, compared: Ve
                 }
             }
         }
-        if told {
+        if is_conclusive {
             replica.verified_by(from);
             // Ends the verification now, before a ring change can add homes that have not replied yet.
             node.is_verified(&replica);

@@ -8,7 +8,7 @@
 
 use crate::data_state::DataState;
 use crate::probe::Probe;
-use crate::replica::Keeping;
+use crate::replica::HintGuard;
 use crate::shard::Node;
 use crate::shard::state::Session;
 use crate::store::disk;
@@ -18,7 +18,7 @@ use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_KEYS_MAX, PULL_PAGE_BYTES_MAX, PULL_PAGE_RECORDS_MAX, PULL_SCAN_BYTES_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
 use gramme_storage::{EngineError, Scan};
-use gramme_wire::{Generation, PeerReply, PeerRequest, PullOf, PullPage, Pulled, Reason};
+use gramme_wire::{Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Reason};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -27,33 +27,33 @@ pub(crate) async fn begin(
     node: &Node,
     from: NodeId,
     partition: PartitionId,
-    ask: PeerRequest,
+    request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
-    let PeerRequest::Pull { generation: theirs, seen, of, full } = ask else {
+    let PeerRequest::Pull { generation: theirs, seen, source, full } = request else {
         return Err(Reason::Unsuitable);
     };
     let live = node.live();
     // Refuse a full copy to a new home until this node has durably adopted the layout that names it: this node must
     // first have the writes that clients made by older layouts alone.
     let is_home =
-        || live.is_counted_home(partition, from) && (!full || live.is_home_as_said(partition, from));
+        || live.is_counted_home(partition, from) && (!full || live.is_home_in_adopted(partition, from));
     if partition.0 as usize >= live.partitions() || !is_home() {
         return Err(Reason::Unsuitable);
     }
     // Keeps the hint store from being destroyed during the session. Otherwise the receiver would count hints that it never got as seen.
-    let reading = if of == PullOf::Hints { node.0.hints.read(partition) } else { None };
-    let found = match of {
+    let reading = if source == PullSource::Hints { node.0.hints.read(partition) } else { None };
+    let selected = match source {
         // The receiver may still use a cancelled layout in which this node was a home, and then waits for this node's data.
-        PullOf::Home if full => node.home(partition).or_else(|| node.former_home(partition)),
-        PullOf::Home => node.home(partition),
-        PullOf::Hints => reading.as_ref().map(Keeping::replica).cloned(),
-        PullOf::FormerHome => node.former_home(partition),
+        PullSource::Home if full => node.home(partition).or_else(|| node.former_home(partition)),
+        PullSource::Home => node.home(partition),
+        PullSource::Hints => reading.as_ref().map(HintGuard::replica).cloned(),
+        PullSource::FormerHome => node.former_home(partition),
     };
-    let Some(replica) = found else {
-        let is_all = of == PullOf::Home && full && !node.0.layout_switch.under_way.get();
-        return if is_all { Ok(nothing(node)) } else { Err(Reason::Unsuitable) };
+    let Some(replica) = selected else {
+        let is_all = source == PullSource::Home && full && !node.0.layout_switch.under_way.get();
+        return if is_all { Ok(empty_session(node)) } else { Err(Reason::Unsuitable) };
     };
-    let is_home = of == PullOf::Home && node.home(partition).is_some();
+    let is_home = source == PullSource::Home && node.home(partition).is_some();
     // After a restart, this home vouches for no frontier until the other homes have verified its replica. Without a frontier, the receiver
     // could not distinguish records that this home has reclaimed from those that it never had.
     if full && is_home && !node.is_verified(&replica) {
@@ -67,18 +67,18 @@ pub(crate) async fn begin(
     if is_home {
         replica.note_member(from, theirs, replica.bases_of(&seen));
     }
-    let frontier = match of {
-        PullOf::Home if is_home => node.vouched(&replica),
+    let frontier = match source {
+        PullSource::Home if is_home => node.vouched_frontier(&replica),
         // A former home vouches for the frontier that it had as a home: it has every write below that frontier that was
         // not removed.
-        PullOf::Home if !replica.is_incomplete() => replica.frontier(),
+        PullSource::Home if !replica.is_incomplete() => replica.frontier(),
         _ => Frontier::none(),
     };
     let directory = if is_home { node.0.directory.get() } else { DataState::Unverified };
     // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
     // all.
     let (generation, sigma) = replica.durably_seen(directory).await.map_err(disk)?;
-    let kind = if of == PullOf::Hints { KIND_HINT } else { KIND_DATA };
+    let kind = if source == PullSource::Hints { KIND_HINT } else { KIND_DATA };
     let prefix = rows::row(partition.0, kind, &[]);
     let rows = match full {
         true => None,
@@ -88,7 +88,7 @@ pub(crate) async fn begin(
     node.0.env.probe(probe);
     let seen = (!full).then_some(seen);
     let session = Session {
-        asker: from,
+        receiver: from,
         replica,
         _reading: reading,
         partition,
@@ -104,7 +104,7 @@ pub(crate) async fn begin(
 
 /// Returns an empty session, for a former home that has deleted its data. It did so only after every home, including the receiver, had all
 /// of it.
-fn nothing(node: &Node) -> PeerReply {
+fn empty_session(node: &Node) -> PeerReply {
     PeerReply::Pull(PullPage {
         session: node.0.env.random(),
         pulled: Vec::new(),
@@ -133,11 +133,11 @@ async fn page(
     after: Option<Key>,
     sigma: Option<Seen>,
 ) -> Result<PeerReply, Reason> {
-    let made = match &session.rows {
-        Some(rows) => of_rows(node, &session, rows, after.as_ref()).await,
-        None => of_scan(node, &session, after.as_ref()).await,
+    let batch = match &session.rows {
+        Some(rows) => page_from_rows(node, &session, rows, after.as_ref()).await,
+        None => page_from_scan(node, &session, after.as_ref()).await,
     };
-    let Made { pulled, next, unreadable } = made.map_err(disk)?;
+    let PageBuilder { pulled, next, unreadable } = batch.map_err(disk)?;
     let now = node.0.env.now();
     if next.is_some() {
         session.replica.serve_session(now);
@@ -157,115 +157,122 @@ async fn page(
 }
 
 #[derive(Default)]
-struct Made {
+struct PageBuilder {
     pulled: Vec<Pulled>,
     next: Option<Key>,
     unreadable: u32,
 }
 
-impl Made {
+impl PageBuilder {
     fn is_full(&self, bytes: usize) -> bool {
         bytes >= PULL_PAGE_BYTES_MAX || self.pulled.len() >= PULL_PAGE_RECORDS_MAX
     }
 }
 
 /// Makes a page of the records in these rows.
-async fn of_rows(
+async fn page_from_rows(
     node: &Node,
     session: &Session,
     rows: &BTreeSet<Bytes>,
     after: Option<&Key>,
-) -> Result<Made, EngineError> {
-    let (mut made, mut bytes) = (Made::default(), 0);
+) -> Result<PageBuilder, EngineError> {
+    let (mut page, mut bytes) = (PageBuilder::default(), 0);
     let after = after.map(|key| rows::key_row(session.partition, session.kind, key));
-    let mut left = rows.iter().filter(|row| after.as_ref().is_none_or(|after| *row > after)).peekable();
-    while let Some(row) = left.next() {
+    let mut remaining = rows.iter().filter(|row| after.as_ref().is_none_or(|after| *row > after)).peekable();
+    while let Some(row) = remaining.next() {
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
         match node.0.store.durable(row).await {
-            Ok(found) if session.wants(found.record()) => {
-                bytes += found.encoded.len() + found.element_bytes();
-                made.pulled.push(Pulled { key: key.clone(), record: found.encoded.clone() });
+            Ok(stored) if session.wants(stored.record()) => {
+                bytes += stored.encoded.len() + stored.element_bytes();
+                page.pulled.push(Pulled { key: key.clone(), record: stored.encoded.clone() });
             }
             Ok(_) => {}
-            Err(EngineError::Corrupt(_)) => made.unreadable += 1,
+            Err(EngineError::Corrupt(_)) => page.unreadable += 1,
             Err(cause) => return Err(cause),
         }
-        if made.is_full(bytes) && left.peek().is_some() {
-            made.next = Some(key);
+        if page.is_full(bytes) && remaining.peek().is_some() {
+            page.next = Some(key);
             break;
         }
     }
-    Ok(made)
+    Ok(page)
 }
 
 /// Makes a page of the partition's next records.
-async fn of_scan(node: &Node, session: &Session, after: Option<&Key>) -> Result<Made, EngineError> {
-    let (mut made, mut bytes) = (Made::default(), 0);
+async fn page_from_scan(
+    node: &Node,
+    session: &Session,
+    after: Option<&Key>,
+) -> Result<PageBuilder, EngineError> {
+    let (mut page, mut bytes) = (PageBuilder::default(), 0);
     let scan = Scan {
         prefix: rows::row(session.partition.0, session.kind, &[]),
         after: after.map(|key| rows::key_row(session.partition, session.kind, key)),
         rows_max: PULL_PAGE_RECORDS_MAX,
         bytes_max: PULL_SCAN_BYTES_MAX,
     };
-    let found = node.0.store.scan(scan).await?;
-    let last = found.rows.len();
-    let mut named = None;
-    made.unreadable += u32::from(found.damaged);
-    for (at, (row, shown)) in found.rows.into_iter().enumerate() {
+    let scanned = node.0.store.scan(scan).await?;
+    let last = scanned.rows.len();
+    let mut last_key = None;
+    page.unreadable += u32::from(scanned.damaged);
+    for (index, (row, value)) in scanned.rows.into_iter().enumerate() {
         let Ok(key) = Key::from_joined(rows::rest(&row)) else {
-            made.unreadable += 1;
-            if at + 1 == last && found.more {
+            page.unreadable += 1;
+            if index + 1 == last && scanned.more {
                 // The next page cannot start after a row whose key is corrupt. It starts after the last valid key, reads this row again,
                 // and skips it.
-                let nameless = || EngineError::Corrupt("no row in the page has a valid key".to_string());
-                made.next = Some(named.ok_or_else(nameless)?);
+                let no_valid_key = || EngineError::Corrupt("no row in the page has a valid key".to_string());
+                page.next = Some(last_key.ok_or_else(no_valid_key)?);
                 break;
             }
             continue;
         };
-        named = Some(key.clone());
+        last_key = Some(key.clone());
         // The engine may have returned a state that is not yet durable. If so, this waits until it is.
-        let held = match node.0.store.once_durable(&row).await? {
+        let current = match node.0.store.once_durable(&row).await? {
             Some(stored) => Some((stored.record().clone(), stored.encoded.clone())),
-            None => decode(session.kind, shown),
+            None => decode(session.kind, value),
         };
-        match held {
+        match current {
             Some((record, encoded)) if !encoded.is_empty() && session.wants(&record) => {
                 // The receiver will fetch the elements of a large collection, so they must be readable.
-                let found = match record.summaries().next() {
-                    Some(_) => {
-                        node.0.store.durable(&row).await.map(|it| (it.encoded.clone(), it.element_bytes()))
-                    }
+                let loaded = match record.summaries().next() {
+                    Some(_) => node
+                        .0
+                        .store
+                        .durable(&row)
+                        .await
+                        .map(|stored| (stored.encoded.clone(), stored.element_bytes())),
                     None => Ok((encoded, 0)),
                 };
-                match found {
+                match loaded {
                     // It was removed meanwhile.
                     Ok((record, _)) if record.is_empty() => {}
                     Ok((record, elements)) => {
                         bytes += record.len() + elements;
-                        made.pulled.push(Pulled { key: key.clone(), record });
+                        page.pulled.push(Pulled { key: key.clone(), record });
                     }
-                    Err(EngineError::Corrupt(_)) => made.unreadable += 1,
+                    Err(EngineError::Corrupt(_)) => page.unreadable += 1,
                     Err(cause) => return Err(cause),
                 }
             }
             Some(_) => {}
             None => {
                 node.0.store.damaged(&row, "a record that was to be sent to a peer".to_string());
-                made.unreadable += 1;
+                page.unreadable += 1;
             }
         }
-        if made.is_full(bytes) || at + 1 == last {
-            made.next = (found.more || at + 1 < last).then_some(key);
+        if page.is_full(bytes) || index + 1 == last {
+            page.next = (scanned.more || index + 1 < last).then_some(key);
             break;
         }
     }
-    Ok(made)
+    Ok(page)
 }
 
-fn decode(kind: u8, shown: Bytes) -> Option<(Record, Bytes)> {
+fn decode(kind: u8, value: Bytes) -> Option<(Record, Bytes)> {
     if kind == KIND_HINT {
-        return rows::decode_hint(&shown).ok().map(|(_, record, encoded)| (record, encoded));
+        return rows::decode_hint(&value).ok().map(|(_, record, encoded)| (record, encoded));
     }
-    decode_record(&shown).ok().map(|record| (record, shown))
+    decode_record(&value).ok().map(|record| (record, value))
 }

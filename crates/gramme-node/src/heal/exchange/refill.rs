@@ -23,7 +23,7 @@ pub(crate) fn continue_all(node: &Node) {
             && let Some(last) = last
         {
             let replica = Rc::clone(&replica);
-            node.spawn("end a refill", async move |node| was_filled(&node, &replica, last).await);
+            node.spawn("end a refill", async move |node| mark_pulled(&node, &replica, last).await);
         }
         for home in awaited {
             if node.0.detector.borrow().is_connected(home) {
@@ -50,13 +50,13 @@ pub(crate) fn end_without_others(node: &Node) {
     node.0.env.probe(Probe::NobodyToRefillFrom);
     node.spawn("end refills", async move |node| {
         for (_, replica) in alone {
-            was_filled(&node, &replica, node.id()).await;
+            mark_pulled(&node, &replica, node.id()).await;
         }
     });
 }
 
 /// Notes that this home has merged everything that another home holds.
-pub(crate) async fn was_filled(node: &Node, replica: &Replica, home: NodeId) {
+pub(crate) async fn mark_pulled(node: &Node, replica: &Replica, home: NodeId) {
     // If the store refuses the new state, the refill continues later from the durable state.
     let _ = replica.pulled_all_of(home, &node.co_homes(replica.partition())).await;
 }

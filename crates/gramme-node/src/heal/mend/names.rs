@@ -4,7 +4,7 @@
 //!
 //! Invariant: this task changes no data. The task in `heal/mend.rs` mends the rows that are found here.
 //!
-//! The search is paced like other rebuilding work. It runs when the damage is found, and then only every [`NAMES_AGAIN_MS`], because the
+//! The search is paced like other rebuilding work. It runs when the damage is found, and then only every [`UNKNOWN_KEYS_RETRY_MS`], because the
 //! damaged file stays on disk until the engine compacts it.
 
 use crate::env::Mono;
@@ -12,24 +12,27 @@ use crate::probe::Work;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
-use gramme_core::limits::{LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, NAMES_AGAIN_MS, NAMES_MS, PULL_PAGE_MS};
+use gramme_core::limits::{
+    LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, PULL_PAGE_MS, UNKNOWN_KEYS_MS, UNKNOWN_KEYS_RETRY_MS,
+};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{PeerReply, PeerRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Searches the partitions with damaged pages for unreadable rows, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
-    let mut looked: BTreeMap<PartitionId, Mono> = BTreeMap::new();
+    let mut searched_at: BTreeMap<PartitionId, Mono> = BTreeMap::new();
     loop {
-        node.rest(NAMES_MS).await;
+        node.sleep_with_jitter(UNKNOWN_KEYS_MS).await;
         let damaged = node.0.store.partitions_with_damage();
-        looked.retain(|partition, _| damaged.contains(partition));
+        searched_at.retain(|partition, _| damaged.contains(partition));
         for partition in damaged {
-            let again_at = looked.get(&partition).map(|&at| at + Duration::from_millis(NAMES_AGAIN_MS));
+            let again_at =
+                searched_at.get(&partition).map(|&at| at + Duration::from_millis(UNKNOWN_KEYS_RETRY_MS));
             if again_at.is_none_or(|at| env.now() >= at) && read_all(&node, partition).await {
-                looked.insert(partition, env.now());
+                searched_at.insert(partition, env.now());
             }
         }
     }
@@ -57,8 +60,8 @@ async fn read_keys_of(node: &Node, partition: PartitionId, home: NodeId) -> Opti
     loop {
         node.admission().slice(Work::Rebuild, LIST_PAGE_BYTES_MAX as u64).await;
         let body = PeerRequest::Copy { after: after.clone(), keys_max: LIST_PAGE_KEYS_MAX as u32 };
-        let said = node.0.routes.ask(home, partition, body, Duration::from_millis(PULL_PAGE_MS)).await;
-        let Some(PeerReply::Copy { entries, more, .. }) = said else { return None };
+        let reply = node.0.routes.ask(home, partition, body, Duration::from_millis(PULL_PAGE_MS)).await;
+        let Some(PeerReply::Copy { entries, more, .. }) = reply else { return None };
         for entry in &entries {
             let row = rows::row(partition.0, KIND_DATA, &entry.key);
             node.0.store.forget_cached(&row);

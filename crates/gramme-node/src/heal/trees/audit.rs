@@ -19,7 +19,7 @@
 //!
 //! Incomplete copies are not compared: a refill repairs them, not an audit.
 
-use crate::heal::trees::roots::{tell_roots, verified};
+use crate::heal::trees::roots::{send_roots, verified};
 use crate::heal::trees::scan;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
@@ -39,7 +39,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Sends the roots every few minutes and audits whatever differs, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     let audits = &node.0.audits;
     let interval_ms = node.0.options.upkeep.audit_ms.max(4);
@@ -48,11 +48,11 @@ pub(crate) async fn for_ever(node: Node) {
     let mut round_at = env.now() + pause() / 2;
     while node.0.store.broken().is_none() {
         let is_wanted = || (audits.now.get() || audits.waiting() > 0).then_some(());
-        node.until(round_at, &audits.changed, is_wanted).await;
+        node.wait_until(round_at, &audits.changed, is_wanted).await;
         let now = audits.now.take();
         if now || env.now() >= round_at {
             round_at = env.now() + pause();
-            node.peers().collect::<Vec<_>>().into_iter().for_each(|peer| tell_roots(&node, peer, now));
+            node.peers().collect::<Vec<_>>().into_iter().for_each(|peer| send_roots(&node, peer, now));
         }
         if let Some((partition, peer)) = audits.next() {
             audit(&node, partition, peer).await;
@@ -75,7 +75,7 @@ struct Audit<'a> {
 }
 
 /// An audit cannot continue: the peer did not reply as expected, or this home has no tree for the partition.
-struct BrokenOff;
+struct Aborted;
 
 async fn audit(node: &Node, partition: PartitionId, peer: NodeId) {
     let Some(replica) = node.home(partition) else { return };
@@ -83,11 +83,11 @@ async fn audit(node: &Node, partition: PartitionId, peer: NodeId) {
         |&home: &NodeId| home != peer && node.health(home) != Health::Down && !node.is_silent(home);
     let others = node.co_homes(partition).into_iter().filter(is_other).collect();
     let mut audit = Audit { node, replica, partition, peer, others, depth: u8::MAX, is_partial: false };
-    let finished = audit.converse().await;
+    let finished = audit.run().await;
     if finished.is_ok() && !audit.is_partial {
         verified(node, partition, peer);
         // If this message is lost, the peer notes the partition as verified when it next compares roots.
-        let _ = node.0.routes.tell(peer, partition, PeerRequest::AuditDone, node.0.env.now() + ASK);
+        let _ = node.0.routes.send(peer, partition, PeerRequest::AuditDone, node.0.env.now() + AUDIT_TIMEOUT);
     } else {
         let now = node.0.env.now();
         node.0.trees.with(partition, |watched| {
@@ -97,7 +97,7 @@ async fn audit(node: &Node, partition: PartitionId, peer: NodeId) {
 }
 
 impl Audit<'_> {
-    async fn converse(&mut self) -> Result<(), BrokenOff> {
+    async fn run(&mut self) -> Result<(), Aborted> {
         let mut leaves = self.differing_leaves().await?;
         if !leaves.is_empty() {
             let env = &self.node.0.env;
@@ -112,7 +112,7 @@ impl Audit<'_> {
     }
 
     /// Finds the leaves that differ, level by level from the root down.
-    async fn differing_leaves(&mut self) -> Result<BTreeSet<u32>, BrokenOff> {
+    async fn differing_leaves(&mut self) -> Result<BTreeSet<u32>, Aborted> {
         let mut nodes = vec![0];
         let mut level = 0;
         self.depth = self.tree(|tree| tree.depth())?;
@@ -127,47 +127,47 @@ impl Audit<'_> {
     }
 
     /// Compares these leaves once more, and returns those that still differ.
-    async fn still_differing(&mut self, leaves: BTreeSet<u32>) -> Result<BTreeSet<u32>, BrokenOff> {
+    async fn still_differing(&mut self, leaves: BTreeSet<u32>) -> Result<BTreeSet<u32>, Aborted> {
         let parents: BTreeSet<u32> = leaves.iter().map(|leaf| leaf / FAN_OUT as u32).collect();
         let parents: Vec<u32> = parents.into_iter().collect();
         let again = self.differing_children(self.depth - 1, &parents).await?;
         Ok(again.into_iter().filter(|leaf| leaves.contains(leaf)).collect())
     }
 
-    async fn differing_children(&mut self, level: u8, nodes: &[u32]) -> Result<Vec<u32>, BrokenOff> {
+    async fn differing_children(&mut self, level: u8, nodes: &[u32]) -> Result<Vec<u32>, Aborted> {
         let mut differing = Vec::new();
         for nodes in nodes.chunks(TREE_NODES_MAX) {
             self.slice((nodes.len() * FAN_OUT * size_of::<Item>()) as u64).await;
-            let question = PeerRequest::TreeNodes { level, nodes: nodes.to_vec() };
-            let PeerReply::TreeNodes { depth, hashes } = self.ask(question).await? else {
-                return Err(BrokenOff);
+            let request = PeerRequest::TreeNodes { level, nodes: nodes.to_vec() };
+            let PeerReply::TreeNodes { depth, hashes } = self.ask(request).await? else {
+                return Err(Aborted);
             };
             // The peer's tree may have fewer levels than the one here.
             self.depth = self.depth.min(depth);
             if level >= self.depth {
-                return Err(BrokenOff);
+                return Err(Aborted);
             }
-            differing.extend(self.tree(|tree| tree.differing(level, nodes, &hashes))?.ok_or(BrokenOff)?);
+            differing.extend(self.tree(|tree| tree.differing(level, nodes, &hashes))?.ok_or(Aborted)?);
         }
         Ok(differing)
     }
 
     /// Lists the keys on these leaves on both sides, a page of the peer's at a time, and repairs every key that
     /// differs.
-    async fn exchange(&mut self, leaves: BTreeSet<u32>) -> Result<(), BrokenOff> {
+    async fn exchange(&mut self, leaves: BTreeSet<u32>) -> Result<(), Aborted> {
         let mut after: Option<Key> = None;
         loop {
             self.slice(TREE_PAGE_BYTES as u64 / 4).await;
-            let question = PeerRequest::TreeKeys {
+            let request = PeerRequest::TreeKeys {
                 depth: self.depth,
                 leaves: leaves.iter().copied().collect(),
                 after: after.clone(),
             };
-            let PeerReply::TreeKeys { keys, next, unreadable } = self.ask(question).await? else {
-                return Err(BrokenOff);
+            let PeerReply::TreeKeys { keys, next, unreadable } = self.ask(request).await? else {
+                return Err(Aborted);
             };
             if next.is_some() && next <= after {
-                return Err(BrokenOff);
+                return Err(Aborted);
             }
             for _ in 0..unreadable {
                 self.skip();
@@ -191,12 +191,12 @@ impl Audit<'_> {
         after: Option<Key>,
         last: Option<&Key>,
         theirs: Vec<(Key, Item)>,
-    ) -> Result<BTreeSet<Key>, BrokenOff> {
+    ) -> Result<BTreeSet<Key>, Aborted> {
         let mut theirs: BTreeMap<Key, Item> = theirs.into_iter().collect();
         let mut differing = BTreeSet::new();
         let mut after = after.map(|key| rows::key_row(self.partition, KIND_DATA, &key));
         loop {
-            let page = scan::page(self.node, self.partition, after.take()).await.map_err(|_| BrokenOff)?;
+            let page = scan::page(self.node, self.partition, after.take()).await.map_err(|_| Aborted)?;
             self.slice(page.cost).await;
             let is_past = |key: &Key| last.is_some_and(|last| key > last);
             let mut ended = false;
@@ -226,30 +226,30 @@ impl Audit<'_> {
         if !self.node.0.store.is_changing(&self.replica.row(key)) {
             self.node.0.store.forget_cached(&self.replica.row(key));
         }
-        let theirs = self.take(self.peer, key).await?;
+        let theirs = self.pull_record(self.peer, key).await?;
         let mut others = BTreeMap::new();
         for home in std::mem::take(&mut self.others) {
-            if let Some(held) = self.take(home, key).await {
-                others.insert(home, held);
+            if let Some(record) = self.pull_record(home, key).await {
+                others.insert(home, record);
             }
         }
         // A home that has failed to reply is not asked again.
         self.others.extend(others.keys());
-        let (mine, stamp) = read_home(self.node, &self.replica, key).await.ok()?;
-        if !is_sound(mine.record()) {
+        let (mine, frontier) = read_home(self.node, &self.replica, key).await.ok()?;
+        if !is_intact(mine.record()) {
             return None;
         }
-        for (home, held) in others {
+        for (home, record) in others {
             // If this fails, the next audit with that home checks the key again.
-            let _ = self.give(home, key, &held, &mine, &stamp).await;
+            let _ = self.push_record(home, key, &record, &mine, &frontier).await;
         }
-        self.give(self.peer, key, &theirs, &mine, &stamp).await
+        self.push_record(self.peer, key, &theirs, &mine, &frontier).await
     }
 
     /// Asks a home for its record of a key, and merges the record here if all its values pass their checksums.
-    async fn take(&self, home: NodeId, key: &Key) -> Option<Record> {
-        let answer = self.ask_of(home, PeerRequest::read(key.clone())).await.ok()?;
-        let PeerReply::Read { complete: true, record, frontier } = answer else {
+    async fn pull_record(&self, home: NodeId, key: &Key) -> Option<Record> {
+        let reply = self.ask_home(home, PeerRequest::read(key.clone())).await.ok()?;
+        let PeerReply::Read { complete: true, record, frontier } = reply else {
             return None;
         };
         let encoded = record.unwrap_or_default();
@@ -260,7 +260,7 @@ impl Audit<'_> {
             Reply { record: mine.record(), frontier: &own },
             Reply { record: &theirs, frontier: &frontier },
         );
-        if is_sound(&theirs) && !theirs.is_empty() {
+        if is_intact(&theirs) && !theirs.is_empty() {
             let incoming = fetch::receive(self.node, home, self.partition, key, &encoded, &[]).await.ok()?;
             let merged = self.replica.merge(key, incoming, &frontier, &[], || Ok(())).await.ok()?;
             self.node.0.store.wait(merged.batch).await.ok()?;
@@ -269,23 +269,23 @@ impl Audit<'_> {
     }
 
     /// Sends a home this home's record of a key, if the other home lacks some of it.
-    async fn give(
+    async fn push_record(
         &self,
         home: NodeId,
         key: &Key,
-        held: &Record,
+        theirs: &Record,
         mine: &StoredRecord,
-        stamp: &Frontier,
+        frontier: &Frontier,
     ) -> Option<()> {
-        if is_sound(held) && !held.lacks(mine.record()) {
+        if is_intact(theirs) && !theirs.lacks(mine.record()) {
             return Some(());
         }
         if mine.record().is_empty() {
             return None;
         }
         let (key, record) = (key.clone(), mine.encoded.clone());
-        let body = PeerRequest::merge(key, record, None, stamp.clone());
-        matches!(self.ask_of(home, body).await, Ok(PeerReply::Merge)).then_some(())
+        let body = PeerRequest::merge(key, record, None, frontier.clone());
+        matches!(self.ask_home(home, body).await, Ok(PeerReply::Merge)).then_some(())
     }
 
     /// Counts differences that cannot occur between intact replicas: a value that fails its checksum, and a value that one home has lost.
@@ -293,8 +293,8 @@ impl Audit<'_> {
         let env = &self.node.0.env;
         let both = mine.record.siblings().iter().filter_map(|s| Some((s, theirs.record.sibling(s.dot)?)));
         if both.into_iter().any(|(here, there)| here.checksum != there.checksum)
-            || !is_sound(mine.record)
-            || !is_sound(theirs.record)
+            || !is_intact(mine.record)
+            || !is_intact(theirs.record)
         {
             env.probe(Probe::AuditCorrupt);
         }
@@ -305,8 +305,8 @@ impl Audit<'_> {
             let mut values = holder.siblings().iter().filter(is_value);
             values.any(|s| mine.frontier.covers(s.dot) && !other.clock.covers(s.dot))
         };
-        let as_far = mine.frontier == theirs.frontier;
-        if as_far && (lost(mine.record, theirs.record) || lost(theirs.record, mine.record)) {
+        let same_frontier = mine.frontier == theirs.frontier;
+        if same_frontier && (lost(mine.record, theirs.record) || lost(theirs.record, mine.record)) {
             env.probe(Probe::AuditConflict);
         }
     }
@@ -316,26 +316,26 @@ impl Audit<'_> {
         self.node.0.env.probe(Probe::AuditSkipped);
     }
 
-    fn tree<T>(&self, look: impl FnOnce(&gramme_core::merkle::Tree) -> T) -> Result<T, BrokenOff> {
-        self.node.0.trees.tree(self.partition, look).ok_or(BrokenOff)
+    fn tree<T>(&self, read: impl FnOnce(&gramme_core::merkle::Tree) -> T) -> Result<T, Aborted> {
+        self.node.0.trees.tree(self.partition, read).ok_or(Aborted)
     }
 
     async fn slice(&self, bytes: u64) {
         self.node.admission().slice(Work::Rebuild, bytes).await;
     }
 
-    async fn ask(&self, request: PeerRequest) -> Result<PeerReply, BrokenOff> {
-        self.ask_of(self.peer, request).await
+    async fn ask(&self, request: PeerRequest) -> Result<PeerReply, Aborted> {
+        self.ask_home(self.peer, request).await
     }
 
-    async fn ask_of(&self, home: NodeId, request: PeerRequest) -> Result<PeerReply, BrokenOff> {
-        self.node.0.routes.ask(home, self.partition, request, ASK).await.ok_or(BrokenOff)
+    async fn ask_home(&self, home: NodeId, request: PeerRequest) -> Result<PeerReply, Aborted> {
+        self.node.0.routes.ask(home, self.partition, request, AUDIT_TIMEOUT).await.ok_or(Aborted)
     }
 }
 
-fn is_sound(record: &Record) -> bool {
+fn is_intact(record: &Record) -> bool {
     record.siblings().iter().all(|sibling| sibling.verifies())
 }
 
 /// The timeout for each request. It can be long, because no client waits for an audit.
-pub(crate) const ASK: Duration = Duration::from_secs(5);
+pub(crate) const AUDIT_TIMEOUT: Duration = Duration::from_secs(5);

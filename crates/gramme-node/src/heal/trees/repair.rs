@@ -7,7 +7,7 @@ use crate::env::Mono;
 use crate::heal::exchange;
 use crate::heal::trees::scan;
 use crate::probe::Work;
-use crate::replica::Audited;
+use crate::replica::AuditState;
 use crate::request::{AuditsStatus, PartitionRepair, PeerRepair, RepairStatus, Verify};
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
@@ -21,10 +21,10 @@ pub(crate) fn status(node: &Node) -> RepairStatus {
     let now = node.0.env.now();
     let lags = exchange::behind(node);
     let ms = |at: Mono| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
-    let of = |partition: PartitionId| {
+    let partition_status = |partition: PartitionId| {
         let replica = node.home(partition)?;
         let peer = |peer: NodeId| {
-            let Audited { verified_at, differs_since } = trees.audited(partition, peer);
+            let AuditState { verified_at, differs_since } = trees.audited(partition, peer);
             let lag = lags.iter().find(|lag| (lag.partition, lag.peer) == (partition, peer));
             PeerRepair {
                 node: peer,
@@ -46,7 +46,7 @@ pub(crate) fn status(node: &Node) -> RepairStatus {
         })
     };
     RepairStatus {
-        partitions: trees.partitions().into_iter().filter_map(of).collect(),
+        partitions: trees.partitions().into_iter().filter_map(partition_status).collect(),
         audits_waiting: node.0.audits.waiting(),
         damaged_rows: node.0.store.damaged_count(),
         damaged_keys: node
@@ -68,7 +68,7 @@ pub(crate) fn audits(node: &Node) -> AuditsStatus {
     let mut status = AuditsStatus { interval_ms: node.0.options.upkeep.audit_ms, ..AuditsStatus::default() };
     for partition in trees.partitions() {
         for peer in node.co_homes(partition) {
-            let Audited { verified_at, differs_since } = trees.audited(partition, peer);
+            let AuditState { verified_at, differs_since } = trees.audited(partition, peer);
             let age = now.since(verified_at.unwrap_or_default()).as_millis();
             let age = u64::try_from(age).unwrap_or(u64::MAX);
             status.pairs += 1;
@@ -100,8 +100,8 @@ pub(crate) fn verify(node: &Node, bucket: Option<String>) -> Result<RepairStatus
                 "this node is verifying already: see `gramme repair status`".to_string(),
             ));
         }
-        let of = node.0.trees.partitions().len();
-        *verify = Some(Verify { bucket: bucket.clone(), running: true, of, ..Verify::default() });
+        let total = node.0.trees.partitions().len();
+        *verify = Some(Verify { bucket: bucket.clone(), running: true, total, ..Verify::default() });
     }
     let before = mismatches(node);
     if bucket.is_none() {
@@ -112,17 +112,17 @@ pub(crate) fn verify(node: &Node, bucket: Option<String>) -> Result<RepairStatus
     }
     node.spawn("verify", async move |verifier| {
         for partition in verifier.0.trees.partitions() {
-            let read = match &bucket {
+            let succeeded = match &bucket {
                 Some(bucket) => verify_bucket(&verifier, partition, bucket).await,
                 None => verify_partition(&verifier, partition).await,
             };
-            note(&verifier, |verify| {
+            update_progress(&verifier, |verify| {
                 verify.done += 1;
-                verify.failed += usize::from(!read);
+                verify.failed += usize::from(!succeeded);
                 verify.mismatches = mismatches(&verifier).saturating_sub(before);
             });
         }
-        note(&verifier, |verify| verify.running = false);
+        update_progress(&verifier, |verify| verify.running = false);
     });
     Ok(status(node))
 }
@@ -133,7 +133,7 @@ fn mismatches(node: &Node) -> u64 {
     trees.partitions().into_iter().filter_map(|p| trees.with(p, |watched| watched.mismatches)).sum()
 }
 
-fn note(node: &Node, change: impl FnOnce(&mut Verify)) {
+fn update_progress(node: &Node, change: impl FnOnce(&mut Verify)) {
     if let Some(verify) = node.0.verify.borrow_mut().as_mut() {
         change(verify);
     }
@@ -145,10 +145,10 @@ async fn verify_bucket(node: &Node, partition: PartitionId, bucket: &str) -> boo
     let mut after = None;
     loop {
         let Ok(page) = scan::page_within(node, prefix.clone(), after.take()).await else { return false };
-        note(node, |verify| {
+        update_progress(node, |verify| {
             verify.keys += page.rows.len() as u64;
             // A damaged page counts as at least one corrupt row, since it may lack rows whose keys nobody knows.
-            verify.corrupt += (page.corrupt.len() as u64).max(u64::from(!page.whole));
+            verify.corrupt += (page.corrupt.len() as u64).max(u64::from(!page.is_intact));
         });
         if page.next.is_none() {
             return true;
@@ -161,17 +161,17 @@ async fn verify_bucket(node: &Node, partition: PartitionId, bucket: &str) -> boo
 /// Waits until a partition that was marked for a scan has been read. Returns `false` if that takes too long.
 async fn verify_partition(node: &Node, partition: PartitionId) -> bool {
     let trees = &node.0.trees;
-    let patience = node.0.env.now() + PATIENCE;
+    let deadline = node.0.env.now() + SCAN_TIMEOUT;
     while trees.with(partition, |watched| watched.scan_wanted) == Some(true) {
-        if node.0.env.now() >= patience || node.0.store.broken().is_some() {
+        if node.0.env.now() >= deadline || node.0.store.broken().is_some() {
             return false;
         }
-        node.0.env.sleep_until(node.0.env.now() + LOOK).await;
+        node.0.env.sleep_until(node.0.env.now() + POLL_INTERVAL).await;
     }
     let read =
         trees.with(partition, |watched| (watched.tree().map_or(0, |tree| tree.keys()), watched.corrupt));
     let (keys, corrupt) = read.unwrap_or_default();
-    note(node, |verify| {
+    update_progress(node, |verify| {
         verify.keys += keys;
         verify.corrupt += corrupt;
     });
@@ -181,6 +181,6 @@ async fn verify_partition(node: &Node, partition: PartitionId) -> bool {
 /// The maximum number of damaged keys listed in the status.
 const DAMAGED_KEYS_SHOWN: usize = 16;
 /// How often to check whether a partition has been scanned.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the scan of a partition may take. After that the verification counts it as failed.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(3600);

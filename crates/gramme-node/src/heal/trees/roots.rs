@@ -2,7 +2,7 @@
 //!
 //! An incomplete replica takes no part, because it is repaired by a refill, not by an audit.
 
-use crate::heal::trees::audit::ASK;
+use crate::heal::trees::audit::AUDIT_TIMEOUT;
 use crate::heal::trees::scan;
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -13,7 +13,7 @@ use gramme_wire::{Message, PeerReply, PeerRequest, TreeRoot};
 use std::collections::BTreeSet;
 
 /// Sends a peer the roots of the shared partitions. If `reply` is set, the peer responds with its own roots.
-pub(crate) fn tell_roots(node: &Node, peer: NodeId, reply: bool) {
+pub(crate) fn send_roots(node: &Node, peer: NodeId, reply: bool) {
     let trees = &node.0.trees;
     let live = node.live();
     let shared = |p: &PartitionId| live.is_counted_home(*p, peer) && is_complete(node, *p);
@@ -24,7 +24,7 @@ pub(crate) fn tell_roots(node: &Node, peer: NodeId, reply: bool) {
     }
     let body = PeerRequest::TreeRoots { skips_tombstones: true, reply, roots };
     // A peer that is not connected gets the roots in the next round.
-    let _ = node.0.routes.tell(peer, Message::NO_PARTITION, body, node.0.env.now() + ASK);
+    let _ = node.0.routes.send(peer, Message::NO_PARTITION, body, node.0.env.now() + AUDIT_TIMEOUT);
 }
 
 /// Compares a peer's roots with those of this shard. A partition with equal roots is marked as verified with that peer. Otherwise the home
@@ -44,7 +44,7 @@ pub(crate) fn compare(node: &Node, from: NodeId, reply: bool, roots: &[TreeRoot]
     }
     node.0.audits.changed.notify();
     if reply || peer_audits {
-        tell_roots(node, from, false);
+        send_roots(node, from, false);
     }
 }
 
@@ -70,12 +70,12 @@ pub(crate) fn is_complete(node: &Node, partition: PartitionId) -> bool {
 
 /// Returns the hashes of the children of these tree nodes, for a peer's audit.
 pub(crate) fn nodes_here(node: &Node, partition: PartitionId, level: u8, nodes: &[u32]) -> Option<PeerReply> {
-    let answer = node.0.trees.tree(partition, |tree| {
+    let reply = node.0.trees.tree(partition, |tree| {
         let children: Option<Vec<[Item; FAN_OUT]>> =
             nodes.iter().map(|&node| tree.children(level, node)).collect();
         Some(PeerReply::TreeNodes { depth: tree.depth(), hashes: children.unwrap_or_default().concat() })
     });
-    answer.flatten().filter(|_| is_complete(node, partition))
+    reply.flatten().filter(|_| is_complete(node, partition))
 }
 
 /// Returns one page of the keys in these leaves, with their hashes, for a peer's audit.
@@ -92,7 +92,7 @@ pub(crate) async fn keys_here(
     let after = after.map(|key| rows::key_row(partition, KIND_DATA, &key));
     let page = scan::page(node, partition, after).await.ok()?;
     let is_wanted = |key: &[u8]| leaves.contains(&leaf_of(key, depth));
-    let lost = u32::from(!page.whole && page.corrupt.is_empty());
+    let lost = u32::from(!page.is_intact && page.corrupt.is_empty());
     let unreadable = lost + page.corrupt.iter().filter(|row| is_wanted(&rows::rest(row))).count() as u32;
     let keys =
         page.rows.into_iter().filter(|(key, _)| is_wanted(key.as_bytes())).filter_map(|(key, record)| {

@@ -17,11 +17,11 @@ use gramme_storage::{EngineError, Scan};
 use std::time::Duration;
 
 /// Scans the partitions that need it, one at a time, forever.
-pub(crate) async fn for_ever(node: Node) {
+pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     while node.0.store.broken().is_none() {
         let Some((partition, work)) = next(&node) else {
-            env.sleep_until(env.now() + LOOK).await;
+            env.sleep_until(env.now() + POLL_INTERVAL).await;
             continue;
         };
         if scan(&node, partition, work).await.is_err() {
@@ -52,33 +52,33 @@ fn next(node: &Node) -> Option<(PartitionId, Work)> {
     let now = node.0.env.now();
     let scrub = Duration::from_millis(node.0.options.upkeep.scrub_ms);
     let count = partitions.len().max(1) as u32;
-    let due = |at: usize, p| {
+    let due = |index: usize, p| {
         // The first scrubs after startup are staggered by position in the list, so that they are not all due at once.
-        let of_life = Mono::default() + scrub / count * (at as u32 + 1);
+        let first_due = Mono::default() + scrub / count * (index as u32 + 1);
         let scanned = trees.with(p, |watched| watched.scanned_at).flatten();
-        scanned.map_or(of_life, |scanned| scanned + scrub)
+        scanned.map_or(first_due, |scanned| scanned + scrub)
     };
-    let turns = partitions.iter().enumerate().map(|(at, &p)| (due(at, p), p));
-    turns.min().filter(|turn| turn.0 <= now).map(|turn| (turn.1, Work::Scrub))
+    let schedule = partitions.iter().enumerate().map(|(index, &p)| (due(index, p), p));
+    schedule.min().filter(|entry| entry.0 <= now).map(|entry| (entry.1, Work::Scrub))
 }
 
 /// Reads a partition from end to end, builds a new tree from its rows, and replaces the old tree if the two differ.
 pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Result<(), EngineError> {
     let trees = &node.0.trees;
-    trees.with(partition, |watched| watched.scan_begins());
+    trees.with(partition, |watched| watched.begin_scan());
     let mut after = None;
     let mut corrupt = 0;
-    let mut whole = true;
+    let mut is_intact = true;
     loop {
-        trees.with(partition, |watched| watched.page_begins());
+        trees.with(partition, |watched| watched.begin_page());
         node.0.store.wait_all().await?;
         let page = page(node, partition, after.take()).await?;
         corrupt += page.corrupt.len() as u64;
-        whole &= page.whole;
+        is_intact &= page.is_intact;
         let items: Vec<_> =
             page.rows.iter().map(|(key, record)| (key.joined().clone(), item(key, record))).collect();
         let last = page.next.as_ref().map(rows::rest);
-        trees.with(partition, |watched| watched.page_read(&items, last));
+        trees.with(partition, |watched| watched.add_page(&items, last));
         if page.next.is_none() {
             break;
         }
@@ -86,15 +86,15 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
         // The page is charged to the budget afterwards, when its cost is known.
         node.admission().slice(work, page.cost).await;
     }
-    if whole {
-        node.0.store.read_whole(partition);
+    if is_intact {
+        node.0.store.mark_intact(partition);
     }
     let keys = trees.with(partition, |watched| watched.keys_scanned()).unwrap_or(0);
     let depth = trees.depth_for(keys);
     let now = node.0.env.now();
     let differed = trees.with(partition, |watched| {
         watched.corrupt = corrupt;
-        watched.scan_ends(depth, now, whole)
+        watched.end_scan(depth, now, is_intact)
     });
     node.0.env.probe(Probe::PartitionScanned);
     if differed == Some(true) {
@@ -106,13 +106,13 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
 }
 
 /// A page of a partition's rows, as read from the engine.
-pub(crate) struct Rows {
+pub(crate) struct ScannedPage {
     /// The records that can be read, in order of key.
     pub(crate) rows: Vec<(Key, Record)>,
     /// Rows that cannot be read, or that hold a value which fails its checksum.
     pub(crate) corrupt: Vec<Bytes>,
     /// False if an unreadable row is missing from `rows`.
-    pub(crate) whole: bool,
+    pub(crate) is_intact: bool,
     /// The cost of reading the page, in bytes of background work.
     pub(crate) cost: u64,
     /// The row after which the next page begins; `None` if this was the last.
@@ -124,7 +124,7 @@ pub(crate) async fn page(
     node: &Node,
     partition: PartitionId,
     after: Option<Bytes>,
-) -> Result<Rows, EngineError> {
+) -> Result<ScannedPage, EngineError> {
     page_within(node, rows::row(partition.0, KIND_DATA, &[]), after).await
 }
 
@@ -133,14 +133,14 @@ pub(crate) async fn page_within(
     node: &Node,
     prefix: Bytes,
     after: Option<Bytes>,
-) -> Result<Rows, EngineError> {
+) -> Result<ScannedPage, EngineError> {
     let scan = Scan { prefix, after, rows_max: TREE_PAGE_ROWS, bytes_max: TREE_PAGE_BYTES };
     let page = node.0.store.scan(scan).await?;
     let next = page.rows.last().filter(|_| page.more).map(|last| last.0.clone());
-    let mut read = Rows {
+    let mut read = ScannedPage {
         rows: Vec::with_capacity(page.rows.len()),
         corrupt: Vec::new(),
-        whole: !page.damaged,
+        is_intact: !page.damaged,
         cost: 0,
         next,
     };
@@ -161,7 +161,7 @@ pub(crate) async fn page_within(
             None => {
                 // Reads the row through the store, which then remembers it as damaged, so that it is mended.
                 let _ = node.0.store.durable(&row).await;
-                read.whole = false;
+                read.is_intact = false;
                 read.corrupt.push(row);
             }
         }
@@ -170,7 +170,7 @@ pub(crate) async fn page_within(
 }
 
 /// How often to check whether a partition needs a scan.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan that has failed.
 const RETRY: Duration = Duration::from_secs(30);
 /// If a tree has more keys per leaf than this, the partition is scanned again to build a deeper tree.

@@ -2,7 +2,7 @@
 //! selection.
 
 use crate::env::Mono;
-use crate::window::{blank, micros};
+use crate::window::{micros, new_histogram};
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ pub(super) struct Latency {
     young: Histogram<u32>,
     old: Histogram<u32>,
     average_us: u64,
-    answered_at: Mono,
+    replied_at: Mono,
     pub(super) p95_us: u64,
     pub(super) p99_us: u64,
 }
 
 impl Latency {
     pub(super) fn new() -> Latency {
-        let (young, old) = (blank(), blank());
-        Latency { young, old, average_us: 0, answered_at: Mono(0), p95_us: 0, p99_us: 0 }
+        let (young, old) = (new_histogram(), new_histogram());
+        Latency { young, old, average_us: 0, replied_at: Mono(0), p95_us: 0, p99_us: 0 }
     }
 
     pub(super) fn record(&mut self, took: Duration, now: Mono) {
         let us = micros(took);
         self.average_us = if self.average_us == 0 { us } else { (7 * self.average_us + us) / 8 };
-        self.answered_at = now;
+        self.replied_at = now;
         self.young.saturating_record(us);
         let count = self.young.len();
         if count.is_multiple_of(REFRESH_EVERY) {
@@ -46,7 +46,7 @@ impl Latency {
     /// The expected latency of the next reply, in microseconds. It halves with every second without a reply, so that a slow peer is
     /// eventually tried again.
     pub(super) fn expected_us(&self, now: Mono) -> u64 {
-        let quiet_s = now.since(self.answered_at).as_secs().min(63);
+        let quiet_s = now.since(self.replied_at).as_secs().min(63);
         (self.average_us >> quiet_s).max(1)
     }
 }

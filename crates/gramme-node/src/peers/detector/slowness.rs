@@ -5,7 +5,7 @@
 //! that the peer does not alternate between the two. A degraded peer is also restored if there is no evidence about
 //! it for a while.
 
-use crate::window::{blank, micros};
+use crate::window::{micros, new_histogram};
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ pub(super) struct Slowness {
     failed: u64,
     /// The peer's best 99th percentile for each kind of request. It rises slowly, so that it can follow a real change.
     best_us: [u64; 2],
-    bad_parts: u32,
-    good_parts: u32,
-    blank_parts: u32,
+    bad_streak: u32,
+    good_streak: u32,
+    idle_streak: u32,
     degraded: bool,
 }
 
 /// The statistics of one peer in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct IntervalStats {
     /// The 99th percentile for each kind of request, in microseconds; `None` if there were too few replies.
     pub(super) p99_us: [Option<u64>; 2],
     /// The percentage of requests that failed; `None` if there were too few.
@@ -35,18 +35,18 @@ pub(super) struct Part {
 impl Slowness {
     pub(super) fn new() -> Slowness {
         Slowness {
-            times: [blank(), blank()],
+            times: [new_histogram(), new_histogram()],
             asked: 0,
             failed: 0,
             best_us: [0; 2],
-            bad_parts: 0,
-            good_parts: 0,
-            blank_parts: 0,
+            bad_streak: 0,
+            good_streak: 0,
+            idle_streak: 0,
             degraded: false,
         }
     }
 
-    pub(super) fn answered(&mut self, kind: usize, took: Duration) {
+    pub(super) fn record(&mut self, kind: usize, took: Duration) {
         self.asked += 1;
         self.times[kind].saturating_record(micros(took));
     }
@@ -60,35 +60,37 @@ impl Slowness {
         self.degraded
     }
 
-    pub(super) fn end_part(&mut self) -> Part {
-        let mut part = Part { best_us: self.best_us, ..Part::default() };
+    pub(super) fn end_interval(&mut self) -> IntervalStats {
+        let mut stats = IntervalStats { best_us: self.best_us, ..IntervalStats::default() };
         for (kind, times) in self.times.iter_mut().enumerate() {
             if times.len() >= SAMPLES_MIN {
                 let p99 = times.value_at_quantile(0.99);
-                part.p99_us[kind] = Some(p99);
+                stats.p99_us[kind] = Some(p99);
                 let best = self.best_us[kind];
-                let creeping = best + best.div_ceil(BEST_CREEPS);
+                let creeping = best + best.div_ceil(BEST_DRIFT_DIVISOR);
                 self.best_us[kind] = if best == 0 { p99 } else { p99.min(creeping) };
             }
             times.reset();
         }
-        part.failed_percent = (self.asked >= SAMPLES_MIN).then(|| 100 * self.failed / self.asked);
+        stats.failed_percent = (self.asked >= SAMPLES_MIN).then(|| 100 * self.failed / self.asked);
         (self.asked, self.failed) = (0, 0);
-        part
+        stats
     }
 
     /// Records the verdict on the last interval, which is `None` if there was too little evidence. Returns whether the peer has become
     /// degraded or has been restored.
     pub(super) fn judge(&mut self, bad: Option<bool>) -> bool {
         match bad {
-            Some(true) => (self.bad_parts, self.good_parts, self.blank_parts) = (self.bad_parts + 1, 0, 0),
-            Some(false) => (self.bad_parts, self.good_parts, self.blank_parts) = (0, self.good_parts + 1, 0),
-            None => self.blank_parts += 1,
+            Some(true) => (self.bad_streak, self.good_streak, self.idle_streak) = (self.bad_streak + 1, 0, 0),
+            Some(false) => {
+                (self.bad_streak, self.good_streak, self.idle_streak) = (0, self.good_streak + 1, 0)
+            }
+            None => self.idle_streak += 1,
         }
         let before = self.degraded;
-        if self.good_parts >= PARTS_TO_TURN || self.blank_parts >= PARTS_BLANK {
-            (self.degraded, self.bad_parts) = (false, 0);
-        } else if self.bad_parts >= PARTS_TO_TURN {
+        if self.good_streak >= STREAK_TO_SWITCH || self.idle_streak >= IDLE_STREAK_MAX {
+            (self.degraded, self.bad_streak) = (false, 0);
+        } else if self.bad_streak >= STREAK_TO_SWITCH {
             self.degraded = true;
         }
         before != self.degraded
@@ -96,16 +98,18 @@ impl Slowness {
 }
 
 /// Whether a peer did much worse than its neighbours in an interval; `None` if there is too little evidence.
-pub(super) fn is_bad(part: &Part, neighbours: &[Part]) -> Option<bool> {
+pub(super) fn is_bad(stats: &IntervalStats, neighbours: &[IntervalStats]) -> Option<bool> {
     let mut verdict = None;
     for kind in 0..2 {
-        let Some(mine) = part.p99_us[kind] else { continue };
+        let Some(mine) = stats.p99_us[kind] else { continue };
         let theirs = median(neighbours.iter().filter_map(|other| other.p99_us[kind]));
-        let Some(usual) = theirs.or((part.best_us[kind] > 0).then_some(part.best_us[kind])) else { continue };
+        let Some(usual) = theirs.or((stats.best_us[kind] > 0).then_some(stats.best_us[kind])) else {
+            continue;
+        };
         let bad = mine > TIMES_SLOWER * usual && mine > SLOW_US_MIN;
         verdict = Some(verdict.unwrap_or(false) || bad);
     }
-    if let Some(mine) = part.failed_percent {
+    if let Some(mine) = stats.failed_percent {
         let usual = median(neighbours.iter().filter_map(|other| other.failed_percent)).unwrap_or(0);
         let bad = mine > TIMES_SLOWER * usual && mine >= FAILED_PERCENT_MIN;
         verdict = Some(verdict.unwrap_or(false) || bad);
@@ -120,25 +124,25 @@ fn median(values: impl Iterator<Item = u64>) -> Option<u64> {
     (!values.is_empty()).then(|| values[(values.len() - 1) / 2])
 }
 
-pub(super) const PART: Duration = Duration::from_secs(2);
+pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 /// A peer becomes degraded after this many consecutive bad intervals (ten seconds), and is restored after as many good ones.
-const PARTS_TO_TURN: u32 = 5;
+const STREAK_TO_SWITCH: u32 = 5;
 /// The number of intervals without evidence after which a degraded peer is restored.
-const PARTS_BLANK: u32 = 15;
+const IDLE_STREAK_MAX: u32 = 15;
 const SAMPLES_MIN: u64 = 5;
 const TIMES_SLOWER: u64 = 10;
 /// A smaller 99th percentile is never bad, however much faster the neighbours are.
 const SLOW_US_MIN: u64 = 5_000;
 /// A lower failure percentage is never bad, however few requests fail elsewhere.
 const FAILED_PERCENT_MIN: u64 = 10;
-const BEST_CREEPS: u64 = 64;
+const BEST_DRIFT_DIVISOR: u64 = 64;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn reads_take(us: u64) -> Part {
-        Part { p99_us: [Some(us), None], ..Part::default() }
+    fn reads_take(us: u64) -> IntervalStats {
+        IntervalStats { p99_us: [Some(us), None], ..IntervalStats::default() }
     }
 
     #[test]
@@ -146,35 +150,35 @@ mod tests {
         let neighbours = [reads_take(900), reads_take(1_000), reads_take(40_000)];
         assert_eq!(is_bad(&reads_take(10_001), &neighbours), Some(true));
         assert_eq!(is_bad(&reads_take(10_000), &neighbours), Some(false));
-        assert_eq!(is_bad(&Part::default(), &neighbours), None, "no verdict without requests");
+        assert_eq!(is_bad(&IntervalStats::default(), &neighbours), None, "no verdict without requests");
     }
 
     #[test]
     fn a_peer_without_neighbours_is_held_against_its_own_best() {
-        let far = Part { best_us: [80_000, 0], ..reads_take(90_000) };
+        let far = IntervalStats { best_us: [80_000, 0], ..reads_take(90_000) };
         assert_eq!(is_bad(&far, &[]), Some(false), "a distant zone is not degraded");
-        let near = Part { best_us: [500, 0], ..reads_take(90_000) };
+        let near = IntervalStats { best_us: [500, 0], ..reads_take(90_000) };
         assert_eq!(is_bad(&near, &[]), Some(true));
     }
 
     #[test]
     fn failing_where_others_do_not_is_bad() {
-        let failing = Part { failed_percent: Some(30), ..Part::default() };
-        let sound = Part { failed_percent: Some(0), ..Part::default() };
-        assert_eq!(is_bad(&failing, &[sound, sound]), Some(true));
+        let failing = IntervalStats { failed_percent: Some(30), ..IntervalStats::default() };
+        let healthy = IntervalStats { failed_percent: Some(0), ..IntervalStats::default() };
+        assert_eq!(is_bad(&failing, &[healthy, healthy]), Some(true));
         assert_eq!(is_bad(&failing, &[failing, failing]), Some(false), "all fail: it is not its fault");
     }
 
     #[test]
     fn the_opinion_turns_after_ten_seconds_and_not_before() {
         let mut slowness = Slowness::new();
-        assert!(!(1..PARTS_TO_TURN).any(|_| slowness.judge(Some(true))));
+        assert!(!(1..STREAK_TO_SWITCH).any(|_| slowness.judge(Some(true))));
         assert!(slowness.judge(Some(true)));
         assert!(slowness.degraded());
         // One good interval between bad ones does not restore the peer.
         slowness.judge(Some(false));
         slowness.judge(Some(true));
-        assert!(!(1..PARTS_TO_TURN).any(|_| slowness.judge(Some(false))));
+        assert!(!(1..STREAK_TO_SWITCH).any(|_| slowness.judge(Some(false))));
         assert!(slowness.judge(Some(false)));
         assert!(!slowness.degraded());
     }
@@ -182,8 +186,8 @@ mod tests {
     #[test]
     fn one_of_whom_nothing_is_heard_gets_another_chance() {
         let mut slowness = Slowness::new();
-        (0..PARTS_TO_TURN).for_each(|_| _ = slowness.judge(Some(true)));
-        assert!(!(1..PARTS_BLANK).any(|_| slowness.judge(None)));
+        (0..STREAK_TO_SWITCH).for_each(|_| _ = slowness.judge(Some(true)));
+        assert!(!(1..IDLE_STREAK_MAX).any(|_| slowness.judge(None)));
         assert!(slowness.judge(None));
         assert!(!slowness.degraded());
     }

@@ -4,7 +4,7 @@
 //! `Set`: see [`counter`] and [`collection`].
 
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{self, Edit, Edits, To, Unchanged};
+use gramme_core::collection::{self, Edit, EditError, EditOp, Edits};
 use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp, counter, hyperloglog};
 use gramme_wire::{Op, Put, Reason};
 
@@ -57,7 +57,7 @@ impl PendingWrite<'_> {
     }
 
     fn add(&mut self, by: i64, name: Option<RequestId>, sets_ttl: bool) -> Result<(), Reason> {
-        if collection::shown(self.stored, self.now_ms).is_some() {
+        if collection::visible(self.stored, self.now_ms).is_some() {
             return Err(Reason::WrongType);
         }
         if self.is_lww() {
@@ -110,7 +110,7 @@ impl PendingWrite<'_> {
     }
 
     fn update_existing_collection(&mut self, change: collection::Change<'_>) -> Result<(), Reason> {
-        if self.is_lww() && collection::has_seen(self.stored) {
+        if self.is_lww() && collection::has_history(self.stored) {
             self.update_collection(change)
         } else {
             Ok(())
@@ -120,8 +120,8 @@ impl PendingWrite<'_> {
     fn update_collection(&mut self, change: collection::Change<'_>) -> Result<(), Reason> {
         let written = collection::write(self.stored, &mut self.sibling, change, self.runs_kept, self.now_ms);
         let replaces_all = written.map_err(|unchanged| match unchanged {
-            Unchanged::WrongKind => Reason::WrongType,
-            Unchanged::NoSum(no_sum) => Reason::NoSum(no_sum),
+            EditError::WrongKind => Reason::WrongType,
+            EditError::NoSum(no_sum) => Reason::NoSum(no_sum),
         })?;
         if replaces_all {
             self.cover_stored();
@@ -131,7 +131,7 @@ impl PendingWrite<'_> {
 
     /// Makes the write replace all siblings of the stored record.
     fn cover_stored(&mut self) {
-        let all = Context::of(self.stored, None);
+        let all = Context::from_record(self.stored, None);
         self.saw.clock.join(&all.clock);
         self.saw.requests.extend(all.requests);
     }
@@ -159,9 +159,9 @@ fn check_size(edits: &Edits, sibling: &Sibling, settings: &BucketSettings) -> Re
     // Merged siblings can exceed the size limit, and clients must then still be able to remove elements.
     let only_removes = edits.only_remove();
     let bytes_of = |edit: &Edit| match &edit.to {
-        To::Value(value) => edit.name.len().max(value.len()),
-        To::Sum(_) => edit.name.len(),
-        To::Gone => 0,
+        EditOp::Value(value) => edit.name.len().max(value.len()),
+        EditOp::Sum(_) => edit.name.len(),
+        EditOp::Remove => 0,
     };
     let largest = edits.list.iter().map(|edit| bytes_of(edit) as u64).max();
     if let Some(bytes) = largest.filter(|&bytes| bytes > settings.value_bytes_max) {

@@ -6,7 +6,7 @@ use crate::request::NodeKnown;
 use crate::shard::options::Options;
 use crate::signal::Signal;
 use crate::store::Store;
-use crate::store::rows::{self, KIND_CLUSTER, encode_known};
+use crate::store::rows::{self, KIND_CLUSTER, encode_gossip};
 use gramme_core::change::{Link, Progress};
 use gramme_core::gossip::level::{LEVEL, level_of, made_with};
 use gramme_core::gossip::user::{User, is_user_name};
@@ -34,10 +34,10 @@ pub(crate) struct ClusterGossip {
     pub(crate) boot: u64,
     /// The latest stamp of an entry that another process has published under this node's id, if it is later than this
     /// process's own.
-    pub(crate) outdone: Cell<Option<Stamp>>,
+    pub(crate) superseded: Cell<Option<Stamp>>,
     /// This node's progress as others know it, if that is later than what this process has reported. The node may
     /// have lost its own report with its disk.
-    pub(crate) progress_outdone: Cell<Option<(Stamp, Progress)>>,
+    pub(crate) progress_superseded: Cell<Option<(Stamp, Progress)>>,
     /// Connected peers whose gossip has matched this node's at some point.
     pub(crate) agreeing: RefCell<BTreeSet<NodeId>>,
 }
@@ -61,11 +61,11 @@ impl ClusterGossip {
         if known.get(&name).is_some_and(|before| is_too_far_ahead(before.stamp, wall_ms)) {
             known.forget(&name);
         }
-        let stamp = known.stamp_over(&name, hlc.borrow_mut().next(wall_ms));
+        let stamp = known.next_stamp(&name, hlc.borrow_mut().next(wall_ms));
         let fact = fact_of(options, &known);
         let (name, own) = fact.entry(options.id, stamp, boot);
         if NodeFact::read(&own).is_ok() {
-            match store.append_plain([row(&name, &own)]) {
+            match store.append_raw([row(&name, &own)]) {
                 // The node publishes this entry at each start, so nothing is lost if a full disk refuses it.
                 Ok(_) | Err(EngineError::Full) => known.merge_one(&name, &own),
                 Err(cause) => return Err(cause),
@@ -86,7 +86,7 @@ impl ClusterGossip {
     /// What each node has published about itself, in order of id.
     pub(crate) fn nodes(&self, wall_ms: u64) -> Vec<NodeKnown> {
         let known = self.known.borrow();
-        let of_node = |(name, entry): (&Name, &Entry)| match name {
+        let to_node = |(name, entry): (&Name, &Entry)| match name {
             Name::Node(node) => NodeFact::read(entry).ok().map(|fact| NodeKnown {
                 node: *node,
                 fact,
@@ -94,7 +94,7 @@ impl ClusterGossip {
             }),
             _ => None,
         };
-        known.entries().filter_map(of_node).collect()
+        known.entries().filter_map(to_node).collect()
     }
 
     /// Members of a layout from which no node has ever heard: they may never have started.
@@ -110,19 +110,19 @@ impl ClusterGossip {
     }
 
     /// Publishes this node's progress in the ring change, unless the same report is already stored or queued.
-    pub(crate) fn say_progress(&self, me: NodeId, progress: Progress, now: Stamp) {
+    pub(crate) fn publish_progress(&self, me: NodeId, progress: Progress, now: Stamp) {
         let name = Name::Progress(me);
-        let stamp = self.known.borrow().stamp_over(&name, now);
+        let stamp = self.known.borrow().next_stamp(&name, now);
         let (name, entry) = progress.entry(me, stamp, self.boot);
         let is_same = |other: &Entry| other.bytes == entry.bytes;
-        let waits = self.waiting.borrow().iter().any(|(other, entry)| *other == name && is_same(entry));
-        if !waits && !self.known.borrow().get(&name).is_some_and(is_same) {
-            self.keep(name, entry);
+        let is_queued = self.waiting.borrow().iter().any(|(other, entry)| *other == name && is_same(entry));
+        if !is_queued && !self.known.borrow().get(&name).is_some_and(is_same) {
+            self.enqueue(name, entry);
         }
     }
 
     /// Queues an entry for the task that stores it. Returns `false` if the queue is full.
-    pub(crate) fn keep(&self, name: Name, entry: Entry) -> bool {
+    pub(crate) fn enqueue(&self, name: Name, entry: Entry) -> bool {
         let bytes = self.waiting_bytes.get() + entry_bytes(&name, &entry);
         let mut waiting = self.waiting.borrow_mut();
         if bytes > GOSSIP_WAITING_BYTES_MAX && !waiting.is_empty() {
@@ -136,9 +136,9 @@ impl ClusterGossip {
     }
 
     /// Waits until entries have arrived, and takes them out of the queue.
-    pub(crate) async fn arrived(&self) -> Vec<(Name, Entry)> {
-        let some = || Some(self.waiting.take()).filter(|arrived| !arrived.is_empty());
-        let arrived = self.arrival.wait_for(some).await;
+    pub(crate) async fn dequeue_all(&self) -> Vec<(Name, Entry)> {
+        let take_all = || Some(self.waiting.take()).filter(|arrived| !arrived.is_empty());
+        let arrived = self.arrival.wait_for(take_all).await;
         self.waiting_bytes.set(0);
         arrived
     }
@@ -150,56 +150,57 @@ impl ClusterGossip {
 
     /// Handles a peer's entry about this node that is newer than the node's own. If it comes from an earlier data directory, its record of
     /// which release created the node takes precedence.
-    pub(crate) fn outdone_by(&self, entry: &Entry) {
+    pub(crate) fn superseded_by(&self, entry: &Entry) {
         if let Ok(before) = NodeFact::read(entry) {
             self.fact.borrow_mut().features &= before.features | !made_with(LEVEL);
         }
-        self.outdone_at(entry.stamp);
+        self.superseded_at(entry.stamp);
     }
 
     /// Notes that a peer knows an entry about this node that is later than the node's own: from an earlier start,
     /// or from another node with the same id.
-    pub(crate) fn outdone_at(&self, stamp: Stamp) {
-        self.outdone.set(self.outdone.get().max(Some(stamp)));
+    pub(crate) fn superseded_at(&self, stamp: Stamp) {
+        self.superseded.set(self.superseded.get().max(Some(stamp)));
     }
 
     /// Notes that other nodes have a later report of this node's progress than this process has made.
-    pub(crate) fn progress_outdone_by(&self, entry: &Entry) {
+    pub(crate) fn progress_superseded_by(&self, entry: &Entry) {
         if let Ok(progress) = Progress::read(entry) {
-            let before = self.progress_outdone.get();
+            let before = self.progress_superseded.get();
             let stamp = before.map_or(entry.stamp, |(stamp, _)| stamp.max(entry.stamp));
             let progress = before.map_or(progress, |(_, before)| before.join(progress));
-            self.progress_outdone.set(Some((stamp, progress)));
+            self.progress_superseded.set(Some((stamp, progress)));
         }
     }
 
     /// Forgets what this node published while its clock was far ahead. Peers refused it, so the node publishes it
     /// again.
-    pub(crate) fn forget_what_was_ahead(&self, me: NodeId, time_ms: u64) {
+    pub(crate) fn drop_future_entries(&self, me: NodeId, time_ms: u64) {
         let mut known = self.known.borrow_mut();
         for name in [Name::Node(me), Name::Progress(me)] {
-            let Some(said) = known.get(&name).filter(|said| is_too_far_ahead(said.stamp, time_ms)).cloned()
+            let Some(entry) =
+                known.get(&name).filter(|entry| is_too_far_ahead(entry.stamp, time_ms)).cloned()
             else {
                 continue;
             };
             known.forget(&name);
-            match Progress::read(&said) {
+            match Progress::read(&entry) {
                 Ok(progress) if name == Name::Progress(me) => {
-                    self.progress_outdone.set(Some((Stamp::default(), progress)));
+                    self.progress_superseded.set(Some((Stamp::default(), progress)));
                 }
-                _ => self.outdone_at(Stamp::default()),
+                _ => self.superseded_at(Stamp::default()),
             }
         }
     }
 
     /// Whether to accept an entry: it is readable, and not stamped far ahead of the current time, or of the known entry if that is later.
     /// The latter lets a node be heard again after its clock was far ahead and has been corrected.
-    pub(crate) fn is_believable(&self, name: &Name, entry: &Entry, wall_ms: u64) -> bool {
+    pub(crate) fn is_acceptable(&self, name: &Name, entry: &Entry, wall_ms: u64) -> bool {
         let before = self.known.borrow().get(name).map_or(0, |known| known.stamp.ms());
-        let reads = match name {
+        let is_readable = match name {
             Name::Node(_) => NodeFact::read(entry).is_ok(),
             Name::Progress(_) => Progress::read(entry).is_ok(),
-            Name::Staged(_) => is_sound(name, entry),
+            Name::Staged(_) => is_valid_staged(name, entry),
             Name::Level(_) => true,
             Name::Notifications => Notifications::read(entry).is_ok(),
             Name::User(user) => {
@@ -209,7 +210,7 @@ impl ClusterGossip {
             // together with it.
             Name::Layout(..) => return Link::read(name, entry).is_ok(),
         };
-        reads && !is_too_far_ahead(entry.stamp, wall_ms.max(before))
+        is_readable && !is_too_far_ahead(entry.stamp, wall_ms.max(before))
     }
 }
 
@@ -224,15 +225,15 @@ fn fact_of(options: &Options, known: &Gossip) -> NodeFact {
 }
 
 pub(crate) fn row(name: &Name, entry: &Entry) -> (bytes::Bytes, bytes::Bytes) {
-    (rows::node_row(KIND_CLUSTER, &name_bytes(name)), encode_known(name, entry))
+    (rows::node_row(KIND_CLUSTER, &name_bytes(name)), encode_gossip(name, entry))
 }
 
 /// Whether a gossip entry holds exactly one staged change, under the right name.
-fn is_sound(name: &Name, entry: &Entry) -> bool {
+fn is_valid_staged(name: &Name, entry: &Entry) -> bool {
     let Name::Staged(key) = name else { return false };
-    let Ok(one) = Staged::decode(&entry.bytes) else { return false };
-    let named = one.singles().next().is_some_and(|(own, _)| own == key[..]);
-    named && one.single() == Some((entry.stamp, NodeId(entry.tie)))
+    let Ok(staged) = Staged::decode(&entry.bytes) else { return false };
+    let named = staged.singles().next().is_some_and(|(own, _)| own == key[..]);
+    named && staged.single() == Some((entry.stamp, NodeId(entry.tie)))
 }
 
 pub(crate) fn is_too_far_ahead(stamp: Stamp, wall_ms: u64) -> bool {

@@ -1,11 +1,11 @@
 //! A shard's anti-entropy state: its comparisons with other homes, and its incoming and outgoing pull sessions.
 
 use crate::env::Mono;
-use crate::replica::{Keeping, Replica};
+use crate::replica::{HintGuard, Replica};
 use bytes::Bytes;
-use gramme_core::limits::{PULL_LEASE_MS, PULLS_ASKED_MAX, PULLS_SERVED_MAX, REMEMBER_MS};
+use gramme_core::limits::{PULL_LEASE_MS, PULLS_RUNNING_MAX, PULLS_SERVED_MAX, REMEMBER_MS};
 use gramme_core::{Frontier, NodeId, PartitionId, Record, Seen};
-use gramme_wire::{Compared, Generation, PullOf};
+use gramme_wire::{Compared, Generation, PullSource};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -21,14 +21,14 @@ pub(crate) struct Exchange {
     /// The sessions that this shard has yet to begin, in order.
     wanted: RefCell<VecDeque<(PartitionId, NodeId)>>,
     /// The sessions in which this shard is pulling.
-    pub(crate) asking: RefCell<BTreeSet<(PartitionId, NodeId, PullOf)>>,
+    pub(crate) pulling: RefCell<BTreeSet<(PartitionId, NodeId, PullSource)>>,
     /// Sessions of a filling home that have just failed, and will be retried shortly.
-    pub(crate) resting: RefCell<BTreeSet<(PartitionId, NodeId)>>,
+    pub(crate) backing_off: RefCell<BTreeSet<(PartitionId, NodeId)>>,
     /// When a partition's pulled records were last refused for lack of memory.
     pub(crate) out_of_memory_at: RefCell<BTreeMap<PartitionId, Mono>>,
     /// The sessions that this shard serves, by number, and when each expires unless its receiver requests another page.
     serving: RefCell<BTreeMap<u64, (Rc<Session>, Mono)>>,
-    remembered_at: Cell<Mono>,
+    saved_at: Cell<Mono>,
     /// Peers that last reported no complete copy of a partition that they share with this node.
     incomplete: RefCell<BTreeSet<NodeId>>,
 }
@@ -42,40 +42,40 @@ impl Exchange {
     /// Forgets the sessions and comparisons with a peer that has disconnected.
     pub(crate) fn disconnected(&self, peer: NodeId) {
         self.rounds.borrow_mut().remove(&peer);
-        self.serving.borrow_mut().retain(|_, (session, _)| session.asker != peer);
+        self.serving.borrow_mut().retain(|_, (session, _)| session.receiver != peer);
         self.wanted.borrow_mut().retain(|wanted| wanted.1 != peer);
         self.incomplete.borrow_mut().remove(&peer);
     }
 
     /// Whether the other homes' reports are due to be saved again. If so, restarts the timer.
-    pub(crate) fn is_time_to_remember(&self, now: Mono) -> bool {
-        let is_time = now.since(self.remembered_at.get()) >= Duration::from_millis(REMEMBER_MS);
+    pub(crate) fn is_save_due(&self, now: Mono) -> bool {
+        let is_time = now.since(self.saved_at.get()) >= Duration::from_millis(REMEMBER_MS);
         if is_time {
-            self.remembered_at.set(now);
+            self.saved_at.set(now);
         }
         is_time
     }
 
     /// Records that digests were sent to a peer, and the state that they stood for. `first` means that the peer has just connected.
-    pub(crate) fn asked(&self, peer: NodeId, correlation: u64, first: bool, told: Told) {
+    pub(crate) fn asked(&self, peer: NodeId, correlation: u64, first: bool, sent: SentState) {
         let mut rounds = self.rounds.borrow_mut();
         // If the peer has not yet replied to the first round, this round replaces it and counts as the first.
         let first = first || rounds.get(&peer).is_some_and(|round| round.first);
-        rounds.insert(peer, Round { correlation, first, told });
+        rounds.insert(peer, Round { correlation, first, sent });
     }
 
     /// Matches a reply to its round. Returns whether that was the first since the peer connected, and the state that was sent for the
     /// compared partitions. `None` if the reply is to an older round.
-    pub(crate) fn answered(
+    pub(crate) fn match_reply(
         &self,
         peer: NodeId,
         correlation: u64,
         compared: &[Compared],
-    ) -> Option<(bool, Told)> {
+    ) -> Option<(bool, SentState)> {
         let rounds = self.rounds.borrow();
         let round = rounds.get(&peer).filter(|round| round.correlation == correlation)?;
-        let told = |c: &Compared| Some((c.partition, round.told.get(&c.partition)?.clone()));
-        Some((round.first, compared.iter().filter_map(told).collect()))
+        let sent = |c: &Compared| Some((c.partition, round.sent.get(&c.partition)?.clone()));
+        Some((round.first, compared.iter().filter_map(sent).collect()))
     }
 
     /// Records that a peer has replied to the first round.
@@ -86,7 +86,7 @@ impl Exchange {
     }
 
     /// Notes that this home has seen everything that a peer has.
-    pub(crate) fn is_equal(&self, partition: PartitionId, peer: NodeId) {
+    pub(crate) fn mark_in_sync(&self, partition: PartitionId, peer: NodeId) {
         self.behind.borrow_mut().remove(&(partition, peer));
     }
 
@@ -115,33 +115,33 @@ impl Exchange {
 
     /// Queues a session, unless it is already queued, is running, or has just failed.
     pub(crate) fn want(&self, partition: PartitionId, peer: NodeId) {
-        let asking = self.asking.borrow().contains(&(partition, peer, PullOf::Home));
-        if self.resting.borrow().contains(&(partition, peer)) {
+        let is_pulling = self.pulling.borrow().contains(&(partition, peer, PullSource::Home));
+        if self.backing_off.borrow().contains(&(partition, peer)) {
             return;
         }
         let mut wanted = self.wanted.borrow_mut();
-        if !asking && !wanted.contains(&(partition, peer)) {
+        if !is_pulling && !wanted.contains(&(partition, peer)) {
             wanted.push_back((partition, peer));
         }
     }
 
     /// Takes the next session out of the queue, if one more may run.
     pub(crate) fn next_wanted(&self) -> Option<(PartitionId, NodeId)> {
-        let may = self.asking.borrow().len() < PULLS_ASKED_MAX;
-        may.then(|| self.wanted.borrow_mut().pop_front()).flatten()
+        let has_slot = self.pulling.borrow().len() < PULLS_RUNNING_MAX;
+        has_slot.then(|| self.wanted.borrow_mut().pop_front()).flatten()
     }
 
     /// Whether this shard may serve one more session.
     pub(crate) fn may_serve(&self, now: Mono) -> bool {
-        self.end_sessions_left_alone(now);
+        self.expire_sessions(now);
         self.serving.borrow().len() < PULLS_SERVED_MAX
     }
 
     /// The session of this number, if this peer has begun it and it has not expired.
-    pub(crate) fn session(&self, number: u64, asker: NodeId, now: Mono) -> Option<Rc<Session>> {
+    pub(crate) fn session(&self, number: u64, receiver: NodeId, now: Mono) -> Option<Rc<Session>> {
         let serving = self.serving.borrow();
         let (session, until) = serving.get(&number)?;
-        (*until > now && session.asker == asker).then(|| session.clone())
+        (*until > now && session.receiver == receiver).then(|| session.clone())
     }
 
     /// Keeps a session for a while, so that its receiver can request the next page.
@@ -156,8 +156,8 @@ impl Exchange {
     }
 
     /// Notes whether a peer has reported any complete copy of the partitions that it shares with this node.
-    pub(crate) fn told_generations(&self, peer: NodeId, mut told: impl Iterator<Item = Generation>) {
-        if !told.any(|generation| generation.complete) {
+    pub(crate) fn note_generations(&self, peer: NodeId, mut generations: impl Iterator<Item = Generation>) {
+        if !generations.any(|generation| generation.complete) {
             self.incomplete.borrow_mut().insert(peer);
         } else {
             self.incomplete.borrow_mut().remove(&peer);
@@ -165,13 +165,13 @@ impl Exchange {
     }
 
     /// Ends the sessions whose receivers have requested no page for too long.
-    pub(crate) fn end_sessions_left_alone(&self, now: Mono) {
+    pub(crate) fn expire_sessions(&self, now: Mono) {
         self.serving.borrow_mut().retain(|_, (_, until)| *until > now);
     }
 
     /// The number of sessions in which this shard is pulling from fallbacks or former homes.
     pub(crate) fn hint_pulls(&self) -> usize {
-        self.asking.borrow().iter().filter(|asked| asked.2 != PullOf::Home).count()
+        self.pulling.borrow().iter().filter(|session| session.2 != PullSource::Home).count()
     }
 
     /// Called when a session has ended. If this home has now seen everything that the peer had, it is no longer
@@ -189,11 +189,11 @@ pub(crate) struct Round {
     pub(crate) correlation: u64,
     /// Whether the peer has not replied to any round since it connected.
     pub(crate) first: bool,
-    pub(crate) told: Told,
+    pub(crate) sent: SentState,
 }
 
 /// The state behind the digests sent to a peer: for each partition, the generation and the durably seen bases.
-pub(crate) type Told = BTreeMap<PartitionId, (u64, Frontier)>;
+pub(crate) type SentState = BTreeMap<PartitionId, (u64, Frontier)>;
 
 /// What a peer had durably seen of a partition, and this node had not, when they last compared.
 pub(crate) struct Behind {
@@ -204,9 +204,9 @@ pub(crate) struct Behind {
 
 /// The sender's state of a pull session, kept from one page to the next.
 pub(crate) struct Session {
-    pub(crate) asker: NodeId,
+    pub(crate) receiver: NodeId,
     pub(crate) replica: Rc<Replica>,
-    pub(crate) _reading: Option<Keeping>,
+    pub(crate) _reading: Option<HintGuard>,
     pub(crate) partition: PartitionId,
     pub(crate) kind: u8,
     /// What the receiver had seen; `None` if it needs everything.
@@ -221,7 +221,7 @@ impl Session {
     /// Whether a record has anything that the receiver lacks.
     pub(crate) fn wants(&self, record: &Record) -> bool {
         match &self.seen {
-            Some(seen) => record.is_news_to(seen),
+            Some(seen) => record.is_new_to(seen),
             None => !record.is_empty(),
         }
     }

@@ -7,7 +7,7 @@ use crate::peers::Gather;
 use crate::replica::Minted;
 use crate::signal::Signal;
 use crate::store::StoredRecord;
-use gramme_core::limits::PLAIN_HOMES_MAX;
+use gramme_core::limits::FAST_PATH_HOMES_MAX;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{Acks, Done};
 use std::cell::{Cell, RefCell};
@@ -16,51 +16,51 @@ use std::rc::Rc;
 use std::task::Waker;
 
 /// The fast-path requests of one shard.
-pub(crate) struct Plain {
+pub(crate) struct FastPath {
     /// The correlation id of the first request in `open`. The others follow without gaps.
     first: Cell<u64>,
     /// `None` for a finished request.
-    open: RefCell<VecDeque<Option<Open>>>,
+    open: RefCell<VecDeque<Option<FastRequest>>>,
     /// Notified when a request starts while there are no others.
     pub(crate) begun: Signal,
 }
 
 /// One request on the fast path.
-pub(crate) struct Open {
+pub(crate) struct FastRequest {
     pub(crate) partition: PartitionId,
     /// The layouts that the request uses. A ring change cannot proceed while a request holds them.
     pub(crate) live: Rc<Live>,
     pub(crate) began: Mono,
     pub(crate) deadline: Mono,
-    pub(crate) asked: [Option<Asked>; PEERS_MAX],
+    pub(crate) asked: [Option<AskedPeer>; PEERS_MAX],
     /// How many peer replies the client still needs.
     pub(crate) missing: usize,
     /// Whether this node's own copy is durable, or need not be.
-    pub(crate) is_own_sure: bool,
+    pub(crate) is_local_done: bool,
     pub(crate) stage: Stage,
     /// Wakes the client's task.
     pub(crate) client: Option<Waker>,
-    pub(crate) what: What,
+    pub(crate) op: FastOp,
 }
 
 /// A peer that was asked.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct AskedPeer {
     pub(crate) peer: NodeId,
     /// Whether the peer has the record: it has stored the write, or holds the same record as the reader.
-    pub(crate) has_it: bool,
+    pub(crate) has_record: bool,
 }
 
 pub(crate) enum Stage {
     /// The client is waiting.
-    Waits,
+    Waiting,
     /// The client has its response, or has gone. Some homes may not have stored the write yet.
-    Answered,
+    Responded,
     /// The request is about to continue on the general path, with its past and outstanding replies.
     General(Gather),
 }
 
-pub(crate) enum What {
+pub(crate) enum FastOp {
     /// A get, with the record that this node holds.
     Get(Rc<StoredRecord>),
     Put(Box<Written>),
@@ -77,12 +77,12 @@ pub(crate) struct Written {
     pub(crate) buffered: bool,
 }
 
-impl What {
+impl FastOp {
     /// What a put has written.
     pub(crate) fn written(self) -> Option<Box<Written>> {
         match self {
-            What::Put(written) => Some(written),
-            What::Get(_) => None,
+            FastOp::Put(written) => Some(written),
+            FastOp::Get(_) => None,
         }
     }
 }
@@ -104,34 +104,34 @@ impl Written {
     }
 }
 
-impl Open {
+impl FastRequest {
     /// The peers that have not replied.
     pub(crate) fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.asked.iter().flatten().filter(|asked| !asked.has_it).map(|asked| asked.peer)
+        self.asked.iter().flatten().filter(|asked| !asked.has_record).map(|asked| asked.peer)
     }
 
     /// Whether the client's quorum has been reached.
-    pub(crate) fn is_enough(&self) -> bool {
-        self.missing == 0 && self.is_own_sure
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.missing == 0 && self.is_local_done
     }
 
     /// Returns the client's waker, if the quorum has been reached and the client has not been woken yet.
-    pub(crate) fn waker_if_enough(&mut self) -> Option<Waker> {
-        if self.is_enough() { self.client.take() } else { None }
+    pub(crate) fn waker_if_ready(&mut self) -> Option<Waker> {
+        if self.has_quorum() { self.client.take() } else { None }
     }
 
     fn is_over(&self) -> bool {
-        let is_get = matches!(self.what, What::Get(_));
-        matches!(self.stage, Stage::Answered)
-            && (is_get || self.is_own_sure && self.awaited().next().is_none())
+        let is_get = matches!(self.op, FastOp::Get(_));
+        matches!(self.stage, Stage::Responded)
+            && (is_get || self.is_local_done && self.awaited().next().is_none())
     }
 }
 
-impl Plain {
+impl FastPath {
     /// Correlation ids start at a random number in each process, as in [`crate::peers::Routes`].
-    pub(crate) fn new(shard: usize, random: u64) -> Plain {
-        let first = (shard as u64) << 56 | PLAIN | random >> 10;
-        Plain { first: Cell::new(first), open: RefCell::default(), begun: Signal::default() }
+    pub(crate) fn new(shard: usize, random: u64) -> FastPath {
+        let first = (shard as u64) << 56 | FAST_PATH_BIT | random >> 10;
+        FastPath { first: Cell::new(first), open: RefCell::default(), begun: Signal::default() }
     }
 
     /// The number of requests in flight, plus the finished ones that are behind an unfinished one.
@@ -140,7 +140,7 @@ impl Plain {
     }
 
     /// Adds a request, and returns its correlation id.
-    pub(crate) fn begin(&self, request: Open) -> u64 {
+    pub(crate) fn begin(&self, request: FastRequest) -> u64 {
         let mut open = self.open.borrow_mut();
         if open.is_empty() {
             self.begun.notify();
@@ -150,40 +150,41 @@ impl Plain {
     }
 
     /// Calls `f` with the request that has this id. `None` if it has finished, or is not on the fast path.
-    pub(crate) fn with<T>(&self, number: u64, look: impl FnOnce(&mut Open) -> T) -> Option<T> {
+    pub(crate) fn with<T>(&self, number: u64, f: impl FnOnce(&mut FastRequest) -> T) -> Option<T> {
         let mut open = self.open.borrow_mut();
-        let request = open.get_mut(self.place_of(number)?)?;
-        let found = look(request.as_mut()?);
-        if request.as_ref().is_some_and(Open::is_over) {
+        let request = open.get_mut(self.index_of(number)?)?;
+        let result = f(request.as_mut()?);
+        if request.as_ref().is_some_and(FastRequest::is_over) {
             *request = None;
             self.trim(&mut open);
         }
-        Some(found)
+        Some(result)
     }
 
     /// Removes and returns the request that has this id.
-    pub(crate) fn take(&self, number: u64) -> Option<Open> {
+    pub(crate) fn take(&self, number: u64) -> Option<FastRequest> {
         let mut open = self.open.borrow_mut();
-        let taken = open.get_mut(self.place_of(number)?)?.take();
+        let taken = open.get_mut(self.index_of(number)?)?.take();
         self.trim(&mut open);
         taken
     }
 
     /// Returns the ids of the requests that match `is_wanted`, oldest first, among those that started no later than `until`.
-    pub(crate) fn find(&self, until: Mono, is_wanted: impl Fn(&Open) -> bool) -> Vec<u64> {
+    pub(crate) fn find(&self, until: Mono, is_wanted: impl Fn(&FastRequest) -> bool) -> Vec<u64> {
         let open = self.open.borrow();
         let numbered = (self.first.get()..).zip(open.iter());
-        let old = numbered.take_while(|(_, request)| request.as_ref().is_none_or(|it| it.began <= until));
+        let old =
+            numbered.take_while(|(_, request)| request.as_ref().is_none_or(|entry| entry.began <= until));
         old.filter(|(_, request)| request.as_ref().is_some_and(&is_wanted))
             .map(|(number, _)| number)
             .collect()
     }
 
-    fn place_of(&self, number: u64) -> Option<usize> {
+    fn index_of(&self, number: u64) -> Option<usize> {
         usize::try_from(number.checked_sub(self.first.get())?).ok()
     }
 
-    fn trim(&self, open: &mut VecDeque<Option<Open>>) {
+    fn trim(&self, open: &mut VecDeque<Option<FastRequest>>) {
         while let Some(None) = open.front() {
             open.pop_front();
             self.first.set(self.first.get() + 1);
@@ -192,6 +193,6 @@ impl Plain {
 }
 
 /// The maximum number of peers that a fast-path request asks.
-pub(crate) const PEERS_MAX: usize = PLAIN_HOMES_MAX - 1;
+pub(crate) const PEERS_MAX: usize = FAST_PATH_HOMES_MAX - 1;
 /// Distinguishes the correlation ids of fast-path requests from others.
-const PLAIN: u64 = 1 << 55;
+const FAST_PATH_BIT: u64 = 1 << 55;

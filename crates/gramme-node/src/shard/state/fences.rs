@@ -12,13 +12,13 @@ use std::rc::Rc;
 
 #[derive(Default)]
 pub(crate) struct Fences {
-    lines: RefCell<BTreeMap<Key, Line>>,
+    queues: RefCell<BTreeMap<Key, KeyQueue>>,
     /// Notified when a change has left its queue.
     pub(crate) moved: Signal,
 }
 
 #[derive(Default)]
-struct Line {
+struct KeyQueue {
     /// The stamps of the waiting changes. A change that several nodes have sent is here several times.
     waiting: Vec<Stamp>,
     passed: Vec<Passed>,
@@ -35,56 +35,56 @@ struct Passed {
 }
 
 /// A change's place in its key's queue, which it leaves on drop.
-pub(crate) struct Place {
+pub(crate) struct FenceTicket {
     fences: Rc<Fences>,
     key: Key,
     stamp: Stamp,
 }
 
 impl Fences {
-    pub(crate) fn line_up(self: &Rc<Self>, key: &Key, stamp: Stamp) -> Place {
-        self.lines.borrow_mut().entry(key.clone()).or_default().waiting.push(stamp);
-        Place { fences: self.clone(), key: key.clone(), stamp }
+    pub(crate) fn enqueue(self: &Rc<Self>, key: &Key, stamp: Stamp) -> FenceTicket {
+        self.queues.borrow_mut().entry(key.clone()).or_default().waiting.push(stamp);
+        FenceTicket { fences: self.clone(), key: key.clone(), stamp }
     }
 }
 
-impl Place {
+impl FenceTicket {
     pub(crate) fn is_first(&self) -> bool {
-        self.with_line(|line| line.waiting.iter().all(|&other| self.stamp <= other))
+        self.with_queue(|queue| queue.waiting.iter().all(|&other| self.stamp <= other))
     }
 
     pub(crate) fn has_lock(&self) -> bool {
-        self.with_line(|line| line.lock.is_some())
+        self.with_queue(|queue| queue.lock.is_some())
     }
 
     pub(crate) fn keep_lock(&self, lock: LocalLock) {
-        self.with_line(|line| line.lock = Some(lock));
+        self.with_queue(|queue| queue.lock = Some(lock));
     }
 
     /// Returns the writes of the earlier changes that this change's round saw, under other dots. If it has read no more than an earlier
     /// round had, their primary never stored that round's change.
     pub(crate) fn earlier_writes(&self, read: &Clock) -> Clock {
         let mut all = Clock::default();
-        self.with_line(|line| {
+        self.with_queue(|queue| {
             let is_seen = |passed: &&Passed| passed.stamp < self.stamp && !passed.read.contains(read);
-            line.passed.iter().filter(is_seen).for_each(|passed| all.join(&passed.written));
+            queue.passed.iter().filter(is_seen).for_each(|passed| all.join(&passed.written));
         });
         all
     }
 
     pub(crate) fn passed(&self, read: Clock, written: Clock) {
-        self.with_line(|line| line.passed.push(Passed { stamp: self.stamp, read, written }));
+        self.with_queue(|queue| queue.passed.push(Passed { stamp: self.stamp, read, written }));
     }
 
     /// Notes that this change has missed a write. Later ones may be built on it, and have then missed that write too.
     pub(crate) fn refused(&self) {
-        self.with_line(|line| line.passed.clear());
+        self.with_queue(|queue| queue.passed.clear());
     }
 
-    fn with_line<T>(&self, work: impl FnOnce(&mut Line) -> T) -> T {
+    fn with_queue<T>(&self, work: impl FnOnce(&mut KeyQueue) -> T) -> T {
         work(
             self.fences
-                .lines
+                .queues
                 .borrow_mut()
                 .get_mut(&self.key)
                 .expect("a line stays while a change waits in it"),
@@ -92,16 +92,16 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for FenceTicket {
     fn drop(&mut self) {
-        let is_empty = self.with_line(|line| {
-            if let Some(position) = line.waiting.iter().position(|&stamp| stamp == self.stamp) {
-                line.waiting.swap_remove(position);
+        let is_empty = self.with_queue(|queue| {
+            if let Some(position) = queue.waiting.iter().position(|&stamp| stamp == self.stamp) {
+                queue.waiting.swap_remove(position);
             }
-            line.waiting.is_empty()
+            queue.waiting.is_empty()
         });
         if is_empty {
-            self.fences.lines.borrow_mut().remove(&self.key);
+            self.fences.queues.borrow_mut().remove(&self.key);
         }
         self.fences.moved.notify();
     }
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn changes_pass_by_their_stamps_and_see_only_what_earlier_ones_wrote() {
         let (fences, key) = (Rc::<Fences>::default(), Key::new("default", b"k").expect("a sound key"));
-        let [later, earlier, copy] = [2, 1, 1].map(|stamp| fences.line_up(&key, Stamp(stamp)));
+        let [later, earlier, copy] = [2, 1, 1].map(|stamp| fences.enqueue(&key, Stamp(stamp)));
         assert!(earlier.is_first() && !later.is_first());
         let (nothing, at_lost_primary, here) = (Clock::default(), clock(1), clock(2));
         earlier.passed(nothing.clone(), here.clone());
@@ -134,6 +134,6 @@ mod tests {
         later.refused();
         assert_eq!(later.earlier_writes(&at_lost_primary), nothing);
         drop(later);
-        assert!(fences.lines.borrow().is_empty());
+        assert!(fences.queues.borrow().is_empty());
     }
 }

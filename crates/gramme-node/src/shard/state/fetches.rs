@@ -13,7 +13,7 @@ pub(crate) struct Fetches(RefCell<BTreeMap<(Bytes, NodeId), Weak<Queue>>>);
 /// The requests that lack elements of one key, and would fetch them from one peer.
 #[derive(Default)]
 pub(crate) struct Queue {
-    pub(crate) turn: Mutex<()>,
+    pub(crate) mutex: Mutex<()>,
     /// How many fetches have failed.
     pub(crate) failures: Cell<u64>,
 }

@@ -14,7 +14,7 @@ pub(crate) struct FormerHome {
     /// Homes that have durably seen every write in this data.
     covered: RefCell<BTreeSet<NodeId>>,
     /// Whether the replica's seen clock covers every write in its rows. From then on it makes no writes of its own.
-    pub(crate) looked: Cell<bool>,
+    pub(crate) scanned: Cell<bool>,
     /// Whether this node is removing the rows. If the node becomes a home again, it first waits until the removal has
     /// ended.
     pub(crate) wiping: Cell<bool>,
@@ -23,7 +23,7 @@ pub(crate) struct FormerHome {
 impl FormerHome {
     /// Wraps the replica. No home has yet confirmed that it has all of the data.
     pub(crate) fn new(replica: Rc<Replica>) -> FormerHome {
-        FormerHome { replica, covered: RefCell::default(), looked: Cell::default(), wiping: Cell::default() }
+        FormerHome { replica, covered: RefCell::default(), scanned: Cell::default(), wiping: Cell::default() }
     }
 
     /// The replica that holds the data.

@@ -18,22 +18,22 @@ pub(crate) struct Holes {
 struct Hole {
     base: u64,
     /// For how many rounds the hole has been the same.
-    stays: u32,
+    age: u32,
 }
 
 impl Holes {
     /// How many holes have lasted for more than one round.
     pub(crate) fn count(&self) -> usize {
-        self.holes.borrow().values().flat_map(BTreeMap::values).filter(|hole| hole.stays > 0).count()
+        self.holes.borrow().values().flat_map(BTreeMap::values).filter(|hole| hole.age > 0).count()
     }
 
     /// Whether a partition has holes that have lasted for more than one round.
     pub(crate) fn are_in(&self, partition: PartitionId) -> bool {
-        self.holes.borrow().get(&partition).is_some_and(|holes| holes.values().any(|hole| hole.stays > 0))
+        self.holes.borrow().get(&partition).is_some_and(|holes| holes.values().any(|hole| hole.age > 0))
     }
 
     /// Records which nodes did not reply when this home tried to close the holes of a partition.
-    pub(crate) fn led(&self, partition: PartitionId, waits_for: BTreeSet<NodeId>) {
+    pub(crate) fn set_waits_for(&self, partition: PartitionId, waits_for: BTreeSet<NodeId>) {
         self.waits_for.borrow_mut().insert(partition, waits_for);
     }
 
@@ -43,25 +43,25 @@ impl Holes {
     }
 
     /// Records the current holes of a partition. Returns those that have been unchanged for `min_age` rounds.
-    pub(crate) fn look(
+    pub(crate) fn update(
         &self,
         partition: PartitionId,
-        now: BTreeMap<Incarnation, u64>,
-        patience: u32,
+        current: BTreeMap<Incarnation, u64>,
+        min_age: u32,
     ) -> Vec<Incarnation> {
         let mut all = self.holes.borrow_mut();
         let before = all.remove(&partition).unwrap_or_default();
-        let look = |(incarnation, base): (Incarnation, u64)| {
+        let aged = |(incarnation, base): (Incarnation, u64)| {
             let same = before.get(&incarnation).filter(|hole| hole.base == base);
-            (incarnation, Hole { base, stays: same.map_or(0, |hole| hole.stays.saturating_add(1)) })
+            (incarnation, Hole { base, age: same.map_or(0, |hole| hole.age.saturating_add(1)) })
         };
-        let holes: BTreeMap<Incarnation, Hole> = now.into_iter().map(look).collect();
-        let staying = holes.iter().filter(|(_, hole)| hole.stays >= patience);
-        let staying = staying.map(|(&incarnation, _)| incarnation).take(SURVEY_MAX).collect();
+        let holes: BTreeMap<Incarnation, Hole> = current.into_iter().map(aged).collect();
+        let persistent = holes.iter().filter(|(_, hole)| hole.age >= min_age);
+        let persistent = persistent.map(|(&incarnation, _)| incarnation).take(SURVEY_MAX).collect();
         if !holes.is_empty() {
             all.insert(partition, holes);
         }
-        staying
+        persistent
     }
 }
 
@@ -78,20 +78,20 @@ mod tests {
     #[test]
     fn a_hole_is_looked_into_once_it_has_stayed() {
         let known = Holes::default();
-        assert_eq!(known.look(P, holes(&[(1, 5), (2, 7)]), 1), []);
+        assert_eq!(known.update(P, holes(&[(1, 5), (2, 7)]), 1), []);
         assert_eq!(known.count(), 0, "under load there are always some");
-        assert_eq!(known.look(P, holes(&[(1, 5), (2, 9)]), 1), [Incarnation(1)], "the other moves on");
+        assert_eq!(known.update(P, holes(&[(1, 5), (2, 9)]), 1), [Incarnation(1)], "the other moves on");
         assert_eq!(known.count(), 1);
         assert!(known.are_in(P));
-        assert_eq!(known.look(P, holes(&[]), 1), []);
+        assert_eq!(known.update(P, holes(&[]), 1), []);
         assert!(!known.are_in(P), "it is gone");
     }
 
     #[test]
     fn a_home_that_is_not_the_first_leaves_a_hole_to_those_before_it_for_a_while() {
         let known = Holes::default();
-        let look = || known.look(P, holes(&[(1, 5)]), 3);
-        assert_eq!([look(), look(), look()], [[], [], []]);
-        assert_eq!(look(), [Incarnation(1)], "nobody has closed it");
+        let update = || known.update(P, holes(&[(1, 5)]), 3);
+        assert_eq!([update(), update(), update()], [[], [], []]);
+        assert_eq!(update(), [Incarnation(1)], "nobody has closed it");
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The layouts that shard 0 has handed to one shard, and how far the shard has switched to them.
 #[derive(Default)]
 pub(crate) struct LayoutSwitch {
-    handed: RefCell<VecDeque<Arc<NewLayouts>>>,
+    queue: RefCell<VecDeque<Arc<NewLayouts>>>,
     arrived: Signal,
     /// The epoch of the layouts that the shard uses.
     pub(crate) epoch: Cell<u64>,
@@ -24,15 +24,15 @@ pub(crate) struct LayoutSwitch {
 }
 
 impl LayoutSwitch {
-    pub(crate) fn hand(&self, installing: Arc<NewLayouts>) {
-        self.handed.borrow_mut().push_back(installing);
+    pub(crate) fn enqueue(&self, installing: Arc<NewLayouts>) {
+        self.queue.borrow_mut().push_back(installing);
         self.arrived.notify();
     }
 
     /// Waits for the next layouts to which the shard must switch.
     pub(crate) async fn next(&self) -> Arc<NewLayouts> {
         loop {
-            let installing = self.arrived.wait_for(|| self.handed.borrow_mut().pop_front()).await;
+            let installing = self.arrived.wait_for(|| self.queue.borrow_mut().pop_front()).await;
             // Messages between shards may arrive in any order, so this skips older layouts.
             if installing.epoch > self.epoch.get() {
                 return installing;
@@ -41,7 +41,7 @@ impl LayoutSwitch {
     }
 
     /// Notes that new requests no longer use these layouts. Older requests may still hold them.
-    pub(crate) fn goes_by_no_more(&self, live: &Rc<Live>) {
+    pub(crate) fn retire(&self, live: &Rc<Live>) {
         self.older.borrow_mut().push(Rc::downgrade(live));
     }
 

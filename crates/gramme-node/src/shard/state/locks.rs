@@ -17,7 +17,7 @@ pub(crate) struct Locks {
     /// One for each owner in the table.
     pub(crate) tenures: RefCell<BTreeMap<Owner, Tenure>>,
     /// By partition, also for those of other shards.
-    offices: RefCell<Vec<Office>>,
+    primaries: RefCell<Vec<PrimaryState>>,
     /// Notified when this shard has become the primary of some partitions.
     pub(crate) took_over: Signal,
     /// How often this shard has stepped down because another primary may have been active.
@@ -46,7 +46,7 @@ pub(crate) struct Tenure {
 
 /// What a shard knows of the primary of one partition.
 #[derive(Clone, Default)]
-pub(crate) struct Office {
+pub(crate) struct PrimaryState {
     pub(crate) primacy: Primacy,
     /// When this node started its term, or last yielded to another node's.
     pub(crate) changed_at: Option<Mono>,
@@ -57,12 +57,12 @@ pub(crate) struct Office {
 impl Locks {
     pub(crate) fn new(partitions: usize) -> Rc<Locks> {
         let (table, tenures, took_over, resignations, thaws) = Default::default();
-        let offices = RefCell::new(vec![Office::default(); partitions]);
-        Rc::new(Locks { table, tenures, offices, took_over, resignations, thaws })
+        let primaries = RefCell::new(vec![PrimaryState::default(); partitions]);
+        Rc::new(Locks { table, tenures, primaries, took_over, resignations, thaws })
     }
 
-    pub(crate) fn office(&self, partition: PartitionId) -> RefMut<'_, Office> {
-        RefMut::map(self.offices.borrow_mut(), |offices| &mut offices[usize::from(partition.0)])
+    pub(crate) fn primary_state(&self, partition: PartitionId) -> RefMut<'_, PrimaryState> {
+        RefMut::map(self.primaries.borrow_mut(), |primaries| &mut primaries[usize::from(partition.0)])
     }
 
     /// Requests locks. `tenure` becomes the owner's tenure if it has none. Returns the owners to wound.
@@ -111,23 +111,23 @@ impl Locks {
 
     /// Whether the next primary of a partition may begin: no lock is left, and all writes have reached W or have failed.
     pub(crate) fn is_drained(&self, partition: PartitionId) -> bool {
-        self.office(partition).writes == 0 && self.table.borrow().owners_in(partition).next().is_none()
+        self.primary_state(partition).writes == 0 && self.table.borrow().owners_in(partition).next().is_none()
     }
 
     /// Counts a write of the primary for as long as the caller keeps the result.
     pub(crate) fn count_write(self: &Rc<Self>, partition: PartitionId) -> Unconfirmed {
-        self.office(partition).writes += 1;
+        self.primary_state(partition).writes += 1;
         Unconfirmed(self.clone(), partition)
     }
 
     /// Stops serving all partitions. Returns those of which this node was the primary.
     pub(crate) fn resign(&self) -> Vec<PartitionId> {
         self.resignations.set(self.resignations.get() + 1);
-        let mut offices = self.offices.borrow_mut();
-        let served = offices
+        let mut primaries = self.primaries.borrow_mut();
+        let served = primaries
             .iter_mut()
             .zip(0..)
-            .filter_map(|(office, number)| office.primacy.resign().then_some(number));
+            .filter_map(|(state, number)| state.primacy.resign().then_some(number));
         served.map(PartitionId).collect()
     }
 
@@ -158,7 +158,7 @@ pub(crate) struct Unconfirmed(Rc<Locks>, PartitionId);
 
 impl Drop for Unconfirmed {
     fn drop(&mut self) {
-        self.0.office(self.1).writes -= 1;
+        self.0.primary_state(self.1).writes -= 1;
     }
 }
 

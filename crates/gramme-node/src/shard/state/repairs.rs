@@ -2,7 +2,7 @@
 
 use crate::env::Mono;
 use gramme_core::Key;
-use gramme_core::limits::{ASIDE_READS_PER_S, READ_REPAIRS_BYTES_MAX, READ_REPAIRS_MAX};
+use gramme_core::limits::{FOLLOW_UP_READS_PER_S, READ_REPAIRS_BYTES_MAX, READ_REPAIRS_MAX};
 use std::collections::BTreeSet;
 
 /// The read repairs that one shard has under way.
@@ -18,9 +18,9 @@ pub(crate) struct Repairs {
 impl Repairs {
     /// Begins the repair of a key; `false` if the key is being repaired already, or too many keys are.
     pub(crate) fn begin(&mut self, key: &Key, bytes: usize) -> bool {
-        let room = self.keys.len() < READ_REPAIRS_MAX
+        let fits = self.keys.len() < READ_REPAIRS_MAX
             && (self.bytes + bytes <= READ_REPAIRS_BYTES_MAX || self.keys.is_empty());
-        if !room || !self.keys.insert(key.detached()) {
+        if !fits || !self.keys.insert(key.detached()) {
             return false;
         }
         self.bytes += bytes;
@@ -34,16 +34,16 @@ impl Repairs {
     }
 
     /// Whether a read that found nothing may ask further homes after its response. Consumes a token if so.
-    pub(crate) fn may_look_aside(&mut self, now: Mono) -> bool {
+    pub(crate) fn try_extra_read(&mut self, now: Mono) -> bool {
         let micros = u64::try_from(now.since(self.filled_at).as_micros()).unwrap_or(u64::MAX);
-        let fresh = micros.saturating_mul(ASIDE_READS_PER_S) / 1000;
+        let fresh = micros.saturating_mul(FOLLOW_UP_READS_PER_S) / 1000;
         if fresh > 0 {
             self.filled_at = now;
-            self.tokens = self.tokens.saturating_add(fresh).min(ASIDE_READS_PER_S * 1000 / 4);
+            self.tokens = self.tokens.saturating_add(fresh).min(FOLLOW_UP_READS_PER_S * 1000 / 4);
         }
-        let may = self.tokens >= 1000;
-        self.tokens -= if may { 1000 } else { 0 };
-        may
+        let allowed = self.tokens >= 1000;
+        self.tokens -= if allowed { 1000 } else { 0 };
+        allowed
     }
 }
 
@@ -79,9 +79,9 @@ mod tests {
     fn looking_aside_has_a_pace() {
         let mut repairs = Repairs::default();
         let second = |n: u64| Mono(n * 1_000_000_000);
-        assert!(!repairs.may_look_aside(Mono(0)));
-        let burst = (0..).take_while(|_| repairs.may_look_aside(second(10))).count() as u64;
-        assert_eq!(burst, ASIDE_READS_PER_S / 4);
-        assert!(!repairs.may_look_aside(second(10)));
+        assert!(!repairs.try_extra_read(Mono(0)));
+        let burst = (0..).take_while(|_| repairs.try_extra_read(second(10))).count() as u64;
+        assert_eq!(burst, FOLLOW_UP_READS_PER_S / 4);
+        assert!(!repairs.try_extra_read(second(10)));
     }
 }

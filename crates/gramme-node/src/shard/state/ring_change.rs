@@ -24,7 +24,7 @@ pub(crate) struct RingChange {
     epoch: Cell<u64>,
     reports: RefCell<BTreeMap<usize, SwitchReport>>,
     /// The ring that shard 0 last passed to the runtime.
-    told: RefCell<Option<Arc<Ring>>>,
+    runtime_ring: RefCell<Option<Arc<Ring>>>,
     /// Notified when this node has learned something new about the ring.
     pub(crate) news: Signal,
     /// When this node last compared gossip with a peer because the peer's writes used other layouts.
@@ -44,7 +44,7 @@ impl RingChange {
             installed: RefCell::new(Arc::new(live)),
             epoch: Cell::default(),
             reports: RefCell::default(),
-            told: RefCell::default(),
+            runtime_ring: RefCell::default(),
             news: Signal::default(),
             compared_at: Cell::default(),
             committing: Cell::new(false),
@@ -53,21 +53,21 @@ impl RingChange {
     }
 
     /// Records a shard's progress report. Returns `false` if a later report from that shard has already arrived.
-    pub(crate) fn heard(&self, report: SwitchReport) -> bool {
+    pub(crate) fn record_report(&self, report: SwitchReport) -> bool {
         let mut reports = self.reports.borrow_mut();
         let latest = reports.entry(report.shard).or_default();
-        let is_news = report.number > latest.number;
-        if is_news {
+        let is_new = report.number > latest.number;
+        if is_new {
             *latest = report;
         }
-        is_news
+        is_new
     }
 
     /// Whether all `shards` shards have reported on the latest layouts, and `has` is true of each report.
     pub(crate) fn all_shards(&self, shards: usize, has: fn(&SwitchReport) -> bool) -> bool {
         let reports = self.reports.borrow();
-        let now = reports.values().filter(|report| report.epoch == self.epoch.get() && has(report));
-        now.count() == shards
+        let matching = reports.values().filter(|report| report.epoch == self.epoch.get() && has(report));
+        matching.count() == shards
     }
 
     /// The layouts that shard 0 last sent to the shards.
@@ -88,20 +88,20 @@ impl RingChange {
     }
 
     /// Returns the ring to pass to the runtime, or `None` if it is unchanged.
-    pub(crate) fn tell(&self, ring: Ring) -> Option<Arc<Ring>> {
-        if self.told.borrow().as_ref().is_some_and(|told| is_same(told, &ring)) {
+    pub(crate) fn ring_if_changed(&self, ring: Ring) -> Option<Arc<Ring>> {
+        if self.runtime_ring.borrow().as_ref().is_some_and(|previous| is_same(previous, &ring)) {
             return None;
         }
         let ring = Arc::new(ring);
-        *self.told.borrow_mut() = Some(ring.clone());
+        *self.runtime_ring.borrow_mut() = Some(ring.clone());
         Some(ring)
     }
 }
 
 fn is_same(one: &Ring, other: &Ring) -> bool {
-    let of = |ring: &Ring| (ring.reads.hash(), ring.newest.hash());
+    let hashes = |ring: &Ring| (ring.reads.hash(), ring.newest.hash());
     let rest = |ring: &Ring| {
         (ring.peers.clone(), ring.decommissioned.clone(), ring.unheard.clone(), ring.agreeing.clone())
     };
-    of(one) == of(other) && rest(one) == rest(other) && one.without_rounds == other.without_rounds
+    hashes(one) == hashes(other) && rest(one) == rest(other) && one.without_rounds == other.without_rounds
 }

@@ -2,7 +2,7 @@
 
 use super::fences::Fences;
 use crate::env::Mono;
-use crate::peers::Came;
+use crate::peers::Arrival;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
 use gramme_commands::script::ScriptCache;
@@ -58,16 +58,16 @@ pub(crate) struct Submitted {
     /// Whether it is small enough to be sent again in case a message was lost.
     pub(crate) is_small: bool,
     pub(crate) deadline: Mono,
-    pub(crate) came: Came,
+    pub(crate) arrival: Arrival,
     /// The executor that may commit it, with its ticket.
     pub(crate) claim: Option<(Address, u64)>,
     pub(crate) guard: Option<Guard>,
-    pub(crate) news: Option<News>,
+    pub(crate) update: Option<RunUpdate>,
     pub(crate) waker: Option<Waker>,
 }
 
 /// What a door learns of a run.
-pub(crate) enum News {
+pub(crate) enum RunUpdate {
     Ran(Result<Ran, Box<Failure>>),
     /// The executor is unreachable.
     Lost,
@@ -160,8 +160,8 @@ pub(crate) struct Contention {
 impl Contention {
     const HIGH: u8 = 16;
 
-    pub(crate) fn note(&self, began_again: bool, now: Mono) {
-        let score = if began_again { self.score.get() + 4 } else { self.score.get().saturating_sub(1) };
+    pub(crate) fn note(&self, restarted: bool, now: Mono) {
+        let score = if restarted { self.score.get() + 4 } else { self.score.get().saturating_sub(1) };
         self.score.set(score.min(Contention::HIGH));
         if score >= Contention::HIGH {
             self.until.set(now + Duration::from_millis(CONTENDED_MS));
@@ -174,9 +174,9 @@ impl Contention {
 }
 
 impl Submitted {
-    pub(crate) fn notify(&mut self, news: News) {
-        if !matches!(self.news, Some(News::Ran(_))) {
-            self.news = Some(news);
+    pub(crate) fn notify(&mut self, update: RunUpdate) {
+        if !matches!(self.update, Some(RunUpdate::Ran(_))) {
+            self.update = Some(update);
         }
         self.waker.take().into_iter().for_each(Waker::wake);
     }

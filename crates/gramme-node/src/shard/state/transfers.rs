@@ -12,14 +12,14 @@ use std::time::Duration;
 pub(crate) struct Transfers {
     /// Whether an administrator has paused transfers, so that this shard pulls and hands over nothing.
     pub(crate) paused: Cell<bool>,
-    came: RefCell<BTreeMap<PartitionId, Came>>,
+    counts: RefCell<BTreeMap<PartitionId, PullCounts>>,
     bytes: Cell<u64>,
     window: RefCell<Window>,
 }
 
 /// What this shard has pulled of one partition.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Came {
+pub(crate) struct PullCounts {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
@@ -46,8 +46,8 @@ impl Window {
 
 impl Transfers {
     /// What this shard has pulled of a partition.
-    pub(crate) fn of(&self, partition: PartitionId) -> Came {
-        self.came.borrow().get(&partition).copied().unwrap_or_default()
+    pub(crate) fn counts_for(&self, partition: PartitionId) -> PullCounts {
+        self.counts.borrow().get(&partition).copied().unwrap_or_default()
     }
 
     /// The bytes that this shard has pulled, and how many it pulls each second.
@@ -57,13 +57,13 @@ impl Transfers {
     }
 
     /// Counts a page of a session that pulls everything.
-    pub(crate) fn came(&self, partition: PartitionId, pulled: &[Pulled], now: Mono) {
+    pub(crate) fn record_page(&self, partition: PartitionId, pulled: &[Pulled], now: Mono) {
         let bytes =
-            pulled.iter().map(|one| (one.key.as_bytes().len() + one.record.len()) as u64).sum::<u64>();
-        let mut all = self.came.borrow_mut();
-        let came = all.entry(partition).or_default();
-        came.records += pulled.len() as u64;
-        came.bytes += bytes;
+            pulled.iter().map(|item| (item.key.as_bytes().len() + item.record.len()) as u64).sum::<u64>();
+        let mut all = self.counts.borrow_mut();
+        let counts = all.entry(partition).or_default();
+        counts.records += pulled.len() as u64;
+        counts.bytes += bytes;
         self.bytes.set(self.bytes.get() + bytes);
         self.window.borrow_mut().add(bytes, now);
     }

@@ -17,8 +17,8 @@ impl Store {
         len: usize,
     ) -> Result<Option<Rc<StoredRecord>>, EngineError> {
         // If many requests need the same uncached collection, only one of them loads it.
-        let _alone = if len > PAGE_ROWS { Some(self.loading.lock().await) } else { None };
-        if let Some(stored) = self.shown_from_memory(row).await? {
+        let _guard = if len > PAGE_ROWS { Some(self.loading.lock().await) } else { None };
+        if let Some(stored) = self.read_from_memory(row).await? {
             return Ok(Some(stored));
         }
         let (has_changed, was_changing) = {
@@ -31,12 +31,12 @@ impl Store {
             return Ok(None);
         }
         self.check_load(stored.record().summaries().map(|(_, summary)| &**summary))?;
-        let (mut all, mut is_sound) = (Vec::new(), true);
+        let (mut all, mut is_intact) = (Vec::new(), true);
         let mut pages = pages_of(row);
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
             for (row, value) in &page.rows {
                 let element = decode_element(row, value);
-                is_sound &= element.is_ok();
+                is_intact &= element.is_ok();
                 all.extend(element);
             }
         }
@@ -44,19 +44,19 @@ impl Store {
             return Ok(None);
         }
         let record = match collection::rows::filled(stored.record(), all) {
-            Ok(record) if is_sound => record,
+            Ok(record) if is_intact => record,
             _ if was_changing => return Ok(None),
             _ => return Err(self.damaged(row, "a collection whose elements do not add up".to_string())),
         };
-        let whole = Rc::new(StoredRecord::large(record, stored.encoded, stored.hint_for));
+        let loaded = Rc::new(StoredRecord::large(record, stored.encoded, stored.hint_for));
         if !was_changing {
-            self.state.borrow_mut().large.note(row, &whole);
+            self.state.borrow_mut().large.note(row, &loaded);
         }
-        Ok(Some(whole))
+        Ok(Some(loaded))
     }
 
     /// Returns the changes that remove all element rows of a record, for use when its own row cannot be read.
-    pub(crate) async fn without_elements(
+    pub(crate) async fn element_removals(
         &self,
         row: &Bytes,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
@@ -69,7 +69,7 @@ impl Store {
 }
 
 fn pages_of(row: &Bytes) -> Pages {
-    Pages::of(element_row(row, &[]), PAGE_ROWS, 1 << 20)
+    Pages::new(element_row(row, &[]), PAGE_ROWS, 1 << 20)
 }
 
 /// Whether a row may have a record whose elements are in other rows. Says yes for a record that cannot be read.
@@ -88,8 +88,8 @@ pub(crate) fn changed_elements(
     before: &StoredRecord,
     after: &Record,
 ) -> Vec<(Bytes, Option<Bytes>)> {
-    let before: Vec<&Elements> = before.large_collections().map(|it| &**it).collect();
-    let after: Vec<&Elements> = after.large_collections().map(|it| &**it).collect();
+    let before: Vec<&Elements> = before.large_collections().map(|elements| &**elements).collect();
+    let after: Vec<&Elements> = after.large_collections().map(|elements| &**elements).collect();
     let mut changed = Vec::new();
     collection::rows::changed(&before, &after, |name, entries| {
         changed.push((element_row(row, name), (!entries.is_empty()).then(|| encode_element(name, entries))))

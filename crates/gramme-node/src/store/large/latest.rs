@@ -1,6 +1,6 @@
 //! An LRU cache of the latest state of each large collection.
 
-use super::busy::Pace;
+use super::busy::ChangeRate;
 use crate::env::Mono;
 use crate::store::cache::ByRow;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use gramme_core::limits::COLLECTIONS_IN_USE_TIMES;
 use std::collections::BTreeMap;
 
 pub(super) struct Latest<T> {
-    rows: ByRow<Held<T>>,
+    rows: ByRow<CacheEntry<T>>,
     /// The rows in order of last use.
     used: BTreeMap<u64, Bytes>,
     uses: u64,
@@ -21,11 +21,11 @@ pub(super) struct Latest<T> {
     bytes_max: u64,
 }
 
-pub(super) struct Held<T> {
+pub(super) struct CacheEntry<T> {
     pub(super) state: T,
     /// When the collection last changed, if it has since it came into memory.
     pub(super) changed_at: Option<Mono>,
-    pub(super) pace: Pace,
+    pub(super) rate: ChangeRate,
     bytes: u64,
     used: u64,
 }
@@ -42,48 +42,49 @@ impl<T> Latest<T> {
     }
 
     /// Returns a row's entry without counting that as a use.
-    pub(super) fn peek(&self, row: &Bytes) -> Option<&Held<T>> {
+    pub(super) fn peek(&self, row: &Bytes) -> Option<&CacheEntry<T>> {
         self.rows.get(row)
     }
 
     pub(super) fn get(&mut self, row: &Bytes) -> Option<&T> {
-        let held = self.rows.get_mut(row)?;
-        let row = self.used.remove(&held.used).expect("each row has its last use");
+        let entry = self.rows.get_mut(row)?;
+        let row = self.used.remove(&entry.used).expect("each row has its last use");
         self.uses += 1;
-        held.used = self.uses;
+        entry.used = self.uses;
         self.used.insert(self.uses, row);
-        Some(&held.state)
+        Some(&entry.state)
     }
 
     /// Returns all rows, most recently used first.
-    pub(super) fn all(&self) -> impl Iterator<Item = (&Bytes, &Held<T>)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (&Bytes, &CacheEntry<T>)> {
         self.used.values().rev().map(|row| (row, &self.rows[row]))
     }
 
     /// Inserts a state that takes `bytes` bytes of memory. Returns the one that it replaces.
-    pub(super) fn note(&mut self, row: &Bytes, state: T, bytes: u64) -> Option<T> {
+    pub(super) fn insert(&mut self, row: &Bytes, state: T, bytes: u64) -> Option<T> {
         let before = self.take(row);
-        let (changed_at, pace) = before.as_ref().map(|held| (held.changed_at, held.pace)).unwrap_or_default();
+        let (changed_at, rate) =
+            before.as_ref().map(|entry| (entry.changed_at, entry.rate)).unwrap_or_default();
         self.uses += 1;
         self.bytes += bytes;
         self.used.insert(self.uses, row.clone());
-        self.rows.insert(row.clone(), Held { state, changed_at, pace, bytes, used: self.uses });
+        self.rows.insert(row.clone(), CacheEntry { state, changed_at, rate, bytes, used: self.uses });
         self.trim();
-        before.map(|held| held.state)
+        before.map(|entry| entry.state)
     }
 
     pub(super) fn count_change(&mut self, row: &Bytes, now: Mono) {
-        if let Some(held) = self.rows.get_mut(row) {
-            held.pace.count(now);
-            held.changed_at = Some(now);
+        if let Some(entry) = self.rows.get_mut(row) {
+            entry.rate.count(now);
+            entry.changed_at = Some(now);
         }
     }
 
-    pub(super) fn take(&mut self, row: &Bytes) -> Option<Held<T>> {
-        let held = if self.is_empty() { None } else { self.rows.remove(row) }?;
-        self.used.remove(&held.used);
-        self.bytes -= held.bytes;
-        Some(held)
+    pub(super) fn take(&mut self, row: &Bytes) -> Option<CacheEntry<T>> {
+        let entry = if self.is_empty() { None } else { self.rows.remove(row) }?;
+        self.used.remove(&entry.used);
+        self.bytes -= entry.bytes;
+        Some(entry)
     }
 
     /// Whether any collection was used since the last call.
@@ -125,7 +126,7 @@ mod tests {
         let mut large = Latest::new(1, 1000);
         let row = |n: u8| Bytes::from(vec![n]);
         for n in 0..6 {
-            large.note(&row(n), (), 1000);
+            large.insert(&row(n), (), 1000);
         }
         assert_eq!(large.rows.len() as u64, COLLECTIONS_IN_USE_TIMES);
         large.age();

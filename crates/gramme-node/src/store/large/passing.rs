@@ -13,17 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Default)]
-pub(super) struct Passing {
+pub(super) struct Transient {
     /// Each state, with its number of entries in `order`.
-    states: HashMap<Name, (Arc<Elements>, u32), FixedState>,
+    states: HashMap<StateId, (Arc<Elements>, u32), FixedState>,
     /// The states in the order in which they were kept, with the times. A state that is kept again gets another entry.
-    order: VecDeque<(Mono, Name)>,
+    order: VecDeque<(Mono, StateId)>,
 }
 
 /// The key and the checksum of a state. The key is the same in the row of a home and in that of a hint.
-type Name = (Bytes, u64);
+type StateId = (Bytes, u64);
 
-impl Passing {
+impl Transient {
     pub(super) fn keep(&mut self, row: &Bytes, elements: &Arc<Elements>, now: Mono) {
         let name = (rows::rest(row), elements.checksum());
         self.states.entry(name.clone()).or_insert_with(|| (elements.clone(), 0)).1 += 1;
@@ -40,12 +40,12 @@ impl Passing {
     }
 
     pub(super) fn expire_after(&mut self, age: Duration, now: Mono) {
-        let is_old = |(at, _): &(Mono, Name)| now.since(*at) >= age;
+        let is_old = |(at, _): &(Mono, StateId)| now.since(*at) >= age;
         while self.order.len() > COLLECTION_STATES_MAX || self.order.front().is_some_and(is_old) {
             let (_, name) = self.order.pop_front().expect("the order has one");
-            let (_, times) = self.states.get_mut(&name).expect("a state stays while it stands in the order");
-            *times -= 1;
-            if *times == 0 {
+            let (_, count) = self.states.get_mut(&name).expect("a state stays while it stands in the order");
+            *count -= 1;
+            if *count == 0 {
                 self.states.remove(&name);
             }
         }

@@ -12,7 +12,7 @@ fn bytes(hex: &str) -> Bytes {
 
 /// Rows as the first release wrote them. Every later release must read them.
 const SEEN: &str = "01 0700000000000000 02 00 05 09 01 CHECKSUM";
-const KNOWN: &str = "01 03 0300000000000000 0700000000000000 0900000000000000 04 73616964 CHECKSUM";
+const GOSSIP: &str = "01 03 0300000000000000 0700000000000000 0900000000000000 04 73616964 CHECKSUM";
 const BOOKMARK: &str = "01 efcdab8967452301 01 CHECKSUM";
 const ELEMENT: &str = "01 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
 const ELEMENT_OF_SIBLINGS: &str = "01 00 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
@@ -25,7 +25,7 @@ fn golden(text: &str, sum: &str) -> Bytes {
 #[test]
 fn a_stored_seen_row_opens_for_ever() {
     let stored = golden(SEEN, SEEN_SUM);
-    let row = SeenRow::from_runs([(0, 5), (9, 10)]);
+    let row = SeenRow::from_ranges([(0, 5), (9, 10)]);
     assert_eq!(decode_seen(&stored), Ok((row.clone(), Stamp(7))));
     assert_eq!(encode_seen(&row, Stamp(7)), stored);
 }
@@ -39,17 +39,17 @@ fn a_stored_element_opens_for_ever() {
         value: Bytes::from_static(b"-5"),
     }];
     let key = key_row(PartitionId(3), KIND_DATA, &Key::new("b", b"k").expect("a sound key"));
-    let opens = |name: &[u8], entries: &[&[Version]], row: &str, value: Bytes| {
+    let assert_round_trip = |name: &[u8], entries: &[&[Version]], row: &str, value: Bytes| {
         assert_eq!((element_row(&key, name), encode_element(name, entries)), (bytes(row), value.clone()));
         let entries = entries.iter().map(|versions| versions.to_vec()).collect();
         assert_eq!(decode_element(&bytes(row), &value), Ok((Bytes::copy_from_slice(name), entries)));
     };
     let row = "0003 22 0003 01 62 6b 6e616d65";
-    opens(b"name", &[&versions], row, golden(ELEMENT, ELEMENT_SUM));
-    opens(b"name", &[&[], &versions], row, golden(ELEMENT_OF_SIBLINGS, ELEMENT_OF_SIBLINGS_SUM));
+    assert_round_trip(b"name", &[&versions], row, golden(ELEMENT, ELEMENT_SUM));
+    assert_round_trip(b"name", &[&[], &versions], row, golden(ELEMENT_OF_SIBLINGS, ELEMENT_OF_SIBLINGS_SUM));
     let row = format!("0003 22 0003 01 62 6b {} {LONG_NAME_HASH}", "6e".repeat(512));
     let value = format!("01 8104 {} {}", "6e".repeat(513), &ELEMENT[3..]);
-    opens(&[b'n'; 513], &[&versions], &row, golden(&value, LONG_NAME_SUM));
+    assert_round_trip(&[b'n'; 513], &[&versions], &row, golden(&value, LONG_NAME_SUM));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_stored_copy_opens_for_ever() {
     ] {
         let mut stored = Writer::new();
         stored.raw(&bytes(&format!("02 0900000000000000 0700000000000000 {rest}")));
-        let stored = close(stored);
+        let stored = finish_sealed(stored);
         assert_eq!(encode_replica(Incarnation(9), &expected), stored);
         assert_eq!(decode_replica(&stored), Ok((Incarnation(9), expected)));
     }
@@ -111,10 +111,13 @@ fn a_checkpoint_is_its_tree_or_nothing() {
 fn the_list_of_records_that_may_go_is_in_order_of_time_and_names_its_incarnation() {
     let entry = |at_s| due_row(PartitionId(0x0102), at_s, b"\x01bk");
     assert_eq!(&entry(0x0a0b_0c0d)[..], b"\x01\x02\x1c\x0a\x0b\x0c\x0d\x01bk");
-    assert_eq!(due_of(&entry(7)), Some((7, Key::from_joined(Bytes::from_static(b"\x01bk")).expect("a key"))));
+    assert_eq!(
+        parse_due_row(&entry(7)),
+        Some((7, Key::from_joined(Bytes::from_static(b"\x01bk")).expect("a key")))
+    );
     assert!(entry(7) < entry(256));
     let bookmark = row(0x0102, KIND_DUE, &[]);
-    assert_eq!(due_of(&bookmark), None);
+    assert_eq!(parse_due_row(&bookmark), None);
     let stored = encode_bookmark(Incarnation(0x0123_4567_89ab_cdef));
     assert_eq!(stored, golden(BOOKMARK, BOOKMARK_SUM));
     assert_eq!(decode_bookmark(&stored), Ok(Incarnation(0x0123_4567_89ab_cdef)));
@@ -122,7 +125,7 @@ fn the_list_of_records_that_may_go_is_in_order_of_time_and_names_its_incarnation
     without_tombstones.u8(VERSION);
     without_tombstones.u64(0x0123_4567_89ab_cdef);
     without_tombstones.u8(0);
-    assert!(decode_bookmark(&close(without_tombstones)).is_err(), "the list lacks tombstones");
+    assert!(decode_bookmark(&finish_sealed(without_tombstones)).is_err(), "the list lacks tombstones");
     for cut in 0..stored.len() {
         assert!(decode_bookmark(&stored[..cut]).is_err(), "cut at {cut}");
     }
@@ -141,7 +144,7 @@ fn a_hint_names_its_homes_and_carries_its_record() {
 
 #[test]
 fn an_end_is_read_as_it_was_written_or_not_at_all() {
-    let end = End { closed: true, set: SeenRow::from_runs([(0, 5), (9, 10)]) };
+    let end = End { closed: true, set: SeenRow::from_ranges([(0, 5), (9, 10)]) };
     let stored = encode_end(&end);
     assert_eq!(decode_end(&stored), Ok(end));
     for at in 0..stored.len() {
@@ -155,14 +158,14 @@ fn an_end_is_read_as_it_was_written_or_not_at_all() {
 #[test]
 fn what_is_known_of_a_node_is_read_as_it_was_written_or_not_at_all() {
     let entry = Entry { stamp: Stamp(7), tie: 9, bytes: Bytes::from_static(b"said") };
-    let stored = encode_known(&Name::Node(NodeId(3)), &entry);
-    assert_eq!(stored, golden(KNOWN, KNOWN_SUM));
-    assert_eq!(decode_known(&stored), Ok((Name::Node(NodeId(3)), entry)));
+    let stored = encode_gossip(&Name::Node(NodeId(3)), &entry);
+    assert_eq!(stored, golden(GOSSIP, GOSSIP_SUM));
+    assert_eq!(decode_gossip(&stored), Ok((Name::Node(NodeId(3)), entry)));
     for at in 0..stored.len() {
         let mut altered = stored.to_vec();
         altered[at] ^= 0x40;
-        assert!(decode_known(&altered).is_err(), "byte {at}");
-        assert!(decode_known(&stored[..at]).is_err(), "cut at {at}");
+        assert!(decode_gossip(&altered).is_err(), "byte {at}");
+        assert!(decode_gossip(&stored[..at]).is_err(), "cut at {at}");
     }
 }
 
@@ -201,7 +204,7 @@ fn damage<T: Debug + PartialEq>(
     };
     let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_total;
     let valid = [stored.to_vec()];
-    Samples { reseal, allocated, ..Samples::of(&valid) }.damage(|input| {
+    Samples { reseal, allocated, ..Samples::new(&valid) }.damage(|input| {
         let Ok(value) = decode(&Bytes::copy_from_slice(input)) else { return false };
         assert_eq!(decode(&encode(&value)).as_ref(), Ok(&value), "what was read and written reads again");
         true
@@ -210,7 +213,7 @@ fn damage<T: Debug + PartialEq>(
 
 #[test]
 fn damaged_rows_are_refused_or_mean_something_that_can_be_stored() {
-    let row = SeenRow::from_runs([(0, 5), (9, 10)]);
+    let row = SeenRow::from_ranges([(0, 5), (9, 10)]);
     let bases = Frontier::from_bases([(Incarnation(1), 5), (Incarnation(2), 7)]);
     damage(encode_seen(&row, Stamp(7)), |b| decode_seen(b), |(row, stamp)| encode_seen(row, *stamp));
     damage(encode_end(&End { closed: true, set: row }), |b| decode_end(b), encode_end);
@@ -223,8 +226,8 @@ fn damaged_rows_are_refused_or_mean_something_that_can_be_stored() {
         |b| decode_replica(b),
         |(i, copy)| encode_replica(*i, copy),
     );
-    let known = golden(KNOWN, KNOWN_SUM);
-    damage(known, |b| decode_known(b), |(name, entry)| encode_known(name, entry));
+    let known = golden(GOSSIP, GOSSIP_SUM);
+    damage(known, |b| decode_gossip(b), |(name, entry)| encode_gossip(name, entry));
     damage(encode_bookmark(Incarnation(9)), |b| decode_bookmark(b), |i| encode_bookmark(*i));
     damage(encode_since(7), |b| decode_since(b), |since| encode_since(*since));
     let hint = encode_hint(&[NodeId(3), NodeId(9)], &encode_record(&Record::new()));
@@ -240,11 +243,11 @@ fn tree_with_flags(tree: &Tree, flags: u8) -> Bytes {
     w.u8(VERSION);
     w.u8(flags);
     write_tree(&mut w, tree);
-    close(w)
+    finish_sealed(w)
 }
 
 const SEEN_SUM: &str = "75936371";
-const KNOWN_SUM: &str = "262b9aeb";
+const GOSSIP_SUM: &str = "262b9aeb";
 const BOOKMARK_SUM: &str = "f2a0f983";
 const INCARNATION_SUM: &str = "734b7a5f";
 const ELEMENT_OF_SIBLINGS_SUM: &str = "e2da137f";

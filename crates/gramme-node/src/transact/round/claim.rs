@@ -1,6 +1,6 @@
 //! Obtains the doors' claims on the runs that write. Claims are requested in parallel with the locks, so they add no latency.
 
-use super::{Round, Setback};
+use super::{Abort, Round};
 use crate::shard::state::{ClaimState, Job};
 use crate::transact::{queue, send};
 use gramme_commands::round::{Executed, Outcome};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 impl Round {
     /// Requests the claims that are needed regardless of the keys' values. A blocking command needs one only if it pops something.
-    pub(super) fn ask_for_claims(&mut self) {
+    pub(super) fn request_claims(&mut self) {
         self.claim(|job| {
             job.claim == ClaimState::None && job.program.writes() && !job.program.run().is_blocking
         });
@@ -21,7 +21,7 @@ impl Round {
 
     /// Checks that the doors still want these results, and that they guard the elements that blocking commands pop. Returns `false` if a
     /// job has left the round, in which case the others must rerun.
-    pub(super) async fn confirm_claims(&mut self, executed: &Executed) -> Result<bool, Setback> {
+    pub(super) async fn confirm_claims(&mut self, executed: &Executed) -> Result<bool, Abort> {
         // If this node was frozen, a door may have given up since it granted its claim.
         self.node.beat();
         let valid = ClaimState::Granted(self.node.0.locks.thaws.get());
@@ -53,7 +53,7 @@ impl Round {
         }
     }
 
-    pub(super) fn take_claims(&mut self, tickets: &[(u64, bool)]) {
+    pub(super) fn handle_claims(&mut self, tickets: &[(u64, bool)]) {
         let granted = ClaimState::Granted(self.node.0.locks.thaws.get());
         for job in self.jobs.iter_mut().filter(|job| matches!(job.claim, ClaimState::Asked(_))) {
             if let Some((_, is_granted)) = tickets.iter().find(|(ticket, _)| *ticket == job.ticket) {
@@ -63,25 +63,26 @@ impl Round {
     }
 
     /// Waits for the doors' replies. Drops the jobs whose claims are denied, or whose doors are silent.
-    pub(super) async fn await_claims(&mut self) -> Result<(), Setback> {
-        self.take_waiting_mail().await?;
+    pub(super) async fn await_claims(&mut self) -> Result<(), Abort> {
+        self.drain_mailbox().await?;
         loop {
             let (node, now) = (&self.node, self.node.0.env.now());
             let is_lost = |job: &mut Job| match job.claim {
                 ClaimState::Asked(at) => {
-                    job.door.node != node.id() && (now.since(at) >= CLAIM || !node.reaches(job.door.node))
+                    job.door.node != node.id()
+                        && (now.since(at) >= CLAIM_TIMEOUT || !node.reaches(job.door.node))
                 }
                 claim => claim == ClaimState::Denied,
             };
             self.jobs.extract_if(.., is_lost).for_each(|job| queue::refuse(node, job, Reason::Locked));
             if self.jobs.is_empty() {
-                return Err(Setback::Retry);
+                return Err(Abort::Retry);
             }
             if !self.jobs.iter().any(|job| matches!(job.claim, ClaimState::Asked(_))) {
                 return Ok(());
             }
             let mail = self.mailbox.next().await;
-            self.take(mail).await?;
+            self.handle(mail).await?;
         }
     }
 }
@@ -93,4 +94,4 @@ pub(super) fn forget_requests(jobs: &mut [Job]) {
         .for_each(|job| job.claim = ClaimState::None);
 }
 
-const CLAIM: Duration = Duration::from_millis(CLAIM_MS);
+const CLAIM_TIMEOUT: Duration = Duration::from_millis(CLAIM_MS);

@@ -5,9 +5,9 @@ use crate::env::Mono;
 use crate::peers::REDIAL;
 use crate::probe::Probe;
 use crate::shard::state::{Job, Mail};
-use crate::transact::apply::time_for;
+use crate::transact::apply::quorum_timeout;
 use crate::transact::watch::PROBE_AFTER;
-use crate::transact::{announce_work, queue, send_by};
+use crate::transact::{announce_work, queue, send_to_partition};
 use gramme_commands::round::{Executed, Finished, Outcome as Ending};
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, REQUEST_MS, elements_ms};
@@ -24,8 +24,8 @@ use tokio::sync::oneshot;
 /// A commit in progress.
 struct Progress {
     /// The template for its messages, without changes.
-    blank: Commit,
-    open: BTreeMap<Key, Sent>,
+    template: Commit,
+    pending: BTreeMap<Key, Sent>,
     /// The primaries whose batches are not durable yet.
     unsynced: BTreeSet<Address>,
     began: Mono,
@@ -75,7 +75,7 @@ impl Round {
             let Ending::Finished(finished) = ending else {
                 unreachable!("the other jobs have left the round")
             };
-            let mut reply = reply_of(&job, finished, &result, is_shared);
+            let mut reply = job_result(&job, finished, &result, is_shared);
             if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
                 ran.steps.clone_from(steps);
             }
@@ -85,7 +85,7 @@ impl Round {
                 if job.door.node == self.node.id() { 0 } else { bytes as u64 / REPLY_BYTES_PER_MS },
             )
             .await;
-            queue::answer(&self.node, job, reply);
+            queue::finish_job(&self.node, job, reply);
         }
         self.end();
     }
@@ -137,7 +137,7 @@ impl Round {
     ) -> Result<Receipts, Box<Failure>> {
         let ended_below = self.node.0.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
         let (owner, stamp) = (self.owner, self.node.next_stamp());
-        let blank = Commit {
+        let template = Commit {
             owner,
             stamp,
             now_ms,
@@ -148,25 +148,25 @@ impl Round {
             ended_below,
         };
         let mut progress = Progress {
-            blank,
-            open: BTreeMap::new(),
+            template,
+            pending: BTreeMap::new(),
             unsynced: BTreeSet::new(),
             began: self.node.0.env.now(),
-            timeout: time_for(work_ms),
+            timeout: quorum_timeout(work_ms),
             failure: None,
             may_be_applied: changes.iter().any(|change| change.is_kept),
             receipts: Vec::with_capacity(changes.len()),
         };
-        let parts = parts_of(&changes);
+        let parts = split_into_parts(&changes);
         for (nth, part) in parts.iter().enumerate() {
             let is_last = nth + 1 == parts.len();
             self.send_part(&mut progress, part, is_last).await;
             if is_last {
                 self.leave_queue();
             }
-            while !progress.open.is_empty() || !progress.unsynced.is_empty() {
+            while !progress.pending.is_empty() || !progress.unsynced.is_empty() {
                 let mail = self.mailbox.next().await;
-                self.take_answer(&mut progress, mail);
+                self.handle_commit_reply(&mut progress, mail);
             }
         }
         let outcome = if progress.may_be_applied { Outcome::MaybeApplied } else { Outcome::NotApplied };
@@ -188,7 +188,7 @@ impl Round {
                 is_fresh: true,
                 lost_at: None,
             };
-            progress.open.insert(change.put.key.clone(), sent);
+            progress.pending.insert(change.put.key.clone(), sent);
         }
         let keepers = self.keepers(part);
         for &keeper in &keepers {
@@ -209,8 +209,8 @@ impl Round {
                 node.0.env.yield_now().await;
             }
             let batch = unsynced.get(to).copied().unwrap_or_default();
-            let commit = Commit { changes: changes.clone(), is_last, batch, ..progress.blank.clone() };
-            if !send_by(
+            let commit = Commit { changes: changes.clone(), is_last, batch, ..progress.template.clone() };
+            if !send_to_partition(
                 &node,
                 to.node,
                 gramme_core::PartitionId(to.shard.into()),
@@ -220,7 +220,9 @@ impl Round {
                 self.attempt.contacts.insert(*to);
                 let unsent = Failure::not_applied(Reason::Unsuitable);
                 let own_keys = changes.iter().filter(|change| change.primary == *to);
-                own_keys.for_each(|change| self.failed(progress, &change.put.key, Box::new(unsent.clone())));
+                own_keys.for_each(|change| {
+                    self.handle_failure(progress, &change.put.key, Box::new(unsent.clone()))
+                });
             }
         }
     }
@@ -240,7 +242,7 @@ impl Round {
         keepers
     }
 
-    fn take_answer(&mut self, progress: &mut Progress, mail: Mail) {
+    fn handle_commit_reply(&mut self, progress: &mut Progress, mail: Mail) {
         let now = self.node.0.env.now();
         match mail {
             Mail::Message(from, Transact::Committed { results, .. }) => {
@@ -250,11 +252,13 @@ impl Round {
                 for (key, result) in results {
                     match result {
                         Ok(receipt) => {
-                            progress.may_be_applied |= progress.open.remove(&key).is_some();
+                            progress.may_be_applied |= progress.pending.remove(&key).is_some();
                             progress.receipts.push((key, receipt));
                         }
-                        Err(failure) if progress.open.get(&key).is_some_and(|sent| sent.to == from.node) => {
-                            self.failed(progress, &key, failure);
+                        Err(failure)
+                            if progress.pending.get(&key).is_some_and(|sent| sent.to == from.node) =>
+                        {
+                            self.handle_failure(progress, &key, failure);
                         }
                         Err(_) => {}
                     }
@@ -264,7 +268,7 @@ impl Round {
             Mail::Message(..) => {}
             Mail::Lost(peer) => {
                 progress
-                    .open
+                    .pending
                     .values_mut()
                     .filter(|sent| sent.to == peer)
                     .for_each(|sent| _ = sent.lost_at.get_or_insert(now));
@@ -282,7 +286,7 @@ impl Round {
             progress.unsynced.extract_if(.., |primary| is_given_up(primary.node)).collect::<Vec<_>>()
         {
             let is_only_read = |(key, locked): (&Key, &gramme_commands::round::Locked)| {
-                locked.primary == primary && !progress.open.contains_key(key)
+                locked.primary == primary && !progress.pending.contains_key(key)
             };
             if self.attempt.locks.iter().any(is_only_read) {
                 progress.failure.get_or_insert(Box::new(Failure::not_applied(Reason::Locked)));
@@ -291,21 +295,21 @@ impl Round {
     }
 
     fn watch_changes(&mut self, progress: &mut Progress, now: Mono) {
-        let (node, timeout) = (self.node.clone(), progress.timeout + ANSWER);
-        let mut unanswered = Vec::new();
-        for (key, sent) in &progress.open {
+        let (node, timeout) = (self.node.clone(), progress.timeout + REPLY_GRACE);
+        let mut timed_out = Vec::new();
+        for (key, sent) in &progress.pending {
             if now.since(sent.at) >= PROBE_AFTER {
                 node.probe(sent.to);
             }
             // An addition may be resent only if the primary's process has exited, so wait to find out.
-            let may_stop = !self.may_repeat(sent) && sent.change.is_kept;
+            let may_stop = !self.may_resend(sent) && sent.change.is_kept;
             if sent.lost_at.map_or(now.since(sent.at) >= timeout, |at| !may_stop || now.since(at) >= REDIAL) {
-                unanswered.push(key.clone());
+                timed_out.push(key.clone());
             }
         }
-        unanswered
-            .iter()
-            .for_each(|key| self.failed(progress, key, Box::new(Failure::maybe_applied(Reason::Unsuitable))));
+        timed_out.iter().for_each(|key| {
+            self.handle_failure(progress, key, Box::new(Failure::maybe_applied(Reason::Unsuitable)))
+        });
         if now.since(progress.began) >= PROBE_AFTER {
             progress.unsynced.iter().for_each(|primary| node.probe(primary.node));
         }
@@ -315,21 +319,21 @@ impl Round {
 
     /// Whether a change that one primary may have stored can be resent to another. An addition would count twice if the first primary still
     /// has it. So it is resent only to complete a transaction, and only if that primary's process has exited.
-    fn may_repeat(&self, sent: &Sent) -> bool {
+    fn may_resend(&self, sent: &Sent) -> bool {
         sent.change.put.op.is_repeatable()
             || sent.change.is_kept && self.node.0.reach.borrow().has_stopped(sent.to)
     }
 
     /// Resends a failed change to the next primary, if the last one was at fault. Otherwise fails the round.
-    fn failed(&mut self, progress: &mut Progress, key: &Key, mut failure: Box<Failure>) {
-        let Some(mut sent) = progress.open.remove(key) else { return };
+    fn handle_failure(&mut self, progress: &mut Progress, key: &Key, mut failure: Box<Failure>) {
+        let Some(mut sent) = progress.pending.remove(key) else { return };
         let is_refused = failure.outcome == Outcome::NotApplied;
         let is_at_fault = match failure.reason {
             // The other homes have the write, so it is the primary's own disk that has timed out.
             Reason::Unavailable => failure.needed > 0 && failure.acks.total() >= failure.needed,
             ref reason => reason.retryable(),
         };
-        let may_go_on = is_at_fault && sent.attempts < ATTEMPTS_MAX && (is_refused || self.may_repeat(&sent));
+        let may_retry = is_at_fault && sent.attempts < ATTEMPTS_MAX && (is_refused || self.may_resend(&sent));
         sent.is_fresh &= is_refused;
         progress.may_be_applied |= !sent.is_fresh;
         if !matches!(failure.reason, Reason::Locked | Reason::Stale) {
@@ -340,16 +344,18 @@ impl Round {
         let again = Commit {
             changes: vec![sent.change.clone()],
             again: Some(insist.max(Insist::IfFit)),
-            ..progress.blank.clone()
+            ..progress.template.clone()
         };
         let now = self.node.0.env.now();
         progress
-            .open
+            .pending
             .insert(key.clone(), Sent { to, at: now, attempts: sent.attempts + 1, lost_at: None, ..sent });
-        if may_go_on && send_by(&self.node, to, partition, Transact::Commit(again), now + progress.timeout) {
+        if may_retry
+            && send_to_partition(&self.node, to, partition, Transact::Commit(again), now + progress.timeout)
+        {
             return self.node.0.env.probe(Probe::ChangeSentAgain);
         }
-        progress.open.remove(key);
+        progress.pending.remove(key);
         if matches!(failure.reason, Reason::Unsuitable | Reason::Locked | Reason::Unexpected) {
             failure.reason = Reason::Unavailable;
         }
@@ -377,7 +383,7 @@ impl Round {
 }
 
 /// Splits the changes into parts that fit the send queues between nodes. Returns at least one part.
-fn parts_of(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
+fn split_into_parts(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
     let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (at, change) in changes.iter().enumerate() {
         bytes += change.put.bytes();
@@ -391,7 +397,7 @@ fn parts_of(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
 }
 
 /// Builds the result to send to a job's door.
-fn reply_of(
+fn job_result(
     job: &Job,
     finished: Finished,
     stored: &Result<Receipts, Box<Failure>>,
@@ -400,7 +406,7 @@ fn reply_of(
     let Finished { result, writers, .. } = finished;
     let failure = match stored {
         Ok(_) if writers.is_empty() => return result,
-        Ok(all) => return result.map(|ran| Ran { receipts: receipts_of(job, all, is_shared), ..ran }),
+        Ok(all) => return result.map(|ran| Ran { receipts: job_receipts(job, all, is_shared), ..ran }),
         Err(failure) => failure,
     };
     let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
@@ -425,7 +431,7 @@ fn reply_of(
 }
 
 /// Returns the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
-fn receipts_of(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
+fn job_receipts(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
     let mut receipts = Vec::new();
     if is_shared && !job.program.may_use_any_key() {
         let positions =
@@ -440,6 +446,6 @@ fn receipts_of(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
 /// The maximum number of primaries to try for one change.
 const ATTEMPTS_MAX: u32 = 3;
 /// The time allowed for a primary's reply to arrive, beyond its own timeout.
-const ANSWER: Duration = Duration::from_millis(REQUEST_MS / 4);
+const REPLY_GRACE: Duration = Duration::from_millis(REQUEST_MS / 4);
 /// How fast a slow node encodes and decodes a reply.
 const REPLY_BYTES_PER_MS: u64 = 8 << 10;

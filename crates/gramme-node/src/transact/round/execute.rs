@@ -1,14 +1,14 @@
 //! Runs the commands of a round once.
 
-use super::{GUESSING_RUNS_MAX, Place, Round, Setback};
+use super::{Abort, GUESSING_EXECUTIONS_MAX, Placement, Round};
 use crate::shard::Node;
-use crate::transact::read::{empty_grant, grant_of};
+use crate::transact::read::{empty_grant, grant_from_record};
 use bytes::Bytes;
 use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
 use gramme_commands::script::{self, Query};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
-use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_TURN_US, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
+use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_SLICE_US, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
 use gramme_wire::Failure;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Read};
@@ -17,11 +17,11 @@ use std::time::Duration;
 
 impl Round {
     /// `executions` counts the executions in this attempt, including this one.
-    pub(super) async fn execute(&mut self, now_ms: u64, runs: usize) -> Result<Executed, Setback> {
+    pub(super) async fn execute(&mut self, now_ms: u64, executions: usize) -> Result<Executed, Abort> {
         let conditions = self.conditions(now_ms);
-        if self.place != Place::Shard {
-            if runs >= GUESSING_RUNS_MAX {
-                self.place = Place::WaitingThread;
+        if self.placement != Placement::Shard {
+            if executions >= GUESSING_EXECUTIONS_MAX {
+                self.placement = Placement::WaitingThread;
             }
             return self.execute_on_thread(conditions).await;
         }
@@ -29,7 +29,7 @@ impl Round {
             (&self.node.0.env, self.jobs.iter().map(|job| &job.program).collect::<Vec<&Program>>());
         let mut began = env.now();
         let pause = async || {
-            if env.now().since(began) >= Duration::from_micros(SCAN_TURN_US) {
+            if env.now().since(began) >= Duration::from_micros(SCAN_SLICE_US) {
                 env.yield_now().await;
                 began = env.now();
             }
@@ -48,7 +48,7 @@ impl Round {
                 settings.entry(query.database).or_insert_with(|| self.node.settings(bucket));
             }
         }
-        let are_limits_final = self.place != Place::Shard;
+        let are_limits_final = self.placement != Placement::Shard;
         let (time_ms, visits_max) = if are_limits_final {
             (self.node.0.env.script_ms(), COMMAND_VISITS_MAX)
         } else {
@@ -67,8 +67,9 @@ impl Outside for Guesses<'_> {
     fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>> {
         let Guesses(node, now_ms) = *self;
         let own =
-            node.home(node.partition_of(key)).and_then(|home| node.0.store.at_hand_to_show(&home.row(key)));
-        Ok(own.map_or_else(empty_grant, |(stored, _)| grant_of(stored.record(), Read::Value, now_ms)))
+            node.home(node.partition_of(key)).and_then(|home| node.0.store.cached_for_read(&home.row(key)));
+        Ok(own
+            .map_or_else(empty_grant, |(stored, _)| grant_from_record(stored.record(), Read::Value, now_ms)))
     }
 
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {

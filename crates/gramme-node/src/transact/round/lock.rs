@@ -1,6 +1,6 @@
 //! Requests a round's locks from the primaries, and handles their replies.
 
-use super::{Place, Round, Setback};
+use super::{Abort, Placement, Round};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::fetch;
@@ -8,7 +8,7 @@ use crate::shard::state::Mail;
 use crate::store::rows::{self, KIND_DATA};
 use crate::transact::read::latest_in;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
-use crate::transact::{send_by, shard_of};
+use crate::transact::{send_to_partition, shard_of};
 use gramme_commands::round::Locked;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
@@ -28,76 +28,78 @@ pub(super) struct Request {
     /// When the request was sent, or the primary last reported it as waiting; `None` if it has yet to be sent.
     heard_at: Option<Mono>,
     /// How many times it has been redirected to another node.
-    moves: u32,
+    redirects: u32,
 }
 
 impl Round {
     /// Waits until the round holds the locks of these keys.
-    pub(super) async fn lock(&mut self, keys: Vec<(Key, Read)>) -> Result<(), Setback> {
-        for some in keys.chunks(LOCK_KEYS_MAX) {
-            for (key, read) in some {
+    pub(super) async fn lock(&mut self, keys: Vec<(Key, Read)>) -> Result<(), Abort> {
+        for chunk in keys.chunks(LOCK_KEYS_MAX) {
+            for (key, read) in chunk {
                 let partition = self.node.partition_of(key);
                 let (node, insist) = self.choose_primary(partition);
-                let request = Request { partition, read: *read, node, insist, heard_at: None, moves: 0 };
+                let request = Request { partition, read: *read, node, insist, heard_at: None, redirects: 0 };
                 self.attempt.requests.insert(key.clone(), request);
             }
-            self.take_waiting_mail().await?;
+            self.drain_mailbox().await?;
             if self.attempt.is_wounded {
-                return Err(self.give_way());
+                return Err(self.abort_wounded());
             }
             self.send_requests(|_| true);
             while !self.attempt.requests.is_empty() {
                 let mail = self.mailbox.next().await;
-                self.take(mail).await?;
+                self.handle(mail).await?;
             }
         }
         Ok(())
     }
 
-    pub(super) async fn take_waiting_mail(&mut self) -> Result<(), Setback> {
+    pub(super) async fn drain_mailbox(&mut self) -> Result<(), Abort> {
         loop {
             let Some(mail) = self.mailbox.mail.borrow_mut().pop_front() else { return Ok(()) };
-            self.take(mail).await?;
+            self.handle(mail).await?;
         }
     }
 
     /// Handles a message that arrives before the commit.
-    pub(super) async fn take(&mut self, mail: Mail) -> Result<(), Setback> {
+    pub(super) async fn handle(&mut self, mail: Mail) -> Result<(), Abort> {
         match mail {
-            Mail::Message(from, Transact::Granted(granted)) => return self.take_grants(from, granted).await,
-            Mail::Message(from, Transact::Moved { keys, to, .. }) => self.moved(from.node, &keys, to),
-            Mail::Message(from, Transact::Blocked { keys, .. }) => return self.blocked(from, &keys),
-            Mail::Message(_, Transact::Claimed { tickets, .. }) => self.take_claims(&tickets),
+            Mail::Message(from, Transact::Granted(granted)) => {
+                return self.handle_grants(from, granted).await;
+            }
+            Mail::Message(from, Transact::Moved { keys, to, .. }) => self.handle_moved(from.node, &keys, to),
+            Mail::Message(from, Transact::Blocked { keys, .. }) => return self.handle_blocked(from, &keys),
+            Mail::Message(_, Transact::Claimed { tickets, .. }) => self.handle_claims(&tickets),
             // A wound is only a request: a round that needs no further lock continues.
             Mail::Message(_, Transact::Wound { .. }) if self.attempt.requests.is_empty() => {
                 self.attempt.is_wounded = true
             }
-            Mail::Message(_, Transact::Wound { .. }) => return Err(self.give_way()),
+            Mail::Message(_, Transact::Wound { .. }) => return Err(self.abort_wounded()),
             Mail::Message(..) => {}
             Mail::Lost(peer) if self.attempt.contacts.iter().any(|contact| contact.node == peer) => {
-                return Err(Setback::Retry);
+                return Err(Abort::Retry);
             }
             Mail::Lost(_) => {}
-            Mail::Tick if self.node.0.env.now() >= self.deadline() => return Err(Setback::Retry),
+            Mail::Tick if self.node.0.env.now() >= self.deadline() => return Err(Abort::Retry),
             Mail::Tick => self.watch_requests(),
         }
         Ok(())
     }
 
-    fn give_way(&self) -> Setback {
+    fn abort_wounded(&self) -> Abort {
         self.node.0.env.probe(Probe::RoundWounded);
-        Setback::Retry
+        Abort::Retry
     }
 
     /// Returns the node to ask for locks in a partition, and whether it must take over.
     pub(super) fn choose_primary(&self, partition: PartitionId) -> (NodeId, Insist) {
-        let first = self.node.first_in_reach(partition, &[]).unwrap_or(self.node.id());
+        let first = self.node.first_reachable(partition, &[]).unwrap_or(self.node.id());
         if !self.avoided.contains(&first) {
             return (first, Insist::No);
         }
         // If this many nodes are unfit, the rest probably are too. The first home then serves the commands that need no more space.
         let next =
-            self.node.first_in_reach(partition, &self.avoided).filter(|_| self.avoided.len() < AVOIDED_MAX);
+            self.node.first_reachable(partition, &self.avoided).filter(|_| self.avoided.len() < AVOIDED_MAX);
         next.map_or((first, Insist::Always), |next| (next, Insist::IfFit))
     }
 
@@ -116,16 +118,16 @@ impl Round {
             let base = is_remote
                 .then(|| node.0.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
                 .flatten();
-            let spares_check = request.node != node.id()
+            let saves_check = request.node != node.id()
                 && request.read != Read::Nothing
-                && node.live().plain_homes(request.partition).is_some();
+                && node.live().fast_path_homes(request.partition).is_some();
             let to = Address { node: request.node, shard: shard_of(&node, request.partition) as u8 };
             let (_, keys) = messages.entry((to, request.insist)).or_insert((request.partition, Vec::new()));
             keys.push(Wanted {
                 key: key.clone(),
                 read: request.read,
                 base: base.map(|elements| elements.checksum()),
-                latest: if spares_check { latest_in(&node, request.partition, key) } else { Latest::Unknown },
+                latest: if saves_check { latest_in(&node, request.partition, key) } else { Latest::Unknown },
             });
         }
         let Some(run) = self.jobs.first().map(|job| job.program.run().clone()) else { return };
@@ -136,14 +138,14 @@ impl Round {
             let lock = Lock {
                 owner,
                 exclusive,
-                is_slow: self.place != Place::Shard,
+                is_slow: self.placement != Placement::Shard,
                 insist,
                 r: run.r,
                 w: run.w,
                 bytes_max,
                 keys,
             };
-            if !send_by(&node, to.node, partition, Transact::Lock(lock), deadline) {
+            if !send_to_partition(&node, to.node, partition, Transact::Lock(lock), deadline) {
                 // The next tick sends them elsewhere.
                 self.avoid(to.node);
                 let unsent = self.attempt.requests.iter().filter(|(_, request)| request.node == to.node);
@@ -160,13 +162,13 @@ impl Round {
         }
     }
 
-    fn moved(&mut self, from: NodeId, keys: &[Key], to: Option<NodeId>) {
+    fn handle_moved(&mut self, from: NodeId, keys: &[Key], to: Option<NodeId>) {
         if to.is_none() {
             self.avoid(from);
         }
         keys.iter().for_each(|key| self.redirect(key, from, to));
         // During a ring change, two nodes may briefly redirect to each other.
-        self.send_requests(|request| request.moves <= QUICK_MOVES_MAX);
+        self.send_requests(|request| request.redirects <= QUICK_REDIRECTS_MAX);
     }
 
     fn redirect(&mut self, key: &Key, from: NodeId, to: Option<NodeId>) {
@@ -177,38 +179,44 @@ impl Round {
         // A node that has just started may not be connected to the primary yet. Until it is, it retries at every tick.
         let awaits_connection =
             to.is_some_and(|to| !self.node.reaches(to) && !self.node.0.reach.borrow().has_settled(to, now));
-        let moves = if awaits_connection { QUICK_MOVES_MAX + 1 } else { request.moves + 1 };
+        let redirects = if awaits_connection { QUICK_REDIRECTS_MAX + 1 } else { request.redirects + 1 };
         let (node, insist) = match to {
             None => self.choose_primary(request.partition),
             Some(_) if awaits_connection => (from, request.insist),
             Some(to) if to == from => (from, request.insist),
-            Some(to) if self.node.reaches(to) && !self.avoided.contains(&to) && request.moves < MOVES_MAX => {
+            Some(to)
+                if self.node.reaches(to)
+                    && !self.avoided.contains(&to)
+                    && request.redirects < REDIRECTS_MAX =>
+            {
                 (to, Insist::No)
             }
             // This keeps a partition writeable if only the executor cannot reach its first home.
             Some(_) => (from, Insist::IfFit),
         };
         if let Some(request) = self.attempt.requests.get_mut(key) {
-            *request = Request { node, insist, heard_at: None, moves, ..*request };
+            *request = Request { node, insist, heard_at: None, redirects, ..*request };
         }
     }
 
     /// Probes the primaries that have not replied, and resends requests that may have been lost.
     fn watch_requests(&mut self) {
         let now = self.node.0.env.now();
-        let repeats = !self.node.0.reach.borrow().is_busy(now);
+        let may_resend = !self.node.0.reach.borrow().is_busy(now);
         for request in self.attempt.requests.values_mut() {
             let waited = request.heard_at.map_or(Duration::ZERO, |at| now.since(at));
             if waited >= PROBE_AFTER {
                 self.node.probe(request.node);
             }
-            request.heard_at.take_if(|_| waited >= REPEAT_AFTER && repeats && request.node != self.node.id());
+            request
+                .heard_at
+                .take_if(|_| waited >= RESEND_AFTER && may_resend && request.node != self.node.id());
         }
         self.send_requests(|_| true);
     }
 
     /// Splits off the jobs that need none of these blocked keys, so that they can continue.
-    fn blocked(&mut self, from: Address, keys: &[Key]) -> Result<(), Setback> {
+    fn handle_blocked(&mut self, from: Address, keys: &[Key]) -> Result<(), Abort> {
         let now = self.node.0.env.now();
         self.attempt.contacts.insert(from);
         let waiting = self.attempt.requests.values_mut().filter(|request| request.node == from.node);
@@ -220,16 +228,17 @@ impl Round {
         if self.queue.as_ref().is_some_and(|(name, ..)| !name.as_ref().is_some_and(is_blocked)) {
             self.leave_queue();
         }
-        let needs_them = |job: &crate::shard::state::Job| job.program.keys().any(|(key, _)| is_blocked(key));
-        if self.jobs.iter().all(needs_them) || !self.jobs.iter().any(needs_them) {
+        let needs_blocked_key =
+            |job: &crate::shard::state::Job| job.program.keys().any(|(key, _)| is_blocked(key));
+        if self.jobs.iter().all(needs_blocked_key) || !self.jobs.iter().any(needs_blocked_key) {
             return Ok(());
         }
-        let others = self.jobs.extract_if(.., |job| !needs_them(job)).collect();
-        self.split_off(others, Place::Shard);
-        Err(Setback::Retry)
+        let others = self.jobs.extract_if(.., |job| !needs_blocked_key(job)).collect();
+        self.split_off(others, Placement::Shard);
+        Err(Abort::Retry)
     }
 
-    async fn take_grants(&mut self, from: Address, granted: Granted) -> Result<(), Setback> {
+    async fn handle_grants(&mut self, from: Address, granted: Granted) -> Result<(), Abort> {
         let attempt = &mut self.attempt;
         attempt.contacts.insert(from);
         attempt.now_ms = attempt.now_ms.max(granted.now_ms);
@@ -239,15 +248,15 @@ impl Round {
             *batch = granted.batch.max(*batch);
         }
         if granted.is_too_large {
-            return Err(Setback::TooLarge);
+            return Err(Abort::TooLarge);
         }
         for (key, mut grant) in granted.grants {
             let Some(request) = self.attempt.requests.remove(&key) else { continue };
-            if let Ok(found) = &mut grant
-                && let Err(reason) = self.complete(from.node, request.partition, &key, found).await
+            if let Ok(received) = &mut grant
+                && let Err(reason) = self.fetch_elements(from.node, request.partition, &key, received).await
             {
                 if !self.node.reaches(from.node) {
-                    return Err(Setback::Retry);
+                    return Err(Abort::Retry);
                 }
                 grant = Err(Box::new(Failure::not_applied(reason)));
             }
@@ -260,14 +269,14 @@ impl Round {
         }
         let bytes_max = self.jobs.first().map_or(usize::MAX, |job| value_bytes_max(job.program.run()));
         if self.attempt.value_bytes > bytes_max && self.attempt.locks.len() > 1 {
-            Err(Setback::TooLarge)
+            Err(Abort::TooLarge)
         } else {
             Ok(())
         }
     }
 
     /// Fills in the elements of a large collection that arrived as a summary: from the cache and the delta, or else from the primary.
-    async fn complete(
+    async fn fetch_elements(
         &self,
         primary: NodeId,
         partition: PartitionId,
@@ -295,9 +304,9 @@ pub(super) fn value_bytes_max(run: &Run) -> usize {
     RESP_COMMAND_BYTES_MAX.min(run.buffer_bytes_max as usize)
 }
 
-const REPEAT_AFTER: Duration = Duration::from_millis(400);
+const RESEND_AFTER: Duration = Duration::from_millis(400);
 /// How many redirects a request follows immediately. Each further one waits for a tick.
-const QUICK_MOVES_MAX: u32 = 3;
+const QUICK_REDIRECTS_MAX: u32 = 3;
 /// After this many redirects, the executor insists that the node take over.
-const MOVES_MAX: u32 = 16;
+const REDIRECTS_MAX: u32 = 16;
 const AVOIDED_MAX: usize = 8;

@@ -3,7 +3,7 @@
 //! Lua 5.1 cannot yield across `pcall` or a sort function, so a coroutine would not do. The thread has a copy of the locked values,
 //! and asks the shard for anything else.
 
-use super::{Place, Round, Setback};
+use super::{Abort, Placement, Round};
 use crate::shard::state::Mail;
 use crate::transact::queue;
 use crate::transact::read::empty_grant;
@@ -28,10 +28,10 @@ enum Call {
 }
 
 impl Round {
-    pub(super) async fn execute_on_thread(&mut self, conditions: Conditions) -> Result<Executed, Setback> {
+    pub(super) async fn execute_on_thread(&mut self, conditions: Conditions) -> Result<Executed, Abort> {
         let (shard, mut calls) = unbounded_channel();
         let runs: Vec<_> = self.jobs.iter().map(|job| job.program.for_thread()).collect();
-        let (locks, waits) = (self.attempt.locks.clone(), self.place == Place::WaitingThread);
+        let (locks, waits) = (self.attempt.locks.clone(), self.placement == Placement::WaitingThread);
         self.node.0.env.spawn_thread(Box::new(move || {
             let programs: Vec<Program> = runs.into_iter().map(|parse| parse()).collect();
             let (programs, mut outside) =
@@ -43,37 +43,37 @@ impl Round {
         loop {
             match self.next_call(&mut calls).await? {
                 Some(Call::Done(executed)) => return Ok(*executed),
-                Some(Call::Subscribers(subject, channel, answer)) => {
-                    _ = answer.send(self.node.0.env.subscribers(subject, &channel))
+                Some(Call::Subscribers(subject, channel, reply)) => {
+                    _ = reply.send(self.node.0.env.subscribers(subject, &channel))
                 }
-                Some(Call::Lock(key, answer)) => {
+                Some(Call::Lock(key, reply)) => {
                     if !self.attempt.locks.contains_key(&key) {
                         self.lock(vec![(key.clone(), Read::Value)]).await?;
                     }
-                    _ = answer.send(self.attempt.locks[&key].grant.clone());
+                    _ = reply.send(self.attempt.locks[&key].grant.clone());
                 }
                 // The operating system could not start a thread.
                 None => {
                     self.jobs.drain(..).for_each(|job| queue::refuse(&self.node, job, Reason::Overloaded));
-                    return Err(Setback::Retry);
+                    return Err(Abort::Retry);
                 }
             }
         }
     }
 
-    async fn next_call(&mut self, calls: &mut UnboundedReceiver<Call>) -> Result<Option<Call>, Setback> {
+    async fn next_call(&mut self, calls: &mut UnboundedReceiver<Call>) -> Result<Option<Call>, Abort> {
         let env = self.node.0.env.clone();
         if env.waits_for_threads() {
             let call = calls.blocking_recv();
             env.sleep_until(env.now() + SIMULATED_STEP).await;
-            return self.take_waiting_mail().await.map(|()| call);
+            return self.drain_mailbox().await.map(|()| call);
         }
         loop {
             let mail: Mail = match select(pin!(calls.recv()), pin!(self.mailbox.next())).await {
                 Either::Left((call, _)) => return Ok(call),
                 Either::Right((mail, _)) => mail,
             };
-            self.take(mail).await?;
+            self.handle(mail).await?;
         }
     }
 }
@@ -88,9 +88,9 @@ struct Shard {
 impl Shard {
     /// Returns `None` if the round has restarted.
     fn call<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.calls.send(call(answer)).ok()?;
-        answered.blocking_recv().ok()
+        let (sender, receiver) = oneshot::channel();
+        self.calls.send(call(sender)).ok()?;
+        receiver.blocking_recv().ok()
     }
 }
 
@@ -99,12 +99,12 @@ impl Outside for Shard {
         if !self.waits {
             return Ok(empty_grant());
         }
-        let grant = self.call(|answer| Call::Lock(key.clone(), answer));
+        let grant = self.call(|reply| Call::Lock(key.clone(), reply));
         grant.unwrap_or_else(|| Err(Box::new(Failure::not_applied(Reason::Locked))))
     }
 
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {
-        self.call(|answer| Call::Subscribers(subject, channel.clone(), answer)).unwrap_or_default()
+        self.call(|reply| Call::Subscribers(subject, channel.clone(), reply)).unwrap_or_default()
     }
 }
 

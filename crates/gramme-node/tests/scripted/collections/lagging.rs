@@ -1,6 +1,6 @@
 //! A home that has missed writes of a counter or a collection must not undo them with a write of its own.
 
-use super::{edit, fields_of, hash, talk};
+use super::{edit, fields_of, hash, relay_all};
 use crate::world::*;
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
@@ -10,8 +10,8 @@ use gramme_node::Probe;
 use gramme_node::request::{Get, Request};
 use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put, Reason};
 
-fn homes() -> (Story, Story) {
-    (Story::at_home(), Story::at_second_home())
+fn homes() -> (Harness, Harness) {
+    (Harness::at_home(), Harness::at_second_home())
 }
 
 fn set(text: &'static str, request: u128) -> Put {
@@ -30,39 +30,39 @@ fn fields(range: std::ops::Range<u32>, request: u128) -> Put {
 /// What the Redis door sends for PERSIST after it has read this record.
 fn persist(record: &Record, request: u128) -> Put {
     let mut shown = record.clone();
-    shown.show(0);
+    shown.resolve(0);
     let last = shown.last_written().expect("a value");
     let value = last.live_value(0).cloned().unwrap_or_default();
-    let context = Some(Context::of(record, None));
+    let context = Some(Context::from_record(record, None));
     let put = Put::with_op(hash(), Op::SetTtl { stamp: last.stamp, value }, RequestId(request));
     Put { context, ttl_ms: Some(0), ..put }
 }
 
 /// Makes `nodes[0]` coordinate a write that only the homes in `nodes` receive. The others reply to reads with no record.
-fn coordinate(nodes: &[&Story], put: Put) {
+fn coordinate(nodes: &[&Harness], put: Put) {
     let coordinator = nodes[0];
-    let pending = coordinator.asks(write(put));
+    let pending = coordinator.request(write(put));
     if let [_] = nodes {
-        coordinator.heard().iter().for_each(|said| match word(&said.body) {
-            "read" => coordinator.answers(said, holds(&Record::new())),
-            _ => coordinator.answers(said, PeerReply::Merge),
+        coordinator.take_sent().iter().for_each(|sent| match kind_of(&sent.body) {
+            "read" => coordinator.reply(sent, read_reply(&Record::new())),
+            _ => coordinator.reply(sent, PeerReply::Merge),
         });
     }
     for _ in 0..30 {
-        talk(nodes);
+        relay_all(nodes);
         coordinator.pass_ms(10);
     }
     pending.done();
 }
 
-fn stored(story: &Story) -> Record {
-    let got = story.asks(Request::Get(Get { r: Some(Level::One), ..Get::new(hash()) })).got();
-    story.heard();
+fn stored(harness: &Harness) -> Record {
+    let got = harness.request(Request::Get(Get { r: Some(Level::One), ..Get::new(hash()) })).got();
+    harness.take_sent();
     got.record
 }
 
 fn text(mut record: Record, now_ms: u64) -> Option<String> {
-    record.show(now_ms);
+    record.resolve(now_ms);
     let View::One(sibling) = record.view(Mode::Lww, now_ms) else { return None };
     sibling.live_value(now_ms).map(|value| String::from_utf8_lossy(value).into_owned())
 }
@@ -90,13 +90,13 @@ fn a_delete_at_a_home_that_missed_an_addition_replaces_the_addition() {
     let (first, second) = homes();
     coordinate(&[&first, &second], add(1, 1));
     coordinate(&[&first], add(99, 2));
-    let context = Some(Context::of(&stored(&first), None));
-    let pending = second.asks(write(Put { op: Op::Delete { collection: None }, context, ..set("", 3) }));
+    let context = Some(Context::from_record(&stored(&first), None));
+    let pending = second.request(write(Put { op: Op::Delete { collection: None }, context, ..set("", 3) }));
     // The first home replies to reads, but adds once more before it gets the tombstone.
-    while pending.is_open() {
-        for said in second.heard() {
-            let is_read = word(&said.body) == "read";
-            second.answers(&said, if is_read { holds(&stored(&first)) } else { PeerReply::Merge });
+    while pending.is_pending() {
+        for sent in second.take_sent() {
+            let is_read = kind_of(&sent.body) == "read";
+            second.reply(&sent, if is_read { read_reply(&stored(&first)) } else { PeerReply::Merge });
         }
     }
     coordinate(&[&first], add(1, 4));
@@ -110,9 +110,9 @@ fn a_home_that_cannot_fetch_what_the_client_has_read_refuses_persist() {
     coordinate(&[&first], add(99, 2));
     second.lose(&[second.list[0], second.list[2]]);
     let put = Box::new(persist(&stored(&first), 3));
-    second.peer_says(second.list[3], 3, 900_000, PeerRequest::Forward { put });
+    second.receive(second.list[3], 3, 900_000, PeerRequest::Forward { put });
     second.pass_ms(500);
-    let reply = second.heard().into_iter().map(|said| said.body).find(|body| word(body) != "read");
+    let reply = second.take_sent().into_iter().map(|sent| sent.body).find(|body| kind_of(body) != "read");
     let Some(Body::Reply(PeerReply::Forward { result: Err(failure) })) = reply else { panic!("{reply:?}") };
     assert_eq!((failure.reason, failure.outcome), (Reason::Stale, Outcome::NotApplied));
 }
@@ -125,8 +125,8 @@ fn merged_after_a_missed_persist(put: Put) -> Record {
     coordinate(&[&first], persist(&stored(&first), 2));
     for _ in 0..(EXPIRY_HELD_BACK_MS + 500_000) / 1_000 {
         second.pass_ms(1_000);
-        let merges = second.heard().into_iter().filter(|said| word(&said.body) == "merge");
-        merges.for_each(|said| second.answers(&said, PeerReply::Merge));
+        let merges = second.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == "merge");
+        merges.for_each(|sent| second.reply(&sent, PeerReply::Merge));
     }
     assert_eq!(second.world.probed(Probe::Buried), 1);
     stored(&first).join(&stored(&second))

@@ -6,7 +6,7 @@ use gramme_core::gossip::level::{LEVEL, features_of};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 
 /// Gossips this release for every other member.
-fn others_run(story: &Story, at: u64, release: &str, features: u64) {
+fn others_run(harness: &Harness, at: u64, release: &str, features: u64) {
     let fact = |id: NodeId| NodeFact {
         name: format!("n{}", id.0),
         address: "there:7402".into(),
@@ -14,17 +14,17 @@ fn others_run(story: &Story, at: u64, release: &str, features: u64) {
         features,
         ..NodeFact::default()
     };
-    let said = story.others().into_iter().map(|id| fact(id).entry(id, Stamp::from_ms(WALL_MS + at), 7));
-    tells(story, said.collect());
-    story.pass_ms(10);
+    let sent = harness.others().into_iter().map(|id| fact(id).entry(id, Stamp::from_ms(WALL_MS + at), 7));
+    gossip(harness, sent.collect());
+    harness.pass_ms(10);
 }
 
-fn answer(story: &Story, request: Request) -> Result<(), String> {
-    let pending = story.asks(request);
-    story.pass_ms(10);
+fn run_admin(harness: &Harness, request: Request) -> Result<(), String> {
+    let pending = harness.request(request);
+    harness.pass_ms(10);
     match pending.response() {
         Response::Published => Ok(()),
-        Response::Declined(why) => Err(why),
+        Response::Declined(reason) => Err(reason),
         other => panic!("the node should do it or say why not: {other:?}"),
     }
 }
@@ -35,12 +35,12 @@ fn reader() -> Request {
 }
 
 /// The names of all gossip entries that the node has sent since the last call.
-fn sent(story: &Story) -> Vec<Name> {
+fn sent_names(harness: &Harness) -> Vec<Name> {
     let names = |(_, step)| match step {
         Reconcile::Entries(difference) => difference.send.into_iter().map(|(name, _)| name).collect(),
         _ => Vec::new(),
     };
-    story.reconciled().into_iter().flat_map(names).collect()
+    harness.take_gossip().into_iter().flat_map(names).collect()
 }
 
 fn is_new_kind(name: &Name) -> bool {
@@ -49,32 +49,33 @@ fn is_new_kind(name: &Name) -> bool {
 
 #[test]
 fn nothing_that_an_older_node_cannot_read_is_sent_before_the_order() {
-    let story = Story::open(0, MemoryEngine::new(), DataState::Complete);
-    let why = answer(&story, Request::Upgrade).expect_err("nobody has been heard of");
-    assert!(why.contains("has never been heard of"), "{why}");
-    others_run(&story, 1, "0.1.0", 1);
-    let why = answer(&story, Request::Upgrade).expect_err("the others are too old");
-    assert!(why.contains("runs an older release (0.1.0)"), "{why}");
-    let why = answer(&story, reader()).expect_err("there can be no users yet");
-    assert!(why.contains("`gramme cluster upgrade`"), "{why}");
-    story.pass_ms(3_000);
-    assert!(!sent(&story).iter().any(is_new_kind));
+    let harness = Harness::open(0, MemoryEngine::new(), DataState::Complete);
+    let reason = run_admin(&harness, Request::Upgrade).expect_err("nobody has been heard of");
+    assert!(reason.contains("has never been heard of"), "{reason}");
+    others_run(&harness, 1, "0.1.0", 1);
+    let reason = run_admin(&harness, Request::Upgrade).expect_err("the others are too old");
+    assert!(reason.contains("runs an older release (0.1.0)"), "{reason}");
+    let reason = run_admin(&harness, reader()).expect_err("there can be no users yet");
+    assert!(reason.contains("`gramme cluster upgrade`"), "{reason}");
+    harness.pass_ms(3_000);
+    assert!(!sent_names(&harness).iter().any(is_new_kind));
 
-    others_run(&story, 2, "0.2.0", features_of(LEVEL));
-    story.pass_ms(3_000);
-    assert!(!sent(&story).iter().any(is_new_kind), "an administrator has to say so");
-    assert_eq!(answer(&story, Request::Upgrade), Ok(()));
-    assert_eq!(answer(&story, reader()), Ok(()));
-    let sent = sent(&story);
+    others_run(&harness, 2, "0.2.0", features_of(LEVEL));
+    harness.pass_ms(3_000);
+    assert!(!sent_names(&harness).iter().any(is_new_kind), "an administrator has to say so");
+    assert_eq!(run_admin(&harness, Request::Upgrade), Ok(()));
+    assert_eq!(run_admin(&harness, reader()), Ok(()));
+    let sent = sent_names(&harness);
     assert!(sent.contains(&Name::Level(LEVEL)) && sent.contains(&Name::User("ada".into())), "{sent:?}");
 }
 
 #[test]
 fn the_order_waits_for_a_member_that_is_down() {
-    let story = Story::open(0, MemoryEngine::new(), DataState::Complete);
-    others_run(&story, 1, "0.2.0", features_of(LEVEL));
-    let away = story.others()[1];
-    story.happens(Event::PeerDown(away));
-    let why = answer(&story, Request::Upgrade).expect_err("one of them may come back with an older release");
-    assert!(why.starts_with(&format!("n{} is down:", away.0)), "{why}");
+    let harness = Harness::open(0, MemoryEngine::new(), DataState::Complete);
+    others_run(&harness, 1, "0.2.0", features_of(LEVEL));
+    let away = harness.others()[1];
+    harness.post(Event::PeerDown(away));
+    let reason =
+        run_admin(&harness, Request::Upgrade).expect_err("one of them may come back with an older release");
+    assert!(reason.starts_with(&format!("n{} is down:", away.0)), "{reason}");
 }

@@ -12,11 +12,11 @@ use std::task::{Context as Cx, Poll, Waker};
 #[derive(Clone)]
 pub struct ScriptEngine {
     pub(super) memory: MemoryEngine,
-    moods: Rc<Moods>,
+    faults: Rc<Faults>,
 }
 
 #[derive(Default)]
-struct Moods {
+struct Faults {
     commits: Cell<usize>,
     commits_held: Cell<bool>,
     commits_released: Cell<usize>,
@@ -27,41 +27,41 @@ struct Moods {
     full: Cell<bool>,
     short: Cell<bool>,
     pages_damaged: Cell<bool>,
-    rotten: Cell<Option<&'static str>>,
+    corrupt_key: Cell<Option<&'static str>>,
     read_error: RefCell<Option<EngineError>>,
     waiting: RefCell<Vec<Waker>>,
 }
 
-impl Moods {
+impl Faults {
     fn holds_commit(&self) -> bool {
         let released = self.commits_released.replace(0) > 0;
         self.commits_held.get() && !released
     }
 
-    fn is_rotten(&self, row: &[u8]) -> bool {
-        self.rotten.get().is_some_and(|key| row.ends_with(key.as_bytes()))
+    fn is_corrupt(&self, row: &[u8]) -> bool {
+        self.corrupt_key.get().is_some_and(|key| row.ends_with(key.as_bytes()))
     }
 }
 
 impl ScriptEngine {
     /// A healthy disk with these contents.
     pub fn new(memory: MemoryEngine) -> ScriptEngine {
-        ScriptEngine { memory, moods: Rc::default() }
+        ScriptEngine { memory, faults: Rc::default() }
     }
 
     pub fn commits(&self) -> usize {
-        self.moods.commits.get()
+        self.faults.commits.get()
     }
 
     pub fn hold_commits(&self, hold: bool) {
-        self.moods.commits_held.set(hold);
-        self.moods.waiting.take().into_iter().for_each(Waker::wake);
+        self.faults.commits_held.set(hold);
+        self.faults.waiting.take().into_iter().for_each(Waker::wake);
     }
 
     /// Lets one blocked commit finish.
     pub fn release_one_commit(&self) {
-        self.moods.commits_released.set(1);
-        self.moods.waiting.take().into_iter().for_each(Waker::wake);
+        self.faults.commits_released.set(1);
+        self.faults.waiting.take().into_iter().for_each(Waker::wake);
     }
 
     /// The size in bytes of the largest value among the rows with this prefix.
@@ -89,54 +89,54 @@ impl ScriptEngine {
     }
 
     pub fn hold_reads(&self, hold: bool) {
-        self.moods.reads_held.set(hold);
-        self.moods.waiting.take().into_iter().for_each(Waker::wake);
+        self.faults.reads_held.set(hold);
+        self.faults.waiting.take().into_iter().for_each(Waker::wake);
     }
 
     /// The next scan reads its page, and returns it only when it is released.
     pub fn hold_next_scan(&self) {
-        self.moods.next_scan_held.set(true);
-        self.moods.scan_held.set(true);
+        self.faults.next_scan_held.set(true);
+        self.faults.scan_held.set(true);
     }
 
     pub fn release_scan(&self) {
-        self.moods.scan_held.set(false);
-        self.moods.waiting.take().into_iter().for_each(Waker::wake);
+        self.faults.scan_held.set(false);
+        self.faults.waiting.take().into_iter().for_each(Waker::wake);
     }
 
     pub fn break_commits(&self) {
         let cause = EngineError::Poisoned("injected by the test".to_string());
-        *self.moods.commit_error.borrow_mut() = Some(cause);
+        *self.faults.commit_error.borrow_mut() = Some(cause);
     }
 
     /// Sets whether the disk is full.
     pub fn fill(&self, full: bool) {
-        self.moods.full.set(full);
+        self.faults.full.set(full);
     }
 
     /// Sets whether the disk is low on space.
     pub fn run_short(&self, short: bool) {
-        self.moods.short.set(short);
+        self.faults.short.set(short);
     }
 
     pub fn break_reads(&self, cause: Option<EngineError>) {
-        *self.moods.read_error.borrow_mut() = cause;
+        *self.faults.read_error.borrow_mut() = cause;
     }
 
     /// Sets whether every scan of home data reports damage.
     pub fn damage_pages(&self, damaged: bool) {
-        self.moods.pages_damaged.set(damaged);
+        self.faults.pages_damaged.set(damaged);
     }
 
     /// Makes this key's rows unreadable. Scans skip them.
-    pub fn rot_key(&self, key: &'static str) {
-        self.moods.rotten.set(Some(key));
+    pub fn corrupt(&self, key: &'static str) {
+        self.faults.corrupt_key.set(Some(key));
     }
 
-    fn until(moods: Rc<Moods>, held: fn(&Moods) -> bool) -> impl Future<Output = ()> {
+    fn wait_while(faults: Rc<Faults>, is_blocked: fn(&Faults) -> bool) -> impl Future<Output = ()> {
         poll_fn(move |cx| {
-            if held(&moods) {
-                moods.waiting.borrow_mut().push(cx.waker().clone());
+            if is_blocked(&faults) {
+                faults.waiting.borrow_mut().push(cx.waker().clone());
                 return Poll::Pending;
             }
             Poll::Ready(())
@@ -146,27 +146,27 @@ impl ScriptEngine {
 
 impl Engine for ScriptEngine {
     async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        ScriptEngine::until(self.moods.clone(), |moods| moods.reads_held.get()).await;
-        if let Some(cause) = self.moods.read_error.borrow().clone() {
+        ScriptEngine::wait_while(self.faults.clone(), |faults| faults.reads_held.get()).await;
+        if let Some(cause) = self.faults.read_error.borrow().clone() {
             return Err(cause);
         }
-        if self.moods.is_rotten(key) {
+        if self.faults.is_corrupt(key) {
             return Err(EngineError::Corrupt("a bad block".to_string()));
         }
         self.memory.get(key).await
     }
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
-        let moods = self.moods.clone();
-        moods.commits.set(moods.commits.get() + 1);
-        let full = moods.full.get();
+        let faults = self.faults.clone();
+        faults.commits.set(faults.commits.get() + 1);
+        let full = faults.full.get();
         let applied = self.memory.commit(if full { Batch::new() } else { batch });
         async move {
             if full {
                 return Err(EngineError::Full);
             }
-            ScriptEngine::until(moods.clone(), Moods::holds_commit).await;
-            if let Some(cause) = moods.commit_error.borrow().clone() {
+            ScriptEngine::wait_while(faults.clone(), Faults::holds_commit).await;
+            if let Some(cause) = faults.commit_error.borrow().clone() {
                 return Err(cause);
             }
             applied.await
@@ -174,18 +174,18 @@ impl Engine for ScriptEngine {
     }
 
     async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
-        let damaged = self.moods.pages_damaged.get() && scan.prefix.get(2) == Some(&KIND_DATA);
+        let damaged = self.faults.pages_damaged.get() && scan.prefix.get(2) == Some(&KIND_DATA);
         let page = self.memory.scan(scan).await?;
-        if self.moods.next_scan_held.take() {
-            ScriptEngine::until(self.moods.clone(), |moods| moods.scan_held.get()).await;
+        if self.faults.next_scan_held.take() {
+            ScriptEngine::wait_while(self.faults.clone(), |faults| faults.scan_held.get()).await;
         }
         let (kept, lost): (Vec<_>, Vec<_>) =
-            page.rows.into_iter().partition(|(row, _)| !self.moods.is_rotten(row));
+            page.rows.into_iter().partition(|(row, _)| !self.faults.is_corrupt(row));
         Ok(Page { damaged: damaged || !lost.is_empty(), rows: kept, ..page })
     }
 
-    fn is_short_of_room(&self) -> bool {
-        self.moods.short.get()
+    fn is_low_on_space(&self) -> bool {
+        self.faults.short.get()
     }
 
     fn stats(&self) -> Stats {

@@ -17,8 +17,8 @@ impl Runtime for ScriptEnv {
 
     fn random(&self) -> u64 {
         // splitmix64
-        let state = self.0.dice.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.0.dice.set(state);
+        let state = self.0.seed.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.0.seed.set(state);
         let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
@@ -40,13 +40,14 @@ impl Runtime for ScriptEnv {
     }
 
     fn send(&self, to: NodeId, message: Message) -> bool {
-        let is_too_new = message.body.wants() & COMMANDS != 0 && self.0.outdated.borrow().contains(&to);
+        let is_too_new =
+            message.body.required_features() & COMMANDS != 0 && self.0.outdated.borrow().contains(&to);
         if is_too_new || self.0.unreachable.borrow().contains(&to) {
             return false;
         }
         let Message { correlation, body, partition, .. } = message;
         if body == Body::Request(PeerRequest::Ping) && !self.0.frozen.borrow().contains(&to) {
-            let told = Told {
+            let clock = TimeReport {
                 wall_ms: WALL_MS + self.0.now.get() / 1_000_000 + self.0.peers_ahead_ms.get(),
                 agreed_ms: None,
             };
@@ -55,11 +56,11 @@ impl Runtime for ScriptEnv {
                 remaining_us: 0,
                 partition,
                 sent_ns: self.0.peers_now(),
-                body: Body::Reply(PeerReply::Ping { told }),
+                body: Body::Reply(PeerReply::Ping { time: clock }),
             };
             self.0.post(Event::Message { from: to, connection: 1, message: pong });
         }
-        self.0.said.borrow_mut().push(Said { to, correlation, body });
+        self.0.sent.borrow_mut().push(Sent { to, correlation, body });
         true
     }
 
@@ -74,9 +75,9 @@ impl Runtime for ScriptEnv {
         Poll::Ready(())
     }
 
-    fn tell_shards(&self, _fact: Fact) {}
+    fn notify_shards(&self, _fact: Fact) {}
 
-    fn tell_shard(&self, _shard: usize, _fact: Fact) {}
+    fn notify_shard(&self, _shard: usize, _fact: Fact) {}
 
     fn spawn_thread(&self, _work: Box<dyn FnOnce() + Send>) {
         unreachable!("no scripted test has a slow script");
@@ -90,7 +91,7 @@ impl Runtime for ScriptEnv {
         self.0.memory.get()
     }
 
-    fn ring_is(&self, ring: Arc<gramme_node::Ring>) {
+    fn set_ring(&self, ring: Arc<gramme_node::Ring>) {
         self.0.rings.borrow_mut().push(ring);
     }
 

@@ -1,6 +1,6 @@
 //! Builders for the keys, writes, records and replies of scripted tests, and short names for message kinds.
 
-use super::{PARTITION, Said};
+use super::{PARTITION, Sent};
 use bytes::Bytes;
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::record::{Content, checksum};
@@ -8,7 +8,7 @@ use gramme_core::{Context, Dot, Frontier, Incarnation, Key, NodeId, Record, Requ
 use gramme_node::request::{Get, ListPage, Request};
 use gramme_wire::{Body, Failure, PeerReply, PeerRequest, Put, Reason};
 
-pub fn word(body: &Body) -> &'static str {
+pub fn kind_of(body: &Body) -> &'static str {
     match body {
         Body::Request(PeerRequest::Read { .. }) => "read",
         Body::Reply(PeerReply::Read { .. }) => "read reply",
@@ -127,7 +127,7 @@ pub fn foreign(incarnation: u64, n: u64, value: &'static str) -> Record {
 }
 
 /// The read reply of a complete replica that has this record.
-pub fn holds(record: &Record) -> PeerReply {
+pub fn read_reply(record: &Record) -> PeerReply {
     let record = (!record.is_empty()).then(|| encode_record(record));
     PeerReply::Read { complete: true, record, frontier: Frontier::none() }
 }
@@ -143,8 +143,8 @@ pub fn refuse(reason: Reason) -> PeerReply {
 }
 
 /// The record that a merge carries.
-pub fn record_in(said: &Said) -> Record {
-    match &said.body {
+pub fn record_in(sent: &Sent) -> Record {
+    match &sent.body {
         Body::Request(PeerRequest::Merge { record, .. }) => {
             decode_record(record).expect("it was just encoded")
         }

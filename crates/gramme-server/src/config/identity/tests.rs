@@ -26,9 +26,9 @@ fn a_new_store_is_proven_once_every_other_member_has_met_it_and_stays_so() {
         let disk = disk();
         let mut me = open(&disk, ME).await;
         assert_eq!(me.state(), DataState::Unverified);
-        assert_eq!(me.told(B, None).await, Ok(None), "one of two is not enough");
-        assert_eq!(me.told(B, Some(me.store())).await, Ok(None), "nor is one of them twice");
-        assert_eq!(me.told(C, None).await, Ok(Some(DataState::Complete)));
+        assert_eq!(me.record_peer_report(B, None).await, Ok(None), "one of two is not enough");
+        assert_eq!(me.record_peer_report(B, Some(me.store())).await, Ok(None), "nor is one of them twice");
+        assert_eq!(me.record_peer_report(C, None).await, Ok(Some(DataState::Complete)));
 
         let again = open(&disk, ME).await;
         assert_eq!((again.state(), again.store()), (DataState::Complete, me.store()));
@@ -42,8 +42,8 @@ fn a_crash_before_the_proof_is_complete_starts_it_again() {
         let store = open(&disk, ME).await.store();
         let mut again = open(&disk, ME).await;
         assert_eq!((again.store(), again.state()), (store, DataState::Unverified));
-        again.told(B, Some(store)).await.unwrap();
-        assert_eq!(again.told(C, Some(store)).await, Ok(Some(DataState::Complete)));
+        again.record_peer_report(B, Some(store)).await.unwrap();
+        assert_eq!(again.record_peer_report(C, Some(store)).await, Ok(Some(DataState::Complete)));
     });
 }
 
@@ -54,11 +54,11 @@ fn an_emptied_disk_is_recognised_whatever_others_forget() {
         let emptied = disk();
         let mut me = open(&emptied, ME).await;
         assert_ne!(me.store(), old);
-        me.told(C, None).await.unwrap();
-        assert_eq!(me.told(B, Some(old)).await, Ok(Some(DataState::Refilling)));
+        me.record_peer_report(C, None).await.unwrap();
+        assert_eq!(me.record_peer_report(B, Some(old)).await, Ok(Some(DataState::Refilling)));
         let mut again = open(&emptied, ME).await;
         for peer in [B, C] {
-            again.told(peer, None).await.unwrap();
+            again.record_peer_report(peer, None).await.unwrap();
         }
         assert_eq!(again.state(), DataState::Refilling, "whatever is said later, until it is refilled");
     });
@@ -69,7 +69,7 @@ fn a_lost_store_is_complete_again_once_every_shard_is_refilled_and_hearing_of_th
     run(async {
         let disk = disk();
         let mut me = open(&disk, ME).await;
-        me.told(B, Some(StoreId(7))).await.unwrap();
+        me.record_peer_report(B, Some(StoreId(7))).await.unwrap();
         assert_eq!(me.shard_is_refilled(0, 2).await, Ok(None));
         assert_eq!(me.shard_is_refilled(0, 2).await, Ok(None), "twice the same is still one");
         let mut me = open(&disk, ME).await;
@@ -77,9 +77,12 @@ fn a_lost_store_is_complete_again_once_every_shard_is_refilled_and_hearing_of_th
         assert_eq!(me.shard_is_refilled(1, 2).await, Ok(None));
         assert_eq!(me.shard_is_refilled(0, 2).await, Ok(Some(DataState::Complete)));
         let mut me = open(&disk, ME).await;
-        assert_eq!((me.state(), me.told(B, Some(StoreId(7))).await), (DataState::Complete, Ok(None)));
         assert_eq!(
-            me.told(B, Some(StoreId(8))).await,
+            (me.state(), me.record_peer_report(B, Some(StoreId(7))).await),
+            (DataState::Complete, Ok(None))
+        );
+        assert_eq!(
+            me.record_peer_report(B, Some(StoreId(8))).await,
             Ok(Some(DataState::Refilling)),
             "one that it never heard of"
         );
@@ -92,13 +95,13 @@ fn a_node_does_not_wait_for_one_that_was_removed() {
     run(async {
         let disk = disk();
         let mut me = open(&disk, ME).await;
-        me.told(B, None).await.unwrap();
-        assert_eq!(me.members_are([ME, B, C, D], Hearsay::default()).await, Ok(None));
-        assert_eq!(me.members_are([ME, B, D], Hearsay::default()).await, Ok(None), "D has not met it");
-        assert_eq!(me.members_are([ME, B], Hearsay::default()).await, Ok(Some(DataState::Complete)));
+        me.record_peer_report(B, None).await.unwrap();
+        assert_eq!(me.update_members([ME, B, C, D], Hearsay::default()).await, Ok(None));
+        assert_eq!(me.update_members([ME, B, D], Hearsay::default()).await, Ok(None), "D has not met it");
+        assert_eq!(me.update_members([ME, B], Hearsay::default()).await, Ok(Some(DataState::Complete)));
         assert_eq!(open(&disk, ME).await.state(), DataState::Complete);
         assert_eq!(
-            me.members_are([ME, B, D], Hearsay::default()).await,
+            me.update_members([ME, B, D], Hearsay::default()).await,
             Ok(None),
             "a member that comes later has known no other store"
         );
@@ -110,9 +113,9 @@ fn a_node_does_not_wait_for_one_that_was_removed() {
 fn a_node_that_asks_to_join_is_proven_by_the_members() {
     run(async {
         let mut joiner = open(&disk(), D).await;
-        assert_eq!(joiner.told(B, None).await, Ok(None));
-        assert_eq!(joiner.members_are([B, C, D], Hearsay::default()).await, Ok(None));
-        assert_eq!(joiner.told(C, None).await, Ok(Some(DataState::Complete)));
+        assert_eq!(joiner.record_peer_report(B, None).await, Ok(None));
+        assert_eq!(joiner.update_members([B, C, D], Hearsay::default()).await, Ok(None));
+        assert_eq!(joiner.record_peer_report(C, None).await, Ok(Some(DataState::Complete)));
     });
 }
 
@@ -128,18 +131,22 @@ fn a_new_cluster_begins_without_a_machine_that_never_started() {
         let disk = disk();
         let mut me = open(&disk, ME).await;
         assert_eq!(
-            me.members_are([ME, B, C], hearsay(&[B, C], &[])).await,
+            me.update_members([ME, B, C], hearsay(&[B, C], &[])).await,
             Ok(None),
             "one of three is no cluster"
         );
-        me.told(B, None).await.unwrap();
-        assert_eq!(me.members_are([ME, B, C], hearsay(&[C], &[])).await, Ok(None), "B may have heard from C");
-        let state = me.members_are([ME, B, C], hearsay(&[C], &[B])).await;
+        me.record_peer_report(B, None).await.unwrap();
+        assert_eq!(
+            me.update_members([ME, B, C], hearsay(&[C], &[])).await,
+            Ok(None),
+            "B may have heard from C"
+        );
+        let state = me.update_members([ME, B, C], hearsay(&[C], &[B])).await;
         assert_eq!(state, Ok(Some(DataState::Complete)));
         assert_eq!(open(&disk, ME).await.state(), DataState::Complete);
-        assert_eq!(me.told(C, None).await, Ok(None), "it came late");
+        assert_eq!(me.record_peer_report(C, None).await, Ok(None), "it came late");
         assert_eq!(
-            me.told(C, Some(StoreId(7))).await,
+            me.record_peer_report(C, Some(StoreId(7))).await,
             Ok(Some(DataState::Refilling)),
             "it had been there all along"
         );
@@ -150,13 +157,13 @@ fn a_new_cluster_begins_without_a_machine_that_never_started() {
 fn a_node_that_may_have_lost_its_disk_waits_for_members_that_have_run() {
     run(async {
         let mut me = open(&disk(), ME).await;
-        me.told(B, None).await.unwrap();
-        assert_eq!(me.members_are([ME, B, C], hearsay(&[], &[B])).await, Ok(None), "B has heard from C");
+        me.record_peer_report(B, None).await.unwrap();
+        assert_eq!(me.update_members([ME, B, C], hearsay(&[], &[B])).await, Ok(None), "B has heard from C");
         let mut me = open(&disk(), ME).await;
         me.meet(C, StoreId(3)).await.unwrap();
-        me.told(B, None).await.unwrap();
-        assert_eq!(me.members_are([ME, B, C], hearsay(&[C], &[B])).await, Ok(None), "it has met C itself");
-        me.told(C, Some(StoreId(7))).await.unwrap();
+        me.record_peer_report(B, None).await.unwrap();
+        assert_eq!(me.update_members([ME, B, C], hearsay(&[C], &[B])).await, Ok(None), "it has met C itself");
+        me.record_peer_report(C, Some(StoreId(7))).await.unwrap();
         assert_eq!(me.state(), DataState::Refilling);
     });
 }
@@ -165,10 +172,10 @@ fn a_node_that_may_have_lost_its_disk_waits_for_members_that_have_run() {
 fn half_of_the_members_do_not_begin_a_cluster() {
     run(async {
         let mut me = open(&disk(), ME).await;
-        me.told(B, None).await.unwrap();
-        assert_eq!(me.members_are([ME, B, C, D], hearsay(&[C, D], &[B])).await, Ok(None));
-        me.told(C, None).await.unwrap();
-        let state = me.members_are([ME, B, C, D], hearsay(&[D], &[B, C])).await;
+        me.record_peer_report(B, None).await.unwrap();
+        assert_eq!(me.update_members([ME, B, C, D], hearsay(&[C, D], &[B])).await, Ok(None));
+        me.record_peer_report(C, None).await.unwrap();
+        let state = me.update_members([ME, B, C, D], hearsay(&[D], &[B, C])).await;
         assert_eq!(state, Ok(Some(DataState::Complete)));
     });
 }
@@ -177,9 +184,9 @@ fn half_of_the_members_do_not_begin_a_cluster() {
 fn a_lost_store_is_not_complete_because_members_went() {
     run(async {
         let mut me = open(&disk(), ME).await;
-        me.told(B, Some(StoreId(7))).await.unwrap();
+        me.record_peer_report(B, Some(StoreId(7))).await.unwrap();
         assert_eq!(
-            (me.members_are([ME], Hearsay::default()).await, me.state()),
+            (me.update_members([ME], Hearsay::default()).await, me.state()),
             (Ok(None), DataState::Refilling)
         );
     });
@@ -230,10 +237,14 @@ fn the_old_disk_that_returns_lacks_what_the_new_one_acknowledged_and_is_told() {
 
         let mut b = open(&self::disk(), B).await;
         let store = b.store();
-        b.told(ME, Some(store)).await.unwrap();
-        b.told(C, None).await.unwrap();
+        b.record_peer_report(ME, Some(store)).await.unwrap();
+        b.record_peer_report(C, None).await.unwrap();
         assert_eq!(b.state(), DataState::Complete);
-        assert_eq!(b.told(ME, Some(StoreId(2))).await, Ok(Some(DataState::Refilling)), "even a proven store");
+        assert_eq!(
+            b.record_peer_report(ME, Some(StoreId(2))).await,
+            Ok(Some(DataState::Refilling)),
+            "even a proven store"
+        );
     });
 }
 
@@ -271,8 +282,8 @@ fn a_garbled_stores_of_a_peer_never_vouches_for_it() {
         let mut batch = Batch::new();
         batch.set(node_row(KIND_PEER, &B.0.to_be_bytes()), &b"garbled"[..]);
         disk.commit(batch).await.unwrap();
-        let told = open(&disk, ME).await.meet(B, StoreId(1)).await.unwrap();
-        assert!(told.is_some_and(|store| store != StoreId(1)));
+        let previous = open(&disk, ME).await.meet(B, StoreId(1)).await.unwrap();
+        assert!(previous.is_some_and(|store| store != StoreId(1)));
     });
 }
 

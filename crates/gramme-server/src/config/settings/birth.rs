@@ -2,7 +2,7 @@
 //!
 //! Invariant: the file is replaced atomically, and the new file has the same settings as the old one, plus the id.
 
-use crate::config::cluster_file::sync_name;
+use crate::config::cluster_file::sync_parent_dir;
 use gramme_core::NodeId;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -12,19 +12,21 @@ use toml::de::DeTable;
 
 /// Writes `node.id` into a settings file that has none. The id is durable when this returns. The error is a sentence.
 pub(super) fn write_id(path: &Path, id: NodeId) -> Result<(), String> {
-    let refused = |e: io::Error| {
+    let describe_error = |e: io::Error| {
         format!(
             "node.id is missing, and a new one cannot be written to the settings file {}: {e}: write id = \"{id}\" into its section [node] yourself",
             path.display()
         )
     };
     // If `path` is a symlink, replace its target and keep the link.
-    let path = std::fs::canonicalize(path).map_err(refused)?;
-    let before = std::fs::read_to_string(&path).map_err(refused)?;
+    let path = std::fs::canonicalize(path).map_err(describe_error)?;
+    let before = std::fs::read_to_string(&path).map_err(describe_error)?;
     let after = with_id(&before, id).ok_or_else(|| {
-        refused(io::Error::other("its section [node] is written in a way that nothing can be added to"))
+        describe_error(io::Error::other(
+            "its section [node] is written in a way that nothing can be added to",
+        ))
     })?;
-    replace(&path, &after).map_err(refused)
+    replace(&path, &after).map_err(describe_error)
 }
 
 /// Returns the text with the id added to `[node]`, or `None` if that would change the meaning of the rest.
@@ -54,19 +56,19 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = PathBuf::from(name);
-    let rights = std::fs::metadata(path)?.permissions();
-    let written = write(&new, text, rights).and_then(|()| std::fs::rename(&new, path));
+    let permissions = std::fs::metadata(path)?.permissions();
+    let written = write(&new, text, permissions).and_then(|()| std::fs::rename(&new, path));
     if written.is_err() {
         // If this fails, the leftover file is harmless: the next attempt overwrites it.
         let _ = std::fs::remove_file(&new);
     }
     written?;
-    sync_name(path)
+    sync_parent_dir(path)
 }
 
-fn write(path: &Path, text: &str, rights: std::fs::Permissions) -> io::Result<()> {
+fn write(path: &Path, text: &str, permissions: std::fs::Permissions) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
-    file.set_permissions(rights)?;
+    file.set_permissions(permissions)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
@@ -105,8 +107,8 @@ mod tests {
     #[test]
     fn the_file_keeps_its_rights_and_a_link_stays_one() {
         use std::os::unix::fs::PermissionsExt;
-        let place = tempfile::tempdir().unwrap();
-        let (file, link) = (place.path().join("node.toml"), place.path().join("link.toml"));
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link) = (dir.path().join("node.toml"), dir.path().join("link.toml"));
         std::fs::write(&file, "[node]\n").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
@@ -114,7 +116,7 @@ mod tests {
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "[node]\nid = \"00000000000000a1\"\n");
         assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o640);
         assert!(std::fs::symlink_metadata(&link).unwrap().is_symlink());
-        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 2, "nothing else is left there");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2, "nothing else is left there");
     }
 
     #[test]

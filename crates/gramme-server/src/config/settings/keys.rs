@@ -12,7 +12,7 @@ pub struct Key {
     /// Its type in the file.
     pub kind: Kind,
     /// Parses the value into the draft. The error completes a sentence that begins with the key's name.
-    pub(super) take: fn(&mut Draft, &str) -> Result<(), String>,
+    pub(super) parse: fn(&mut Draft, &str) -> Result<(), String>,
 }
 
 impl std::fmt::Debug for Key {
@@ -46,7 +46,7 @@ impl Kind {
 
 pub const KEYS: &[Key] = &[
     key("node.id", Kind::Text, |d, v| put(&mut d.node_id, v.parse::<NodeId>())),
-    key("node.name", Kind::Text, |d, v| keep(&mut d.node_name, v)),
+    key("node.name", Kind::Text, |d, v| put_text(&mut d.node_name, v)),
     key("node.zone", Kind::Text, |d, v| put_zone(&mut d.node_zone, v)),
     key("cluster.file", Kind::Text, |d, v| put_path(d, v, |d| &mut d.cluster_file)),
     key("cluster.seeds", Kind::List, |d, v| put_addresses(&mut d.seeds, v)),
@@ -63,7 +63,7 @@ pub const KEYS: &[Key] = &[
     key("storage.reserve_mb", Kind::Number, |d, v| number(&mut d.reserve_mb, v, 1, RESERVE_MB_MAX)),
     key("storage.hints_mb", Kind::Number, |d, v| number(&mut d.hints_mb, v, 1, HINTS_MB_MAX)),
     key("storage.reclaim", Kind::Flag, |d, v| {
-        d.without_effect = Some(RECLAIM_WITHOUT_EFFECT);
+        d.obsolete_warning = Some(RECLAIM_WITHOUT_EFFECT);
         one_of(&mut None, v, &[("true", true), ("false", false)])
     }),
     key("repair.audit_seconds", Kind::Number, |d, v| number(&mut d.audit_seconds, v, 10, AUDIT_SECONDS_MAX)),
@@ -106,7 +106,7 @@ pub const KEYS: &[Key] = &[
         super::log_filter::filter(v).map_err(|_| {
             format!("is {v:?}: use error, warn, info, debug, trace, or a filter such as \"info,gramme_node=debug\"")
         })?;
-        keep(&mut d.log_level, v)
+        put_text(&mut d.log_level, v)
     }),
     key("log.format", Kind::Text, |d, v| {
         one_of(&mut d.log_format, v, &[("text", LogFormat::Text), ("json", LogFormat::Json)])
@@ -117,7 +117,7 @@ pub const KEYS: &[Key] = &[
 /// The settings that have been read so far.
 pub(super) struct Draft {
     /// The directory of the settings file, which is the base of default paths.
-    home: PathBuf,
+    settings_dir: PathBuf,
     /// The base of relative paths in the current entry: the settings file's directory, or the working directory.
     pub(super) base: PathBuf,
     node_id: Option<NodeId>,
@@ -132,7 +132,7 @@ pub(super) struct Draft {
     reserve_mb: Option<u32>,
     hints_mb: Option<u32>,
     script_ms: Option<u32>,
-    without_effect: Option<&'static str>,
+    obsolete_warning: Option<&'static str>,
     audit_seconds: Option<u32>,
     scrub_hours: Option<u32>,
     http: Option<String>,
@@ -157,10 +157,10 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Creates an empty draft. Default paths are relative to `settings_dir`.
-    pub(super) fn new(home: PathBuf) -> Draft {
+    pub(super) fn new(settings_dir: PathBuf) -> Draft {
         Draft {
-            base: home.clone(),
-            home,
+            base: settings_dir.clone(),
+            settings_dir,
             node_id: None,
             node_name: None,
             node_zone: None,
@@ -173,7 +173,7 @@ impl Draft {
             reserve_mb: None,
             hints_mb: None,
             script_ms: None,
-            without_effect: None,
+            obsolete_warning: None,
             audit_seconds: None,
             scrub_hours: None,
             http: None,
@@ -203,7 +203,7 @@ impl Draft {
     }
 
     /// Sets `node.id`.
-    pub(super) fn name(&mut self, id: NodeId) {
+    pub(super) fn set_id(&mut self, id: NodeId) {
         self.node_id = Some(id);
     }
 
@@ -246,8 +246,9 @@ impl Draft {
             ));
         }
         let Some(node_id) = self.node_id else {
-            let is_told = |problem: &String| problem.contains("node.id") || problem.contains(read::NO_TOML);
-            if !problems.iter().any(is_told) {
+            let is_reported =
+                |problem: &String| problem.contains("node.id") || problem.contains(read::NO_TOML);
+            if !problems.iter().any(is_reported) {
                 problems.push(
                     "node.id is missing: it says which member of the cluster this node is, as in the settings file that `gramme cluster init` wrote for it"
                         .into(),
@@ -264,9 +265,9 @@ impl Draft {
             node_id,
             node_name: self.node_name.unwrap_or_default(),
             node_zone: self.node_zone,
-            cluster_file: self.cluster_file.unwrap_or_else(|| self.home.join("cluster.gramme")),
+            cluster_file: self.cluster_file.unwrap_or_else(|| self.settings_dir.join("cluster.gramme")),
             seeds: self.seeds.unwrap_or_default(),
-            data_dir: self.data_dir.unwrap_or_else(|| self.home.join("data")),
+            data_dir: self.data_dir.unwrap_or_else(|| self.settings_dir.join("data")),
             engine: self.engine.unwrap_or(EngineKind::Log),
             memory_mb: self.memory_mb,
             nodes_on_machine: 1,
@@ -274,7 +275,7 @@ impl Draft {
             reserve_mb: self.reserve_mb.unwrap_or(RESERVE_MB),
             hints_mb: self.hints_mb.unwrap_or(HINTS_MB),
             script_ms: self.script_ms.unwrap_or(SCRIPT_MS as u32),
-            without_effect: self.without_effect,
+            obsolete_warning: self.obsolete_warning,
             audit_seconds: self.audit_seconds.unwrap_or((AUDIT_MS / 1000) as u32),
             scrub_hours: self.scrub_hours.unwrap_or((SCRUB_MS / MS_PER_HOUR) as u32),
             http: self.http.unwrap_or_else(|| "127.0.0.1:7400".into()),
@@ -297,8 +298,8 @@ impl Draft {
 /// The warning for a setting of release 5feb7bb that let nodes keep tombstones forever.
 const RECLAIM_WITHOUT_EFFECT: &str = "storage.reclaim has no effect: every node removes tombstones once all homes have seen them; take it out of the settings";
 
-const fn key(name: &'static str, kind: Kind, take: fn(&mut Draft, &str) -> Result<(), String>) -> Key {
-    Key { name, kind, take }
+const fn key(name: &'static str, kind: Kind, parse: fn(&mut Draft, &str) -> Result<(), String>) -> Key {
+    Key { name, kind, parse }
 }
 
 fn put<T, E: std::fmt::Display>(slot: &mut Option<T>, value: Result<T, E>) -> Result<(), String> {
@@ -306,7 +307,7 @@ fn put<T, E: std::fmt::Display>(slot: &mut Option<T>, value: Result<T, E>) -> Re
     Ok(())
 }
 
-fn keep(slot: &mut Option<String>, text: &str) -> Result<(), String> {
+fn put_text(slot: &mut Option<String>, text: &str) -> Result<(), String> {
     *slot = Some(text.to_owned());
     Ok(())
 }
@@ -341,12 +342,12 @@ fn put_address(slot: &mut Option<String>, text: &str) -> Result<(), String> {
         return Err(format!("is {text:?}: write host:port alone, such as {:?}", rest.trim_end_matches('/')));
     }
     port_of(text).ok_or_else(|| format!("is {text:?}: write host:port, such as \"127.0.0.1:7400\""))?;
-    keep(slot, text)
+    put_text(slot, text)
 }
 
 fn put_reachable(slot: &mut Option<String>, text: &str) -> Result<(), String> {
     check_reachable(text)?;
-    keep(slot, text)
+    put_text(slot, text)
 }
 
 fn put_addresses(slot: &mut Option<Vec<String>>, text: &str) -> Result<(), String> {
@@ -359,9 +360,9 @@ fn put_addresses(slot: &mut Option<Vec<String>>, text: &str) -> Result<(), Strin
 
 /// Checks an address that this node advertises or connects to.
 fn check_reachable(address: &str) -> Result<(), String> {
-    let somewhere = !address.starts_with("0.0.0.0:") && !address.starts_with("[::]:");
+    let is_specific = !address.starts_with("0.0.0.0:") && !address.starts_with("[::]:");
     match port_of(address) {
-        Some(1..) if somewhere && address.len() <= MEMBER_TEXT_BYTES_MAX => Ok(()),
+        Some(1..) if is_specific && address.len() <= MEMBER_TEXT_BYTES_MAX => Ok(()),
         _ => Err(format!(
             "is {address:?}: write host:port as other machines reach it, such as \"10.0.0.4:7402\""
         )),
@@ -380,7 +381,7 @@ fn put_zone(slot: &mut Option<String>, text: &str) -> Result<(), String> {
             "is {text:?}: write 1 to {MEMBER_TEXT_BYTES_MAX} bytes of text, such as \"rack-a\""
         ));
     }
-    keep(slot, text)
+    put_text(slot, text)
 }
 
 fn number(slot: &mut Option<u32>, text: &str, min: u32, max: u32) -> Result<(), String> {

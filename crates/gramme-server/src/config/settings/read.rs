@@ -12,7 +12,7 @@ pub(super) struct Entry {
     /// The value as text, whatever its type.
     pub text: String,
     /// Where it was set, for error messages.
-    pub place: String,
+    pub location: String,
     /// Whether it comes from the settings file.
     pub in_file: bool,
 }
@@ -34,11 +34,11 @@ pub(super) fn text(path: &Path) -> Result<String, String> {
 
 /// Returns the entries of a TOML file.
 pub(super) fn file(text: &str, path: &Path, problems: &mut Vec<String>) -> Vec<Entry> {
-    let place = |at: usize| format!("{} line {}", path.display(), line_of(text, at));
+    let location = |at: usize| format!("{} line {}", path.display(), line_of(text, at));
     let document = match DeTable::parse(text) {
         Ok(document) => document,
         Err(e) => {
-            let at = place(e.span().map_or(0, |span| span.start));
+            let at = location(e.span().map_or(0, |span| span.start));
             problems.push(format!("{at}: {NO_TOML}: {}", e.message()));
             return Vec::new();
         }
@@ -46,7 +46,7 @@ pub(super) fn file(text: &str, path: &Path, problems: &mut Vec<String>) -> Vec<E
     let mut entries = Vec::new();
     for (section, inner) in document.get_ref() {
         let name = section.get_ref().as_ref();
-        let at = place(section.span().start);
+        let at = location(section.span().start);
         let DeValue::Table(table) = inner.get_ref() else {
             problems.push(format!("{at}: {}", unknown(name)));
             continue;
@@ -57,7 +57,7 @@ pub(super) fn file(text: &str, path: &Path, problems: &mut Vec<String>) -> Vec<E
         }
         for (key, value) in table {
             let full = format!("{name}.{}", key.get_ref());
-            entries.extend(file_entry(&full, value, place(key.span().start), problems));
+            entries.extend(file_entry(&full, value, location(key.span().start), problems));
         }
     }
     entries
@@ -66,11 +66,11 @@ pub(super) fn file(text: &str, path: &Path, problems: &mut Vec<String>) -> Vec<E
 fn file_entry(
     name: &str,
     value: &Spanned<DeValue<'_>>,
-    place: String,
+    location: String,
     problems: &mut Vec<String>,
 ) -> Option<Entry> {
-    let Some(key) = key_of(name) else {
-        problems.push(format!("{place}: {}", unknown(name)));
+    let Some(key) = find_key(name) else {
+        problems.push(format!("{location}: {}", unknown(name)));
         return None;
     };
     let text = match (key.kind, value.get_ref()) {
@@ -82,11 +82,11 @@ fn file_entry(
         (Kind::Number, DeValue::Integer(number)) => number.to_string(),
         (Kind::Flag, DeValue::Boolean(flag)) => flag.to_string(),
         (kind, other) => {
-            problems.push(format!("{place}: {name} must be {}, not {}", kind.as_str(), described(other)));
+            problems.push(format!("{location}: {name} must be {}, not {}", kind.as_str(), type_name(other)));
             return None;
         }
     };
-    Some(Entry { key, text, place, in_file: true })
+    Some(Entry { key, text, location, in_file: true })
 }
 
 /// Returns the entries from `GRAMME_SECTION__KEY` environment variables. Other `GRAMME_` variables belong to client commands, but one that
@@ -107,10 +107,10 @@ pub(super) fn env(
             continue;
         };
         let name = format!("{}.{}", section.to_ascii_lowercase(), key.to_ascii_lowercase());
-        match key_of(&name) {
+        match find_key(&name) {
             Some(key) => {
-                let place = format!("environment variable {variable}");
-                entries.push(Entry { key, text, place, in_file: false });
+                let location = format!("environment variable {variable}");
+                entries.push(Entry { key, text, location, in_file: false });
             }
             None => problems.push(format!("environment variable {variable}: {}", unknown(&name))),
         }
@@ -122,10 +122,10 @@ pub(super) fn env(
 pub(super) fn flags(flags: &[(&str, String)], problems: &mut Vec<String>) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (name, text) in flags {
-        match key_of(name) {
+        match find_key(name) {
             Some(key) => {
-                let place = "command line".to_owned();
-                entries.push(Entry { key, text: text.clone(), place, in_file: false });
+                let location = "command line".to_owned();
+                entries.push(Entry { key, text: text.clone(), location, in_file: false });
             }
             None => problems.push(format!("command line: {}", unknown(name))),
         }
@@ -133,7 +133,7 @@ pub(super) fn flags(flags: &[(&str, String)], problems: &mut Vec<String>) -> Vec
     entries
 }
 
-fn key_of(name: &str) -> Option<&'static Key> {
+fn find_key(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
@@ -158,7 +158,7 @@ fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Strin
     }
 }
 
-fn described(value: &DeValue<'_>) -> &'static str {
+fn type_name(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "a string",
         DeValue::Integer(_) => "a number",

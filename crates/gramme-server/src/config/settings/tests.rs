@@ -249,7 +249,7 @@ fn two_doors_at_one_port_are_refused_before_anything_starts() {
             ("listen.peer", peer),
             ("security.insecure", "true"),
         ];
-        load(ID, &[], &flags).unwrap().check().map_err(|wrong| wrong.0)
+        load(ID, &[], &flags).unwrap().check().map_err(|error| error.0)
     };
     for (http, resp, peer, shared) in [
         (
@@ -307,8 +307,8 @@ fn a_token_file_is_read_beside_the_settings_and_never_shown() {
 #[test]
 fn a_setting_without_effect_is_taken_and_says_so() {
     let old = load(&format!("{ID}[storage]\nreclaim = false\n"), &[], &[]).unwrap();
-    assert!(old.without_effect.is_some_and(|warning| warning.starts_with("storage.reclaim has no effect")));
-    assert_eq!(load(ID, &[], &[]).unwrap().without_effect, None);
+    assert!(old.obsolete_warning.is_some_and(|warning| warning.starts_with("storage.reclaim has no effect")));
+    assert_eq!(load(ID, &[], &[]).unwrap().obsolete_warning, None);
 }
 
 #[test]
@@ -346,10 +346,10 @@ fn a_damaged_file_is_refused_with_sentences_or_has_settings() {
         std::fs::write(&path, input).unwrap();
         match Settings::load(Some(&path), [], &[]) {
             Ok(_) => true,
-            Err(wrong) => {
+            Err(error) => {
                 assert!(
-                    wrong.to_string().contains("node.toml") || wrong.to_string().contains("node.id"),
-                    "{wrong}"
+                    error.to_string().contains("node.toml") || error.to_string().contains("node.id"),
+                    "{error}"
                 );
                 false
             }

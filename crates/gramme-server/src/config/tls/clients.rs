@@ -6,7 +6,7 @@
 
 use super::Tls;
 use crate::config::settings::ClientTls;
-use crate::text::plain_address;
+use crate::text::canonical_address;
 use futures_util::FutureExt;
 use gramme_core::limits::SILENT_MS;
 use gramme_wire::hello::OWN_AUTHORITY;
@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-pub(crate) enum Begun {
+pub(crate) enum Negotiated {
     /// The door can serve the client.
     Stream(ClientStream),
     /// The client is on another machine and uses plaintext, although TLS is required.
@@ -44,29 +44,29 @@ impl Tls {
     }
 
     /// Waits for the client's first byte. If it starts a TLS handshake, completes the handshake within a timeout.
-    pub(crate) async fn begin(&self, socket: TcpStream) -> io::Result<Begun> {
+    pub(crate) async fn negotiate(&self, socket: TcpStream) -> io::Result<Negotiated> {
         let mut first = [0];
         // Peek, so that the door still receives every byte.
         let sent = socket.peek(&mut first).await?;
         if sent > 0 && first[0] == HANDSHAKE {
             // Boxed, so that plaintext connections do not pay for its size.
-            let handshake = Box::pin(self.greet(socket));
+            let handshake = Box::pin(self.handshake(socket));
             let secured = timeout(Duration::from_millis(SILENT_MS), handshake).await??;
-            return Ok(Begun::Stream(ClientStream::Secured(Box::new(secured))));
+            return Ok(Negotiated::Stream(ClientStream::Secured(Box::new(secured))));
         }
         let may_be_plain = !self.is_required() || socket.peer_addr()?.ip().to_canonical().is_loopback();
-        Ok(if may_be_plain { Begun::Stream(socket.into()) } else { Begun::Forbidden(socket) })
+        Ok(if may_be_plain { Negotiated::Stream(socket.into()) } else { Negotiated::Forbidden(socket) })
     }
 
     /// Performs the handshake with the certificate that the client can verify.
-    async fn greet(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    async fn handshake(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let Some(second) = &self.second else { return self.in_use().clients.accept(socket).await };
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
-        let hello = begun.client_hello();
-        let is_for_second = hello.server_name().is_some_and(|name| second.in_use().names(name));
+        let started = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+        let hello = started.client_hello();
+        let is_for_second = hello.server_name().is_some_and(|name| second.in_use().is_valid_for(name));
         let credentials =
             if is_for_second && !wants_own_authority(&hello) { second.in_use() } else { self.in_use() };
-        begun.into_stream(credentials.clients.config().clone()).await
+        started.into_stream(credentials.clients.config().clone()).await
     }
 }
 
@@ -87,12 +87,12 @@ impl ClientStream {
 
     /// Returns the address of the client.
     pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.socket().peer_addr().map(plain_address)
+        self.socket().peer_addr().map(canonical_address)
     }
 
     /// Returns the address at which the client has reached this node.
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket().local_addr().map(plain_address)
+        self.socket().local_addr().map(canonical_address)
     }
 
     /// Whether the client has closed the connection, or at least its sending half.
@@ -111,7 +111,7 @@ impl ClientStream {
     pub(crate) async fn end(mut self) {
         if let ClientStream::Secured(secured) = &mut self {
             // Ignores an error: the client may have disconnected.
-            let _ = timeout(FAREWELL, secured.shutdown()).await;
+            let _ = timeout(SHUTDOWN_TIMEOUT, secured.shutdown()).await;
         }
     }
 }
@@ -177,4 +177,4 @@ fn wants_own_authority(hello: &ClientHello<'_>) -> bool {
 /// The first byte of a TLS handshake (RFC 8446, 5.1).
 pub(crate) const HANDSHAKE: u8 = 0x16;
 /// The timeout for a TLS shutdown.
-const FAREWELL: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);

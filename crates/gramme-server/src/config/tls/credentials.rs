@@ -42,13 +42,13 @@ pub(super) struct Files {
 
 impl Files {
     /// Returns the files of the certificate that other nodes see.
-    pub(super) fn of_node(files: &TlsFiles) -> Files {
+    pub(super) fn for_node(files: &TlsFiles) -> Files {
         let TlsFiles { cert, key, ca, .. } = files.clone();
         Files { audience: Audience::Nodes, cert, key, ca }
     }
 
     /// Returns the files of the separate certificate for clients, if any.
-    pub(super) fn of_clients(files: &TlsFiles) -> Option<Files> {
+    pub(super) fn for_clients(files: &TlsFiles) -> Option<Files> {
         let ClientFiles { cert, key } = files.clients.clone()?;
         Some(Files { audience: Audience::Clients, cert, key, ca: files.ca.clone() })
     }
@@ -96,33 +96,33 @@ pub(super) struct Credentials {
 /// A current or imminent problem with a certificate, and its remedy.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Concern {
-    pub(super) weight: u8,
-    pub(super) what: String,
+    pub(super) severity: u8,
+    pub(super) message: String,
     pub(super) remedy: &'static str,
 }
 
 impl Concern {
     /// Reports that the changed files are unusable, and that the certificate in use expires at `until`.
-    pub(super) fn unusable(why: &str, until: u64) -> Concern {
+    pub(super) fn unusable(reason: &str, until: u64) -> Concern {
         let until = time::iso(until.saturating_mul(1000));
         Concern {
-            weight: 2,
-            what: format!(
-                "the TLS files have changed and cannot be used: {why}. It goes on with the certificate that it had, which ends at {until}"
+            severity: 2,
+            message: format!(
+                "the TLS files have changed and cannot be used: {reason}. It goes on with the certificate that it had, which ends at {until}"
             ),
             remedy: "put files in their place that fit together; they are read without a restart",
         }
     }
 
     /// Returns whether peers already reject the certificate.
-    pub(super) fn is_over(&self) -> bool {
-        self.weight == REFUSED
+    pub(super) fn is_rejected(&self) -> bool {
+        self.severity == REFUSED
     }
 }
 
 impl fmt::Display for Concern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.remedy)
+        write!(f, "{}: {}", self.message, self.remedy)
     }
 }
 
@@ -150,35 +150,37 @@ impl Credentials {
         }
         let roots = Arc::new(roots);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let unfit_ca = |e| format!("tls.ca {} cannot be used: {e}", files.ca.display());
+        let invalid_ca = |e| format!("tls.ca {} cannot be used: {e}", files.ca.display());
         let peers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
-            .map_err(unfit_ca)?;
+            .map_err(invalid_ca)?;
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
-            .map_err(unfit_ca)?;
-        let unfit = |e: Error| format!("{} and {} do not fit: {e}", files.cert(), files.key());
+            .map_err(invalid_ca)?;
+        let mismatch = |e: Error| format!("{} and {} do not fit: {e}", files.cert(), files.key());
         let server =
             || ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
         let clients = server()
-            .map_err(unfit)?
+            .map_err(mismatch)?
             .with_no_client_auth()
             .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(unfit)?;
+            .map_err(mismatch)?;
         let server = server()
-            .map_err(unfit)?
+            .map_err(mismatch)?
             .with_client_cert_verifier(peers.clone())
             .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(unfit)?;
+            .map_err(mismatch)?;
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(unfit)?
+            .map_err(mismatch)?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain.clone(), key)
-            .map_err(unfit)?;
+            .map_err(mismatch)?;
         client.alpn_protocols = vec![OWN_AUTHORITY.to_vec()];
-        let (from, until) =
-            (chain.iter().map(|one| begin(&*peers, one)), chain.iter().map(|one| end(&*peers, one)));
+        let (from, until) = (
+            chain.iter().map(|one| valid_from(&*peers, one)),
+            chain.iter().map(|one| valid_until(&*peers, one)),
+        );
         let (from, until) = (from.max().unwrap_or_default(), until.min().unwrap_or_default());
         check_purpose(files, &chain[0], &*peers, &*servers)?;
         Ok(Credentials {
@@ -222,7 +224,7 @@ impl Credentials {
         *self.chain[0] == *cert
     }
 
-    pub(super) fn names(&self, host: &str) -> bool {
+    pub(super) fn is_valid_for(&self, host: &str) -> bool {
         let (Ok(cert), Ok(host)) = (ParsedCertificate::try_from(&self.chain[0]), ServerName::try_from(host))
         else {
             return false;
@@ -231,13 +233,13 @@ impl Credentials {
     }
 
     /// Returns the length of the certificate's validity period, in seconds.
-    pub(super) fn life(&self) -> u64 {
+    pub(super) fn lifetime(&self) -> u64 {
         self.until.saturating_sub(self.from)
     }
 
     /// Returns the problem with the certificate at `now`, if any.
     pub(super) fn concern(&self, now: u64) -> Option<Concern> {
-        if let Some(what) = self.fault(now) {
+        if let Some(message) = self.fault(now) {
             let remedy = match self.files.audience {
                 Audience::Nodes => {
                     "peers refuse new connections of this node; put a valid certificate in its place (it is read without a restart), and look at this machine's clock"
@@ -246,19 +248,19 @@ impl Credentials {
                     "clients that ask for a name in it do not connect; put a valid certificate in its place (it is read without a restart), and look at this machine's clock"
                 }
             };
-            return Some(Concern { weight: REFUSED, what, remedy });
+            return Some(Concern { severity: REFUSED, message, remedy });
         }
-        let (life, left) = (self.life(), self.until.saturating_sub(now));
-        let weight = if left < VERY_SOON.min(life / 20) {
+        let (lifetime, left) = (self.lifetime(), self.until.saturating_sub(now));
+        let severity = if left < VERY_SOON.min(lifetime / 20) {
             2
-        } else if left < SOON.min(life / 5) {
+        } else if left < SOON.min(lifetime / 5) {
             1
         } else {
             return None;
         };
         let (cert, until) = (self.files.cert(), time::iso(self.until * 1000));
-        let what = format!("{cert} ends in {}, at {until}", span(left));
-        Some(Concern { weight, what, remedy: "renew it; the new file is read without a restart" })
+        let message = format!("{cert} ends in {}, at {until}", span(left));
+        Some(Concern { severity, message, remedy: "renew it; the new file is read without a restart" })
     }
 }
 
@@ -270,7 +272,7 @@ fn check_purpose(
     peers: &dyn ClientCertVerifier,
     servers: &dyn ServerCertVerifier,
 ) -> Result<(), String> {
-    let valid = at(begin(peers, cert));
+    let valid = at(valid_from(peers, cert));
     let as_client = peers.verify_client_cert(cert, &[], valid).err();
     // Only the purpose matters here. The node that opens a connection checks the name.
     let name = ServerName::try_from("localhost").map_err(|e| e.to_string())?;
@@ -294,7 +296,7 @@ fn check_purpose(
     }
 }
 
-fn begin(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
+fn valid_from(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
     match peers.verify_client_cert(cert, &[], at(0)) {
         Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
             not_before.as_secs()
@@ -303,7 +305,7 @@ fn begin(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
     }
 }
 
-fn end(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
+fn valid_until(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
     match peers.verify_client_cert(cert, &[], at(END_OF_TIME)) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
             not_after.as_secs()
@@ -329,9 +331,9 @@ fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn certificates(key: &str, path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
-    let found = found.map_err(|e| format!("{key} {} holds no certificates: {e}", path.display()))?;
-    if found.is_empty() { Err(format!("{key} {} holds no certificates", path.display())) } else { Ok(found) }
+    let certs = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
+    let certs = certs.map_err(|e| format!("{key} {} holds no certificates: {e}", path.display()))?;
+    if certs.is_empty() { Err(format!("{key} {} holds no certificates", path.display())) } else { Ok(certs) }
 }
 
 /// The first second after the year 9999. No certificate is valid then.

@@ -14,7 +14,7 @@ pub(crate) struct Secured(pub(super) TlsStream<Socket>);
 impl Secured {
     /// Takes the socket out, so that another thread can put it back. Reads and writes fail until then.
     pub(crate) fn take_socket(&mut self) -> io::Result<std::net::TcpStream> {
-        self.0.get_mut().0.0.take().ok_or_else(is_out)?.into_std()
+        self.0.get_mut().0.0.take().ok_or_else(detached_error)?.into_std()
     }
 
     pub(crate) fn put_socket(&mut self, socket: std::net::TcpStream) -> io::Result<()> {
@@ -64,12 +64,12 @@ impl AsyncWrite for Secured {
 pub(super) struct Socket(pub(super) Option<TcpStream>);
 
 impl Socket {
-    fn inside(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        self.0.as_mut().map(Pin::new).ok_or_else(is_out)
+    fn pinned(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        self.0.as_mut().map(Pin::new).ok_or_else(detached_error)
     }
 }
 
-fn is_out() -> io::Error {
+fn detached_error() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the socket is on its way to another thread")
 }
 
@@ -79,21 +79,21 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.inside()?.poll_read(cx, buf)
+        self.pinned()?.poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.inside()?.poll_write(cx, buf)
+        self.pinned()?.poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.inside()?.poll_flush(cx)
+        self.pinned()?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.inside()?.poll_shutdown(cx)
+        self.pinned()?.poll_shutdown(cx)
     }
 
     fn poll_write_vectored(
@@ -101,7 +101,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.inside()?.poll_write_vectored(cx, bufs)
+        self.pinned()?.poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -72,12 +72,13 @@ impl Node {
     }
 }
 
-fn said(news: &[News]) -> Vec<String> {
-    news.iter()
-        .map(|news| match news {
-            News::Renewed(until) => format!("renewed for {} d", (until - BEGIN) / DAY),
-            News::Unusable(why) => format!("unusable: {why}"),
-            News::Concern(concern) => concern.to_string(),
+fn describe(events: &[TlsEvent]) -> Vec<String> {
+    events
+        .iter()
+        .map(|event| match event {
+            TlsEvent::Renewed(until) => format!("renewed for {} d", (until - BEGIN) / DAY),
+            TlsEvent::Unusable(reason) => format!("unusable: {reason}"),
+            TlsEvent::Concern(concern) => concern.to_string(),
         })
         .collect()
 }
@@ -86,49 +87,49 @@ fn said(news: &[News]) -> Vec<String> {
 fn renewed_files_are_taken_over_once_they_fit_together() {
     let node = Node::new(90);
     let (tls, mut watch, now) = (node.load().unwrap(), Watch::default(), BEGIN + DAY);
-    let mut look = || said(&tls.look(&mut watch, now));
-    assert_eq!(look(), [""; 0]);
+    let mut check = || describe(&tls.check_files(&mut watch, now));
+    assert_eq!(check(), [""; 0]);
 
     let [cert, key] = node.issue(180, &[]);
     node.write("node.pem", &cert);
-    assert_eq!(look(), [""; 0], "the key may be about to come");
+    assert_eq!(check(), [""; 0], "the key may be about to come");
     assert_eq!(tls.concern(now), None);
-    let told = look();
-    assert!(told[0].contains("do not fit") && told.len() == 1, "{told:?}");
-    assert_eq!(look(), [""; 0], "once is enough");
+    let logged = check();
+    assert!(logged[0].contains("do not fit") && logged.len() == 1, "{logged:?}");
+    assert_eq!(check(), [""; 0], "once is enough");
     assert!(
-        tls.concern(now).unwrap().what.contains("do not fit"),
+        tls.concern(now).unwrap().message.contains("do not fit"),
         "the status says so as long as it is true"
     );
     assert_eq!(tls.in_use().until, BEGIN + 90 * DAY);
 
     node.write("node.key", &key);
-    assert_eq!(look(), ["renewed for 180 d"]);
+    assert_eq!(check(), ["renewed for 180 d"]);
     assert_eq!(tls.concern(now), None);
-    assert_eq!(look(), [""; 0]);
+    assert_eq!(check(), [""; 0]);
 }
 
 #[test]
 fn files_that_peers_would_refuse_are_not_taken_over() {
     let node = Node::new(90);
     let (tls, mut watch, now) = (node.load().unwrap(), Watch::default(), BEGIN + 30 * DAY);
-    let mut look = || said(&tls.look(&mut watch, now)).concat();
-    let sound = ["node.pem", "node.key"].map(|name| std::fs::read_to_string(node.path(name)).unwrap());
+    let mut check = || describe(&tls.check_files(&mut watch, now)).concat();
+    let valid = ["node.pem", "node.key"].map(|name| std::fs::read_to_string(node.path(name)).unwrap());
 
     node.renew(20, &[]);
-    assert!((look() + &look()).contains("ended at 2030-01-21"));
+    assert!((check() + &check()).contains("ended at 2030-01-21"));
     node.renew(90, &[ExtendedKeyUsagePurpose::ServerAuth]);
-    assert!((look() + &look()).contains("lacks clientAuth"));
+    assert!((check() + &check()).contains("lacks clientAuth"));
     node.write("ca.pem", &authority().pem());
     node.renew(90, &[]);
-    assert!((look() + &look()).contains("was not signed by the authority"));
+    assert!((check() + &check()).contains("was not signed by the authority"));
     std::fs::remove_file(node.path("node.key")).unwrap();
-    assert!((look() + &look()).contains("cannot be read"));
+    assert!((check() + &check()).contains("cannot be read"));
 
     node.write("ca.pem", &node.authority.pem());
-    node.write("node.pem", &sound[0]);
-    node.write("node.key", &sound[1]);
-    assert_eq!(look() + &look(), "", "all is as it was");
+    node.write("node.pem", &valid[0]);
+    node.write("node.key", &valid[1]);
+    assert_eq!(check() + &check(), "", "all is as it was");
 }
 
 #[cfg(unix)]
@@ -147,7 +148,7 @@ fn links_that_are_moved_to_other_files_are_followed() {
     let next = Node::new(100);
     std::os::unix::fs::symlink(next.directory.path(), node.path("data.new")).unwrap();
     std::fs::rename(node.path("data.new"), &link).unwrap();
-    assert_eq!(said(&tls.look(&mut watch, BEGIN)), ["renewed for 100 d"]);
+    assert_eq!(describe(&tls.check_files(&mut watch, BEGIN)), ["renewed for 100 d"]);
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn the_end_of_a_certificate_is_told_before_and_when_it_has_come() {
     for (days, quiet, soon, very_soon) in [(365.0, 350.0, 351.5, 363.5), (1.0, 0.75, 0.85, 0.96)] {
         let node = Node::new(days as u64);
         let (tls, mut watch) = (node.load().unwrap(), Watch::default());
-        let mut at = |day: f64| said(&tls.look(&mut watch, BEGIN + (day * DAY as f64) as u64));
+        let mut at = |day: f64| describe(&tls.check_files(&mut watch, BEGIN + (day * DAY as f64) as u64));
         assert_eq!(at(quiet), [""; 0]);
         assert!(at(soon)[0].contains("node.pem ends in "), "{days}");
         assert_eq!(at(soon), [""; 0], "once is enough");
@@ -189,7 +190,7 @@ fn a_certificate_is_not_valid_yet_where_the_clock_is_behind() {
 }
 
 /// Returns a connection whose client has sent only `bytes` so far.
-async fn begun_with(bytes: &[u8]) -> (TcpStream, TcpStream) {
+async fn connection_with(bytes: &[u8]) -> (TcpStream, TcpStream) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut client, bytes).await.unwrap();
@@ -200,10 +201,10 @@ async fn begun_with(bytes: &[u8]) -> (TcpStream, TcpStream) {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_that_never_ends_is_given_up() {
     let tls = Node::new(90).load().unwrap();
-    let (_client, socket) = begun_with(&[HANDSHAKE]).await;
-    let begun = tokio::time::Instant::now();
-    assert_eq!(tls.begin(socket).await.err().unwrap().kind(), io::ErrorKind::TimedOut);
-    assert!(begun.elapsed() >= std::time::Duration::from_millis(gramme_core::limits::SILENT_MS));
+    let (_client, socket) = connection_with(&[HANDSHAKE]).await;
+    let started = tokio::time::Instant::now();
+    assert_eq!(tls.negotiate(socket).await.err().unwrap().kind(), io::ErrorKind::TimedOut);
+    assert!(started.elapsed() >= std::time::Duration::from_millis(gramme_core::limits::SILENT_MS));
 }
 
 #[tokio::test]
@@ -214,13 +215,13 @@ async fn plain_connections_go_on_from_this_machine_where_tls_is_required() {
     for clients in [Optional, Required] {
         let tls = tls.for_clients(clients).unwrap();
         assert_eq!(tls.is_required(), clients == Required);
-        let (_client, socket) = begun_with(b"GET").await;
-        assert!(matches!(tls.begin(socket).await, Ok(Begun::Stream(ClientStream::Plain(_)))));
+        let (_client, socket) = connection_with(b"GET").await;
+        assert!(matches!(tls.negotiate(socket).await, Ok(Negotiated::Stream(ClientStream::Plain(_)))));
     }
 }
 
 /// Returns the expiry of the certificate that a node presents to a client with this SNI name and these ALPN protocols.
-async fn shown(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64> {
+async fn presented_expiry(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64> {
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
     /// Accepts any certificate, and records it.
     #[derive(Debug)]
@@ -258,12 +259,12 @@ async fn shown(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64> {
         }
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let seen = Arc::new(Any(Mutex::default()));
+    let verifier = Arc::new(Any(Mutex::default()));
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(seen.clone())
+        .with_custom_certificate_verifier(verifier.clone())
         .with_no_client_auth();
     config.alpn_protocols = offers.iter().map(|name| name.to_vec()).collect();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -271,10 +272,10 @@ async fn shown(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64> {
     let served = listener.accept().await.unwrap().0;
     let name = ServerName::try_from(host.to_owned()).unwrap();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    let (connected, begun) = tokio::join!(connector.connect(name, client), tls.begin(served));
+    let (connected, negotiated) = tokio::join!(connector.connect(name, client), tls.negotiate(served));
     connected.unwrap();
-    begun.ok().unwrap();
-    let cert = seen.0.lock().unwrap().clone();
+    negotiated.ok().unwrap();
+    let cert = verifier.0.lock().unwrap().clone();
     tls.all().map(Tls::in_use).find(|credentials| credentials.is(&cert)).map(|credentials| credentials.until)
 }
 
@@ -291,16 +292,16 @@ async fn clients_see_the_public_certificate_for_its_names_and_nodes_never() {
     let clients = ClientFiles { cert: public.path("fullchain.pem"), key: public.path("privkey.pem") };
     let tls = Tls::load(&TlsFiles { clients: Some(clients), ..node.files() }).unwrap();
     let (own, other) = (Some(BEGIN + 90 * DAY), Some(BEGIN + 30 * DAY));
-    assert_eq!(shown(&tls, "db.example", &[]).await, other);
-    assert_eq!(shown(&tls, "db.example", &[b"http/1.1"]).await, other);
-    assert_eq!(shown(&tls, "n1.example", &[]).await, own, "it is not for this name");
-    assert_eq!(shown(&tls, "127.0.0.1", &[]).await, own);
-    assert_eq!(shown(&tls, "db.example", &[gramme_wire::hello::OWN_AUTHORITY]).await, own);
+    assert_eq!(presented_expiry(&tls, "db.example", &[]).await, other);
+    assert_eq!(presented_expiry(&tls, "db.example", &[b"http/1.1"]).await, other);
+    assert_eq!(presented_expiry(&tls, "n1.example", &[]).await, own, "it is not for this name");
+    assert_eq!(presented_expiry(&tls, "127.0.0.1", &[]).await, own);
+    assert_eq!(presented_expiry(&tls, "db.example", &[gramme_wire::hello::OWN_AUTHORITY]).await, own);
 
     write(60);
     let second = tls.second.clone().unwrap();
-    assert_eq!(said(&second.look(&mut Watch::default(), BEGIN + DAY)), ["renewed for 60 d"]);
-    assert_eq!(shown(&tls, "db.example", &[]).await, Some(BEGIN + 60 * DAY), "without a restart");
+    assert_eq!(describe(&second.check_files(&mut Watch::default(), BEGIN + DAY)), ["renewed for 60 d"]);
+    assert_eq!(presented_expiry(&tls, "db.example", &[]).await, Some(BEGIN + 60 * DAY), "without a restart");
     let ended = second.concern(BEGIN + 61 * DAY).unwrap().to_string();
     assert!(
         ended.contains("tls.clients_cert") && ended.contains("clients that ask for a name in it"),

@@ -1,15 +1,15 @@
 //! Authenticates and authorizes HTTP requests, and writes the audit log.
 
 use super::problem::Problem;
-use super::routes::{self, Needs, Order, Route};
-use super::{PATIENCE, input};
+use super::routes::{self, Audit, Needs, Route};
+use super::{STALL_TIMEOUT, input};
 use crate::config::settings::Token;
 use crate::net::caller::Caller;
 use crate::service::Service;
 use crate::service::node_auth;
 use crate::telemetry::audit;
-use crate::users::refusals::Why;
-use crate::users::{Presented, Users, Who};
+use crate::users::refusals::RefusalReason;
+use crate::users::{Credentials, Principal, Users};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, Response, StatusCode, Uri, header};
@@ -24,13 +24,13 @@ use std::sync::Arc;
 
 /// Rejects a request that the client is not allowed to make, or that has unknown `Gramme-` headers.
 pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> Result<(), Problem> {
-    refuse_other_sites(request)?;
-    let is_closed = service.cluster.users.stranger(service.token.as_ref()).is_none();
+    reject_cross_site(request)?;
+    let is_closed = service.cluster.users.anonymous(service.token.as_ref()).is_none();
     if is_closed && !is_open(request.uri().path()) {
-        match who(service, request.headers()) {
+        match authenticate(service, request.headers()) {
             Some(who) if who.is_admin() => {}
-            Some(who) => permit(service, &who, request.method(), request.uri())?,
-            None => return Err(unknown(service, request)),
+            Some(who) => authorize(service, &who, request.method(), request.uri())?,
+            None => return Err(unauthorized(service, request)),
         }
     }
     input::check_headers(request.headers())
@@ -38,7 +38,7 @@ pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> R
 
 /// CSRF protection: rejects a write that a page from another site triggered. Browsers send forms without a preflight, so otherwise any page
 /// could delete a bucket in a cluster that needs no token.
-fn refuse_other_sites<B>(request: &axum::http::Request<B>) -> Result<(), Problem> {
+fn reject_cross_site<B>(request: &axum::http::Request<B>) -> Result<(), Problem> {
     if request.method().is_safe() || !is_cross_site(request.headers()) {
         return Ok(());
     }
@@ -65,32 +65,36 @@ fn is_cross_site(headers: &HeaderMap) -> bool {
 
 /// Whether the client of a request may read a key.
 pub(super) fn may_read(service: &Service, headers: &HeaderMap, key: &Key) -> bool {
-    who(service, headers).is_some_and(|who| who.may_with(Right::Read, key.bucket(), key.key()))
+    authenticate(service, headers).is_some_and(|who| who.may_with(Right::Read, key.bucket(), key.key()))
 }
 
 /// Identifies the sender of a request. Returns `None` if the headers have no valid credentials.
-pub(super) fn who(service: &Service, headers: &HeaderMap) -> Option<Who> {
+pub(super) fn authenticate(service: &Service, headers: &HeaderMap) -> Option<Principal> {
     let is_peer = || {
         let proof = headers.get(node_auth::HEADER)?;
-        node_auth::is_valid(&service.cluster, proof.as_bytes()).then_some(Who::Node)
+        node_auth::is_valid(&service.cluster, proof.as_bytes()).then_some(Principal::Node)
     };
-    who_of(&service.cluster.users, service.token.as_ref(), headers).or_else(is_peer)
+    authenticate_among(&service.cluster.users, service.token.as_ref(), headers).or_else(is_peer)
 }
 
 /// Identifies the sender of a request among `users`, or as the holder of the configured `token`.
-pub(super) fn who_of(users: &Users, token: Option<&Token>, headers: &HeaderMap) -> Option<Who> {
-    if let Some(anyone) = users.stranger(token) {
+pub(super) fn authenticate_among(
+    users: &Users,
+    token: Option<&Token>,
+    headers: &HeaderMap,
+) -> Option<Principal> {
+    if let Some(anyone) = users.anonymous(token) {
         return Some(anyone);
     }
     headers.get(header::AUTHORIZATION).and_then(|value| {
         let (scheme, given) =
             value.as_bytes().split_at_checked(value.as_bytes().iter().position(|b| *b == b' ')? + 1)?;
         if scheme.eq_ignore_ascii_case(b"bearer ") {
-            return users.identify(token, Presented::Token(given));
+            return users.identify(token, Credentials::Token(given));
         }
         let pair = scheme.eq_ignore_ascii_case(b"basic ").then(|| STANDARD.decode(given).ok())??;
         let colon = pair.iter().position(|byte| *byte == b':')?;
-        users.identify(token, Presented::Pair(&pair[..colon], &pair[colon + 1..]))
+        users.identify(token, Credentials::Pair(&pair[..colon], &pair[colon + 1..]))
     })
 }
 
@@ -99,9 +103,9 @@ fn is_open(path: &str) -> bool {
     matches!(path, "/" | "/livez" | "/readyz" | "/ui") || path.starts_with("/ui/")
 }
 
-fn unknown<B>(service: &Service, request: &axum::http::Request<B>) -> Problem {
-    let asked = format_args!("{} {}", request.method(), request.uri().path());
-    service.refusals.log(Why::Unknown, "nobody", Caller, asked);
+fn unauthorized<B>(service: &Service, request: &axum::http::Request<B>) -> Problem {
+    let request_line = format_args!("{} {}", request.method(), request.uri().path());
+    service.refusals.log(RefusalReason::Unauthenticated, "nobody", Caller, request_line);
     let detail = match request.headers().contains_key(header::AUTHORIZATION) {
         true => "no user has this token: ask an administrator, or see `gramme user ls`",
         false => "this node needs a token: send it as `Authorization: Bearer TOKEN`",
@@ -110,7 +114,7 @@ fn unknown<B>(service: &Service, request: &axum::http::Request<B>) -> Problem {
 }
 
 /// Rejects a request for which the client lacks permission. Requests that match no route are left to the router.
-fn permit(service: &Service, who: &Who, method: &Method, uri: &Uri) -> Result<(), Problem> {
+fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> Result<(), Problem> {
     let Some(route) = routes::find(method, uri) else { return Ok(()) };
     let (right, keys) = match route.needs {
         Needs::Nothing | Needs::User => return Ok(()),
@@ -126,17 +130,22 @@ fn permit(service: &Service, who: &Who, method: &Method, uri: &Uri) -> Result<()
         }
         Needs::InBucket(right) => {
             let (bucket, _) = routes::keys_in(uri)?;
-            if who.may_something_in(&bucket) {
+            if who.has_access_to(&bucket) {
                 return Ok(());
             }
             (right, Some(bucket))
         }
     };
-    service.refusals.log(Why::Unentitled, who.name(), Caller, format_args!("{method} {}", uri.path()));
+    service.refusals.log(
+        RefusalReason::Forbidden,
+        who.name(),
+        Caller,
+        format_args!("{method} {}", uri.path()),
+    );
     Err(forbidden(who, right, keys.as_deref()))
 }
 
-fn forbidden(who: &Who, right: Right, bucket: Option<&str>) -> Problem {
+fn forbidden(who: &Principal, right: Right, bucket: Option<&str>) -> Problem {
     let (name, right) = (who.name(), right.as_str());
     let grant = bucket.map_or_else(|| right.to_owned(), |bucket| format!("{right}:{bucket}"));
     Problem::refused(
@@ -154,37 +163,37 @@ pub(super) async fn audited(
     request: Request,
     next: Next,
 ) -> Response<Body> {
-    let who = who(&service, request.headers());
+    let who = authenticate(&service, request.headers());
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let mut ordered = String::new();
+    let mut logged_body = String::new();
     let (parts, body) = request.into_parts();
-    let body = if route.order == Some(Order::Body) {
+    let body = if route.audit == Some(Audit::Body) {
         let read = axum::body::to_bytes(body, input::OBJECT_BYTES_MAX);
-        let Ok(read) = tokio::time::timeout(PATIENCE, read).await else {
-            return Problem::silent().into_response();
+        let Ok(read) = tokio::time::timeout(STALL_TIMEOUT, read).await else {
+            return Problem::client_timeout().into_response();
         };
         // An oversized body becomes an empty one, which the handler rejects.
         let read: Bytes = read.unwrap_or_default();
-        ordered = format!(" {}", String::from_utf8_lossy(&read[..read.len().min(SHOWN_BYTES_MAX)]));
+        logged_body = format!(" {}", String::from_utf8_lossy(&read[..read.len().min(LOGGED_BYTES_MAX)]));
         Body::from(read)
     } else {
         body
     };
     let response = next.run(Request::from_parts(parts, body)).await;
     let status = response.status();
-    let target = shown(&service.cluster.users, route, &uri, status.is_success());
+    let target = target_for_log(&service.cluster.users, route, &uri, status.is_success());
     // Users sometimes pass a full token instead of its id, and it must not be logged.
-    if !status.is_success() && ordered.contains("remove_token") {
-        ordered.clear();
+    if !status.is_success() && logged_body.contains("remove_token") {
+        logged_body.clear();
     }
-    let what = format!("{method} {target}{ordered}");
+    let action = format!("{method} {target}{logged_body}");
     let outcome = if status.is_success() { "done".to_owned() } else { format!("refused, status {status}") };
-    audit::log(who.as_ref().map_or("nobody", Who::name), Caller, &what, outcome);
+    audit::log(who.as_ref().map_or("nobody", Principal::name), Caller, &action, outcome);
     response
 }
 
 /// Returns an admin command's target in a form that is safe for the audit log.
-fn shown(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> String {
+fn target_for_log(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> String {
     let named = route.path.split_once("{user}").and_then(|(before, _)| uri.path().strip_prefix(before));
     let Some(named) = named else { return uri.to_string() };
     let (name, rest) = named.split_at(named.find('/').unwrap_or(named.len()));
@@ -192,7 +201,7 @@ fn shown(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> String {
 }
 
 /// The maximum number of body bytes in an audit log entry.
-const SHOWN_BYTES_MAX: usize = 1 << 10;
+const LOGGED_BYTES_MAX: usize = 1 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 
 /// Whether the request is a browser's page navigation. Scripts and other programs do not ask for HTML.
-pub(super) fn asks(headers: &HeaderMap) -> bool {
+pub(super) fn is_navigation(headers: &HeaderMap) -> bool {
     let mut accept = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accept.any(|value| value.contains("text/html"))
 }
@@ -16,7 +16,7 @@ pub(super) fn asks(headers: &HeaderMap) -> bool {
 pub(super) fn show(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     let media = headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
-    if SAVED.iter().any(|saved| media.starts_with(saved.as_bytes())) {
+    if DOWNLOADED.iter().any(|saved| media.starts_with(saved.as_bytes())) {
         headers.insert(header::CONTENT_TYPE, PLAIN_TEXT);
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
     }
@@ -31,7 +31,7 @@ pub(super) fn show_value(headers: &mut HeaderMap, value: &[u8]) {
 }
 
 /// Disables scripts and content sniffing for a response that contains user data.
-pub(super) fn disarm(headers: &mut HeaderMap) {
+pub(super) fn sandbox(headers: &mut HeaderMap) {
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; script-src 'none'"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
 }
@@ -42,7 +42,7 @@ fn is_text(value: &[u8]) -> bool {
 }
 
 /// Text types that browsers download instead of displaying.
-const SAVED: [&str; 2] = ["application/x-ndjson", "application/openmetrics-text"];
+const DOWNLOADED: [&str; 2] = ["application/x-ndjson", "application/openmetrics-text"];
 /// The types that clients send when the user specifies none.
 const UNTYPED: [&str; 2] = ["application/octet-stream", "application/x-www-form-urlencoded"];
 const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");

@@ -34,8 +34,8 @@ fn problems(uri: &Uri, headers: &HeaderMap, layout: &Layout) -> Vec<Problem> {
     };
     let read_query = || {
         for (_, value) in input::query(uri, &["after", "limit", "prefix", "values", "key"])? {
-            if let Some(cursor) = Cursor::read(&value, layout.partitions()) {
-                assert_eq!(Cursor::read(cursor.text().as_bytes(), layout.partitions()), Some(cursor));
+            if let Some(cursor) = Cursor::parse(&value, layout.partitions()) {
+                assert_eq!(Cursor::parse(cursor.text().as_bytes(), layout.partitions()), Some(cursor));
             }
         }
         Ok(())
@@ -46,12 +46,12 @@ fn problems(uri: &Uri, headers: &HeaderMap, layout: &Layout) -> Vec<Problem> {
         attributes::write(&mut HeaderMap::new(), &meta);
         Ok(())
     };
-    _ = (Conditions::of_read(headers).single(), Form::of(headers), input::names_key(uri));
+    _ = (Conditions::for_read(headers).single(), Form::from_accept(headers), input::names_key(uri));
     let parts = [
         input::key_of(uri, "/v1/kv/").map(drop),
         read_query(),
         input::check_headers(headers),
-        read_text("gramme-consistency", &|text| input::consistency_of(text, layout).map(drop)),
+        read_text("gramme-consistency", &|text| input::parse_consistency(text, layout).map(drop)),
         read_text("gramme-context", &|text| {
             Context::from_token(text, &key, &[7; 16]).map(drop).map_err(Problem::from)
         }),
@@ -60,7 +60,7 @@ fn problems(uri: &Uri, headers: &HeaderMap, layout: &Layout) -> Vec<Problem> {
         input::request_id(headers).map(drop),
         input::content_type(headers).map(drop),
         input::buffered(headers).map(drop),
-        Conditions::of_write(headers).map(drop),
+        Conditions::for_write(headers).map(drop),
         read_meta(),
     ];
     parts.into_iter().filter_map(Result::err).collect()

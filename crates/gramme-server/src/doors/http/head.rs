@@ -2,7 +2,7 @@
 //! open indefinitely, so here the timeout starts at the head's first byte. Between requests, this also records that the socket is empty.
 
 use crate::net::emptied;
-use crate::net::memory_limit::PATIENCE;
+use crate::net::memory_limit::STALL_TIMEOUT;
 use hyper::rt::{Sleep, Timer};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A socket that counts its reads.
-pub(super) struct Heard<S> {
+pub(super) struct CountingSocket<S> {
     socket: S,
     reads: Arc<Reads>,
 }
@@ -32,9 +32,9 @@ struct Reads {
 }
 
 /// Returns a socket that counts its reads, and the timer that uses the count.
-pub(super) fn heard<S>(socket: S) -> (Heard<S>, HeadTimer) {
+pub(super) fn with_timer<S>(socket: S) -> (CountingSocket<S>, HeadTimer) {
     let reads = Arc::new(Reads::default());
-    (Heard { socket, reads: reads.clone() }, HeadTimer { reads })
+    (CountingSocket { socket, reads: reads.clone() }, HeadTimer { reads })
 }
 
 impl Timer for HeadTimer {
@@ -46,7 +46,7 @@ impl Timer for HeadTimer {
     }
 
     fn sleep_until(&self, _: Instant) -> Pin<Box<dyn Sleep>> {
-        self.sleep(PATIENCE)
+        self.sleep(STALL_TIMEOUT)
     }
 }
 
@@ -67,11 +67,11 @@ impl Future for HeadSleep {
         if self.sleep.is_none() && self.reads.count.load(Relaxed) == self.before {
             return Poll::Pending;
         }
-        self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(PATIENCE))).as_mut().poll(cx)
+        self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT))).as_mut().poll(cx)
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CountingSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -88,7 +88,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Heard<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CountingSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
@@ -123,15 +123,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_time_for_a_head_begins_with_its_first_byte() {
         let (client, socket) = tokio::io::duplex(64);
-        let (mut socket, timer) = heard(socket);
-        let mut over = timer.sleep(PATIENCE);
-        tokio::time::advance(100 * PATIENCE).await;
-        assert!(over.as_mut().now_or_never().is_none(), "nobody hurries a client that has said nothing");
+        let (mut socket, timer) = with_timer(socket);
+        let mut expired = timer.sleep(STALL_TIMEOUT);
+        tokio::time::advance(100 * STALL_TIMEOUT).await;
+        assert!(expired.as_mut().now_or_never().is_none(), "nobody hurries a client that has said nothing");
         let (mut client, mut byte) = (client, [0]);
         tokio::io::AsyncWriteExt::write_all(&mut client, b"G").await.unwrap();
         socket.read_exact(&mut byte).await.unwrap();
-        assert!(over.as_mut().now_or_never().is_none());
-        tokio::time::advance(PATIENCE + Duration::from_millis(1)).await;
-        assert!(over.now_or_never().is_some());
+        assert!(expired.as_mut().now_or_never().is_none());
+        tokio::time::advance(STALL_TIMEOUT + Duration::from_millis(1)).await;
+        assert!(expired.now_or_never().is_some());
     }
 }

@@ -3,7 +3,7 @@
 
 use super::data::attributes::META_PREFIX;
 use super::problem::{Problem, level, unknown};
-use crate::net::memory_limit::{MemoryPermit, PATIENCE, Silent};
+use crate::net::memory_limit::{ClientStalled, MemoryPermit, STALL_TIMEOUT};
 use crate::service::Service;
 use crate::text::options;
 use axum::body::Body;
@@ -32,11 +32,11 @@ pub(crate) struct Consistency {
 /// Returns the key of `/v1/kv/{bucket}/{key}` or `/v1/ring/{bucket}/{key}`: everything after the bucket, percent-decoded. Also accepts
 /// `/v1/kv/{bucket}?key={key}`, for keys that clients or proxies would alter in a path.
 pub(super) fn key_of(uri: &Uri, prefix: &str) -> Result<Key, Problem> {
-    Ok(key_and(uri, prefix, &[])?.0)
+    Ok(key_and_params(uri, prefix, &[])?.0)
 }
 
 /// Like [`key_of`], but the request may also have these parameters, which are returned.
-pub(super) fn key_and(uri: &Uri, prefix: &str, others: &[&str]) -> Result<(Key, Parameters), Problem> {
+pub(super) fn key_and_params(uri: &Uri, prefix: &str, others: &[&str]) -> Result<(Key, Parameters), Problem> {
     let rest = uri.path().strip_prefix(prefix).unwrap_or_default();
     let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
     let (key, given) = if key.is_empty() {
@@ -57,8 +57,9 @@ pub(super) fn names_key(uri: &Uri) -> bool {
 }
 
 /// Builds the problem for a request without a key. Browsers and curl strip `.` and `..` from paths, so the message explains that too.
-fn no_key(what: &str) -> Problem {
-    let detail = format!("{what}; clients take . and .. out of a path, so write keys with them as ?key=..");
+fn no_key(message: &str) -> Problem {
+    let detail =
+        format!("{message}; clients take . and .. out of a path, so write keys with them as ?key=..");
     Problem::refused(StatusCode::BAD_REQUEST, "bad_key", detail)
 }
 
@@ -97,7 +98,7 @@ fn decoded(raw: &str, in_query: bool) -> Result<Vec<u8>, Problem> {
 
 /// Returns the query parameters. Each must be in `known`, and may appear only once.
 pub(super) fn query(uri: &Uri, known: &[&str]) -> Result<Parameters, Problem> {
-    let mut found = Parameters::new();
+    let mut params = Parameters::new();
     for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = String::from_utf8_lossy(&decoded(name, true)?).into_owned();
@@ -107,12 +108,12 @@ pub(super) fn query(uri: &Uri, known: &[&str]) -> Result<Parameters, Problem> {
                 known => unknown("parameter", &name, known),
             });
         }
-        if found.iter().any(|(other, _)| *other == name) {
+        if params.iter().any(|(other, _)| *other == name) {
             return Err(Problem::bad_request(format!("the parameter {name} is given twice")));
         }
-        found.push((name, decoded(value, true)?));
+        params.push((name, decoded(value, true)?));
     }
-    Ok(found)
+    Ok(params)
 }
 
 /// Rejects unknown `Gramme-` headers.
@@ -130,29 +131,29 @@ pub(super) fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
 /// Reads `Gramme-Consistency`, such as `r=quorum; w=2; pr=1; pw=1; timeout=300ms`.
 pub(super) fn consistency(service: &Service, headers: &HeaderMap) -> Result<Consistency, Problem> {
     match text_of(headers, "gramme-consistency")? {
-        Some(text) => consistency_of(text, &service.layout()),
+        Some(text) => parse_consistency(text, &service.layout()),
         None => Ok(Consistency { timeout_ms: REQUEST_MS, ..Consistency::default() }),
     }
 }
 
-pub(super) fn consistency_of(text: &str, layout: &Layout) -> Result<Consistency, Problem> {
-    let mut asked = Consistency { timeout_ms: REQUEST_MS, ..Consistency::default() };
+pub(super) fn parse_consistency(text: &str, layout: &Layout) -> Result<Consistency, Problem> {
+    let mut parsed = Consistency { timeout_ms: REQUEST_MS, ..Consistency::default() };
     for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         let (name, value) = (name.trim(), value.trim());
-        let of_homes = || options::homes(name, value, layout).map_err(Problem::bad_request);
+        let home_count = || options::homes(name, value, layout).map_err(Problem::bad_request);
         match name {
-            "r" => asked.r = Some(level(name, value, layout)?),
-            "w" => asked.w = Some(level(name, value, layout)?),
-            "pr" => asked.pr = of_homes()?,
-            "pw" => asked.pw = of_homes()?,
-            "timeout" => asked.timeout_ms = timeout(value)?,
+            "r" => parsed.r = Some(level(name, value, layout)?),
+            "w" => parsed.w = Some(level(name, value, layout)?),
+            "pr" => parsed.pr = home_count()?,
+            "pw" => parsed.pw = home_count()?,
+            "timeout" => parsed.timeout_ms = timeout(value)?,
             other => {
                 return Err(unknown("part of Gramme-Consistency", other, &["r", "w", "pr", "pw", "timeout"]));
             }
         }
     }
-    Ok(asked)
+    Ok(parsed)
 }
 
 fn timeout(text: &str) -> Result<u64, Problem> {
@@ -194,9 +195,9 @@ pub(super) fn flag(headers: &HeaderMap, name: &str) -> Result<bool, Problem> {
 pub(super) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let Some(text) = text_of(headers, "gramme-ttl")? else { return Ok(None) };
     let ms = text.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
-    let wrong =
+    let invalid =
         || Problem::bad_request(format!("Gramme-TTL is {text:?}: write whole seconds, or 0 for ever"));
-    ms.ok_or_else(wrong).map(Some)
+    ms.ok_or_else(invalid).map(Some)
 }
 
 /// Reads `Idempotency-Key`: 32 hexadecimal digits are the request id itself, and any other text is hashed to one.
@@ -250,18 +251,20 @@ pub(super) async fn body_up_to(
         _ => too_large(bytes),
     };
     let bytes_max = bytes_max.min(affordable);
-    let mut room = service.rooms.room();
+    let mut permit = service.request_memory.permit();
     let announced = text_of(headers, "content-length")?.and_then(|text| text.parse::<usize>().ok());
     let too_much = announced.filter(|&bytes| bytes > bytes_max);
     if too_much.is_some() && headers.contains_key(header::EXPECT) {
         return Err(refusal(too_much));
     }
     let expected = if too_much.is_some() { 0 } else { announced.unwrap_or(0) };
-    grow(&mut room, expected).await?;
+    grow(&mut permit, expected).await?;
     let mut first = Bytes::new();
-    let mut whole = BytesMut::new();
+    let mut buffer = BytesMut::new();
     let mut received = 0;
-    while let Some(frame) = room.more(body.frame()).await.map_err(|Silent| Problem::silent())? {
+    while let Some(frame) =
+        permit.await_input(body.frame()).await.map_err(|ClientStalled| Problem::client_timeout())?
+    {
         let frame = frame.map_err(|e| Problem::bad_request(format!("the body broke off: {e}")))?;
         let Ok(piece) = frame.into_data() else { continue };
         received += piece.len();
@@ -269,43 +272,43 @@ pub(super) async fn body_up_to(
             return Err(refusal(announced));
         }
         if too_much.is_some() || received > bytes_max {
-            (first, whole) = (Bytes::new(), BytesMut::new());
+            (first, buffer) = (Bytes::new(), BytesMut::new());
             continue;
         }
-        grow(&mut room, received).await?;
-        if first.is_empty() && whole.is_empty() {
+        grow(&mut permit, received).await?;
+        if first.is_empty() && buffer.is_empty() {
             first = piece;
         } else {
-            if whole.is_empty() {
-                whole.reserve(expected.max(received));
+            if buffer.is_empty() {
+                buffer.reserve(expected.max(received));
             }
-            whole.extend_from_slice(&std::mem::take(&mut first));
-            whole.extend_from_slice(&piece);
+            buffer.extend_from_slice(&std::mem::take(&mut first));
+            buffer.extend_from_slice(&piece);
         }
     }
     if received > bytes_max {
         return Err(refusal(Some(received)));
     }
-    room.begin(received).await;
-    Ok((if whole.is_empty() { first } else { whole.freeze() }, room))
+    permit.begin(received).await;
+    Ok((if buffer.is_empty() { first } else { buffer.freeze() }, permit))
 }
 
 /// Grows the permit to `bytes`. If no memory becomes free in time, the client gets an error, and can try another node.
-async fn grow(room: &mut MemoryPermit, bytes: usize) -> Result<(), Problem> {
-    if room.holds(bytes) {
+async fn grow(permit: &mut MemoryPermit, bytes: usize) -> Result<(), Problem> {
+    if permit.holds(bytes) {
         return Ok(());
     }
-    tokio::time::timeout(PATIENCE, room.grow(bytes)).await.map_err(|_| Problem::overloaded())
+    tokio::time::timeout(STALL_TIMEOUT, permit.grow(bytes)).await.map_err(|_| Problem::overloaded())
 }
 
 /// Reads a body that is one JSON object. The error shows `example`.
 pub(super) async fn object(body: Body, example: &str) -> Result<Map<String, Value>, Problem> {
-    let wrong = || Problem::bad_request(format!("the body is not a JSON object, such as {example}"));
-    let whole = tokio::time::timeout(PATIENCE, axum::body::to_bytes(body, OBJECT_BYTES_MAX)).await;
-    let body = whole.map_err(|_| Problem::silent())?.map_err(|_| wrong())?;
+    let invalid = || Problem::bad_request(format!("the body is not a JSON object, such as {example}"));
+    let read = tokio::time::timeout(STALL_TIMEOUT, axum::body::to_bytes(body, OBJECT_BYTES_MAX)).await;
+    let body = read.map_err(|_| Problem::client_timeout())?.map_err(|_| invalid())?;
     match serde_json::from_slice(&body) {
         Ok(Value::Object(object)) => Ok(object),
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 

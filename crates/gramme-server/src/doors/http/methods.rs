@@ -11,8 +11,8 @@ pub(super) async fn refuse(method: Method, uri: Uri) -> Problem {
     let detail = match routes.first().and_then(|route| meant(&method, route.path)) {
         Some(meant) => format!("this path does not take {method}: {meant}"),
         None => {
-            let taken: Vec<&str> = routes.iter().map(|route| route.method.as_str()).collect();
-            format!("this path takes {}, not {method}", taken.join(" and "))
+            let allowed: Vec<&str> = routes.iter().map(|route| route.method.as_str()).collect();
+            format!("this path takes {}, not {method}", allowed.join(" and "))
         }
     };
     Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail)

@@ -58,7 +58,7 @@ impl Problem {
     }
 
     /// The client stalled in the middle of its request.
-    pub(crate) fn silent() -> Problem {
+    pub(crate) fn client_timeout() -> Problem {
         let detail = "the rest of the body did not come, so this request was given up: send it again";
         Problem {
             status: StatusCode::REQUEST_TIMEOUT,
@@ -87,7 +87,7 @@ impl Problem {
     }
 
     /// Returns a complete raw HTTP response, for a client whose request is not read.
-    pub(crate) fn farewell(&self) -> Vec<u8> {
+    pub(crate) fn to_raw_response(&self) -> Vec<u8> {
         let body = format!("{:#}\n", self.json());
         let head = format!(
             "HTTP/1.1 {}\r\ncontent-type: application/problem+json\r\nretry-after: 1\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
@@ -201,8 +201,8 @@ impl From<BadContext> for Problem {
 }
 
 /// Builds the problem for an unknown word. It suggests the closest known word, or lists them all.
-pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> Problem {
-    Problem::bad_request(options::unknown(what, word, known))
+pub(crate) fn unknown(kind: &str, word: &str, known: &[&str]) -> Problem {
+    Problem::bad_request(options::unknown(kind, word, known))
 }
 
 /// Builds the problem for an invalid consistency level.

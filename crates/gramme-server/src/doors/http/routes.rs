@@ -19,7 +19,7 @@ pub(super) struct Route {
     pub(super) path: &'static str,
     pub(super) needs: Needs,
     /// What the audit log records of a request, or `None` if the request does not change the cluster, buckets or users.
-    pub(super) order: Option<Order>,
+    pub(super) audit: Option<Audit>,
     pub(super) handler: fn() -> MethodRouter<RouterState>,
 }
 
@@ -40,7 +40,7 @@ pub(super) enum Needs {
 
 /// What the audit log records of an admin command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum Audit {
     Path,
     /// Also the body, which is a small JSON object.
     Body,
@@ -48,9 +48,9 @@ pub(super) enum Order {
 
 /// Returns a request's route, or `None` if the path or method is unknown. axum picks the handler by the same rules.
 pub(super) fn find(method: &Method, uri: &Uri) -> Option<&'static Route> {
-    let takes =
+    let matches =
         |route: &&Route| route.method == method || route.method == Method::GET && method == Method::HEAD;
-    at(uri.path()).iter().copied().find(takes)
+    at(uri.path()).iter().copied().find(matches)
 }
 
 pub(super) fn at(path: &str) -> &'static [&'static Route] {
@@ -99,15 +99,15 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/kv", All(Read), None, || get(buckets::names)),
     row(Method::GET, "/v1/buckets", All(Read), None, || get(buckets::all)),
     row(Method::GET, "/v1/buckets/{bucket}", InBucket(Read), None, || get(buckets::get)),
-    row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Order::Body), || put(buckets::put)),
-    row(Method::POST, "/v1/buckets/{bucket}/remove", All(Admin), Some(Order::Path), || post(buckets::remove)),
+    row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Audit::Body), || put(buckets::put)),
+    row(Method::POST, "/v1/buckets/{bucket}/remove", All(Admin), Some(Audit::Path), || post(buckets::remove)),
 
     row(Method::GET, "/metrics", All(Metrics), None, || get(cluster::metrics)),
     row(Method::GET, "/v1/cluster/status", User, None, || get(cluster::status)),
     row(Method::GET, "/v1/cluster/ring", User, None, || get(ring::ring)),
     row(Method::GET, "/v1/cluster/overview", All(Metrics), None, || get(overview::overview)),
-    row(Method::GET, "/v1/cluster/overview/latency", All(Metrics), None, || get(overview::latency::of_all)),
-    row(Method::GET, "/v1/cluster/latency", All(Metrics), None, || get(overview::latency::of_node)),
+    row(Method::GET, "/v1/cluster/overview/latency", All(Metrics), None, || get(overview::latency::for_cluster)),
+    row(Method::GET, "/v1/cluster/latency", All(Metrics), None, || get(overview::latency::for_node)),
     row(Method::GET, "/v1/cluster/layout", All(Metrics), None, || get(changes::layout)),
     row(Method::GET, "/v1/cluster/history", All(Metrics), None, || get(changes::history)),
     row(Method::GET, "/v1/cluster/plan", All(Metrics), None, || get(plan::plan)),
@@ -116,32 +116,32 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/cluster/repair", All(Metrics), None, || get(repair::status)),
     row(Method::GET, "/v1/cluster/upgrade", All(Metrics), None, || get(upgrade::get)),
 
-    row(Method::POST, "/v1/cluster/staged", All(Admin), Some(Order::Body), || post(changes::stage)),
-    row(Method::DELETE, "/v1/cluster/staged", All(Admin), Some(Order::Path), || delete(changes::unstage)),
-    row(Method::POST, "/v1/cluster/commit", All(Admin), Some(Order::Body), || post(changes::commit)),
-    row(Method::POST, "/v1/cluster/abort", All(Admin), Some(Order::Path), || post(changes::abort)),
-    row(Method::POST, "/v1/cluster/upgrade", All(Admin), Some(Order::Path), || post(upgrade::post)),
-    row(Method::POST, "/v1/cluster/transfers", All(Admin), Some(Order::Body), || post(transfers::post)),
-    row(Method::POST, "/v1/cluster/repair/now", All(Admin), Some(Order::Path), || post(repair::now)),
-    row(Method::POST, "/v1/cluster/repair/verify", All(Admin), Some(Order::Path), || post(repair::verify)),
+    row(Method::POST, "/v1/cluster/staged", All(Admin), Some(Audit::Body), || post(changes::stage)),
+    row(Method::DELETE, "/v1/cluster/staged", All(Admin), Some(Audit::Path), || delete(changes::unstage)),
+    row(Method::POST, "/v1/cluster/commit", All(Admin), Some(Audit::Body), || post(changes::commit)),
+    row(Method::POST, "/v1/cluster/abort", All(Admin), Some(Audit::Path), || post(changes::abort)),
+    row(Method::POST, "/v1/cluster/upgrade", All(Admin), Some(Audit::Path), || post(upgrade::post)),
+    row(Method::POST, "/v1/cluster/transfers", All(Admin), Some(Audit::Body), || post(transfers::post)),
+    row(Method::POST, "/v1/cluster/repair/now", All(Admin), Some(Audit::Path), || post(repair::now)),
+    row(Method::POST, "/v1/cluster/repair/verify", All(Admin), Some(Audit::Path), || post(repair::verify)),
     row(Method::GET, "/v1/cluster/records", All(Admin), None, || get(records::get)),
-    row(Method::POST, "/v1/cluster/records", All(Admin), Some(Order::Path), || post(restore::post)),
+    row(Method::POST, "/v1/cluster/records", All(Admin), Some(Audit::Path), || post(restore::post)),
 
     row(Method::GET, "/v1/users", All(Admin), None, || get(users::all)),
-    row(Method::POST, "/v1/users", All(Admin), Some(Order::Path), || post(users::restore::post)),
+    row(Method::POST, "/v1/users", All(Admin), Some(Audit::Path), || post(users::restore::post)),
     row(Method::GET, "/v1/users/{user}", All(Admin), None, || get(users::get)),
-    row(Method::POST, "/v1/users/{user}", All(Admin), Some(Order::Body), || post(users::post)),
-    row(Method::POST, "/v1/users/{user}/remove", All(Admin), Some(Order::Path), || post(users::remove)),
+    row(Method::POST, "/v1/users/{user}", All(Admin), Some(Audit::Body), || post(users::post)),
+    row(Method::POST, "/v1/users/{user}/remove", All(Admin), Some(Audit::Path), || post(users::remove)),
 ];
 
 const fn row(
     method: Method,
     path: &'static str,
     needs: Needs,
-    order: Option<Order>,
+    audit: Option<Audit>,
     handler: fn() -> MethodRouter<RouterState>,
 ) -> Route {
-    Route { method, path, needs, order, handler }
+    Route { method, path, needs, audit, handler }
 }
 
 /// Returns the bucket and the key prefix that a URI refers to.
@@ -152,14 +152,14 @@ pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
         && !input::names_key(uri)
     {
         let bucket = input::bucket_of(uri, super::data::kv::PREFIX)?;
-        let asked = input::query(uri, &list::PARAMETERS)?;
-        let prefix = asked.into_iter().find_map(|(name, value)| (name == "prefix").then_some(value));
+        let params = input::query(uri, &list::PARAMETERS)?;
+        let prefix = params.into_iter().find_map(|(name, value)| (name == "prefix").then_some(value));
         return Ok((bucket, prefix.unwrap_or_default()));
     }
     if path.starts_with(buckets::PREFIX) {
         return Ok((input::bucket_of(uri, buckets::PREFIX)?, Vec::new()));
     }
     let prefix = if path.starts_with(cluster::RING) { cluster::RING } else { super::data::kv::PREFIX };
-    let (key, _) = input::key_and(uri, prefix, &[super::data::kv::ADD])?;
+    let (key, _) = input::key_and_params(uri, prefix, &[super::data::kv::ADD])?;
     Ok((key.bucket().to_owned(), key.key().to_vec()))
 }

@@ -18,7 +18,7 @@ use super::conn::scope::Scope;
 use super::dispatch::command::Command;
 use super::dispatch::handlers::{Handler, ReplyFuture, handler};
 use super::dispatch::parts;
-use super::state::clients::Listed;
+use super::state::clients::ClientEntry;
 use super::{table, word};
 use crate::doors::resp::RespShard;
 use crate::keys::databases;
@@ -26,13 +26,13 @@ use crate::keys::databases::Closed;
 use crate::peers::Delivery;
 use crate::service::Service;
 use crate::text::options;
-use crate::users::refusals::Why;
-use crate::users::{DEFAULT, Presented, Who};
+use crate::users::refusals::RefusalReason;
+use crate::users::{Credentials, DEFAULT, Principal};
 use blocked::Blocked;
 use bytes::Bytes;
 use client::{Muted, bad_name, is_name};
 use gramme_commands::errors::SHOWN_BYTES_MAX;
-pub(super) use gramme_commands::errors::{unknown_subcommand, wrong_number};
+pub(super) use gramme_commands::errors::{unknown_subcommand, wrong_arity};
 use gramme_commands::numbers::integer;
 use gramme_commands::table::{Entry, Run};
 use gramme_core::gossip::user::Right;
@@ -47,10 +47,10 @@ use subscribe::{SUBJECTS, Subscriptions};
 
 /// The state of one connection.
 pub(crate) struct Session {
-    pub(super) listed: Listed,
+    pub(super) client_entry: ClientEntry,
     version: Version,
     /// The client's identity, or `None` until it has authenticated.
-    who: Option<Who>,
+    who: Option<Principal>,
     /// The revision of the users for which `who` was last checked.
     revision: u64,
     pub(super) scope: Scope,
@@ -64,7 +64,7 @@ pub(crate) struct Session {
     pub(super) deliveries: Vec<Delivery>,
     /// Whether the node is tracking this client's unread replies.
     pub(super) has_unread: bool,
-    over: bool,
+    is_closing: bool,
 }
 
 /// The result of checking a command.
@@ -74,16 +74,16 @@ pub(super) enum Dispatched {
     /// A connection or server command.
     Session(&'static Entry),
     /// The command already has its reply, because it was rejected or queued.
-    Answered(Reply),
+    Replied(Reply),
 }
 
 impl Session {
     /// Creates the state of a new connection.
     pub(super) fn new(shard: &RespShard, address: SocketAddr, door: SocketAddr) -> Session {
-        let (service, listed) = (&shard.service, Listed::new(shard, address, door));
+        let (service, client_entry) = (&shard.service, ClientEntry::new(shard, address, door));
         let mut session = Session {
-            subscriptions: Subscriptions::new(service, listed.client().id),
-            listed,
+            subscriptions: Subscriptions::new(service, client_entry.client().id),
+            client_entry,
             version: Version::Resp2,
             revision: service.cluster.users.revision(),
             who: None,
@@ -94,9 +94,9 @@ impl Session {
             muted: Cell::new(Muted::No),
             deliveries: Vec::new(),
             has_unread: false,
-            over: false,
+            is_closing: false,
         };
-        session.set_who(service.cluster.users.stranger(service.token.as_ref()));
+        session.set_who(service.cluster.users.anonymous(service.token.as_ref()));
         session
     }
 
@@ -111,12 +111,12 @@ impl Session {
     }
 
     /// Returns the client's identity, or `None` until it has authenticated.
-    pub(super) fn who(&self) -> Option<&Who> {
+    pub(super) fn who(&self) -> Option<&Principal> {
         self.who.as_ref()
     }
 
     /// Refreshes the client's permissions, if the users have changed since the last check.
-    fn look_again(&mut self, service: &Service) {
+    fn refresh_permissions(&mut self, service: &Service) {
         let users = &service.cluster.users;
         let revision = users.revision();
         if revision == self.revision {
@@ -124,13 +124,14 @@ impl Session {
         }
         self.revision = revision;
         self.set_who(match &self.who {
-            Some(who) => users.again(service.token.as_ref(), who),
-            None => users.stranger(service.token.as_ref()),
+            Some(who) => users.revalidate(service.token.as_ref(), who),
+            None => users.anonymous(service.token.as_ref()),
         });
     }
 
-    fn set_who(&mut self, who: Option<Who>) {
-        let may = |check: fn(&Who) -> bool| who.as_ref().is_some_and(|who| who.is_admin() || check(who));
+    fn set_who(&mut self, who: Option<Principal>) {
+        let may =
+            |check: fn(&Principal) -> bool| who.as_ref().is_some_and(|who| who.is_admin() || check(who));
         self.scope.may_list_channels = may(|who| who.may_with(Right::Read, permissions::CHANNELS, b""));
         self.scope.may_use_all_databases = may(|who| who.may(Right::Read) && who.may(Right::Write));
         self.scope.is_admin = may(|_| false);
@@ -138,19 +139,19 @@ impl Session {
     }
 
     /// Records the authenticated user.
-    fn admit(&mut self, who: Who) {
-        self.listed.client().state().user = who.name().to_owned();
+    fn admit(&mut self, who: Principal) {
+        self.client_entry.client().state().user = who.name().to_owned();
         self.set_who(Some(who));
     }
 
     /// Returns whether the connection is to be closed.
-    pub(super) fn is_over(&self) -> bool {
-        self.over
+    pub(super) fn should_close(&self) -> bool {
+        self.is_closing
     }
 
     /// Closes the connection once its replies are written.
     pub(super) fn end(&mut self) {
-        self.over = true;
+        self.is_closing = true;
     }
 
     /// Returns how many bytes the commands since MULTI take.
@@ -160,11 +161,11 @@ impl Session {
 
     /// Looks up a command, and checks it against the client's current permissions.
     fn permitted(&mut self, service: &Service, args: &[Bytes]) -> Result<&'static Entry, Reply> {
-        self.look_again(service);
+        self.refresh_permissions(service);
         table_entry(args).and_then(|entry| match &self.who {
             None if !entry.needs_no_auth() => Err(Reply::Error("NOAUTH Authentication required.".into())),
             Some(who) if !who.is_admin() => {
-                let address = self.listed.client().address;
+                let address = self.client_entry.client().address;
                 permissions::check(service, who, self.scope, entry, args, address).map(|()| entry)
             }
             _ => Ok(entry),
@@ -174,42 +175,42 @@ impl Session {
     /// Validates a command as Redis does: its name, its arity, and the client's authentication. Between MULTI and EXEC, also queues it.
     pub(super) fn dispatch(&mut self, shard: &RespShard, args: &[Bytes]) -> Dispatched {
         let entry = self.permitted(&shard.service, args);
-        let entry = entry.and_then(|entry| self.refuse_listener(entry).map_or(Ok(entry), Err));
+        let entry = entry.and_then(|entry| self.subscriber_mode_error(entry).map_or(Ok(entry), Err));
         if let Ok(entry) = entry {
-            self.tell(entry);
+            self.update_client_info(entry);
         }
         match (&mut self.queue, entry) {
-            (_, Err(answer)) if word(&args[0]) == "exec" => Dispatched::Answered(self.abort(answer)),
-            (Some(queue), Err(answer)) => Dispatched::Answered(queue.refuse(answer)),
-            (Some(queue), Ok(entry)) if !transaction::is_about_transactions(entry) => {
-                Dispatched::Answered(queue.add(entry, args, shard.service.memory.budget.command_bytes()))
+            (_, Err(error)) if word(&args[0]) == "exec" => Dispatched::Replied(self.abort(error)),
+            (Some(queue), Err(error)) => Dispatched::Replied(queue.refuse(error)),
+            (Some(queue), Ok(entry)) if !transaction::is_transaction_control(entry) => {
+                Dispatched::Replied(queue.add(entry, args, shard.service.memory.budget.command_bytes()))
             }
-            (None, Err(answer)) => Dispatched::Answered(answer),
-            (_, Ok(entry)) => self.understand(shard, entry, args),
+            (None, Err(error)) => Dispatched::Replied(error),
+            (_, Ok(entry)) => self.parse_command(shard, entry, args),
         }
     }
 
     /// Updates the client's entry in the list of clients.
-    fn tell(&self, entry: &Entry) {
-        let mut state = self.listed.client().state();
-        (state.command, state.heard) = (entry.name, Instant::now());
+    fn update_client_info(&self, entry: &Entry) {
+        let mut state = self.client_entry.client().state();
+        (state.command, state.last_command_at) = (entry.name, Instant::now());
         (state.database, state.protocol) = (self.scope.database, self.version.number());
         state.subscriptions = SUBJECTS.map(|subject| self.subscriptions.count(subject));
         state.watched = self.watched.len();
         state.queued = self.queue.as_ref().map(Queue::len);
     }
 
-    fn understand(&self, shard: &RespShard, entry: &'static Entry, args: &[Bytes]) -> Dispatched {
+    fn parse_command(&self, shard: &RespShard, entry: &'static Entry, args: &[Bytes]) -> Dispatched {
         if let [_, subcommand] = args
             && subcommand.eq_ignore_ascii_case(b"help")
             && let Some(help) = help::reply(entry.name)
         {
-            return Dispatched::Answered(help);
+            return Dispatched::Replied(help);
         }
         let (entry, args, explain) = if matches!((entry.run, entry.name), (Run::Door, "gramme.explain")) {
             match table_entry(&args[1..]) {
                 Ok(explained) => (explained, &args[1..], true),
-                Err(answer) => return Dispatched::Answered(answer),
+                Err(error) => return Dispatched::Replied(error),
             }
         } else {
             (entry, args, false)
@@ -221,7 +222,9 @@ impl Session {
             && self.who.as_ref().is_some_and(|who| {
                 let bucket = self.scope.bucket();
                 !who.is_admin()
-                    && ![Right::Read, Right::Write].iter().all(|&right| who.may_with(right, bucket, b""))
+                    && ![Right::Read, Right::Write]
+                        .iter()
+                        .all(|&permission| who.may_with(permission, bucket, b""))
             });
         let has_closed_channels = matches!(entry.run, Run::Script)
             && self.who.as_ref().is_some_and(|who| {
@@ -230,8 +233,8 @@ impl Session {
         match Command::parse(entry, args, shard, Scope { has_limits, has_closed_channels, ..self.scope }) {
             Some(Ok(command)) if explain => Dispatched::Data(command.explained()),
             Some(Ok(command)) => Dispatched::Data(command),
-            Some(Err(answer)) => Dispatched::Answered(answer),
-            None if explain => Dispatched::Answered(Reply::err(
+            Some(Err(error)) => Dispatched::Replied(error),
+            None if explain => Dispatched::Replied(Reply::err(
                 "GRAMME.EXPLAIN explains commands that read or write keys, such as GET, SET and GRAMME.PUT",
             )),
             None => Dispatched::Session(entry),
@@ -266,20 +269,20 @@ impl Session {
                 return None;
             }
             Err(Closed::Failed(failure)) => Reply::Failed(failure),
-            Err(Closed::Taken) => taken(self.scope.database),
+            Err(Closed::Taken) => bucket_taken_error(self.scope.database),
         };
         Some(if self.queue.is_some() { self.abort(refusal) } else { refusal })
     }
 
     fn pong(&self, args: &[Bytes]) -> Reply {
         match args {
-            [_] | [_, _] if self.listens() => {
+            [_] | [_, _] if self.is_in_subscriber_mode() => {
                 let text = args.get(1).cloned().unwrap_or_default();
                 Reply::Array(vec![Reply::Text("pong".into()), Reply::Value(text)])
             }
             [_] => Reply::Simple("PONG"),
             [_, text] => Reply::Value(text.clone()),
-            _ => wrong_number("ping"),
+            _ => wrong_arity("ping"),
         }
     }
 
@@ -288,18 +291,18 @@ impl Session {
     }
 
     pub(super) fn quit(&mut self, _: &RespShard, _: &[Bytes]) -> Reply {
-        self.over = true;
+        self.is_closing = true;
         Reply::Ok
     }
 
     /// `RESET`: returns the connection to its initial state.
     pub(super) fn reset(&mut self, shard: &RespShard, _: &[Bytes]) -> Reply {
-        self.listed.client().state().name = Bytes::new();
+        self.client_entry.client().state().name = Bytes::new();
         let service = &shard.service;
         self.version = Version::Resp2;
-        self.listed.client().state().user = DEFAULT.to_owned();
+        self.client_entry.client().state().user = DEFAULT.to_owned();
         (self.scope, self.queue) = (Scope::default(), None);
-        self.set_who(service.cluster.users.stranger(service.token.as_ref()));
+        self.set_who(service.cluster.users.anonymous(service.token.as_ref()));
         self.watched.clear();
         self.subscriptions.clear();
         self.muted.set(Muted::No);
@@ -313,7 +316,7 @@ impl Session {
             _ => return Reply::err("syntax error"),
         };
         let (service, users) = (&shard.service, &shard.service.cluster.users);
-        if users.stranger(service.token.as_ref()).is_some() {
+        if users.anonymous(service.token.as_ref()).is_some() {
             return match user {
                 Some(user) if user == DEFAULT => Reply::Ok,
                 Some(_) => wrong_password(),
@@ -323,8 +326,8 @@ impl Session {
             };
         }
         let presented = match user {
-            Some(user) => Presented::Pair(user, password),
-            None => Presented::Token(password),
+            Some(user) => Credentials::Pair(user, password),
+            None => Credentials::Token(password),
         };
         match users.identify(service.token.as_ref(), presented) {
             Some(who) => {
@@ -333,7 +336,12 @@ impl Session {
             }
             None => {
                 let shown = users.name_for_log(user.map(|user| &user[..]));
-                service.refusals.log(Why::Unknown, &shown, self.listed.client().address, "AUTH");
+                service.refusals.log(
+                    RefusalReason::Unauthenticated,
+                    &shown,
+                    self.client_entry.client().address,
+                    "AUTH",
+                );
                 wrong_password()
             }
         }
@@ -381,7 +389,7 @@ impl Session {
         }
         self.version = version;
         if let Some(name) = name {
-            self.listed.client().state().name = name;
+            self.client_entry.client().state().name = name;
         }
         let pair = |name: &str, value: Reply| (Reply::Text(name.into()), value);
         let text = |text: &str| Reply::Text(text.into());
@@ -389,7 +397,7 @@ impl Session {
             pair("server", text("gramme")),
             pair("version", text(gramme_commands::REDIS_VERSION)),
             pair("proto", Reply::Integer(version.number())),
-            pair("id", Reply::Integer(self.listed.client().id)),
+            pair("id", Reply::Integer(self.client_entry.client().id)),
             pair("mode", text("standalone")),
             pair("role", text("master")),
             pair("modules", Reply::Array(Vec::new())),
@@ -405,7 +413,7 @@ impl Session {
                 Ok(level) => self.scope = Scope { r: Some(level), w: Some(level), ..self.scope },
                 Err(sentence) => return Reply::err(sentence),
             },
-            _ => return wrong_number("gramme.consistency"),
+            _ => return wrong_arity("gramme.consistency"),
         }
         Reply::Text(self.scope.r.map_or("default".to_owned(), |level| level.to_string()))
     }
@@ -414,7 +422,7 @@ impl Session {
 /// `PING [text]`: replies with an error until this node has become ready for the first time.
 pub(super) fn ping<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
-        match shard.redis.waits_for(&shard.service).await {
+        match shard.redis.loading_reason(&shard.service).await {
             Some(reason) => Reply::Error(format!("LOADING this node cannot serve yet: {reason}")),
             None => session.pong(args),
         }
@@ -437,13 +445,13 @@ pub(super) fn select<'a>(
                 ));
             }
             Ok(number) => usize::try_from(number).ok().filter(|&number| number < DATABASES),
-            Err(answer) => return answer,
+            Err(error) => return error,
         };
         let Some(database) = number else { return Reply::err("DB index is out of range") };
         let is_closed = match databases::open(shard, database).await {
             Ok(()) => false,
             Err(Closed::Failed(_)) => true,
-            Err(Closed::Taken) => return taken(database),
+            Err(Closed::Taken) => return bucket_taken_error(database),
         };
         (session.scope.database, session.scope.is_closed) = (database, is_closed);
         Reply::Ok
@@ -451,7 +459,7 @@ pub(super) fn select<'a>(
 }
 
 /// Returns the error for a database whose bucket is in use for something else.
-fn taken(database: usize) -> Reply {
+fn bucket_taken_error(database: usize) -> Reply {
     let bucket = databases::BUCKETS[database];
     Reply::err(format_args!(
         "database {database} would have its keys in the bucket {bucket}, which is in use and keeps siblings: choose another, or set its mode to lww"
@@ -461,16 +469,16 @@ fn taken(database: usize) -> Reply {
 /// Finds a command's table entry, and checks its arity.
 fn table_entry(args: &[Bytes]) -> Result<&'static Entry, Reply> {
     match table::find(&args[0]) {
-        Some(entry) if entry.takes(args.len()) => Ok(entry),
-        Some(entry) => Err(wrong_number(entry.name)),
+        Some(entry) if entry.accepts_arity(args.len()) => Ok(entry),
+        Some(entry) => Err(wrong_arity(entry.name)),
         None => Err(unknown_command(args)),
     }
 }
 
 fn unknown_command(args: &[Bytes]) -> Reply {
     let called = word(&args[0]);
-    if called.starts_with(OURS) {
-        let ours = |name: &&str| name.starts_with(OURS);
+    if called.starts_with(GRAMME_PREFIX) {
+        let ours = |name: &&str| name.starts_with(GRAMME_PREFIX);
         let known: Vec<&str> = table::all().iter().map(|entry| entry.name).filter(ours).collect();
         return Reply::err(options::unknown("command", &called, &known));
     }
@@ -481,12 +489,14 @@ fn unknown_command(args: &[Bytes]) -> Reply {
         if beginning.len() >= SHOWN_BYTES_MAX {
             break;
         }
-        let room = SHOWN_BYTES_MAX - beginning.len();
+        let remaining = SHOWN_BYTES_MAX - beginning.len();
         // Writing to a `String` never fails.
-        let _ = write!(beginning, "'{}' ", shown(arg, room));
+        let _ = write!(beginning, "'{}' ", shown(arg, remaining));
     }
     let name = shown(&args[0], SHOWN_BYTES_MAX);
-    let instead = table::instead_of(&called).map(|it| format!("(instead: {it})")).unwrap_or_default();
+    let instead = table::alternative_to(&called)
+        .map(|alternative| format!("(instead: {alternative})"))
+        .unwrap_or_default();
     Reply::err(format_args!("unknown command '{name}', with args beginning with: {beginning}{instead}"))
 }
 
@@ -495,4 +505,4 @@ fn wrong_password() -> Reply {
 }
 
 /// The name prefix of all Gramme-specific commands.
-const OURS: &str = "gramme.";
+const GRAMME_PREFIX: &str = "gramme.";

@@ -12,7 +12,7 @@ use crate::service::readiness;
 use crate::telemetry::tally::RedisTally;
 use clients::Clients;
 use slow_log::SlowLog;
-use stats::Figures;
+use stats::InfoStats;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -36,7 +36,7 @@ impl Deref for RespShard {
 pub(crate) struct Shared {
     pub(super) clients: Clients,
     pub(super) slow: SlowLog,
-    pub(super) figures: Figures,
+    pub(super) stats: InfoStats,
     /// Locked while SCRIPT LOAD compiles a long script on another thread.
     pub(super) compiling: tokio::sync::Mutex<()>,
     pub(super) encodings: Encodings,
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Samples the number of commands in the last second. Called once a second.
     pub(crate) fn sample(&self, service: &Service) {
-        self.figures.sample(&RedisTally::of(&service.metrics.tallies()));
+        self.stats.sample(&RedisTally::sum(&service.metrics.tallies()));
     }
 
     /// Publishes the events for Sentinel clients. Never returns.
@@ -59,12 +59,12 @@ impl Shared {
     }
 
     /// Returns what this node is waiting for before it first becomes ready, or `None` if it has already been ready.
-    pub(super) async fn waits_for(&self, service: &Service) -> Option<String> {
+    pub(super) async fn loading_reason(&self, service: &Service) -> Option<String> {
         if self.has_served.load(Relaxed) {
             return None;
         }
-        let seen = readiness::look(service).await;
-        let lacking = seen.lacking().map(str::to_owned);
+        let status = readiness::evaluate(service).await;
+        let lacking = status.unavailable_reason().map(str::to_owned);
         self.has_served.store(lacking.is_none(), Relaxed);
         lacking
     }

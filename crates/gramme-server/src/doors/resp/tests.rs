@@ -57,9 +57,9 @@ fn every_command_is_closed_to_those_who_lack_its_right() {
             let refused = redis(at, &[before, &[&command]].concat());
             assert!(refused.ends_with("NOAUTH Authentication required."), "{command}: {refused}");
         }
-        let rights: &[Right] = match &entry.needs {
+        let permissions: &[Right] = match &entry.needs {
             Needs::Nothing => &[],
-            Needs::Keys(rights) => rights,
+            Needs::Keys(permissions) => permissions,
             Needs::Database(right) | Needs::All(right) => &[*right],
             Needs::Arguments => {
                 let is_tried = |(tried, _): &(&str, &str)| tried.split(' ').next() == Some(entry.name);
@@ -67,13 +67,13 @@ fn every_command_is_closed_to_those_who_lack_its_right() {
                 continue;
             }
         };
-        for right in rights {
+        for right in permissions {
             let refused = by(without(*right), &command);
             assert!(refused.starts_with("-NOPERM"), "{command} without {right:?}: {refused}");
         }
-        if rights.is_empty() {
-            let taken = by("shopkeeper", &command);
-            assert!(!taken.starts_with("-NO"), "{command}: {taken}");
+        if permissions.is_empty() {
+            let reply = by("shopkeeper", &command);
+            assert!(!reply.starts_with("-NO"), "{command}: {reply}");
         }
     }
     for (command, user) in BY_ARGUMENTS {
@@ -89,8 +89,8 @@ fn every_command_is_closed_to_those_who_lack_its_right() {
         "gramme.get k bucket carts",
         "gramme.conflicts 0 bucket carts",
     ] {
-        let taken = by("shopkeeper", command);
-        assert!(!taken.starts_with('-'), "{command}: {taken}");
+        let reply = by("shopkeeper", command);
+        assert!(!reply.starts_with('-'), "{command}: {reply}");
     }
 }
 
@@ -111,7 +111,7 @@ fn line(entry: &Entry, context: &str) -> String {
         "lmpop" => "lmpop 1 k left".to_owned(),
         "blmpop" | "bzmpop" => format!("{} 1 1 k min", entry.name),
         name => {
-            let args = (1..9).find(|&args| entry.takes(args)).expect("a command takes few arguments");
+            let args = (1..9).find(|&args| entry.accepts_arity(args)).expect("a command takes few arguments");
             name.to_owned() + &" k".repeat(args - 1)
         }
     }

@@ -24,24 +24,24 @@ pub(super) enum Part {
 }
 
 /// Exclusive access to keys, among the clients of this node.
-pub(super) struct Alone<'b> {
+pub(super) struct KeysGuard<'b> {
     busy: &'b BusyKeys,
-    held: Vec<((Key, Part), OwnedMutexGuard<()>)>,
+    guards: Vec<((Key, Part), OwnedMutexGuard<()>)>,
 }
 
 impl BusyKeys {
     /// Waits in the queue of each of these keys that is contended as a whole.
-    pub(super) async fn wait(&self, keys: impl Iterator<Item = Key>) -> Alone<'_> {
+    pub(super) async fn wait(&self, keys: impl Iterator<Item = Key>) -> KeysGuard<'_> {
         let queues = {
             let busy = self.lock();
-            let of = |part| busy.get(&part).cloned().map(|queue| (part, queue));
+            let with_queue = |part| busy.get(&part).cloned().map(|queue| (part, queue));
             if busy.is_empty() {
                 BTreeMap::new()
             } else {
-                keys.map(|key| (key, Part::Whole)).filter_map(of).collect()
+                keys.map(|key| (key, Part::Whole)).filter_map(with_queue).collect()
             }
         };
-        self.alone(queues).await
+        self.lock_all(queues).await
     }
 
     pub(super) fn has(&self, part: &(Key, Part)) -> bool {
@@ -49,21 +49,21 @@ impl BusyKeys {
     }
 
     /// Marks these parts as contended, and waits in their queues.
-    pub(super) async fn queue(&self, parts: impl Iterator<Item = (Key, Part)>) -> Alone<'_> {
+    pub(super) async fn queue(&self, parts: impl Iterator<Item = (Key, Part)>) -> KeysGuard<'_> {
         let queues = {
             let mut busy = self.lock();
             parts.map(|part| (part.clone(), busy.entry(part).or_default().clone())).collect()
         };
-        self.alone(queues).await
+        self.lock_all(queues).await
     }
 
     /// Locks the queues in key order, to avoid deadlocks.
-    async fn alone(&self, queues: Queues) -> Alone<'_> {
-        let mut alone = Alone { busy: self, held: Vec::new() };
+    async fn lock_all(&self, queues: Queues) -> KeysGuard<'_> {
+        let mut guard = KeysGuard { busy: self, guards: Vec::new() };
         for (part, queue) in queues {
-            alone.held.push((part, queue.lock_owned().await));
+            guard.guards.push((part, queue.lock_owned().await));
         }
-        alone
+        guard
     }
 
     fn lock(&self) -> MutexGuard<'_, Queues> {
@@ -71,11 +71,11 @@ impl BusyKeys {
     }
 }
 
-impl Drop for Alone<'_> {
+impl Drop for KeysGuard<'_> {
     fn drop(&mut self) {
         let mut busy = self.busy.lock();
-        for (part, held) in self.held.drain(..) {
-            drop(held);
+        for (part, guard) in self.guards.drain(..) {
+            drop(guard);
             // A waiting client also holds a reference to the queue.
             if busy.get(&part).is_some_and(|queue| Arc::strong_count(queue) == 1) {
                 busy.remove(&part);

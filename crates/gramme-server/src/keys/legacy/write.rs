@@ -3,10 +3,10 @@
 use super::Work;
 use crate::keys::{current, unchanged};
 use bytes::Bytes;
-use gramme_commands::{Change, Expires, Expiry, Over};
+use gramme_commands::{Change, Expires, Expiry, Precondition};
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{Expected, Kind, elements_of};
-use gramme_core::limits::{LOOKS_MAX, REQUEST_MS, REQUEST_MS_MAX, SPENT_MAX, THAW_MS, elements_ms};
+use gramme_core::limits::{READ_ATTEMPTS_MAX, REQUEST_MS, REQUEST_MS_MAX, SPENT_MAX, THAW_MS, elements_ms};
 use gramme_core::record::Content;
 use gramme_core::{Key, Outcome, RequestId, collection, counter};
 use gramme_node::request::Got;
@@ -16,38 +16,38 @@ use std::time::Duration;
 impl Work<'_, '_> {
     pub(super) async fn write_one(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
         let delivery = self.client.begin_delivery(key, change, self.found.get(key));
-        let done = self.write_surely(key, change).await;
+        let done = self.write_with_retry(key, change).await;
         self.client.follow_delivery(delivery, &done);
         done
     }
 
     /// Writes a key. If the reply says that the key has changed, this very write may have changed it, at a home that replied too late. So
     /// it is retried, and homes deduplicate the retry by request id.
-    async fn write_surely(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
+    async fn write_with_retry(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
         let put = self.put(key, change);
-        let again = put.expect.is_some().then(|| Put { retry: true, ..put.clone() });
-        let timeout_ms = time_for(&put, self.found.get(key));
+        let retry = put.expect.is_some().then(|| Put { retry: true, ..put.clone() });
+        let timeout_ms = timeout_for(&put, self.found.get(key));
         let mut done = self.client.write_as(put, timeout_ms).await;
-        let Some(again) = again else { return done };
-        for _ in 0..LOOKS_MAX {
+        let Some(retry) = retry else { return done };
+        for _ in 0..READ_ATTEMPTS_MAX {
             // An earlier write of a very large collection may have frozen a node. A conditional write is safe to retry, however late it
             // arrives.
             if self.written.is_empty()
-                || !done
-                    .as_ref()
-                    .is_err_and(|it| (&it.reason, it.outcome) == (&Reason::Frozen, Outcome::NotApplied))
+                || !done.as_ref().is_err_and(|failure| {
+                    (&failure.reason, failure.outcome) == (&Reason::Frozen, Outcome::NotApplied)
+                })
             {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(2 * THAW_MS)).await;
-            done = self.client.write_as(again.clone(), timeout_ms).await;
+            done = self.client.write_as(retry.clone(), timeout_ms).await;
         }
         let Err(failure) = &done else { return done };
         if failure.reason != Reason::Unexpected || failure.outcome == Outcome::NotApplied {
             return done;
         }
-        match self.client.write_as(again.clone(), timeout_ms).await {
-            Err(_) if self.is_unknown(key, &again).await => {
+        match self.client.write_as(retry.clone(), timeout_ms).await {
+            Err(_) if self.was_not_applied(key, &retry).await => {
                 Err(Box::new(Failure::not_applied(Reason::Unexpected)))
             }
             // The client set no condition, so report the missing reply instead.
@@ -58,7 +58,7 @@ impl Work<'_, '_> {
 
     /// Returns whether the homes have certainly not applied a write: they still remember the previous write, and therefore all later ones,
     /// but not this one.
-    async fn is_unknown(&self, key: &Key, put: &Put) -> bool {
+    async fn was_not_applied(&self, key: &Key, put: &Put) -> bool {
         let Ok(now) = self.client.read(key).await else { return false };
         let knows = |write: RequestId| {
             now.record.sibling_of(write).is_some()
@@ -72,7 +72,7 @@ impl Work<'_, '_> {
     }
 
     fn put(&self, key: &Key, change: &Change) -> Put {
-        let Change { sibling, by_bucket, over, sum, edits } = change;
+        let Change { sibling, uses_bucket_ttl: by_bucket, precondition: over, sum, edits } = change;
         let expiry = match sibling.expires_ms() {
             _ if *by_bucket => Expiry::ByBucket,
             None => Expiry::Never,
@@ -84,25 +84,30 @@ impl Work<'_, '_> {
         let (context, expect) = match (self.written.get(key), over) {
             (Some((_, seen)), _) => (Some(seen.clone()), None),
             (None, _) if (self.is_watched)(key) => (None, found.map(unchanged)),
-            (None, Over::Anything) => (None, None),
-            (None, Over::Found | Over::Same(_)) => (found.map(|got| got.context.clone()), None),
-            (None, Over::Elements(index)) if let Some((edits, _)) = edits => {
-                let held = found.and_then(|got| current(got).sibling()).and_then(elements_of);
-                (None, Some(Expect::Elements(Expected::of(held.map(|it| &**it), edits, *index))))
+            (None, Precondition::Anything) => (None, None),
+            (None, Precondition::ReadValue | Precondition::TtlOnly(_)) => {
+                (found.map(|got| got.context.clone()), None)
             }
-            (None, Over::Unchanged | Over::Registers | Over::Elements(_)) => {
+            (None, Precondition::Elements(index)) if let Some((edits, _)) = edits => {
+                let stored = found.and_then(|got| current(got).sibling()).and_then(elements_of);
+                (
+                    None,
+                    Some(Expect::Elements(Expected::new(stored.map(|elements| &**elements), edits, *index))),
+                )
+            }
+            (None, Precondition::Unchanged | Precondition::Registers | Precondition::Elements(_)) => {
                 (None, Some(found.map_or(Expect::Absent, unchanged)))
             }
         };
         // An earlier attempt may have changed other elements. Elements that others have added since are kept.
-        let again = self.written.get(key).and_then(|(written, _)| {
+        let difference = self.written.get(key).and_then(|(written, _)| {
             let edits = collection::difference(&written.sibling, sibling)?;
             Some((edits, written.sibling.expires_ms() != sibling.expires_ms()))
         });
-        let edits = again.or_else(|| match (edits, over) {
+        let edits = difference.or_else(|| match (edits, over) {
             (Some((edits, expires)), _) => Some((edits.clone(), *expires == Expires::Changed)),
-            (None, Over::Same(_)) => None,
-            (None, _) => collection::whole(sibling).map(|whole| (whole, false)),
+            (None, Precondition::TtlOnly(_)) => None,
+            (None, _) => collection::to_edits(sibling).map(|whole| (whole, false)),
         });
         if let Some((edits, expires)) = edits {
             // The coordinator may have missed writes that the commands have seen. It fetches them first.
@@ -115,22 +120,22 @@ impl Work<'_, '_> {
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
         let op = match (&sibling.content, sum, over) {
             (Content::Tombstone, ..) => match (found.and_then(collection_kind), over) {
-                (None, Over::Same(stamp)) => Op::Expire { stamp: *stamp },
+                (None, Precondition::TtlOnly(stamp)) => Op::Expire { stamp: *stamp },
                 (collection, _) => Op::Delete { collection },
             },
             (_, Some(sum), _) => Op::Add {
                 by: sum.by,
                 named: false,
-                sets_ttl: sum.expires || matches!(over, Over::Same(_)),
-                expected_sum: counter::whole(&value),
+                sets_ttl: sum.expires || matches!(over, Precondition::TtlOnly(_)),
+                expected_sum: counter::parse_integer(&value),
             },
-            (_, None, Over::Same(stamp)) => Op::SetTtl { stamp: *stamp, value: value.clone() },
+            (_, None, Precondition::TtlOnly(stamp)) => Op::SetTtl { stamp: *stamp, value: value.clone() },
             (_, None, _) => Op::Set(value.clone()),
         };
         let put = match (&sibling.content, over) {
             (Content::Tombstone, _) => self.client.put(key, Content::Tombstone),
             // The TTL counts from the stamp, which does not change.
-            (_, Over::Same(_)) => {
+            (_, Precondition::TtlOnly(_)) => {
                 Put { ttl_ms: Some(sibling.ttl_ms), ..self.client.put(key, Content::Value(value)) }
             }
             _ => self.client.put_until(key, Content::Value(value), expiry),
@@ -147,7 +152,7 @@ impl Work<'_, '_> {
 }
 
 /// Returns a write's timeout in milliseconds. It allows each of two coordinators time to store and remove the elements.
-fn time_for(put: &Put, found: Option<&Got>) -> u64 {
+fn timeout_for(put: &Put, found: Option<&Got>) -> u64 {
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = found.filter(|_| replaces).into_iter().flat_map(|got| got.record.large_collections());
     let removal_ms: u64 = replaced.map(|elements| elements_ms(elements.len(), 0)).sum();

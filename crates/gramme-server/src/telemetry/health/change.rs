@@ -10,20 +10,20 @@ use std::collections::BTreeSet;
 pub(super) fn problems(change: &Json, described: &[Json]) -> Vec<Problem> {
     let layout = &change["layout"];
     let mut found: Vec<Problem> = contradiction(layout).into_iter().collect();
-    let culprits = held_up_by(change, described);
-    if !culprits.is_empty() {
-        found.push(held_up(layout, &culprits));
+    let blockers = blocked_by(change, described);
+    if !blockers.is_empty() {
+        found.push(blocked(layout, &blockers));
     }
     if layout["changing"] == true {
         found.extend(paused(change));
     }
-    found.extend(unfinished(change, &culprits));
+    found.extend(unfinished(change, &blockers));
     found
 }
 
 /// Returns the names of the down nodes that block the ring change: those that it waits for, and those from which a new home still has to
 /// fetch data.
-pub(super) fn held_up_by(change: &Json, described: &[Json]) -> BTreeSet<String> {
+pub(super) fn blocked_by(change: &Json, described: &[Json]) -> BTreeSet<String> {
     let layout = &change["layout"];
     if layout["changing"] != true {
         return BTreeSet::new();
@@ -38,8 +38,8 @@ pub(super) fn held_up_by(change: &Json, described: &[Json]) -> BTreeSet<String> 
     awaited.iter().filter(is_down).filter_map(|node| Some(node["name"].as_str()?.to_owned())).collect()
 }
 
-fn held_up(layout: &Json, culprits: &BTreeSet<String>) -> Problem {
-    let names: Vec<&str> = culprits.iter().map(String::as_str).collect();
+fn blocked(layout: &Json, blockers: &BTreeSet<String>) -> Problem {
+    let names: Vec<&str> = blockers.iter().map(String::as_str).collect();
     let first = names[0];
     let be = if names.len() == 1 { "is" } else { "are" };
     let lost = if names_of(&layout["leaving"]).contains(first) {
@@ -56,11 +56,11 @@ fn held_up(layout: &Json, culprits: &BTreeSet<String>) -> Problem {
 }
 
 /// Finds a removed node that stopped responding before it had handed over all its data. Skips `blockers`, which are already reported.
-fn unfinished(change: &Json, culprits: &BTreeSet<String>) -> Option<Problem> {
+fn unfinished(change: &Json, blockers: &BTreeSet<String>) -> Option<Problem> {
     let silent = change["transfers"].as_array()?.iter().filter(|node| node["error"].is_string());
     let leaving = names_of(&change["layout"]["leaving"]);
     let mut silent = silent.filter_map(|node| node["name"].as_str());
-    let name = silent.find(|name| leaving.contains(name) && !culprits.contains(*name))?;
+    let name = silent.find(|name| leaving.contains(name) && !blockers.contains(*name))?;
     Some(problem(
         format!("{name} was removed, and does not answer before it has handed over all it had"),
         format!(
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn found(changing: bool, health: &str, paused: bool, contradiction: Json) -> Vec<String> {
+    fn problem_lines(changing: bool, health: &str, paused: bool, contradiction: Json) -> Vec<String> {
         let change = json!({
             "layout": {
                 "changing": changing, "awaited": [{ "node": "03", "name": "n3" }, { "node": "04", "name": "n4" }],
@@ -114,24 +114,24 @@ mod tests {
         let described = [json!({ "id": "03", "health": health }), json!({ "id": "04", "health": "up" })];
         problems(&change, &described)
             .into_iter()
-            .map(|one| format!("{} / {}", one.what, one.remedy))
+            .map(|problem| format!("{} / {}", problem.what, problem.remedy))
             .collect()
     }
 
     #[test]
     fn a_change_that_goes_on_is_no_problem() {
-        assert_eq!(found(true, "up", false, Json::Null), [""; 0]);
-        assert_eq!(found(false, "down", true, Json::Null), [""; 0], "nothing waits for it");
+        assert_eq!(problem_lines(true, "up", false, Json::Null), [""; 0]);
+        assert_eq!(problem_lines(false, "down", true, Json::Null), [""; 0], "nothing waits for it");
     }
 
     #[test]
     fn the_node_that_holds_it_up_is_named_with_every_way_on() {
-        let stuck = found(true, "down", false, Json::Null);
+        let stuck = problem_lines(true, "down", false, Json::Null);
         assert!(stuck[0].starts_with("it cannot go on changing as long as n3 is down"), "{stuck:?}");
-        for way in ["start it again", "leave n3 --lost", "replace n3 NEW", "abort"] {
-            assert!(stuck[0].contains(way), "{stuck:?}");
+        for remedy in ["start it again", "leave n3 --lost", "replace n3 NEW", "abort"] {
+            assert!(stuck[0].contains(remedy), "{stuck:?}");
         }
-        let paused = found(true, "up", true, Json::Null);
+        let paused = problem_lines(true, "up", true, Json::Null);
         assert_eq!(paused, ["transfers are paused at 1 node: n4 / gramme transfers resume"]);
     }
 
@@ -149,7 +149,7 @@ mod tests {
         let described = [health("01", "down"), health("02", "up"), health("04", "up")];
         let found = problems(&change, &described);
         assert!(found[0].what.ends_with("as long as n1 is down"), "{found:?}");
-        assert_eq!(held_up_by(&change, &described[1..]), BTreeSet::new());
+        assert_eq!(blocked_by(&change, &described[1..]), BTreeSet::new());
     }
 
     #[test]
@@ -163,20 +163,20 @@ mod tests {
                 "transfers": [{ "node": "01", "name": "n1", "error": "connection refused" }],
             })
         };
-        for (changing, says) in
+        for (changing, expected) in
             [(true, "as long as n1 is down"), (false, "n1 was removed, and does not answer")]
         {
             let found = problems(&change(changing), &[json!({ "id": "01", "health": "down" })]);
-            let [one] = &found[..] else { panic!("{found:?}") };
-            assert!(one.what.contains(says), "{one:?}");
-            assert!(one.remedy.contains("gramme cluster leave n1 --lost"), "{one:?}");
-            assert!(!one.remedy.contains("replace"), "others have its share: {one:?}");
+            let [problem] = &found[..] else { panic!("{found:?}") };
+            assert!(problem.what.contains(expected), "{problem:?}");
+            assert!(problem.remedy.contains("gramme cluster leave n1 --lost"), "{problem:?}");
+            assert!(!problem.remedy.contains("replace"), "others have its share: {problem:?}");
         }
     }
 
     #[test]
     fn two_layouts_under_one_number_are_told_before_all_else() {
-        let found = found(true, "down", true, json!({ "version": 5, "lineage": 0 }));
+        let found = problem_lines(true, "down", true, json!({ "version": 5, "lineage": 0 }));
         assert_eq!(found.len(), 3);
         assert!(found[0].starts_with("two layouts bear the number 5"), "{found:?}");
     }

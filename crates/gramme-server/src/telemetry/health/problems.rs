@@ -2,7 +2,7 @@
 
 use super::{Member, State, is_filling, memory};
 use crate::text::figures::{bytes, counted, span};
-use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::CLOCKS_AGREE_MS;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -37,23 +37,23 @@ pub(super) struct Cluster<'a> {
 }
 
 /// Returns the problems of a member, the worst first.
-pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
+pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     let copies = cluster.copies;
-    let mut found: Vec<Problem> = of_state(member, cluster).into_iter().collect();
-    found.extend(member.told.as_ref().ok().and_then(certificate));
+    let mut found: Vec<Problem> = state_problem(member, cluster).into_iter().collect();
+    found.extend(member.status.as_ref().ok().and_then(certificate));
     found.extend(prevents_rounds(member));
     // Skips the other problems of a member that does not serve, since they follow from that.
-    if let (true, Ok(says)) = (member.state.serves(), member.told) {
-        found.extend(memory::find(says));
-        found.extend(damaged_rows(says, copies));
-        found.extend(damaged_partitions(says, copies));
-        found.extend(clock(says));
-        found.extend(hints(says));
-        found.extend(lag(says));
-        found.extend(tombstones(says, &(cluster.leaving | cluster.in_outage)));
-        found.extend(keeps_tombstones(says));
-        found.extend(audits(says));
-        found.extend(crowded_keys(says));
+    if let (true, Ok(status)) = (member.state.serves(), member.status) {
+        found.extend(memory::find(status));
+        found.extend(damaged_rows(status, copies));
+        found.extend(damaged_partitions(status, copies));
+        found.extend(clock(status));
+        found.extend(hints(status));
+        found.extend(lag(status));
+        found.extend(tombstones(status, &(cluster.leaving | cluster.in_outage)));
+        found.extend(keeps_tombstones(status));
+        found.extend(audits(status));
+        found.extend(crowded_keys(status));
     }
     found
 }
@@ -69,8 +69,8 @@ fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
             "upgrade it: see docs/upgrade.md",
         ));
     }
-    let level = member.told.as_ref().ok()?["node"]["level"].as_u64()?;
-    (member.described["self"] == true && level < NUMBERS_FROM.into()).then(|| {
+    let level = member.status.as_ref().ok()?["node"]["level"].as_u64()?;
+    (member.described["self"] == true && level < COUNTERS_FROM.into()).then(|| {
         problem(
             format!("the cluster uses the formats of an earlier release, {EFFECT}"),
             "run gramme cluster upgrade once all nodes have this release",
@@ -79,14 +79,14 @@ fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
 }
 
 /// Finds a system clock that is too far from those of most members.
-fn clock(says: &Json) -> Option<Problem> {
-    let ahead_ms = says["node"]["clock"]["ahead_ms"].as_i64()?;
+fn clock(status: &Json) -> Option<Problem> {
+    let ahead_ms = status["node"]["clock"]["ahead_ms"].as_i64()?;
     let off_ms = ahead_ms.unsigned_abs();
-    let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     (off_ms > CLOCKS_AGREE_MS).then(|| {
         problem(
             format!(
-                "its clock is {} {way} what most nodes' clocks say; it goes by theirs",
+                "its clock is {} {direction} what most nodes' clocks say; it goes by theirs",
                 span(off_ms / 1000)
             ),
             "set its clock right, and keep a time service running there",
@@ -94,8 +94,8 @@ fn clock(says: &Json) -> Option<Problem> {
     })
 }
 
-fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
-    let says = member.told.as_ref().unwrap_or(&Json::Null);
+fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
+    let status = member.status.as_ref().unwrap_or(&Json::Null);
     let has_fallbacks = cluster.nodes > cluster.copies;
     Some(match member.state {
         State::Up | State::Filling | State::Suspect => return None,
@@ -116,7 +116,7 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
             "look at the network between their peer addresses",
         ),
         State::NoAnswer => no_answer(member),
-        State::Unproven => unproven(says),
+        State::Unproven => unproven(status),
         State::Stopping => problem("it is shutting down", "start it again when you are done with it"),
         State::Slow if cluster.is_slow => problem(
             "it answers over ten times slower than usual, as most nodes do",
@@ -130,7 +130,7 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
             problem("its own syncs take over ten times as long as usual", "look at its disk")
         }
         State::Broken => problem(
-            format!("its store is broken: {}", says["store"]["broken"].as_str().unwrap_or_default()),
+            format!("its store is broken: {}", status["store"]["broken"].as_str().unwrap_or_default()),
             if cluster.copies == 1 {
                 "start it again; if that does not help, start it with an empty directory and restore from a backup"
             } else {
@@ -138,7 +138,7 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
             },
         ),
         // Full memory is reported separately.
-        State::Full if says["store"]["full"] != true => return None,
+        State::Full if status["store"]["full"] != true => return None,
         State::Full => problem(
             "its disk has no room: it takes only reads and deletes",
             "delete what you can spare, or make room on the disk",
@@ -149,10 +149,10 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
 /// Explains why the queried node cannot reach a member's HTTP door: a wrong address, or a certificate that does not cover it.
 fn no_answer(member: &Member<'_>) -> Problem {
     let http = member.described["http"].as_str().unwrap_or("an unknown address");
-    let why = member.told.as_ref().err().map_or("it does not answer", String::as_str);
+    let reason = member.status.as_ref().err().map_or("it does not answer", String::as_str);
     problem(
-        format!("the asked node reaches it as a peer, but not its HTTP door at {http}: {why}"),
-        if why.contains("certificate") {
+        format!("the asked node reaches it as a peer, but not its HTTP door at {http}: {reason}"),
+        if reason.contains("certificate") {
             "give it a certificate for the address at which the others reach it (gramme cluster cert renew --host); docs/membership.md has the steps for a machine with another address"
         } else {
             "see that listen.http there is an address that the others can use; if the machine got another address and the node listens everywhere, set listen.advertise there"
@@ -160,8 +160,8 @@ fn no_answer(member: &Member<'_>) -> Problem {
     )
 }
 
-fn unproven(says: &Json) -> Problem {
-    let lacking = refilling(says);
+fn unproven(status: &Json) -> Problem {
+    let lacking = refilling(status);
     if !lacking.is_empty() {
         problem(
             format!(
@@ -169,7 +169,7 @@ fn unproven(says: &Json) -> Problem {
             ),
             "wait, and keep the nodes up that it is refilled from",
         )
-    } else if says["node"]["trust"] != "proving" {
+    } else if status["node"]["trust"] != "proving" {
         problem("it has just started, and asks the others what they remember of it", "wait a moment")
     } else {
         problem(
@@ -180,8 +180,8 @@ fn unproven(says: &Json) -> Problem {
 }
 
 /// Says how many partitions are being refilled, and from which nodes they still need data.
-fn refilling(says: &Json) -> String {
-    let partitions = says["refilling"].as_array().map_or(&[][..], Vec::as_slice);
+fn refilling(status: &Json) -> String {
+    let partitions = status["refilling"].as_array().map_or(&[][..], Vec::as_slice);
     if partitions.is_empty() {
         return String::new();
     }
@@ -196,13 +196,13 @@ fn refilling(says: &Json) -> String {
 }
 
 /// Finds a certificate that peers refuse, or will soon.
-fn certificate(says: &Json) -> Option<Problem> {
-    let found = &says["machine"]["certificate"]["problem"];
+fn certificate(status: &Json) -> Option<Problem> {
+    let found = &status["machine"]["certificate"]["problem"];
     Some(problem(found["what"].as_str()?, found["remedy"].as_str()?))
 }
 
-fn damaged_rows(says: &Json, copies: u64) -> Option<Problem> {
-    let rows = says["store"]["damaged_rows"].as_u64().filter(|rows| *rows > 0)?;
+fn damaged_rows(status: &Json, copies: u64) -> Option<Problem> {
+    let rows = status["store"]["damaged_rows"].as_u64().filter(|rows| *rows > 0)?;
     let rows = counted(rows, "row", "rows");
     Some(if copies == 1 {
         problem(
@@ -217,11 +217,11 @@ fn damaged_rows(says: &Json, copies: u64) -> Option<Problem> {
     })
 }
 
-fn damaged_partitions(says: &Json, copies: u64) -> Option<Problem> {
-    let partitions = says["store"]["damaged_partitions"].as_u64().filter(|partitions| *partitions > 0)?;
+fn damaged_partitions(status: &Json, copies: u64) -> Option<Problem> {
+    let partitions = status["store"]["damaged_partitions"].as_u64().filter(|partitions| *partitions > 0)?;
     let partitions = counted(partitions, "partition", "partitions");
     // The log engine knows the keys of its damaged rows, so each can be repaired or rewritten individually.
-    if says["store"]["engine"] == "log" {
+    if status["store"]["engine"] == "log" {
         return (copies == 1).then(|| {
             problem(
                 format!("lists and backups of {partitions} with damaged rows are refused"),
@@ -247,15 +247,15 @@ fn damaged_partitions(says: &Json, copies: u64) -> Option<Problem> {
 }
 
 /// Finds hints that are too large or too old.
-fn hints(says: &Json) -> Option<Problem> {
-    let figure = |key: &str| says["node"][key].as_u64().unwrap_or(0);
-    let (held, max) = (figure("hint_bytes"), figure("hint_bytes_max"));
-    let old_ms = figure("hint_oldest_ms");
-    if says["node"]["hint_alarm"] == true {
+fn hints(status: &Json) -> Option<Problem> {
+    let stat = |key: &str| status["node"][key].as_u64().unwrap_or(0);
+    let (used, max) = (stat("hint_bytes"), stat("hint_bytes_max"));
+    let old_ms = stat("hint_oldest_ms");
+    if status["node"]["hint_alarm"] == true {
         return Some(problem(
             format!(
                 "it keeps {} of at most {} for nodes that are away; beyond that it keeps nothing more for them",
-                bytes(held),
+                bytes(used),
                 bytes(max)
             ),
             "bring them back, or raise storage.hints_mb",
@@ -265,7 +265,7 @@ fn hints(says: &Json) -> Option<Problem> {
         problem(
             format!(
                 "it has kept {} for {} for nodes that are away",
-                counted(figure("hints"), "hint", "hints"),
+                counted(stat("hints"), "hint", "hints"),
                 span(old_ms / 1000)
             ),
             "bring them back",
@@ -275,11 +275,11 @@ fn hints(says: &Json) -> Option<Problem> {
 
 /// Finds writes that a home has been missing for a long time although another home has them. Anti-entropy runs every few seconds, so this
 /// should happen only while the home is being filled in a ring change.
-fn lag(says: &Json) -> Option<Problem> {
-    if is_filling(says) {
+fn lag(status: &Json) -> Option<Problem> {
+    if is_filling(status) {
         return None;
     }
-    let behind = says["behind"].as_array()?;
+    let behind = status["behind"].as_array()?;
     let known_for = |lag: &&Json| lag["known_for_ms"].as_u64().unwrap_or(0);
     let longest = behind.iter().max_by_key(known_for).filter(|lag| known_for(lag) > LAG_MS)?;
     let unseen: u64 = behind.iter().filter_map(|lag| lag["unseen"].as_u64()).sum();
@@ -296,10 +296,10 @@ fn lag(says: &Json) -> Option<Problem> {
 
 /// Finds tombstones that cannot be removed, and the nodes that have not seen them. Removed nodes and outages are
 /// reported elsewhere.
-fn tombstones(says: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
-    let blocking = says["store"]["reclaim_blocked_by"].as_array()?.iter().filter_map(Json::as_str);
+fn tombstones(status: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
+    let blocking = status["store"]["reclaim_blocked_by"].as_array()?.iter().filter_map(Json::as_str);
     let blocking: Vec<&str> = blocking.filter(|name| !reported.contains(name)).collect();
-    let count = says["store"]["tombstones"].as_u64().filter(|count| *count > 0)?;
+    let count = status["store"]["tombstones"].as_u64().filter(|count| *count > 0)?;
     let have = if blocking.len() == 1 { "has" } else { "have" };
     let first = blocking.first()?;
     Some(problem(
@@ -315,8 +315,8 @@ fn tombstones(says: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
 }
 
 /// Finds a node of release 5feb7bb that never reclaims tombstones, because it has `storage.reclaim = false`.
-fn keeps_tombstones(says: &Json) -> Option<Problem> {
-    (says["store"]["reclaim"] == false).then(|| {
+fn keeps_tombstones(status: &Json) -> Option<Problem> {
+    (status["store"]["reclaim"] == false).then(|| {
         problem(
             "it runs an earlier release that keeps tombstones for ever; newer nodes cannot compare their copies with its own",
             "upgrade it: see docs/upgrade.md",
@@ -325,10 +325,10 @@ fn keeps_tombstones(says: &Json) -> Option<Problem> {
 }
 
 /// Finds audits that are long overdue. Audits run regularly, so this means that two homes cannot compare their replicas.
-fn audits(says: &Json) -> Option<Problem> {
-    let figure = |key: &str| says["audits"][key].as_u64();
-    let oldest_ms = figure("oldest_ms")?;
-    let is_overdue = oldest_ms > AUDITS_OVERDUE * figure("interval_ms")?.max(60_000);
+fn audits(status: &Json) -> Option<Problem> {
+    let stat = |key: &str| status["audits"][key].as_u64();
+    let oldest_ms = stat("oldest_ms")?;
+    let is_overdue = oldest_ms > AUDITS_OVERDUE * stat("interval_ms")?.max(60_000);
     is_overdue.then(|| {
         problem(
             format!(
@@ -341,9 +341,10 @@ fn audits(says: &Json) -> Option<Problem> {
 }
 
 /// Finds keys that are close to their bucket's sibling limit. At the limit, writes without a context are refused.
-fn crowded_keys(says: &Json) -> Option<Problem> {
-    let buckets = says["conflicts"]["buckets"].as_array()?.iter();
-    let mut crowded = buckets.filter_map(|told| Some((told["bucket"].as_str()?, told["crowded"].as_u64()?)));
+fn crowded_keys(status: &Json) -> Option<Problem> {
+    let buckets = status["conflicts"]["buckets"].as_array()?.iter();
+    let mut crowded =
+        buckets.filter_map(|entry| Some((entry["bucket"].as_str()?, entry["crowded"].as_u64()?)));
     let (bucket, keys) = crowded.find(|(_, keys)| *keys > 0)?;
     Some(problem(
         format!(
@@ -372,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_node_that_is_refilled_or_lags_says_from_whom() {
-        let says = json!({
+        let status = json!({
             "refilling": [
                 { "partition": 3, "from": ["n1", "n2"] },
                 { "partition": 9, "from": ["n2"] },
@@ -382,36 +383,41 @@ mod tests {
                 { "partition": 7, "peer": "n2", "unseen": 5, "known_for_ms": 65_000 },
             ],
         });
-        assert_eq!(refilling(&says), "2 partitions still need data from n1, n2");
-        let words = "it has not seen 9 writes that other homes have; n2 has had some for 1 min";
-        assert_eq!(what(lag(&says)).as_deref(), Some(words));
-        let well =
+        assert_eq!(refilling(&status), "2 partitions still need data from n1, n2");
+        let expected = "it has not seen 9 writes that other homes have; n2 has had some for 1 min";
+        assert_eq!(what(lag(&status)).as_deref(), Some(expected));
+        let healthy =
             json!({ "refilling": [], "behind": [{ "peer": "n1", "unseen": 4, "known_for_ms": 2_000 }] });
-        assert_eq!((refilling(&well), lag(&well)), (String::new(), None));
-        let mut fills = says;
-        (fills["refilling"], fills["node"]["filling"]) = (json!([]), 3.into());
-        assert_eq!(lag(&fills), None, "what it lacks is on its way");
+        assert_eq!((refilling(&healthy), lag(&healthy)), (String::new(), None));
+        let mut filling = status;
+        (filling["refilling"], filling["node"]["filling"]) = (json!([]), 3.into());
+        assert_eq!(lag(&filling), None, "what it lacks is on its way");
     }
 
     #[test]
     fn tombstones_that_wait_for_somebody_are_told_with_the_name() {
-        let says =
+        let status =
             |count: u64, by: &[&str]| json!({ "store": { "tombstones": count, "reclaim_blocked_by": by } });
-        let words = "it keeps 3 tombstones until n1 has seen them";
+        let expected = "it keeps 3 tombstones until n1 has seen them";
         let found =
-            |says: Json, leaving: &[&str]| what(tombstones(&says, &leaving.iter().copied().collect()));
-        assert_eq!(found(says(3, &["n1"]), &[]).as_deref(), Some(words));
-        let words = "it keeps 3 tombstones until n1 and n2 have seen them";
-        assert_eq!(found(says(3, &["n1", "n2"]), &[]).as_deref(), Some(words));
-        assert_eq!((found(says(0, &["n1"]), &[]), found(says(3, &[]), &[])), (None, None));
-        assert_eq!(found(says(3, &["n1"]), &["n1"]), None, "it is about to leave, and has them soon");
+            |status: Json, leaving: &[&str]| what(tombstones(&status, &leaving.iter().copied().collect()));
+        assert_eq!(found(status(3, &["n1"]), &[]).as_deref(), Some(expected));
+        let expected = "it keeps 3 tombstones until n1 and n2 have seen them";
+        assert_eq!(found(status(3, &["n1", "n2"]), &[]).as_deref(), Some(expected));
+        assert_eq!((found(status(0, &["n1"]), &[]), found(status(3, &[]), &[])), (None, None));
+        assert_eq!(found(status(3, &["n1"]), &["n1"]), None, "it is about to leave, and has them soon");
     }
 
     #[test]
     fn what_keeps_scripts_from_being_atomic_is_named() {
         let found = |described: Json, level: u64| {
-            let told = Ok(json!({ "node": { "level": level } }));
-            what(prevents_rounds(&Member { name: "n", described: &described, told: &told, state: State::Up }))
+            let status = Ok(json!({ "node": { "level": level } }));
+            what(prevents_rounds(&Member {
+                name: "n",
+                described: &described,
+                status: &status,
+                state: State::Up,
+            }))
         };
         assert!(
             found(json!({ "without_rounds": true }), 2).unwrap().starts_with("it runs an earlier release")
@@ -422,50 +428,50 @@ mod tests {
 
     #[test]
     fn audits_that_are_long_overdue_are_worth_a_word() {
-        let says = |oldest_ms: u64| json!({ "audits": { "oldest_ms": oldest_ms, "interval_ms": 300_000 } });
-        assert_eq!(audits(&says(1_200_000)), None);
-        let words = "some of its partitions were last found the same at another home 2 h ago";
-        assert_eq!(what(audits(&says(7_200_000))).as_deref(), Some(words));
+        let status = |oldest_ms: u64| json!({ "audits": { "oldest_ms": oldest_ms, "interval_ms": 300_000 } });
+        assert_eq!(audits(&status(1_200_000)), None);
+        let expected = "some of its partitions were last found the same at another home 2 h ago";
+        assert_eq!(what(audits(&status(7_200_000))).as_deref(), Some(expected));
     }
 
     #[test]
     fn keys_that_soon_take_no_more_writes_are_told_with_their_bucket() {
-        let says = |crowded: u64| {
+        let status = |crowded: u64| {
             json!({ "conflicts": { "buckets": [
                 { "bucket": "carts", "keys": 7, "crowded": 0 }, { "bucket": "notes", "keys": 3, "crowded": crowded },
             ] } })
         };
-        assert_eq!(what(crowded_keys(&says(0))), None, "a conflict is no problem of the cluster");
-        assert!(what(crowded_keys(&says(1))).unwrap().starts_with("bucket notes has 1 key with nearly"));
+        assert_eq!(what(crowded_keys(&status(0))), None, "a conflict is no problem of the cluster");
+        assert!(what(crowded_keys(&status(1))).unwrap().starts_with("bucket notes has 1 key with nearly"));
     }
 
     #[test]
     fn hints_are_told_once_they_are_many_or_old() {
-        let says = |alarm: bool, oldest_ms: u64| {
+        let status = |alarm: bool, oldest_ms: u64| {
             json!({ "node": {
                 "hints": 7, "hint_bytes": 900 << 20, "hint_bytes_max": 1 << 30, "hint_oldest_ms": oldest_ms,
                 "hint_alarm": alarm,
             } })
         };
-        assert_eq!(hints(&says(false, 60_000)), None);
-        let many = what(hints(&says(true, 60_000))).unwrap();
+        assert_eq!(hints(&status(false, 60_000)), None);
+        let many = what(hints(&status(true, 60_000))).unwrap();
         assert!(many.starts_with("it keeps 900 MiB of at most 1.0 GiB"), "{many}");
-        let old = what(hints(&says(false, 7_200_000)));
+        let old = what(hints(&status(false, 7_200_000)));
         assert_eq!(old.as_deref(), Some("it has kept 7 hints for 2 h for nodes that are away"));
     }
 
     #[test]
     fn a_node_may_have_several_problems_and_each_says_what_to_do() {
-        let told = Ok(json!({
+        let status = Ok(json!({
             "node": { "hint_alarm": true },
             "store": { "full": true, "damaged_rows": 2, "damaged_partitions": 1 },
         }));
         let described = json!({});
-        let member = Member { name: "n", described: &described, told: &told, state: State::Full };
+        let member = Member { name: "n", described: &described, status: &status, state: State::Full };
         for copies in [1, 3] {
             let none = &BTreeSet::new();
             let found =
-                of(&member, &Cluster { nodes: 5, copies, is_slow: false, leaving: none, in_outage: none });
+                find(&member, &Cluster { nodes: 5, copies, is_slow: false, leaving: none, in_outage: none });
             assert_eq!(found.len(), 4, "{found:#?}");
             assert!(found.iter().all(|problem| !problem.remedy.is_empty()));
         }

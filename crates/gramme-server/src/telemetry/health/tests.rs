@@ -19,9 +19,9 @@ fn id(at: usize) -> NodeId {
 }
 
 /// Returns the overview of three nodes with no ring change.
-fn overview(asked: Json, statuses: &[Told], change: Json) -> Json {
+fn overview(local: Json, statuses: &[StatusResult], change: Json) -> Json {
     let layout = layout(3, 3);
-    super::overview(asked, statuses, change, Layouts { reads: &layout, newest: &layout })
+    super::overview(local, statuses, change, Layouts { reads: &layout, newest: &layout })
 }
 
 /// Returns the overview during a ring change from `reads` to `newest`, which contains all nodes. Each node that is up reports
@@ -33,10 +33,10 @@ fn overview_without(down: &[usize], reads: &Layout, newest: &Layout, read_by_oth
     };
     let members: Vec<Json> = newest.members().iter().enumerate().map(describe).collect();
     let status = json!({ "layout": { "hash": read_by_others.hash().to_string() } });
-    let statuses: Vec<Told> =
+    let statuses: Vec<StatusResult> =
         (0..members.len()).map(|at| if down.contains(&at) { silent() } else { Ok(status.clone()) }).collect();
-    let asked = json!({ "layout": { "n": 3, "partitions": 256 }, "members": members });
-    super::overview(asked, &statuses, json!({}), Layouts { reads, newest })
+    let local = json!({ "layout": { "n": 3, "partitions": 256 }, "members": members });
+    super::overview(local, &statuses, json!({}), Layouts { reads, newest })
 }
 
 fn first_line(overview: &Json) -> String {
@@ -44,7 +44,7 @@ fn first_line(overview: &Json) -> String {
     format!("{} {}", verdict["level"].as_str().unwrap(), verdict["sentence"].as_str().unwrap())
 }
 
-fn asked(health: [&str; 3]) -> Json {
+fn local_status(health: [&str; 3]) -> Json {
     let member = |at: usize| {
         json!({
             "id": id(at).to_string(), "name": format!("n{at}"), "zone": format!("z{at}"), "slots": 256,
@@ -58,21 +58,21 @@ fn asked(health: [&str; 3]) -> Json {
     })
 }
 
-fn says(standing: &str) -> Told {
+fn status_with(standing: &str) -> StatusResult {
     Ok(json!({
         "node": { "standing": standing, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
         "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850, "broken": null },
     }))
 }
 
-fn silent() -> Told {
+fn silent() -> StatusResult {
     Err("it does not answer".into())
 }
 
 #[test]
 fn the_verdict_says_what_may_still_fail() {
-    let up = || says("continuous");
-    for (health, told, level, begins) in [
+    let up = || status_with("continuous");
+    for (health, statuses, level, prefix) in [
         (["up"; 3], [up(), up(), up()], "healthy", "3 of 3 nodes up; any 1 may fail without"),
         (
             ["up", "up", "down"],
@@ -82,13 +82,13 @@ fn the_verdict_says_what_may_still_fail() {
         ),
         (
             ["up"; 3],
-            [up(), says("unproven"), up()],
+            [up(), status_with("unproven"), up()],
             "degraded",
             "3 of 3 nodes up; reads do not count 1 of them yet; requests at quorum go on",
         ),
         (
             ["up", "up", "down"],
-            [says("unproven"), says("unproven"), silent()],
+            [status_with("unproven"), status_with("unproven"), silent()],
             "critical",
             "2 of 3 nodes up; reads do not count 2 of them yet: too few for a quorum, so reads",
         ),
@@ -100,10 +100,10 @@ fn the_verdict_says_what_may_still_fail() {
         ),
         (["up", "suspect", "up"], [up(), up(), up()], "healthy", "3 of 3"),
     ] {
-        let overview = overview(asked(health), &told, json!({}));
+        let overview = overview(local_status(health), &statuses, json!({}));
         assert_eq!(overview["verdict"]["level"], level);
         let sentence = overview["verdict"]["sentence"].as_str().unwrap();
-        assert!(sentence.starts_with(begins), "{sentence}");
+        assert!(sentence.starts_with(prefix), "{sentence}");
         let nodes = overview["nodes"].as_array().unwrap();
         let is_problem = nodes.iter().any(|node| node["problems"][0].is_object());
         assert_eq!(is_problem, level != "healthy", "{overview:#}");
@@ -112,9 +112,9 @@ fn the_verdict_says_what_may_still_fail() {
 
 #[test]
 fn a_node_that_was_removed_says_so_instead_of_judging_the_others() {
-    let told = [says("continuous"), says("continuous"), silent()];
+    let statuses = [status_with("continuous"), status_with("continuous"), silent()];
     let change = json!({ "layout": { "name": "n0", "is_gone": true } });
-    let overview = overview(asked(["up", "down", "down"]), &told, change);
+    let overview = overview(local_status(["up", "down", "down"]), &statuses, change);
     let sentence = overview["verdict"]["sentence"].as_str().unwrap();
     assert!(sentence.starts_with("n0 was removed from this cluster"), "{sentence}");
     let nodes = overview["nodes"].as_array().unwrap();
@@ -123,56 +123,59 @@ fn a_node_that_was_removed_says_so_instead_of_judging_the_others() {
 
 #[test]
 fn a_node_of_an_earlier_release_that_keeps_tombstones_is_named() {
-    let of = |reclaim: Json| -> Told {
-        let mut says = says("continuous")?;
-        says["store"]["reclaim"] = reclaim;
-        Ok(says)
+    let with_reclaim = |reclaim: Json| -> StatusResult {
+        let mut status = status_with("continuous")?;
+        status["store"]["reclaim"] = reclaim;
+        Ok(status)
     };
-    let problems = |told: [Told; 3]| {
-        let overview = overview(asked(["up"; 3]), &told, json!({}));
+    let problems = |statuses: [StatusResult; 3]| {
+        let overview = overview(local_status(["up"; 3]), &statuses, json!({}));
         let nodes = overview["nodes"].as_array().unwrap().clone();
         nodes.iter().map(|node| node["problems"].as_array().unwrap().len()).collect::<Vec<_>>()
     };
-    assert_eq!(problems([of(true.into()), of(false.into()), of(true.into())]), [0, 1, 0]);
+    assert_eq!(
+        problems([with_reclaim(true.into()), with_reclaim(false.into()), with_reclaim(true.into())]),
+        [0, 1, 0]
+    );
 }
 
 #[test]
 fn most_nodes_cannot_be_slower_than_their_neighbours() {
-    let up = || says("continuous");
-    let told = |slow: usize| {
-        let mut asked = asked(["up"; 3]);
-        (0..slow).for_each(|at| asked["members"][at]["degraded"] = true.into());
-        let overview = overview(asked, &[up(), up(), up()], json!({}));
+    let up = || status_with("continuous");
+    let first_problem = |slow: usize| {
+        let mut local = local_status(["up"; 3]);
+        (0..slow).for_each(|at| local["members"][at]["degraded"] = true.into());
+        let overview = overview(local, &[up(), up(), up()], json!({}));
         overview["nodes"][0]["problems"][0]["what"].as_str().unwrap().to_owned()
     };
-    assert!(told(1).contains("slower than its neighbours"), "{}", told(1));
-    assert!(told(2).contains("slower than usual, as most nodes do"), "{}", told(2));
+    assert!(first_problem(1).contains("slower than its neighbours"), "{}", first_problem(1));
+    assert!(first_problem(2).contains("slower than usual, as most nodes do"), "{}", first_problem(2));
 }
 
 #[test]
 fn every_node_has_a_state_a_colour_and_its_share() {
     let overview = overview(
-        asked(["up", "down", "up"]),
-        &[says("continuous"), says("continuous"), Err("it answers with status 401".into())],
+        local_status(["up", "down", "up"]),
+        &[status_with("continuous"), status_with("continuous"), Err("it answers with status 401".into())],
         json!({}),
     );
     let nodes = overview["nodes"].as_array().unwrap();
-    let words = |key: &str| nodes.iter().map(|node| node[key].as_str()).collect::<Vec<_>>();
-    assert_eq!(words("state"), [Some("up"), Some("cut off"), Some("no answer")]);
-    assert_eq!(words("colour"), [Some("green"), Some("red"), Some("yellow")]);
-    assert_eq!(words("error"), [None, None, Some("it answers with status 401")]);
+    let column = |key: &str| nodes.iter().map(|node| node[key].as_str()).collect::<Vec<_>>();
+    assert_eq!(column("state"), [Some("up"), Some("cut off"), Some("no answer")]);
+    assert_eq!(column("colour"), [Some("green"), Some("red"), Some("yellow")]);
+    assert_eq!(column("error"), [None, None, Some("it answers with status 401")]);
     assert!(nodes.iter().all(|node| (node["share"].as_f64().unwrap() - 1.0 / 3.0).abs() < 1e-9));
-    let of_the_silent = nodes[2]["problems"][0]["what"].as_str().unwrap();
-    assert!(of_the_silent.contains("h:2") && of_the_silent.contains("status 401"), "{of_the_silent}");
+    let silent_problem = nodes[2]["problems"][0]["what"].as_str().unwrap();
+    assert!(silent_problem.contains("h:2") && silent_problem.contains("status 401"), "{silent_problem}");
 }
 
 #[test]
 fn a_node_that_fills_for_a_new_layout_serves_as_it_should() {
     let with = |filling: u64, refilling: Json, trust: &str| {
-        let told = Ok(json!({
+        let status = Ok(json!({
             "node": { "standing": "unproven", "filling": filling, "trust": trust }, "refilling": refilling,
         }));
-        State::of(&json!({ "health": "up" }), &told).as_str()
+        State::from_status(&json!({ "health": "up" }), &status).as_str()
     };
     assert_eq!(with(3, json!([]), "continuous"), "filling");
     assert_eq!(with(0, json!([]), "continuous"), "unproven", "it has just started");
@@ -253,27 +256,27 @@ fn joining_nodes_count_as_homes_only_once_a_node_reads_from_them() {
 
 #[test]
 fn nodes_that_answer_only_as_peers_keep_their_quorum() {
-    let mut asked = asked(["up"; 3]);
-    (1..3).for_each(|at| asked["members"][at]["connected"] = true.into());
-    let verdict = first_line(&overview(asked, &[says("continuous"), silent(), silent()], json!({})));
+    let mut local = local_status(["up"; 3]);
+    (1..3).for_each(|at| local["members"][at]["connected"] = true.into());
+    let verdict = first_line(&overview(local, &[status_with("continuous"), silent(), silent()], json!({})));
     assert!(verdict.starts_with("degraded 3 of 3 nodes up; no answer over HTTP from 2 of them"), "{verdict}");
 }
 
 #[test]
 fn full_memory_shows_in_the_state_the_problems_and_the_verdict() {
     let with = |used_mib: u64, pressure: &str| {
-        let mut status = says("continuous").unwrap();
+        let mut status = status_with("continuous").unwrap();
         status["memory"] = json!({
             "used_bytes": used_mib << 20, "resident_bytes": 130 << 20, "limit_bytes": 100 << 20, "full_bytes": 90 << 20,
             "limit_source": "the cgroup's limit", "pressure": pressure,
         });
         Ok(status)
     };
-    let judge = |statuses: [Told; 3]| overview(asked(["up"; 3]), &statuses, json!({}));
+    let judge = |statuses: [StatusResult; 3]| overview(local_status(["up"; 3]), &statuses, json!({}));
     let what = |overview: &Json, node: usize| overview["nodes"][node]["problems"][0]["what"].clone();
 
     // The first node runs a release that reports no memory.
-    let low = judge([says("continuous"), with(10, "normal"), with(80, "high")]);
+    let low = judge([status_with("continuous"), with(10, "normal"), with(80, "high")]);
     assert!(first_line(&low).starts_with("healthy"));
     assert_eq!([what(&low, 0), what(&low, 1)], [Json::Null, Json::Null]);
     assert_eq!(
@@ -281,7 +284,7 @@ fn full_memory_shows_in_the_state_the_problems_and_the_verdict() {
         "its memory is low (80 MiB of 100 MiB); at 90 MiB it refuses writes that need more"
     );
 
-    let one = judge([says("continuous"), with(10, "normal"), with(91, "full")]);
+    let one = judge([status_with("continuous"), with(10, "normal"), with(91, "full")]);
     assert_eq!(
         first_line(&one),
         "degraded 3 of 3 nodes up; 1 is full: the other nodes take the writes that need more space"
@@ -292,7 +295,7 @@ fn full_memory_shows_in_the_state_the_problems_and_the_verdict() {
         "its memory is full (91 MiB of 100 MiB), so it coordinates only reads and deletes"
     );
 
-    let two = judge([says("continuous"), with(50, "critical"), with(97, "critical")]);
+    let two = judge([status_with("continuous"), with(50, "critical"), with(97, "critical")]);
     assert!(first_line(&two).starts_with("critical 3 of 3 nodes up; 2 are full: writes"));
     assert!(
         what(&two, 1).to_string().contains("fragmented (50 MiB of 100 MiB in use, but 130 MiB resident)")

@@ -62,7 +62,7 @@ pub(super) fn verdict(
 
     // Nodes switch to a new layout one at a time, so others may read from it before the queried node does.
     let newest_hash = layouts.newest.hash().to_string();
-    let mut statuses = members.iter().filter_map(|member| member.told.as_ref().ok());
+    let mut statuses = members.iter().filter_map(|member| member.status.as_ref().ok());
     let is_newest_read = statuses.any(|status| status["layout"]["hash"] == newest_hash);
     let without_quorum = reads.below(quorum).max(if is_newest_read { newest.below(quorum) } else { 0 });
     if without_quorum > 0 {

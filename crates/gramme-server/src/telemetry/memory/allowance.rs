@@ -54,11 +54,11 @@ pub(super) struct Footprint {
 /// Measures this process. Returns `None` on systems without `/proc`.
 pub(super) fn footprint() -> Option<Footprint> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let figure = |name| status_bytes(&status, name);
+    let field = |name| status_bytes(&status, name);
     Some(Footprint {
-        resident: figure("RssAnon:").or_else(|| figure("VmRSS:"))?,
-        data: figure("VmData:").unwrap_or(0),
-        address_space: figure("VmSize:").unwrap_or(0),
+        resident: field("RssAnon:").or_else(|| field("VmRSS:"))?,
+        data: field("VmData:").unwrap_or(0),
+        address_space: field("VmSize:").unwrap_or(0),
     })
 }
 

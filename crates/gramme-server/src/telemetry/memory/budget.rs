@@ -4,8 +4,8 @@ use super::allowance::{Allowance, Footprint, is_small_ulimit};
 use crate::config::settings::Settings;
 use crate::text::figures::bytes;
 use gramme_core::limits::{
-    ARRIVING_BYTES_MAX, PEER_QUEUE_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESTORE_BYTES_MAX, TURN_BYTES_MAX,
-    UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES, VALUE_BYTES_DEFAULT_MAX,
+    ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX, PEER_QUEUE_BYTES_MAX, RESP_COMMAND_BYTES_MAX,
+    RESTORE_BYTES_MAX, UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES, VALUE_BYTES_DEFAULT_MAX,
 };
 use gramme_node::{MemoryLimits, Pressure};
 
@@ -80,7 +80,7 @@ impl Budget {
 
     /// Returns the limit for one kind of buffer: `bytes_max`, or an eighth of the memory limit if that is less.
     pub(crate) fn buffer_bytes(&self, bytes_max: usize) -> usize {
-        self.part(8, bytes_max)
+        self.fraction(8, bytes_max)
     }
 
     /// The memory limit for all requests that are being received.
@@ -89,8 +89,8 @@ impl Budget {
     }
 
     /// The total size of the large requests that the node processes at once. Each is copied several times along the way.
-    pub(crate) fn turn_bytes(&self) -> usize {
-        self.part(32, TURN_BYTES_MAX)
+    pub(crate) fn processing_bytes(&self) -> usize {
+        self.fraction(32, LARGE_REQUESTS_BYTES_MAX)
     }
 
     /// The maximum size of one Redis command, transaction or reply.
@@ -100,21 +100,21 @@ impl Budget {
 
     /// The limit on unread replies across all Redis clients. A reply that is still being built counts at the maximum size.
     pub(crate) fn unread_bytes(&self) -> usize {
-        self.part(3, UNREAD_BYTES_MAX).max(4 * UNREAD_PAUSE_BYTES)
+        self.fraction(3, UNREAD_BYTES_MAX).max(4 * UNREAD_PAUSE_BYTES)
     }
 
     /// The maximum size of an HTTP request body. A full node has no memory to decode a large one.
     pub(crate) fn body_bytes(&self, pressure: Pressure) -> usize {
-        self.part(if pressure < Pressure::Full { 4 } else { 32 }, RESTORE_BYTES_MAX)
+        self.fraction(if pressure < Pressure::Full { 4 } else { 32 }, RESTORE_BYTES_MAX)
     }
 
     /// The bytes that one shard may queue for one peer.
     pub(crate) fn peer_queue_bytes(&self) -> usize {
-        self.part(8 * self.shards as u64, PEER_QUEUE_BYTES_MAX).max(2 * self.turn_bytes())
+        self.fraction(8 * self.shards as u64, PEER_QUEUE_BYTES_MAX).max(2 * self.processing_bytes())
     }
 
     /// Returns a fraction of the limit, capped at `bytes_max`. A value of the default maximum size always fits.
-    fn part(&self, divisor: u64, bytes_max: usize) -> usize {
+    fn fraction(&self, divisor: u64, bytes_max: usize) -> usize {
         let part = usize::try_from(self.limits.limit_bytes / divisor).unwrap_or(usize::MAX);
         part.max(2 * VALUE_BYTES_DEFAULT_MAX).min(bytes_max)
     }
@@ -270,7 +270,7 @@ mod tests {
                 budget.peer_queue_bytes(),
                 budget.unread_bytes(),
             ];
-            (budget.cache_bytes >> 20, budget.turn_bytes() >> 20, buffers.map(|bytes| bytes >> 20))
+            (budget.cache_bytes >> 20, budget.processing_bytes() >> 20, buffers.map(|bytes| bytes >> 20))
         };
         assert_eq!(sizes(Budget::new(&settings(&[]), &MACHINE)), (128, 32, [256, 64, 192, 256]));
         assert_eq!(

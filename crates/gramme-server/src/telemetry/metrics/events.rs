@@ -3,7 +3,7 @@
 use gramme_node::Probe;
 
 /// Returns the name of a counted event, or `None` for a probe that carries a measurement.
-pub(super) fn word_of(probe: Probe) -> Option<&'static str> {
+pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
     Some(match probe {
         Probe::Forwarded => "forwarded",
         Probe::ForwardedAgain => "forwarded_again",

@@ -84,11 +84,7 @@ impl Families {
             "Time from the start of a coordinated operation to its response",
             f.coordinated.clone(),
         );
-        registry.register(
-            "events",
-            "Internal events, by name; see docs/http-operators.md",
-            f.events.clone(),
-        );
+        registry.register("events", "Internal events, by name; see docs/http-operators.md", f.events.clone());
         registry.register(
             "messages_dropped",
             "Messages between nodes or shards that found a queue full",
@@ -154,11 +150,7 @@ impl Families {
             "How long buffered writes were acknowledged but not yet durable",
             f.buffered.clone(),
         );
-        registry.register(
-            "read_versions",
-            "Reads, by the number of siblings found",
-            f.versions.clone(),
-        );
+        registry.register("read_versions", "Reads, by the number of siblings found", f.versions.clone());
         families
     }
 }

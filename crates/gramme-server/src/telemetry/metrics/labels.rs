@@ -29,9 +29,9 @@ impl Door {
 
 /// A label value from a small fixed set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Word(pub(super) &'static str);
+pub(super) struct LabelValue(pub(super) &'static str);
 
-impl EncodeLabelValue for Word {
+impl EncodeLabelValue for LabelValue {
     fn encode(
         &self,
         encoder: &mut prometheus_client::encoding::LabelValueEncoder<'_>,
@@ -42,35 +42,35 @@ impl EncodeLabelValue for Word {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct RequestLabels {
-    pub(super) door: Word,
-    pub(super) op: Word,
-    pub(super) outcome: Word,
+    pub(super) door: LabelValue,
+    pub(super) op: LabelValue,
+    pub(super) outcome: LabelValue,
     pub(super) shard: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct DurationLabels {
-    pub(super) door: Word,
-    pub(super) op: Word,
+    pub(super) door: LabelValue,
+    pub(super) op: LabelValue,
     pub(super) shard: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct CoordinatedLabels {
-    pub(super) op: Word,
-    pub(super) ok: Word,
+    pub(super) op: LabelValue,
+    pub(super) ok: LabelValue,
     pub(super) shard: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct EventLabels {
-    pub(super) event: Word,
+    pub(super) event: LabelValue,
     pub(super) shard: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct WorkLabels {
-    pub(super) work: Word,
+    pub(super) work: LabelValue,
     pub(super) shard: u32,
 }
 
@@ -81,6 +81,6 @@ pub(super) struct ShardLabel {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct VersionsLabels {
-    pub(super) versions: Word,
+    pub(super) versions: LabelValue,
     pub(super) shard: u32,
 }

@@ -1,7 +1,7 @@
 //! Node-wide metrics: process, memory, disk, certificates, reachable members and readiness. Unknown values are omitted, because 0 would be
 //! misleading.
 
-use crate::config::tls::Term;
+use crate::config::tls::Validity;
 use crate::telemetry::host_report::Disk;
 use crate::telemetry::memory::status_bytes;
 use gramme_node::{Memory, Pressure};
@@ -19,30 +19,30 @@ pub(crate) struct Sample {
     pub(crate) disk: Option<Disk>,
     pub(crate) memory: Option<Memory>,
     /// The node's certificate, and then the client-facing one.
-    pub(crate) certificates: Vec<Term>,
+    pub(crate) certificates: Vec<Validity>,
     /// Whether the node is ready, the number of members, and how many of them it reaches.
     pub(crate) cluster: Option<(bool, usize, usize)>,
 }
 
 /// Exports the latest [`Sample`], and the metrics of the process.
 #[derive(Debug)]
-pub(crate) struct Standing {
+pub(crate) struct NodeMetrics {
     start_ms: u64,
-    seen: Mutex<Sample>,
+    sample: Mutex<Sample>,
 }
 
-impl Standing {
+impl NodeMetrics {
     /// Starts with an empty sample, and records the current time as the process's start time.
-    pub(super) fn new() -> Arc<Standing> {
-        Arc::new(Standing { start_ms: crate::os::clock::wall_ms(), seen: Mutex::default() })
+    pub(super) fn new() -> Arc<NodeMetrics> {
+        Arc::new(NodeMetrics { start_ms: crate::os::clock::wall_ms(), sample: Mutex::default() })
     }
 
     pub(crate) fn update(&self, sample: Sample) {
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = sample;
+        *self.sample.lock().unwrap_or_else(PoisonError::into_inner) = sample;
     }
 }
 
-impl Collector for Standing {
+impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let mut gauge = |name: &str, help: &str, value: Option<f64>| match value {
             Some(value) => ConstGauge::new(value).encode(encoder.encode_descriptor(
@@ -53,55 +53,55 @@ impl Collector for Standing {
             )?),
             None => Ok(()),
         };
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let whole = |number: u64| number as f64;
+        let sample = self.sample.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let float = |number: u64| number as f64;
         gauge(
             "process_start_time_seconds",
             "When this process started, in seconds since 1970.",
-            Some(whole(self.start_ms) / 1000.0),
+            Some(float(self.start_ms) / 1000.0),
         )?;
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         gauge(
             "process_resident_memory_bytes",
             "Memory that this process has in RAM.",
-            status_bytes(&status, "VmRSS:").map(whole),
+            status_bytes(&status, "VmRSS:").map(float),
         )?;
         gauge(
             "process_virtual_memory_bytes",
             "Size of this process's address space.",
-            status_bytes(&status, "VmSize:").map(whole),
+            status_bytes(&status, "VmSize:").map(float),
         )?;
         gauge(
             "gramme_memory_used_bytes",
             "Memory that this node has allocated, which counts against its limit.",
-            seen.memory.map(|memory| whole(memory.used_bytes)),
+            sample.memory.map(|memory| float(memory.used_bytes)),
         )?;
         gauge(
             "gramme_memory_limit_bytes",
             "The memory limit: storage.memory_mb, or its default.",
-            seen.memory.map(|memory| whole(memory.limits.limit_bytes)),
+            sample.memory.map(|memory| float(memory.limits.limit_bytes)),
         )?;
         gauge(
             "gramme_memory_full",
             "1 while the node refuses writes that need more memory, else 0.",
-            seen.memory.map(|memory| f64::from(memory.pressure >= Pressure::Full)),
+            sample.memory.map(|memory| f64::from(memory.pressure >= Pressure::Full)),
         )?;
         gauge(
             "gramme_disk_bytes",
             "Size of the file system of the data directory.",
-            seen.disk.map(|disk| whole(disk.bytes)),
+            sample.disk.map(|disk| float(disk.bytes)),
         )?;
         gauge(
             "gramme_disk_free_bytes",
             "Space available to this process on that file system.",
-            seen.disk.map(|disk| whole(disk.free_bytes)),
+            sample.disk.map(|disk| float(disk.free_bytes)),
         )?;
         gauge(
             "gramme_disk_reserve_bytes",
             "With less free space than this, the node refuses writes.",
-            seen.disk.map(|disk| whole(disk.reserve_bytes)),
+            sample.disk.map(|disk| float(disk.reserve_bytes)),
         )?;
-        let cluster = |pick: fn((bool, usize, usize)) -> usize| seen.cluster.map(|c| pick(c) as f64);
+        let cluster = |pick: fn((bool, usize, usize)) -> usize| sample.cluster.map(|c| pick(c) as f64);
         gauge(
             "gramme_ready",
             "1 if /readyz answers 200, else 0.",
@@ -113,27 +113,28 @@ impl Collector for Standing {
             "Members that this node reaches, itself included.",
             cluster(|(.., reachable)| reachable),
         )?;
-        let now = whole(crate::os::clock::wall_ms()) / 1000.0;
-        let mut certificates = |name: &str, help: &str, figure: &dyn Fn(&Term) -> f64| -> Result<(), Error> {
-            let Some(own) = seen.certificates.first() else { return Ok(()) };
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            family.encode_gauge(&figure(own))?;
-            match seen.certificates.get(1) {
-                Some(of_clients) => {
-                    family.encode_family(&[("of", "clients")])?.encode_gauge(&figure(of_clients))
+        let now = float(crate::os::clock::wall_ms()) / 1000.0;
+        let mut certificates =
+            |name: &str, help: &str, metric: &dyn Fn(&Validity) -> f64| -> Result<(), Error> {
+                let Some(own) = sample.certificates.first() else { return Ok(()) };
+                let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+                family.encode_gauge(&metric(own))?;
+                match sample.certificates.get(1) {
+                    Some(client_facing) => {
+                        family.encode_family(&[("of", "clients")])?.encode_gauge(&metric(client_facing))
+                    }
+                    None => Ok(()),
                 }
-                None => Ok(()),
-            }
-        };
+            };
         certificates(
             "gramme_certificate_remaining_seconds",
             "Time until the TLS certificate in use expires; negative after that.",
-            &|term| whole(term.ends) - now,
+            &|term| float(term.expires_at) - now,
         )?;
         certificates(
             "gramme_certificate_lifetime_seconds",
             "Length of the TLS certificate's validity period.",
-            &|term| whole(term.life),
+            &|term| float(term.lifetime),
         )?;
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;

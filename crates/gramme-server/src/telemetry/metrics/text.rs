@@ -35,7 +35,7 @@ impl Format {
     }
 
     /// Converts OpenMetrics text to this format.
-    pub(super) fn of_open_metrics(self, text: String) -> String {
+    pub(super) fn convert(self, text: String) -> String {
         match self {
             Format::OpenMetrics => text,
             Format::Plain => plain(&text),
@@ -54,16 +54,16 @@ fn plain(text: &str) -> String {
             // HELP comes before TYPE, but the full name depends on the type.
             (Some("#"), Some("HELP"), Some(_), text) => help = Some(text.unwrap_or_default()),
             (Some("#"), Some("TYPE"), Some(name), Some(kind)) => {
-                let (ending, kind) = match kind {
+                let (suffix, kind) = match kind {
                     "counter" => ("_total", "counter"),
                     "info" => ("_info", "gauge"),
                     "unknown" => ("", "untyped"),
                     kind => ("", kind),
                 };
                 if let Some(help) = help.take() {
-                    plain.push_str(&format!("# HELP {name}{ending} {help}\n"));
+                    plain.push_str(&format!("# HELP {name}{suffix} {help}\n"));
                 }
-                plain.push_str(&format!("# TYPE {name}{ending} {kind}\n"));
+                plain.push_str(&format!("# TYPE {name}{suffix} {kind}\n"));
             }
             (Some("#"), ..) => {}
             _ => {

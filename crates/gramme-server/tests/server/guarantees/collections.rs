@@ -14,7 +14,7 @@ fn push_jobs(client: &mut Redis, count: usize) -> Vec<String> {
 pub(super) fn blocked(cluster: &Cluster, node: usize, command: &str) -> Redis {
     let mut observer = Redis::connect(cluster.resp(node));
     let mut count =
-        || observer.ask("INFO clients").lines().find(|line| line.starts_with("blocked")).map(str::to_owned);
+        || observer.call("INFO clients").lines().find(|line| line.starts_with("blocked")).map(str::to_owned);
     let before = count();
     let mut client = Redis::connect(cluster.resp(node));
     send(&mut client, command);
@@ -27,7 +27,7 @@ fn only_one_client_is_told_that_it_added_or_removed_something() {
     healthy_and_with_a_node_down(|clients| {
         for n in 0..RACES / 3 {
             call(&mut clients[0], &format!("SET flag{n} 1"));
-            for (command, key, rest) in [
+            for (command, key, args) in [
                 ("SADD", "set", " x"),
                 ("SREM", "set", " x"),
                 ("ZADD", "sorted", " 1 x"),
@@ -36,7 +36,7 @@ fn only_one_client_is_told_that_it_added_or_removed_something() {
                 ("HDEL", "hash", " x"),
                 ("DEL", "flag", ""),
             ] {
-                let command = format!("{command} {key}{n}{rest}");
+                let command = format!("{command} {key}{n}{args}");
                 assert_eq!(sorted(race(clients, [&command; 3])), [":0", ":0", ":1"], "{command}");
             }
         }
@@ -84,7 +84,7 @@ fn clients_blocked_at_one_node_are_served_in_order_from_their_first_key() {
     let mut workers = [(); 3].map(|()| blocked(&cluster, 1, "BLMPOP 0 2 high low LEFT"));
     let mut producer = Redis::connect(cluster.resp(0));
     assert_eq!(call(&mut producer, "MULTI; RPUSH high a b; RPUSH low c; EXEC"), "[:2 :1]");
-    assert_eq!(workers.each_mut().map(Redis::hear), ["[high [a]]", "[high [b]]", "[low [c]]"]);
+    assert_eq!(workers.each_mut().map(Redis::read_reply), ["[high [a]]", "[high [b]]", "[low [c]]"]);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_blocked_client_keeps_waiting_while_its_key_has_another_type() {
     assert_eq!(call(&mut producer, "SET jobs text PX 200"), "+OK");
     eventually(&mut producer, "EXISTS jobs", ":0");
     assert_eq!(call(&mut producer, "RPUSH jobs a"), ":1");
-    assert_eq!(worker.hear(), "[jobs a]");
+    assert_eq!(worker.read_reply(), "[jobs a]");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_blocked_client_is_not_overtaken_by_a_later_one_at_its_node() {
     let mut producer = Redis::connect(cluster.resp(1));
     let mut first = blocked(&cluster, 1, "BLPOP a 0");
     assert_eq!(call(&mut producer, "RPUSH a 3 4; BLPOP a 0"), "[a 4]");
-    assert_eq!(first.hear(), "[a 3]");
+    assert_eq!(first.read_reply(), "[a 3]");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn clients_that_wait_for_something_else_hold_up_no_other() {
     ]
     .map(|command| blocked(&cluster, 1, command));
     call(&mut producer, "RPUSH first job; XADD news 2-1 c d");
-    let [misdirected, others @ ..] = clients.each_mut().map(Redis::hear);
+    let [misdirected, others @ ..] = clients.each_mut().map(Redis::read_reply);
     assert!(misdirected.starts_with("-WRONGTYPE"), "{misdirected}");
     assert_eq!(others, ["job", "[second job]", "[[news [[2-1 [c d]]]]]"]);
 }

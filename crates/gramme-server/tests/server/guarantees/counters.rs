@@ -1,7 +1,7 @@
 //! Strings, counters and their time to live, with clients at different nodes.
 
 use super::{RACES, call, eventually, healthy_and_with_a_node_down, race, sorted, stop_and_wait};
-use crate::cluster::{Cluster, Shape, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, THREE, until};
 use crate::wire::Redis;
 
 #[test]
@@ -72,7 +72,7 @@ fn incr_that_races_with_del_comes_before_it_or_after_it() {
 
 #[test]
 fn set_at_a_restarted_node_replaces_what_the_node_has_missed() {
-    let mut cluster = Cluster::start(&Shape { engine: "log", ..THREE });
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "log", ..THREE });
     stop_and_wait(&mut cluster, 2);
     let mut ann = Redis::connect(cluster.resp(0));
     for n in 0..RACES {

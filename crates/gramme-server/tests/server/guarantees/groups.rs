@@ -53,12 +53,12 @@ fn a_blocked_consumer_waits_for_its_own_group_until_that_is_gone() {
     let [mut ann, mut bob] = ["ann", "bob"].map(|name| blocked(&cluster, 0, &read(name, "BLOCK 0")));
     let mut auditor = blocked(&cluster, 0, "XREADGROUP GROUP audit eve BLOCK 0 STREAMS jobs >");
     call(&mut producer, "XADD jobs 1 f v");
-    assert_eq!([ann.hear(), auditor.hear()], [delivery(&[1]), delivery(&[1])]);
+    assert_eq!([ann.read_reply(), auditor.read_reply()], [delivery(&[1]), delivery(&[1])]);
     call(&mut producer, "XGROUP DESTROY jobs workers");
-    assert!(bob.hear().starts_with("-NOGROUP"));
+    assert!(bob.read_reply().starts_with("-NOGROUP"));
     let mut auditor = blocked(&cluster, 0, "XREADGROUP GROUP audit eve BLOCK 0 STREAMS jobs >");
     call(&mut producer, "SET jobs none");
-    assert!(auditor.hear().starts_with("-WRONGTYPE"));
+    assert!(auditor.read_reply().starts_with("-WRONGTYPE"));
 }
 
 #[test]
@@ -90,8 +90,8 @@ fn groups_go_with_their_stream_when_it_is_copied_renamed_or_expires() {
     call(client, &format!("XGROUP CREATE jobs workers 0; {}", read("ann", "COUNT 1")));
     assert!(usage(client) > before);
     assert_eq!(cluster.get(0, "/v1/kv/default/jobs").text(), r#"[["2-0",["f","v"]],["3-0",["f","v"]]]"#);
-    let whole = call(client, "XINFO STREAM jobs FULL");
-    assert_eq!(call(client, "COPY jobs copy; RENAME copy moved; XINFO STREAM moved FULL"), whole);
+    let info = call(client, "XINFO STREAM jobs FULL");
+    assert_eq!(call(client, "COPY jobs copy; RENAME copy moved; XINFO STREAM moved FULL"), info);
     call(client, "PEXPIRE jobs 100000; XACK jobs workers 2");
     assert_ne!(call(client, "TTL jobs"), ":-1");
     assert_eq!(call(client, "PEXPIREAT jobs 1; XADD jobs 1 f v; XINFO GROUPS jobs"), "[]");

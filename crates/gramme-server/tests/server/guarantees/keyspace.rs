@@ -40,7 +40,7 @@ fn http_keeps_concurrent_writes_and_replaces_what_was_read_also_with_a_node_down
         cluster.put(2, path, b"ink").is(204);
         let siblings = cluster.get(1, path).is(409);
         cluster
-            .ask(1, "PUT", path, &[("gramme-context", siblings.header("gramme-context"))], b"both")
+            .request(1, "PUT", path, &[("gramme-context", siblings.header("gramme-context"))], b"both")
             .is(204);
         assert_eq!(cluster.get(2, path).is(200).text(), "both");
     };

@@ -1,7 +1,7 @@
 //! A cluster whose nodes reach each other through proxies, so that a test can partition the network. As with TCP, what
 //! is sent during a partition arrives after it.
 
-use crate::cluster::{Cluster, Shape, THREE};
+use crate::cluster::{Cluster, ClusterConfig, THREE};
 use bytes::BytesMut;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
@@ -30,7 +30,7 @@ const NODES: [usize; 4] = [0, 1, 2, 3];
 
 impl Network {
     pub(super) fn start() -> Network {
-        let shape = Shape { nodes: NODES.len(), shards: &[1], ..THREE };
+        let shape = ClusterConfig { nodes: NODES.len(), shards: &[1], ..THREE };
         let mut prepared = Cluster::prepare(&shape, |_| ());
         let ids: Arc<[NodeId]> = prepared.sockets.iter().map(|(settings, _)| settings.node_id).collect();
         let blocked = watch::channel(Blocked::new()).0;
@@ -51,7 +51,7 @@ impl Network {
         let (running, ended) = oneshot::channel();
         std::thread::spawn(move || runtime.block_on(ended));
         let cluster = prepared.run();
-        cluster.wait_met(&NODES);
+        cluster.wait_connected(&NODES);
         Network { cluster, blocked, _running: running }
     }
 
@@ -81,7 +81,7 @@ impl Network {
     /// Ends the partition, and waits until the nodes are connected and have handed off their hints.
     pub(super) fn heal(&self) {
         self.blocked.send_modify(Blocked::clear);
-        self.cluster.wait_met(&NODES);
+        self.cluster.wait_connected(&NODES);
         for node in NODES {
             self.cluster.wait(node, |status| status["node"]["hints"] == 0);
         }
@@ -111,7 +111,7 @@ async fn forward(
     let mut start = BytesMut::new();
     let hello = loop {
         match FrameReader::with_max(HELLO_BYTES_MAX).next(&mut start.clone()) {
-            Ok(Some(frame)) => break Hello::overheard(&frame).unwrap(),
+            Ok(Some(frame)) => break Hello::parse_unverified(&frame).unwrap(),
             Ok(None) if dialer.read_buf(&mut start).await? > 0 => {}
             _ => return Ok(()),
         }

@@ -1,7 +1,7 @@
 //! Keyspace notifications. `scripts/beside-redis.py` compares the events of all commands with those of Redis.
 
 use super::{call, race, stop_and_wait};
-use crate::cluster::{Cluster, ONE, Shape, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
 use crate::wire::Redis;
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ struct Subscriber(Redis);
 impl Subscriber {
     fn at(cluster: &Cluster, node: usize) -> Subscriber {
         let mut redis = Redis::connect(cluster.resp(node));
-        assert_eq!(redis.ask("PSUBSCRIBE __keyevent@*"), "[psubscribe __keyevent@* :1]");
+        assert_eq!(redis.call("PSUBSCRIBE __keyevent@*"), "[psubscribe __keyevent@* :1]");
         Subscriber(redis)
     }
 
     /// Returns the next key and event. A key outside database 0 is prefixed with its database number.
     fn next(&mut self) -> (String, String) {
-        let message = self.0.hear();
+        let message = self.0.read_reply();
         let rest =
             message.strip_prefix("[pmessage __keyevent@* __keyevent@").unwrap_or_else(|| panic!("{message}"));
         let (database, rest) = rest.trim_end_matches(']').split_once("__:").unwrap();
@@ -52,9 +52,9 @@ impl Subscriber {
     }
 }
 
-fn start(shape: &Shape, flags: &str) -> (Cluster, [Redis; 3]) {
+fn start(shape: &ClusterConfig, flags: &str) -> (Cluster, [Redis; 3]) {
     let cluster = Cluster::start(shape);
-    cluster.wait_met(&Vec::from_iter(0..shape.nodes));
+    cluster.wait_connected(&Vec::from_iter(0..shape.nodes));
     let mut clients = [0, 1, 2].map(|node| Redis::connect(cluster.resp(node % shape.nodes)));
     assert_eq!(call(&mut clients[0], &format!("CONFIG SET notify-keyspace-events {flags}")), "+OK");
     (cluster, clients)
@@ -103,7 +103,7 @@ fn each_write_sends_its_events_once_whichever_node_it_comes_to() {
     cluster.put(0, "/v1/kv/default/web", b"1").is(204);
     cluster.put(0, "/v1/kv/carts/web", b"1").is(204);
     subscriber.expect("web: new set");
-    cluster.ask(1, "DELETE", "/v1/kv/default/web", &[], b"").is(204);
+    cluster.request(1, "DELETE", "/v1/kv/default/web", &[], b"").is(204);
     subscriber.expect("web: del");
     subscriber.expect_no_more(&mut clients[0]);
 }
@@ -168,7 +168,7 @@ fn a_write_over_an_expired_value_sends_expired_first() {
 
 #[test]
 fn expired_comes_with_a_node_down_and_the_setting_survives_restarts() {
-    let (mut cluster, mut clients) = start(&Shape { engine: "fjall", ..THREE }, "Ex");
+    let (mut cluster, mut clients) = start(&ClusterConfig { engine: "fjall", ..THREE }, "Ex");
     let mut subscriber = Subscriber::at(&cluster, 2);
     call_for_many(&mut clients, "SET a# 1 EX 1000");
     stop_and_wait(&mut cluster, 0);
@@ -184,16 +184,16 @@ fn expired_comes_with_a_node_down_and_the_setting_survives_restarts() {
     (0..3).for_each(|node| cluster.stop(node));
     cluster.restart(0);
     let mut redis = Redis::connect(cluster.resp(0));
-    assert_eq!(redis.ask("CONFIG GET notify-keyspace-events"), "[notify-keyspace-events xE]");
+    assert_eq!(redis.call("CONFIG GET notify-keyspace-events"), "[notify-keyspace-events xE]");
 }
 
 #[test]
 fn a_node_that_asks_to_join_learns_the_setting() {
     let (mut cluster, _clients) = start(&THREE, "KEA");
-    let stranger = cluster.stranger(7, &[1]);
+    let stranger = cluster.non_member(7, &[1]);
     let joiner = cluster.add(stranger);
     let mut redis = Redis::connect(cluster.resp(joiner));
-    until(|| redis.ask("CONFIG GET notify-*") == "[notify-keyspace-events AKE]").unwrap();
+    until(|| redis.call("CONFIG GET notify-*") == "[notify-keyspace-events AKE]").unwrap();
 }
 
 #[test]

@@ -106,7 +106,10 @@ fn messages_and_expiry_stay_on_their_side_of_a_partition() {
     network.partition(&[0, 1]);
 
     assert_eq!(race(&mut sides, ["PUBLISH news left", "PUBLISH news right"]), [":1"; 2]);
-    assert_eq!(subscribers.each_mut().map(Redis::hear), ["[message news left]", "[message news right]"]);
+    assert_eq!(
+        subscribers.each_mut().map(Redis::read_reply),
+        ["[message news left]", "[message news right]"]
+    );
     assert_eq!(call(&mut sides[0], "PEXPIRE session 20"), ":1");
     eventually(&mut sides[0], "EXISTS session", ":0");
     assert_eq!(call(&mut sides[1], "EXISTS session"), ":1");
@@ -128,7 +131,7 @@ fn commands_over_all_keys_need_a_read_quorum_for_every_key() {
     let mut clients = commands.map(|_| Redis::connect(network.cluster.resp(2)));
     clients.iter_mut().zip(commands).for_each(|(client, command)| send(client, command));
     for (client, command) in clients.iter_mut().zip(commands) {
-        let reply = client.hear();
+        let reply = client.read_reply();
         assert!(reply.starts_with('-') && reply.contains("too few nodes"), "{command}: {reply}");
     }
 }
@@ -148,7 +151,7 @@ fn a_node_without_a_quorum_reports_no_success() {
     alone.iter_mut().zip(writes).for_each(|(client, write)| send(client, write));
     let mut not_applied = Vec::new();
     for ((client, write), key) in alone.iter_mut().zip(writes).zip(["a", "b", "c", "d", "f"]) {
-        let reply = write.split("; ").map(|_| client.hear()).fold(String::new(), |_, last| last);
+        let reply = write.split("; ").map(|_| client.read_reply()).fold(String::new(), |_, last| last);
         if reply.contains("(outcome=not_applied)") {
             not_applied.push(key);
         } else {

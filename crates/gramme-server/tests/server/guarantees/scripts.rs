@@ -20,7 +20,7 @@ fn unlock(key: &str, holder: &str) -> String {
 }
 
 /// Gives Ann a lease, and returns when it is about to expire.
-fn lease_that_is_ending(ann: &mut Redis, key: &str) {
+fn expiring_lease(ann: &mut Redis, key: &str) {
     assert_eq!(call(ann, &format!("SET {key} ann PX 30")), "+OK");
     while call(ann, &format!("PTTL {key}"))[1..].parse::<i64>().unwrap() > 3 {}
 }
@@ -54,7 +54,7 @@ fn the_holder_of_an_ending_lease_does_not_touch_the_next_holders_lock() {
             let extends = race % 2 == 0;
             let extension = if_holder("redis.call('PEXPIRE', KEYS[1], 600000)", &key, "ann");
             let script = if extends { extension } else { unlock(&key, "ann") };
-            lease_that_is_ending(ann, &key);
+            expiring_lease(ann, &key);
             send(ann, &script);
             let bob_has_lock = (0..6).any(|_| call(bob, &format!("SET {key} bob NX")) == "+OK");
             let is_extended = receive(ann, &script) == ":1" && extends;
@@ -147,10 +147,10 @@ fn a_script_publishes_once_and_after_its_writes() {
             }
             let mut expected = [1, 2].map(|more| format!("[message news {}]", before + more));
             expected.sort();
-            assert_eq!(sorted([subscriber.hear(), subscriber.hear()]), expected);
+            assert_eq!(sorted([subscriber.read_reply(), subscriber.read_reply()]), expected);
         }
         send(ann, &script);
-        assert_eq!(subscriber.hear(), format!("[message news {}]", RACES + 1));
+        assert_eq!(subscriber.read_reply(), format!("[message news {}]", RACES + 1));
         assert_eq!(call(bob, "GET count"), (RACES + 1).to_string());
         receive(ann, &script);
     });

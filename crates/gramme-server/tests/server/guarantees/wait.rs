@@ -1,7 +1,7 @@
 //! Tests of WAIT and WAITAOF.
 
 use super::{call, send, stop_and_wait};
-use crate::cluster::{Cluster, ONE, Shape, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
 use crate::resp::transcript;
 use crate::wire::Redis;
 
@@ -17,16 +17,16 @@ const WRITES: [&str; 7] = [
 
 #[test]
 fn wait_counts_only_the_nodes_that_have_the_writes() {
-    let mut cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
     let mut earlier = Redis::connect(cluster.resp(1));
-    until(|| earlier.ask("WAIT 0 0") == ":2").unwrap();
+    until(|| earlier.call("WAIT 0 0") == ":2").unwrap();
     for write in WRITES {
         assert_eq!(call(&mut earlier, &format!("{write}; WAIT 2 0")), ":2", "{write}");
     }
 
     stop_and_wait(&mut cluster, 0);
     assert_eq!(call(&mut earlier, "WAIT 2 0"), ":2", "all three have confirmed these writes");
-    assert_eq!(Redis::connect(cluster.resp(1)).ask("WAIT 2 10"), ":1");
+    assert_eq!(Redis::connect(cluster.resp(1)).call("WAIT 2 10"), ":1");
     let mut clients = WRITES.map(|write| {
         let mut client = Redis::connect(cluster.resp(2));
         call(&mut client, write);
@@ -35,17 +35,17 @@ fn wait_counts_only_the_nodes_that_have_the_writes() {
         send(&mut client, "WAIT 2 0; PING");
         client
     });
-    until(|| Redis::connect(cluster.resp(2)).ask("INFO clients").contains("blocked_clients:7")).unwrap();
+    until(|| Redis::connect(cluster.resp(2)).call("INFO clients").contains("blocked_clients:7")).unwrap();
 
     cluster.restart(0);
     for client in &mut clients {
-        assert_eq!([client.hear(), client.hear()], [":2", "+PONG"]);
+        assert_eq!([client.read_reply(), client.read_reply()], [":2", "+PONG"]);
     }
 }
 
 #[test]
 fn waitaof_counts_a_buffered_write_once_it_is_on_disk() {
-    let cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
+    let cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
     let mut redis = Redis::connect(cluster.resp(0));
     call(&mut redis, "GRAMME.PUT k v BUFFERED true W 2");
     assert_eq!(call(&mut redis, "MULTI; WAITAOF 1 1 0; EXEC"), "[[:0 :0]]");
@@ -70,8 +70,8 @@ fn wait_for_more_copies_than_there_are_ends_by_timeout_or_client_unblock() {
             ("WAITAOF 0 0 0", "[:0 :0]"),
         ],
     );
-    let id = redis.ask("CLIENT ID").split_off(1);
+    let id = redis.call("CLIENT ID").split_off(1);
     send(&mut redis, "WAIT 1 0");
-    until(|| admin.ask(&format!("CLIENT UNBLOCK {id}")) == ":1").unwrap();
-    assert_eq!(redis.hear(), ":0");
+    until(|| admin.call(&format!("CLIENT UNBLOCK {id}")) == ":1").unwrap();
+    assert_eq!(redis.read_reply(), ":0");
 }

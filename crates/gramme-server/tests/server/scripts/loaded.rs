@@ -1,19 +1,20 @@
 //! Tests of the script cache, which all nodes share.
 
-use super::say;
+use super::call_args;
 use crate::cluster::{Cluster, THREE, until};
 use crate::wire::Redis;
 
 #[test]
 fn every_node_knows_a_loaded_script_until_it_is_flushed() {
     let mut cluster = Cluster::start(&THREE);
-    let at = |cluster: &Cluster, node, words: &[&str]| say(&mut Redis::connect(cluster.resp(node)), words);
+    let at =
+        |cluster: &Cluster, node, words: &[&str]| call_args(&mut Redis::connect(cluster.resp(node)), words);
     assert!(at(&cluster, 0, &["SCRIPT", "LOAD", "return return"]).starts_with("-ERR Error compiling script"));
     let name = at(&cluster, 0, &["SCRIPT", "LOAD", "return ARGV[1]"]);
     for node in 0..3 {
         cluster.stop(node);
         cluster.restart(node);
-        cluster.wait_met(&[0, 1, 2]);
+        cluster.wait_connected(&[0, 1, 2]);
         assert_eq!(at(&cluster, node, &["EVALSHA", &name, "0", "a"]), "a", "after its restart");
     }
 
@@ -21,7 +22,7 @@ fn every_node_knows_a_loaded_script_until_it_is_flushed() {
     let evaluated = at(&cluster, 0, &["EVAL", "return redis.sha1hex('return 7')", "0"]);
     assert_eq!(at(&cluster, 0, &["EVAL", "return 7", "0"]), ":7");
     let mut redis = Redis::connect(cluster.resp(1));
-    let transaction = ["MULTI", &format!("EVALSHA {evaluated} 0"), "EXEC"].map(|command| redis.ask(command));
+    let transaction = ["MULTI", &format!("EVALSHA {evaluated} 0"), "EXEC"].map(|command| redis.call(command));
     assert_eq!(transaction, ["+OK", "+QUEUED", "[:7]"]);
     assert_eq!(at(&cluster, 2, &["SCRIPT", "EXISTS", &evaluated, &name, &"0".repeat(40)]), "[:1 :1 :0]");
 

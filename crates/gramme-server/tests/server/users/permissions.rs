@@ -1,6 +1,6 @@
 //! Tests of permissions for blocking commands, and for write-only users.
 
-use super::{add, ask, knows};
+use super::{add, request_as, wait_for_status};
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::wire::Redis;
 use base64::Engine;
@@ -13,10 +13,10 @@ fn a_waiting_client_that_has_lost_its_permission_gets_nothing_and_the_next_one_d
     let admin = add(&cluster, "", "ada", &["admin"]);
     let [removed, demoted] =
         ["removed", "demoted"].map(|name| add(&cluster, &admin, name, &["read", "write"]));
-    knows(&cluster, 1, &demoted, "/v1/kv/default/k", 404);
+    wait_for_status(&cluster, 1, &demoted, "/v1/kv/default/k", 404);
     let connect = |node: usize, token: &str| {
         let mut redis = Redis::connect(cluster.resp(node));
-        assert_eq!(redis.ask(&format!("AUTH {token}")), "+OK");
+        assert_eq!(redis.call(&format!("AUTH {token}")), "+OK");
         redis
     };
     let (mut observer, mut blocked) = (connect(1, &admin), 0);
@@ -30,19 +30,19 @@ fn a_waiting_client_that_has_lost_its_permission_gets_nothing_and_the_next_one_d
         let mut redis = connect(1, token);
         redis.send(format!("{command}\r\n").as_bytes());
         blocked += 1;
-        while !observer.ask("INFO clients").contains(&format!("blocked_clients:{blocked}")) {}
+        while !observer.call("INFO clients").contains(&format!("blocked_clients:{blocked}")) {}
         (redis, reply)
     });
 
-    ask(&cluster, 0, &admin, "POST", "/v1/users/removed/remove", &Value::Null).is(200);
-    ask(&cluster, 0, &admin, "POST", "/v1/users/demoted", &json!({ "revoke": ["read"] })).is(200);
-    knows(&cluster, 1, &removed, "/v1/kv/default/k", 401);
-    knows(&cluster, 1, &demoted, "/v1/kv/default/k", 403);
+    request_as(&cluster, 0, &admin, "POST", "/v1/users/removed/remove", &Value::Null).is(200);
+    request_as(&cluster, 0, &admin, "POST", "/v1/users/demoted", &json!({ "revoke": ["read"] })).is(200);
+    wait_for_status(&cluster, 1, &removed, "/v1/kv/default/k", 401);
+    wait_for_status(&cluster, 1, &demoted, "/v1/kv/default/k", 403);
     let mut producer = connect(0, &admin);
-    producer.ask("RPUSH jobs later");
-    producer.ask("XADD events 1-1 f later");
+    producer.call("RPUSH jobs later");
+    producer.call("XADD events 1-1 f later");
     for (mut redis, expected) in clients {
-        let reply = redis.hear();
+        let reply = redis.read_reply();
         assert!(reply.starts_with(expected), "{reply}, not {expected}");
     }
 }
@@ -52,14 +52,15 @@ fn a_user_who_may_only_write_learns_neither_a_number_nor_its_checksum() {
     let cluster = Cluster::start(&ONE);
     let admin = add(&cluster, "", "ada", &["admin"]);
     let sensor = add(&cluster, &admin, "sensor", &["write:default"]);
-    ask(&cluster, 0, &admin, "PUT", "/v1/kv/default/pin", &json!(4711)).is(204);
-    let refused = ask(&cluster, 0, &sensor, "POST", "/v1/kv/default/pin?add=0", &Value::Null).problem(403);
+    request_as(&cluster, 0, &admin, "PUT", "/v1/kv/default/pin", &json!(4711)).is(204);
+    let refused =
+        request_as(&cluster, 0, &sensor, "POST", "/v1/kv/default/pin?add=0", &Value::Null).problem(403);
     assert!(refused.starts_with("sensor lacks the right read:default"), "{refused}");
 
     let checksum = gramme_core::record::checksum(&gramme_core::Content::Value("4711".into())).to_le_bytes();
     let has_checksum = |token: &str| {
         let headers = [("authorization", &*format!("Bearer {token}")), ("if-none-match", "*")];
-        let refused = cluster.ask(0, "PUT", "/v1/kv/default/pin", &headers, b"0").is(412);
+        let refused = cluster.request(0, "PUT", "/v1/kv/default/pin", &headers, b"0").is(412);
         let context = URL_SAFE_NO_PAD.decode(refused.header("gramme-context")).unwrap();
         context.windows(checksum.len()).any(|bytes| bytes == checksum)
     };
@@ -73,10 +74,10 @@ fn a_user_with_permissions_on_a_prefix_may_read_the_settings_of_that_bucket() {
     let admin = add(&cluster, "", "ada", &["admin"]);
     let shop = add(&cluster, &admin, "shop", &["read:carts/shop-", "write:carts/shop-"]);
     assert_eq!(
-        ask(&cluster, 0, &shop, "GET", "/v1/buckets/carts", &Value::Null).is(200).json()["mode"],
+        request_as(&cluster, 0, &shop, "GET", "/v1/buckets/carts", &Value::Null).is(200).json()["mode"],
         "siblings"
     );
-    ask(&cluster, 0, &shop, "GET", "/v1/buckets/flags", &Value::Null).problem(403);
+    request_as(&cluster, 0, &shop, "GET", "/v1/buckets/flags", &Value::Null).problem(403);
 }
 
 #[test]
@@ -86,14 +87,14 @@ fn a_subscriber_gets_only_the_notifications_of_keys_that_it_may_read() {
     let shop = add(&cluster, &admin, "shop", &["read:redis-channels", "read:default/shop-"]);
     let [mut writer, mut subscriber] = [&admin, &shop].map(|token| {
         let mut redis = Redis::connect(cluster.resp(0));
-        assert_eq!(redis.ask(&format!("AUTH {token}")), "+OK");
+        assert_eq!(redis.call(&format!("AUTH {token}")), "+OK");
         redis
     });
-    assert_eq!(writer.ask("CONFIG SET notify-keyspace-events KEA"), "+OK");
-    subscriber.ask("PSUBSCRIBE *");
+    assert_eq!(writer.call("CONFIG SET notify-keyspace-events KEA"), "+OK");
+    subscriber.call("PSUBSCRIBE *");
     for command in ["SET secret 1", "SELECT 1", "SET shop-1 1", "SELECT 0", "SET shop-2 1"] {
-        assert_eq!(writer.ask(command), "+OK");
+        assert_eq!(writer.call(command), "+OK");
     }
-    assert_eq!(subscriber.hear(), "[pmessage * __keyspace@0__:shop-2 set]");
-    assert_eq!(subscriber.hear(), "[pmessage * __keyevent@0__:set shop-2]");
+    assert_eq!(subscriber.read_reply(), "[pmessage * __keyspace@0__:shop-2 set]");
+    assert_eq!(subscriber.read_reply(), "[pmessage * __keyevent@0__:set shop-2]");
 }

@@ -32,7 +32,7 @@ pub(in crate::model) struct Write {
     /// What the write adds to a counter, or 0 if it is not an addition.
     pub(in crate::model) adds: i64,
     /// The TTL in ticks, or 0 for none.
-    pub(in crate::model) lives: u64,
+    pub(in crate::model) ttl: u64,
     /// Every write that its client had seen, and the pasts of those.
     pub(in crate::model) past: Past,
     pub(in crate::model) context: Rc<Context>,
@@ -55,7 +55,7 @@ pub(in crate::model) struct Store {
     /// pull from this store, and its frontier is ignored.
     pub(in crate::model) awaits: u8,
     /// The generation of the data, which grows with each loss.
-    pub(in crate::model) life: u64,
+    pub(in crate::model) generation: u64,
     /// The frontier: the writes that, as far as this store knows, all homes have seen.
     pub(in crate::model) frontier: Frontier,
     /// The writes that each home last reported as durable, with the generation of that home.
@@ -63,7 +63,7 @@ pub(in crate::model) struct Store {
     pub(in crate::model) closed: Rc<Closed>,
     pub(in crate::model) settling: Settling,
     /// The greatest stamp of a tombstone that was removed from each key.
-    pub(in crate::model) let_go: [Stamp; KEYS],
+    pub(in crate::model) reclaimed_stamp: [Stamp; KEYS],
 }
 
 impl Store {
@@ -74,12 +74,12 @@ impl Store {
             records: Default::default(),
             seen: Rc::default(),
             awaits: 0,
-            life: 0,
+            generation: 0,
             frontier: Frontier::none(),
             reported: Default::default(),
             closed: Rc::default(),
             settling: Settling::default(),
-            let_go: Default::default(),
+            reclaimed_stamp: Default::default(),
         }
     }
 
@@ -131,10 +131,10 @@ pub(in crate::model) struct Session {
 
 /// A context that some client holds.
 #[derive(Clone)]
-pub(in crate::model) struct Held {
+pub(in crate::model) struct ClientContext {
     pub(in crate::model) key: usize,
     pub(in crate::model) context: Rc<Context>,
     pub(in crate::model) past: Past,
     /// Whether the context comes from the response to a put.
-    pub(in crate::model) of_put: bool,
+    pub(in crate::model) from_put: bool,
 }

@@ -1,7 +1,7 @@
 use super::*;
 
-fn blind(key: usize) -> Held {
-    Held { key, context: Rc::default(), past: Past::default(), of_put: false }
+fn blind(key: usize) -> ClientContext {
+    ClientContext { key, context: Rc::default(), past: Past::default(), from_put: false }
 }
 
 fn shown(world: &World<'_>, at: usize) -> Vec<usize> {
@@ -66,11 +66,11 @@ fn an_answer_to_an_earlier_life_is_not_taken() {
     let mut world = World::new(1, None);
     world.write(1, &blind(0), false);
     world.pull(0, 1);
-    let question = world.wire.pop().expect("a request");
-    world.deliver(question);
-    let answer = world.wire.pop().expect("a reply");
+    let request = world.wire.pop().expect("a request");
+    world.deliver(request);
+    let reply = world.wire.pop().expect("a reply");
     world.quarantine(0, None);
-    world.deliver(answer);
+    world.deliver(reply);
     assert_eq!(world.nodes[0].live.seen, Rc::default());
     assert!(world.nodes[0].live.is_joining());
 }

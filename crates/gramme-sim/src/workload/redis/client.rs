@@ -1,7 +1,7 @@
 //! One Redis client, with the part of the Redis door that turns its requests into calls of a node.
 
 use super::Phase;
-use crate::harness::cluster::{Called, Cluster};
+use crate::harness::cluster::{CallResult, Cluster};
 use crate::workload::LWW;
 use crate::world::name;
 use crate::world::rng::Rng;
@@ -62,17 +62,17 @@ impl RedisClient {
         let call = self.call_for(&request);
         let mut reason = None;
         let replies = match self.call(call).await {
-            Some(Called::Answered(Response::Failed(failure))) => {
+            Some(CallResult::Answered(Response::Failed(failure))) => {
                 let reply = from_failure(&failure, &mut reason);
                 reason.take_if(|_| {
                     is_transient && reply == Reply::NotApplied && failure.reason == Reason::Unsuitable
                 });
                 request.failed(reply)
             }
-            Some(Called::Answered(response)) => self.replies(&request, response, &mut reason),
+            Some(CallResult::Answered(response)) => self.replies(&request, response, &mut reason),
             Some(lost) => {
                 reason = (!is_transient).then(|| format!("{lost:?}"));
-                request.failed(if let Called::Unreachable = lost {
+                request.failed(if let CallResult::Unreachable = lost {
                     Reply::NotApplied
                 } else {
                     Reply::MaybeApplied
@@ -128,7 +128,7 @@ impl RedisClient {
     }
 
     /// Returns `None` if the client gives up.
-    async fn call(&self, request: Request) -> Option<Called> {
+    async fn call(&self, request: Request) -> Option<CallResult> {
         let Shared { cluster, request_ms, .. } = &*self.shared;
         let (host, shard) = self.door;
         let (is_run, call) = (matches!(request, Request::Run(_)), Call::new(*request_ms, request));

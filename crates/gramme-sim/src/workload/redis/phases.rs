@@ -1,12 +1,12 @@
 //! The phases of the Redis clients within a run: their work, the final reads, and after faults a healthy phase.
 
 use super::client::{RedisClient, Shared};
-use super::{HEALTHY_REQUEST_MS, Phase, RedisHistory, RedisKnobs};
+use super::{HEALTHY_REQUEST_MS, Phase, RedisHistory, RedisOptions};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
-use crate::workload::admin::Order;
+use crate::workload::admin::AdminCommand;
 use crate::workload::client::level;
-use crate::workload::nemesis::{Fault, Timed};
+use crate::workload::nemesis::{Fault, TimedFault};
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
@@ -20,7 +20,7 @@ use std::rc::Rc;
 /// The Redis clients of one run.
 pub(crate) struct Phases<'a> {
     plan: &'a Plan,
-    knobs: &'a RedisKnobs,
+    options: &'a RedisOptions,
     work: Rc<Shared>,
     clock_error_us: Option<u64>,
     locks_left: RefCell<Vec<String>>,
@@ -29,8 +29,8 @@ pub(crate) struct Phases<'a> {
 impl<'a> Phases<'a> {
     /// Returns `None` if the plan has no Redis clients.
     pub(crate) fn new(plan: &'a Plan, cluster: &Cluster) -> Option<Phases<'a>> {
-        let knobs = plan.knobs.redis.as_ref()?;
-        if knobs.notifies {
+        let options = plan.knobs.redis.as_ref()?;
+        if options.notifies {
             let flags = Flags::parse(b"KAn").expect("these flags exist");
             cluster.world().notifications.set(Notifications { flags, expired_since_ms: 0 });
         }
@@ -40,12 +40,12 @@ impl<'a> Phases<'a> {
             transient: transient_hosts(plan),
             r: level(plan.knobs.r),
             w: level(plan.knobs.w),
-            request_ms: knobs.request_ms,
+            request_ms: options.request_ms,
             phase: RefCell::default(),
         });
         Some(Phases {
             plan,
-            knobs,
+            options,
             work,
             clock_error_us: clock_error_us(plan),
             locks_left: RefCell::default(),
@@ -54,17 +54,17 @@ impl<'a> Phases<'a> {
 
     /// Returns the work of each client.
     pub(crate) fn clients(&self) -> Vec<LocalBoxFuture<'static, ()>> {
-        self.clients_of(self.knobs, "work", &self.work)
+        self.clients_of(self.options, "work", &self.work)
     }
 
     fn clients_of(
         &self,
-        knobs: &RedisKnobs,
+        options: &RedisOptions,
         phase: &str,
         shared: &Rc<Shared>,
     ) -> Vec<LocalBoxFuture<'static, ()>> {
         let mut mixes = Mix::ALL.to_vec();
-        mixes.retain(|mix| knobs.mixes.iter().any(|name| name == mix.as_str()));
+        mixes.retain(|mix| options.mixes.iter().any(|name| name == mix.as_str()));
         // With wrong clocks, the end of a lease is unpredictable.
         if self.clock_error_us.is_none() {
             mixes.iter_mut().filter(|mix| **mix == Mix::Lease).for_each(|mix| *mix = Mix::Lock);
@@ -73,16 +73,16 @@ impl<'a> Phases<'a> {
         let client = |number: usize| {
             let client =
                 RedisClient::new(number, shared.clone(), Rng::stream(self.plan.seed, phase, number as u64));
-            Box::pin(work(client, number, knobs.clone(), shared.clone(), workload.clone())) as _
+            Box::pin(work(client, number, options.clone(), shared.clone(), workload.clone())) as _
         };
-        (0..knobs.clients).map(client).collect()
+        (0..options.clients).map(client).collect()
     }
 
     /// In a healthy run, every lock must be released with its round, long before its timeout.
     pub(crate) fn after_work(&self) {
-        if self.knobs.is_healthy {
+        if self.options.is_healthy {
             self.pause(RELEASE_MS);
-            self.note_locks();
+            self.record_leaked_locks();
         }
     }
 
@@ -102,18 +102,23 @@ impl<'a> Phases<'a> {
         });
         let work = self.work.phase.take();
         let final_reads = self.read_all(&work, &shared);
-        if !self.knobs.is_healthy {
+        if !self.options.is_healthy {
             let from_ms = cluster.world().now() / 1_000_000;
             let (until_ms, period_ms) = (from_ms + AFTERWARDS_MS, AFTERWARDS_MS);
-            let knobs =
-                RedisKnobs { from_ms, until_ms, period_ms, burst: AFTERWARDS_REQUESTS, ..self.knobs.clone() };
-            cluster.world().run_for(PHASE_NS, join_all(self.clients_of(&knobs, "afterwards", &shared)));
+            let options = RedisOptions {
+                from_ms,
+                until_ms,
+                period_ms,
+                burst: AFTERWARDS_REQUESTS,
+                ..self.options.clone()
+            };
+            cluster.world().run_for(PHASE_NS, join_all(self.clients_of(&options, "afterwards", &shared)));
         }
         self.pause(RELEASE_MS);
-        self.note_locks();
+        self.record_leaked_locks();
         RedisHistory {
-            is_healthy: self.knobs.is_healthy,
-            forbids_tearing: self.knobs.forbids_tearing,
+            is_healthy: self.options.is_healthy,
+            forbids_tearing: self.options.forbids_tearing,
             has_crashes: !cluster.ended_between(0, u64::MAX).is_empty(),
             clock_error_us: self.clock_error_us,
             work,
@@ -126,7 +131,7 @@ impl<'a> Phases<'a> {
 
     fn read_all(&self, work: &Phase, shared: &Rc<Shared>) -> Phase {
         let mut reader =
-            RedisClient::new(self.knobs.clients, shared.clone(), Rng::stream(self.plan.seed, "final", 0));
+            RedisClient::new(self.options.clients, shared.clone(), Rng::stream(self.plan.seed, "final", 0));
         let reads = final_reads(&work.operations);
         shared.cluster.world().run_for(PHASE_NS, async move {
             for read in reads {
@@ -136,7 +141,7 @@ impl<'a> Phases<'a> {
         shared.phase.take()
     }
 
-    fn note_locks(&self) {
+    fn record_leaked_locks(&self) {
         let cluster = &self.work.cluster;
         let now_ms = cluster.world().now() / 1_000_000;
         for host in 0..self.plan.knobs.machines() {
@@ -158,16 +163,16 @@ impl<'a> Phases<'a> {
 async fn work(
     mut client: RedisClient,
     number: usize,
-    knobs: RedisKnobs,
+    options: RedisOptions,
     shared: Rc<Shared>,
     workload: Rc<RefCell<Workload>>,
 ) {
     let world = shared.cluster.world();
-    for start_ms in (knobs.from_ms..knobs.until_ms).step_by(knobs.period_ms as usize) {
+    for start_ms in (options.from_ms..options.until_ms).step_by(options.period_ms as usize) {
         Sleep::until(world.clone(), start_ms * 1_000_000).await;
-        for _ in 0..knobs.burst {
-            Sleep::span(world.clone(), client.rng.spread(knobs.think_us) * 1000).await;
-            if world.now() > knobs.until_ms * 1_000_000 {
+        for _ in 0..options.burst {
+            Sleep::span(world.clone(), client.rng.spread(options.think_us) * 1000).await;
+            if world.now() > options.until_ms * 1_000_000 {
                 return;
             }
             let request = workload.borrow_mut().next(number);
@@ -184,7 +189,10 @@ async fn work(
 fn transient_hosts(plan: &Plan) -> BTreeSet<usize> {
     let stopping = plan.faults.iter().filter_map(|timed| match timed.fault {
         Fault::Crash { host } | Fault::PowerOff { host } | Fault::Drain { host } => Some(host),
-        Fault::Order { order: Order::Leave { node } | Order::Replace { old: node, .. }, .. } => Some(node),
+        Fault::Order {
+            order: AdminCommand::Leave { node } | AdminCommand::Replace { old: node, .. },
+            ..
+        } => Some(node),
         _ => None,
     });
     stopping.chain(plan.knobs.hosts..plan.knobs.machines()).collect()
@@ -199,7 +207,8 @@ fn clock_error_us(plan: &Plan) -> Option<u64> {
     let drift_ppm = 10 * plan.knobs.drift_ppm.iter().map(|ppm| ppm.unsigned_abs()).max().unwrap_or(0);
     let error_us = 2 * (offset_ms * 1000 + drift_ppm * plan.knobs.length_ms / 1000);
     // A node estimates the clocks of its peers from round trips, which faults can make arbitrarily slow.
-    let held_ms = |timed: &Timed| if let Fault::Hold { up_to_ms, .. } = timed.fault { up_to_ms } else { 0 };
+    let held_ms =
+        |timed: &TimedFault| if let Fault::Hold { up_to_ms, .. } = timed.fault { up_to_ms } else { 0 };
     let held_us = 1000 * plan.faults.iter().map(held_ms).max().unwrap_or(0);
     let round_trip_us = 2 * (plan.knobs.net.latency_max_us() + held_us);
     let is_known = offset_ms < 1000

@@ -1,6 +1,6 @@
 //! Decides which of a disk's unsynced batches survive a crash.
 
-use super::{Answer, Disk, partition_of};
+use super::{CommitSender, Disk, partition_of};
 use bytes::Bytes;
 use gramme_storage::log::BrittleLog;
 use gramme_storage::{Batch, LOSS_ROW};
@@ -10,19 +10,19 @@ impl Disk {
     /// Stops the host, and randomly decides which of the waiting batches had reached the disk. Returns the channels of the waiting commits,
     /// which the caller must drop while it holds no borrow.
     #[must_use = "drop the senders while no borrow is held"]
-    pub fn crash(&mut self, power_fails: bool) -> Vec<Answer> {
+    pub fn crash(&mut self, power_fails: bool) -> Vec<CommitSender> {
         if let Some(log) = self.log.take() {
             return self.crash_with(log, power_fails);
         }
         let survives_permille = self.rng.pick(&[0, 500, 900, 1000]);
         let mut broken: BTreeSet<u16> = BTreeSet::new();
         let mut dropped = Vec::new();
-        for (batch, answer) in std::mem::take(&mut self.waiting) {
-            dropped.extend(answer);
+        for (batch, sender) in std::mem::take(&mut self.waiting) {
+            dropped.extend(sender);
             let touched: BTreeSet<u16> =
                 batch.changes.iter().map(|change| partition_of(change.key())).collect();
-            let is_whole = self.rng.chance(survives_permille) && touched.is_disjoint(&broken);
-            if is_whole {
+            let survives = self.rng.chance(survives_permille) && touched.is_disjoint(&broken);
+            if survives {
                 self.store(&batch);
             } else {
                 broken.extend(touched);
@@ -35,10 +35,10 @@ impl Disk {
 
     /// Stops a host whose rows are in a log. Either all batches of the current sync survive or none, and no others do. After a failed sync
     /// the log still has them, until the power fails.
-    fn crash_with(&mut self, mut log: BrittleLog, power_fails: bool) -> Vec<Answer> {
+    fn crash_with(&mut self, mut log: BrittleLog, power_fails: bool) -> Vec<CommitSender> {
         let not_synced = self.not_synced.take();
         let count = not_synced.unwrap_or(self.syncing);
-        let (group, answers): (Vec<Batch>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().unzip();
+        let (group, senders): (Vec<Batch>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().unzip();
         let group = &group[..count.min(group.len())];
         if not_synced.is_none() {
             log.append(&group.iter().collect::<Vec<_>>());
@@ -46,7 +46,7 @@ impl Disk {
         if not_synced.is_some() && !power_fails {
             log.restart();
         } else {
-            log.crash(|| self.coins.chance(500));
+            log.crash(|| self.log_rng.chance(500));
         }
         let found = log.rows();
         if !self.agrees_with(&found) {
@@ -57,38 +57,38 @@ impl Disk {
         self.log = Some(log);
         self.syncing = 0;
         self.poisoned = false;
-        answers.into_iter().flatten().collect()
+        senders.into_iter().flatten().collect()
     }
 
     /// Whether a log with these rows has everything that is durable, but perhaps for damaged rows.
     fn agrees_with(&self, found: &BTreeMap<Bytes, Bytes>) -> bool {
-        let is_sound = |key: &Bytes| !self.garbled.contains(key) && key[..] != LOSS_ROW;
-        found.iter().all(|(key, value)| self.rows.get(key) == Some(value) || !is_sound(key))
+        let is_intact = |key: &Bytes| !self.garbled.contains(key) && key[..] != LOSS_ROW;
+        found.iter().all(|(key, value)| self.rows.get(key) == Some(value) || !is_intact(key))
             && self
                 .rows
                 .keys()
-                .all(|key| found.contains_key(key) || self.rotten.contains(key) || !is_sound(key))
+                .all(|key| found.contains_key(key) || self.rotten.contains(key) || !is_intact(key))
     }
 
     /// Adopts what the log recovered for the rows whose keys were garbled: an older state, or nothing. The log must then have reported the
     /// loss.
     fn lose_garbled(&mut self, found: &BTreeMap<Bytes, Bytes>, damaged: &BTreeSet<Bytes>) {
-        let told = found.get(&LOSS_ROW[..]);
+        let loss_report = found.get(&LOSS_ROW[..]);
         for key in std::mem::take(&mut self.garbled) {
-            let left = found.get(&key);
-            if left == self.rows.get(&key) || damaged.contains(&key) {
+            let recovered = found.get(&key);
+            if recovered == self.rows.get(&key) || damaged.contains(&key) {
                 continue;
             }
-            assert!(told.is_some(), "the log has lost a row without reporting it");
-            self.bite("fault: lost key");
+            assert!(loss_report.is_some(), "the log has lost a row without reporting it");
+            self.count_fault("fault: lost key");
             self.rotten.remove(&key);
-            match left {
+            match recovered {
                 Some(older) => _ = self.rows.insert(key, older.clone()),
                 None => _ = self.rows.remove(&key),
             }
         }
-        if let Some(told) = told {
-            self.rows.insert(Bytes::copy_from_slice(&LOSS_ROW), told.clone());
+        if let Some(loss_report) = loss_report {
+            self.rows.insert(Bytes::copy_from_slice(&LOSS_ROW), loss_report.clone());
         }
     }
 }

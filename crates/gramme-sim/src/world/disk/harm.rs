@@ -17,37 +17,37 @@ impl Disk {
     /// Makes a lying disk lose its unsynced rows. Returns whether rows were lost that the disk had reported as
     /// durable.
     pub fn lose_power(&mut self) -> bool {
-        let took = !self.lied.is_empty();
+        let has_lost_rows = !self.lied.is_empty();
         for (key, before) in self.lied.drain(..).rev() {
             match before {
                 Some(value) => _ = self.rows.insert(key, value),
                 None => _ = self.rows.remove(&key),
             }
         }
-        if took {
-            self.write_log_anew();
+        if has_lost_rows {
+            self.rewrite_log();
         }
-        took
+        has_lost_rows
     }
 
     /// Damages one random row that `is_eligible` accepts, or deletes it silently. Returns `false` if there is no such row.
-    pub fn harm(&mut self, silently: bool, is_meant: impl Fn(&[u8]) -> bool) -> bool {
-        let meant: Vec<Bytes> = self.rows.keys().filter(|key| is_meant(key)).cloned().collect();
-        if meant.is_empty() {
+    pub fn corrupt(&mut self, silently: bool, is_eligible: impl Fn(&[u8]) -> bool) -> bool {
+        let eligible: Vec<Bytes> = self.rows.keys().filter(|key| is_eligible(key)).cloned().collect();
+        if eligible.is_empty() {
             return false;
         }
-        let key = meant[self.rng.index(meant.len())].clone();
+        let key = eligible[self.rng.index(eligible.len())].clone();
         if silently {
             if !self.garble_key(&key) {
                 self.rows.remove(&key);
-                self.write_log_anew();
+                self.rewrite_log();
             }
         } else {
             // After a failed sync, the log may no longer have this row. If both the key and the value are garbled, the next start loses
             // other rows along with this one.
             let may_flip = self.not_synced.is_none() && !self.garbled.contains(&key);
             if let Some(log) = self.log.as_mut().filter(|_| may_flip) {
-                log.flip(&key, self.coins.chance(500));
+                log.flip(&key, self.log_rng.chance(500));
             }
             self.rotten.insert(key);
         }
@@ -58,7 +58,7 @@ impl Disk {
     /// reports it.
     fn garble_key(&mut self, key: &Bytes) -> bool {
         let log = self.log.as_mut().filter(|_| self.not_synced.is_none() && !self.rotten.contains(key));
-        let is_garbled = log.is_some_and(|log| self.coins.chance(500) && log.garble_key(key));
+        let is_garbled = log.is_some_and(|log| self.log_rng.chance(500) && log.garble_key(key));
         if is_garbled {
             self.garbled.insert(key.clone());
         }
@@ -68,14 +68,14 @@ impl Disk {
     /// Replaces the data directory of a host that is down.
     pub fn replace(&mut self, rows: BTreeMap<Bytes, Bytes>) {
         self.rows = rows;
-        self.write_log_anew();
+        self.rewrite_log();
     }
 
     /// Rewrites the log after the rows were changed from outside.
-    fn write_log_anew(&mut self) {
+    fn rewrite_log(&mut self) {
         self.garbled.clear();
         if let Some(log) = &mut self.log {
-            *log = BrittleLog::begin();
+            *log = BrittleLog::create();
             for (key, value) in &self.rows {
                 let mut batch = Batch::new();
                 batch.set(key.clone(), value.clone());

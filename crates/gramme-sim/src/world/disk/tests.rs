@@ -23,9 +23,9 @@ fn batch(partition: u8, n: u8) -> Batch {
 }
 
 fn append(disk: &mut Disk, batch: Batch) -> oneshot::Receiver<Result<(), EngineError>> {
-    let (answer, asked) = oneshot::channel();
-    disk.append(batch, answer).expect("a healthy disk accepts it");
-    asked
+    let (sender, receiver) = oneshot::channel();
+    disk.append(batch, sender).expect("a healthy disk accepts it");
+    receiver
 }
 
 #[test]
@@ -33,8 +33,8 @@ fn a_batch_is_durable_only_when_its_sync_has_ended() {
     let mut disk = disk(1);
     let mut first = append(&mut disk, batch(0, 1));
     let mut second = append(&mut disk, batch(0, 2));
-    let (told, next) = disk.end_sync();
-    told.into_iter().for_each(|(answer, result)| answer.send(result).expect("somebody waits"));
+    let (results, next) = disk.end_sync();
+    results.into_iter().for_each(|(sender, result)| sender.send(result).expect("somebody waits"));
     assert_eq!(first.try_recv(), Ok(Ok(())));
     assert!(second.try_recv().is_err(), "it came while the sync was under way and waits for the next");
     assert!(next.is_some());
@@ -52,7 +52,7 @@ fn a_crash_leaves_a_prefix_of_each_partition_and_every_batch_whole() {
             }
         }
         drop(disk.crash(true));
-        let of = |partition: u8| {
+        let survivors_in = |partition: u8| {
             let kept: Vec<u8> = disk
                 .rows()
                 .keys()
@@ -65,7 +65,7 @@ fn a_crash_leaves_a_prefix_of_each_partition_and_every_batch_whole() {
             assert_eq!(kept, prefix, "seed {seed}: no batch survives without those before it");
             kept.len()
         };
-        survivors.insert((of(0), of(1)));
+        survivors.insert((survivors_in(0), survivors_in(1)));
     }
     assert!(survivors.contains(&(0, 0)) && survivors.contains(&(4, 4)));
     assert!(survivors.iter().any(|(a, b)| a != b), "partitions survive independently");
@@ -76,10 +76,10 @@ fn a_failed_sync_closes_the_store_to_writes_until_a_restart() {
     let mut disk = disk(1);
     disk.condition.next_sync_fails = true;
     let mut waiting = append(&mut disk, batch(0, 1));
-    disk.end_sync().0.into_iter().for_each(|(answer, result)| answer.send(result).expect("somebody waits"));
+    disk.end_sync().0.into_iter().for_each(|(sender, result)| sender.send(result).expect("somebody waits"));
     assert!(matches!(waiting.try_recv(), Ok(Err(EngineError::Poisoned(_)))));
-    let (answer, _asked) = oneshot::channel();
-    assert!(matches!(disk.append(batch(0, 2), answer), Err(EngineError::Poisoned(_))));
+    let (sender, _receiver) = oneshot::channel();
+    assert!(matches!(disk.append(batch(0, 2), sender), Err(EngineError::Poisoned(_))));
     drop(disk.crash(false));
     drop(append(&mut disk, batch(0, 3)));
 }
@@ -92,16 +92,16 @@ fn a_full_disk_takes_what_its_users_make_room_for() {
     drop(append(&mut disk, large.clone()));
     disk.end_sync();
     disk.fill(true);
-    assert!(disk.is_short_of_room());
+    assert!(disk.is_low_on_space());
     let mut other = Batch::new();
     other.set(vec![0, 0, b'l'], vec![1; 2990]);
-    let (answer, _asked) = oneshot::channel();
-    assert_eq!(disk.append(other.clone(), answer), Err(EngineError::Full));
+    let (sender, _receiver) = oneshot::channel();
+    assert_eq!(disk.append(other.clone(), sender), Err(EngineError::Full));
     let mut removal = Batch::new();
     removal.remove(vec![0, 0, b'k']);
     drop(append(&mut disk, removal));
     disk.end_sync();
-    assert!(!disk.is_short_of_room());
+    assert!(!disk.is_low_on_space());
     drop(append(&mut disk, other));
 }
 
@@ -125,17 +125,17 @@ fn a_log_outlives_a_failed_sync_a_restart_and_a_power_cut() {
 
 #[test]
 fn a_log_that_has_lost_a_key_tells_its_node() {
-    let tells = |seed: &u64| {
+    let reports_loss = |seed: &u64| {
         let profile = DiskProfile { is_log: true, ..disk(1).profile };
         let mut disk = Disk::new(*seed, 0, profile);
         for n in 0..6 {
             drop(append(&mut disk, batch(0, n)));
             disk.end_sync();
         }
-        disk.harm(true, |_| true);
+        disk.corrupt(true, |_| true);
         drop(disk.crash(true));
         disk.rows().contains_key(&LOSS_ROW[..])
     };
-    let told = (0..100).filter(tells).count();
-    assert!(told > 20, "{told} of 100");
+    let reported = (0..100).filter(reports_loss).count();
+    assert!(reported > 20, "{reported} of 100");
 }

@@ -8,21 +8,21 @@ use crate::fjall::rows::open_rows;
 use std::path::Path;
 
 /// Returns a compactor for a store with this many level 0 tables, all with the same keys.
-fn store(path: &Path, space: Space, tables: u8) -> Merger {
-    let merging = Arc::new(Merging::new(space));
-    let rows = open_rows(&FjallOptions::new(path), &path.join("fjall"), &merging).unwrap();
+fn store(path: &Path, space: Space, tables: u8) -> Compactor {
+    let compaction = Arc::new(Compaction::new(space));
+    let rows = open_rows(&FjallOptions::new(path), &path.join("fjall"), &compaction).unwrap();
     for table in 0..tables {
         for key in 0..100u8 {
             rows.keyspace.insert([0, 1, key], [table; 500]).unwrap();
         }
         rows.keyspace.rotate_memtable_and_wait().unwrap();
     }
-    Merger::new(merging, rows)
+    Compactor::new(compaction, rows)
 }
 
 /// Runs `work` on a thread with the name that identifies our own compactions.
-fn on_merging_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    thread::Builder::new().name(MERGING_THREAD.to_owned()).spawn(work).unwrap().join().unwrap()
+fn on_compaction_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    thread::Builder::new().name(COMPACTION_THREAD.to_owned()).spawn(work).unwrap().join().unwrap()
 }
 
 fn files(path: &Path) -> usize {
@@ -31,47 +31,47 @@ fn files(path: &Path) -> usize {
 
 #[test]
 fn merged_tables_are_gone_though_nobody_writes() {
-    let place = tempfile::tempdir().unwrap();
-    let mut merger = store(place.path(), Space::new(place.path(), 0), MERGES_FROM + 1);
-    let merger = on_merging_thread(move || {
-        merger.merge().unwrap();
-        merger
+    let dir = tempfile::tempdir().unwrap();
+    let mut compactor = store(dir.path(), Space::new(dir.path(), 0), L0_THRESHOLD + 1);
+    let compactor = on_compaction_thread(move || {
+        compactor.compact().unwrap();
+        compactor
     });
     // The committer does this each second.
-    let supervisor = &merger.rows.database.supervisor;
+    let supervisor = &compactor.rows.database.supervisor;
     supervisor.snapshot_tracker.publish(supervisor.seqno.next());
-    merger.rows.let_go_of_merged_tables();
-    assert_eq!((merger.rows.keyspace.table_count(), files(place.path())), (1, 1));
-    assert_eq!(&*merger.rows.keyspace.get([0, 1, 7]).unwrap().unwrap(), [MERGES_FROM; 500]);
+    compactor.rows.remove_obsolete_tables();
+    assert_eq!((compactor.rows.keyspace.table_count(), files(dir.path())), (1, 1));
+    assert_eq!(&*compactor.rows.keyspace.get([0, 1, 7]).unwrap().unwrap(), [L0_THRESHOLD; 500]);
 }
 
 #[test]
 fn a_merge_without_room_is_dropped_and_leaves_nothing_behind() {
-    let place = tempfile::tempdir().unwrap();
-    let mut full = Space::new(place.path(), 0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut full = Space::new(dir.path(), 0);
     full.floor_bytes = u64::MAX;
-    let mut merger = store(place.path(), full, MERGES_FROM + 1);
-    let tables = merger.rows.keyspace.table_count();
-    let merger = on_merging_thread(move || {
-        merger.merge().unwrap();
-        merger
+    let mut compactor = store(dir.path(), full, L0_THRESHOLD + 1);
+    let tables = compactor.rows.keyspace.table_count();
+    let compactor = on_compaction_thread(move || {
+        compactor.compact().unwrap();
+        compactor
     });
-    assert!(merger.merging.waits_for_room() && !merger.may_merge());
-    assert!(files(place.path()) > tables, "the merge had begun a table");
-    while !merger.rows.remove_leftovers(merger.leftovers.as_ref().unwrap()) {
+    assert!(compactor.compaction.waits_for_space() && !compactor.may_compact());
+    assert!(files(dir.path()) > tables, "the merge had begun a table");
+    while !compactor.rows.remove_leftovers(compactor.leftovers.as_ref().unwrap()) {
         thread::yield_now();
     }
-    assert_eq!((merger.rows.keyspace.table_count(), files(place.path())), (tables, tables));
-    merger.rows.keyspace.insert("k", "v").unwrap();
-    assert_eq!(&*merger.rows.keyspace.get([0, 1, 7]).unwrap().unwrap(), [MERGES_FROM; 500]);
+    assert_eq!((compactor.rows.keyspace.table_count(), files(dir.path())), (tables, tables));
+    compactor.rows.keyspace.insert("k", "v").unwrap();
+    assert_eq!(&*compactor.rows.keyspace.get([0, 1, 7]).unwrap().unwrap(), [L0_THRESHOLD; 500]);
 }
 
 #[test]
 fn only_what_may_be_found_later_puts_a_merge_off() {
-    let of = |error: io::Error| lack(&LsmError::Io(error));
-    assert_eq!(of(ErrorKind::StorageFull.into()), Some(ErrorKind::StorageFull));
-    assert_eq!(of(rustix::io::Errno::MFILE.into()), Some(ErrorKind::Other));
-    assert_eq!(of(rustix::io::Errno::IO.into()), None);
-    assert_eq!(of(ErrorKind::UnexpectedEof.into()), None, "a table that is cut short is damaged");
-    assert_eq!(lack(&LsmError::Unrecoverable), None);
+    let classify = |error: io::Error| missing_resource(&LsmError::Io(error));
+    assert_eq!(classify(ErrorKind::StorageFull.into()), Some(ErrorKind::StorageFull));
+    assert_eq!(classify(rustix::io::Errno::MFILE.into()), Some(ErrorKind::Other));
+    assert_eq!(classify(rustix::io::Errno::IO.into()), None);
+    assert_eq!(classify(ErrorKind::UnexpectedEof.into()), None, "a table that is cut short is damaged");
+    assert_eq!(missing_resource(&LsmError::Unrecoverable), None);
 }

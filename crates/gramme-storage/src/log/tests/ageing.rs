@@ -5,17 +5,17 @@ use crate::engine::LOSS_ROW;
 use std::collections::BTreeSet;
 
 /// Writes, compacts and crashes at random on an ageing disk. Returns how many segments were compacted, and how many rows were lost.
-fn ageing_story(seed: u64) -> (u32, usize) {
+fn ageing_run(seed: u64) -> (u32, usize) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut log = BrittleLog::begin();
-    let (mut rows, mut lost, mut cleaned, mut all_lost) = (Rows::new(), BTreeSet::new(), 0, 0);
+    let mut log = BrittleLog::create();
+    let (mut rows, mut lost, mut compacted, mut all_lost) = (Rows::new(), BTreeSet::new(), 0, 0);
     for step in 0..200 {
-        let batch = change(&mut random);
+        let batch = random_batch(&mut random);
         log.append(&[&batch]);
         log.sync();
         apply(&mut rows, &batch);
         batch.changes.iter().for_each(|change| _ = lost.remove(change.key()));
-        cleaned += u32::from(log.clean());
+        compacted += u32::from(log.compact());
         if random.u8(0..10) == 0 && !rows.is_empty() {
             let key = rows.keys().nth(random.usize(0..rows.len())).expect("a row");
             match random.u8(0..3) {
@@ -39,30 +39,30 @@ fn ageing_story(seed: u64) -> (u32, usize) {
             assert!(log.damaged().is_subset(&lost), "seed {seed}, step {step}");
         }
     }
-    (cleaned, all_lost)
+    (compacted, all_lost)
 }
 
 /// Damage that compaction finds must neither stop the store nor keep it from reopening.
 #[test]
 fn damage_costs_the_rows_that_it_hits_also_when_their_segment_is_cleaned() {
-    let told: Vec<_> = (0..60).map(ageing_story).collect();
-    let (cleaned, lost) = told.iter().fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
-    assert!(cleaned > 60 && lost > 60, "{cleaned} segments were cleaned, and {lost} rows lost");
+    let results: Vec<_> = (0..60).map(ageing_run).collect();
+    let (compacted, lost) = results.iter().fold((0, 0), |all, result| (all.0 + result.0, all.1 + result.1));
+    assert!(compacted > 60 && lost > 60, "{compacted} segments were cleaned, and {lost} rows lost");
 }
 
 /// Garbles keys that hint files may lack. Returns how many rows were lost.
-fn forgetful_story(seed: u64) -> usize {
+fn garbled_keys_run(seed: u64) -> usize {
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut log = BrittleLog::begin();
+    let mut log = BrittleLog::create();
     let (mut rows, mut garbled, mut lost) = (Rows::new(), BTreeSet::new(), 0);
     for step in 0..200 {
-        let batch = change(&mut random);
+        let batch = random_batch(&mut random);
         log.append(&[&batch]);
         log.sync();
         apply(&mut rows, &batch);
         batch.changes.iter().for_each(|change| _ = garbled.remove(change.key()));
         if random.u8(0..4) == 0 {
-            log.clean();
+            log.compact();
         }
         if random.u8(0..10) == 0 && !rows.is_empty() {
             let (key, value) = rows.iter().nth(random.usize(0..rows.len())).expect("a row");
@@ -73,12 +73,12 @@ fn forgetful_story(seed: u64) -> usize {
         if random.u8(0..20) == 0 {
             log.crash(|| random.bool());
             let mut found = log.rows();
-            let told = found.remove(&LOSS_ROW[..]);
+            let loss_report = found.remove(&LOSS_ROW[..]);
             let keys: BTreeSet<&Bytes> = rows.keys().chain(found.keys()).collect();
             let wrong: Vec<&Bytes> =
                 keys.into_iter().filter(|key| rows.get(*key) != found.get(*key)).collect();
             assert!(wrong.iter().all(|key| garbled.contains(*key)), "seed {seed}, step {step}: {wrong:?}");
-            assert!(wrong.is_empty() || told.is_some(), "seed {seed}, step {step}: nobody was told");
+            assert!(wrong.is_empty() || loss_report.is_some(), "seed {seed}, step {step}: nobody was told");
             lost += wrong.len();
             (rows, garbled) = (found, BTreeSet::new());
         }
@@ -89,7 +89,7 @@ fn forgetful_story(seed: u64) -> usize {
 /// The log must still open at the next start.
 #[test]
 fn a_garbled_key_costs_its_row_at_most_and_the_store_tells() {
-    let lost: usize = (0..100).map(forgetful_story).sum();
+    let lost: usize = (0..100).map(garbled_keys_run).sum();
     assert!(lost > 20, "only {lost} rows were lost");
 }
 
@@ -123,21 +123,21 @@ fn what_is_written_after_a_failed_sync_survives_a_power_cut() {
 #[test]
 fn a_segment_does_not_come_back_after_a_failed_sync() {
     let disk = Brittle::default();
-    let clean = |shared: &Shared<Brittle>, writer: &mut Writer<Brittle>| {
+    let compact = |shared: &Shared<Brittle>, writer: &mut Writer<Brittle>| {
         let segment = shared.segments.oldest().expect("the first segment");
-        assert!(shared.gather(&segment).unwrap());
-        writer.look_after(|| true).unwrap();
+        assert!(shared.queue_live_records(&segment).unwrap());
+        writer.maintain(|| true).unwrap();
         shared.retire(&segment)
     };
     let (shared, mut writer) = open_on(&disk);
     (0..60).for_each(|row| set(&mut writer, row).unwrap());
     // Move the records first, so that the failing sync is not the writer's.
-    assert!(shared.gather(&shared.segments.oldest().expect("the first segment")).unwrap());
-    writer.look_after(|| true).unwrap();
+    assert!(shared.queue_live_records(&shared.segments.oldest().expect("the first segment")).unwrap());
+    writer.maintain(|| true).unwrap();
     disk.fails.store(true, Relaxed);
-    assert!(clean(&shared, &mut writer).is_err());
+    assert!(compact(&shared, &mut writer).is_err());
     let (shared, mut writer) = open_on(&disk);
-    assert!(clean(&shared, &mut writer).unwrap());
+    assert!(compact(&shared, &mut writer).unwrap());
     disk.crash(|| false);
     let (shared, _) = open_on(&disk);
     assert!((0..60).all(|row| shared.get(&[0, 1, row]).unwrap().is_some()));
@@ -149,7 +149,7 @@ fn a_log_opens_without_the_headers_of_a_segment_and_of_the_spare_files() {
     let disk = Brittle::default();
     let (shared, mut writer) = open_on(&disk);
     (0..60).for_each(|row| set(&mut writer, row).unwrap());
-    shared.stock_up();
+    shared.create_spares();
     shared.write_hints(true);
     let spares: Vec<String> = shared.segments.spares().iter().map(|spare| spare.name.clone()).collect();
     assert!(!spares.is_empty());
@@ -158,9 +158,9 @@ fn a_log_opens_without_the_headers_of_a_segment_and_of_the_spare_files() {
         let before = disk.files().clone();
         for name in spares.iter().chain([&name]) {
             let mut files = disk.files();
-            let held = files.get_mut(name).expect("a file");
-            held.shown[9] ^= 1;
-            held.durable[9] ^= 1;
+            let state = files.get_mut(name).expect("a file");
+            state.visible[9] ^= 1;
+            state.durable[9] ^= 1;
         }
         for _ in 0..2 {
             let (shared, _) = open_on(&disk);
@@ -178,16 +178,16 @@ fn a_hint_file_that_claims_too_much_is_not_believed() {
     set(&mut writer, 1).unwrap();
     shared.write_hints(true);
     let name = "00000001.hint".to_owned();
-    let sound = disk.files()[&name].shown.clone();
-    let body = sound.len() - 8;
+    let intact = disk.files()[&name].visible.clone();
+    let body = intact.len() - 8;
     for at in 16..body {
-        let mut forged = sound.clone();
+        let mut forged = intact.clone();
         forged[at] ^= 0x40;
         let sum = xxhash_rust::xxh3::xxh3_64(&forged[..body]);
         forged[body..].copy_from_slice(&sum.to_le_bytes());
         disk.save(&name, &forged).unwrap();
         if let Ok((shared, _)) = open(disk.clone(), 0, SIZES) {
-            for (_, place) in shared.index.lying_in(1) {
+            for (_, place) in shared.index.keys_in_segment(1) {
                 assert!(u64::from(place.at) + u64::from(place.len) <= 2048, "byte {at}");
             }
         }

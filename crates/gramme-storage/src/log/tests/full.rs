@@ -11,29 +11,29 @@ fn set(at: u32, bytes: usize) -> Batch {
 /// Commits a batch as the committer does. Returns whether there was space.
 fn commit(writer: &mut Writer<Brittle>, batch: &Batch) -> bool {
     let bytes = batch.size_bytes() + 64;
-    if writer.room(bytes) < bytes {
+    if writer.available_bytes(bytes) < bytes {
         return false;
     }
     match writer.append(&[batch]) {
         Ok(()) => writer.sync().is_ok(),
-        Err(NotAppended::NoRoom) => false,
+        Err(NotAppended::NoSpace) => false,
         Err(NotAppended::Fault(fault)) => panic!("{fault:?}"),
     }
 }
 
 /// Compacts until there is nothing left to do, as the compaction thread does when there are no writes.
-fn clean(shared: &Shared<Brittle>, writer: &mut Writer<Brittle>) {
-    shared.stock_up();
-    while let Some(segment) = shared.next_to_clean() {
-        assert!(shared.gather(&segment).unwrap());
-        writer.look_after(|| true).unwrap();
+fn compact(shared: &Shared<Brittle>, writer: &mut Writer<Brittle>) {
+    shared.create_spares();
+    while let Some(segment) = shared.next_to_compact() {
+        assert!(shared.queue_live_records(&segment).unwrap());
+        writer.maintain(|| true).unwrap();
         assert!(shared.retire(&segment).unwrap());
-        shared.stock_up();
+        shared.create_spares();
     }
 }
 
 /// Simulates another program that takes all remaining disk space.
-fn take_the_rest(disk: &Brittle) {
+fn take_free_space(disk: &Brittle) {
     let other = disk.free_bytes().unwrap();
     disk.size.fetch_sub(other, Relaxed);
 }
@@ -45,19 +45,19 @@ fn fill_and_empty(disk: &Brittle, then: impl Fn(&Brittle)) {
     let opened = open(disk.clone(), 4 * SIZES.max, SIZES);
     let (shared, mut writer) = opened.unwrap_or_else(|refusal| panic!("{refusal:?}"));
     let mut rows = 0;
-    shared.stock_up();
-    while !writer.is_short_of_room() {
+    shared.create_spares();
+    while !writer.is_low_on_space() {
         assert!(commit(&mut writer, &set(rows, 500)), "row {rows}");
-        shared.stock_up();
+        shared.create_spares();
         rows += 1;
     }
     assert!((100..300).contains(&rows), "{rows}");
     then(disk);
     for at in 0..rows {
         assert!(commit(&mut writer, &set(at, 20)), "the deletion of row {at} of {rows}");
-        clean(&shared, &mut writer);
+        compact(&shared, &mut writer);
     }
-    assert!(!writer.is_short_of_room() && commit(&mut writer, &set(0, 500)), "there is room again");
+    assert!(!writer.is_low_on_space() && commit(&mut writer, &set(0, 500)), "there is room again");
     assert_eq!(shared.index.keys().len() as u32, rows);
 }
 
@@ -70,7 +70,7 @@ fn a_full_log_can_be_emptied() {
 /// Another program may take the reserve too. Then the log's own files are all that is left.
 #[test]
 fn a_full_log_can_be_emptied_without_its_reserve() {
-    fill_and_empty(&Brittle::default(), take_the_rest);
+    fill_and_empty(&Brittle::default(), take_free_space);
 }
 
 #[test]
@@ -84,15 +84,15 @@ fn a_log_that_has_used_up_its_quota_can_be_emptied() {
 #[test]
 fn a_log_opens_and_can_be_emptied_where_an_overwrite_takes_new_blocks() {
     let disk = Brittle::default();
-    disk.copies.store(true, Relaxed);
+    disk.copies_on_write.store(true, Relaxed);
     fill_and_empty(&disk, |_| ());
-    take_the_rest(&disk);
+    take_free_space(&disk);
     let (shared, mut writer) = open_on(&disk);
     assert_eq!(shared.get(&[0, 1, 0, 0, 0, 0]), Ok(Some(vec![1; 500].into())));
     // The log gives up its spare files first.
-    take_the_rest(&disk);
+    take_free_space(&disk);
     while commit(&mut writer, &set(0, 20)) {
-        take_the_rest(&disk);
+        take_free_space(&disk);
     }
     assert!(!commit(&mut writer, &set(0, 20)));
     disk.size.fetch_add(10_000, Relaxed);

@@ -45,10 +45,10 @@ fn a_changed_byte_costs_at_most_the_value_that_it_hits() {
         writer.append(&[&Batch { changes: vec![row(at, &[at; 50])] }]).unwrap();
         writer.sync().unwrap();
     }
-    let sound = disk.files().clone();
+    let intact = disk.files().clone();
     let (mut damaged, mut cut) = (0, 0);
     for at in 0..1000 {
-        *disk.files() = sound.clone();
+        *disk.files() = intact.clone();
         change(&disk, |bytes| bytes[at] ^= 0x11);
         let (shared, _) = open_on(&disk);
         assert_eq!(shared.get(&LOSS_ROW), Ok(None), "byte {at}");
@@ -70,13 +70,13 @@ fn a_lost_key_costs_its_row_alone_and_the_store_tells() {
     let disk = log_of(&[row(1, b"one"), row(2, b"two"), row(3, b"three")]);
     let second = FIRST_GROUP_AT as usize + GROUP_BYTES + RECORD_BYTES + 3 + 3;
     change(&disk, |bytes| bytes[second + RECORD_BYTES..][..3].fill(0xee));
-    let mut told = Vec::new();
+    let mut reports = Vec::new();
     for _ in 0..3 {
         let (shared, _) = open_on(&disk);
         assert_eq!(keys(&shared), [&[0, 1, 1][..], &[0, 1, 3], &[0, 1, 200], &LOSS_ROW]);
-        told.push(shared.get(&LOSS_ROW).unwrap().expect("the store tells"));
+        reports.push(shared.get(&LOSS_ROW).unwrap().expect("the store tells"));
     }
-    assert!(told[1..].iter().all(|again| *again == told[0]), "one loss is told as one");
+    assert!(reports[1..].iter().all(|again| *again == reports[0]), "one loss is told as one");
 }
 
 /// A client may store a value that consists of records. Damage must never turn them into rows.
@@ -86,10 +86,10 @@ fn a_value_never_becomes_rows() {
     (0..100).for_each(|_| write_record(&mut forged, &row(66, b"")));
     let rows = [row(1, b"one"), Change::Remove(Bytes::from_static(&[0, 1, 9])), row(2, b""), row(3, &forged)];
     let disk = log_of(&rows);
-    let sound = disk.files().clone();
+    let intact = disk.files().clone();
     let mut random = fastrand::Rng::with_seed(1);
     for round in 0..20_000 {
-        *disk.files() = sound.clone();
+        *disk.files() = intact.clone();
         let at = FIRST_GROUP_AT as usize + random.usize(0..120);
         let len = random.usize(1..12);
         change(&disk, |bytes| bytes[at..at + len].iter_mut().for_each(|byte| *byte = random.u8(..)));
@@ -112,9 +112,9 @@ fn old_records_behind_the_last_group_of_a_segment_do_not_come_back() {
     let mut old = Vec::new();
     write_record(&mut old, &row(66, b"old"));
     change(&disk, |bytes| bytes[end..end + old.len()].copy_from_slice(&old));
-    let sound = disk.files().clone();
+    let intact = disk.files().clone();
     for at in end - GROUP_BYTES - RECORD_BYTES - 203..end {
-        *disk.files() = sound.clone();
+        *disk.files() = intact.clone();
         change(&disk, |bytes| bytes[at] ^= 0x11);
         let (shared, _) = open_on(&disk);
         let found = keys(&shared);
@@ -128,7 +128,7 @@ fn old_records_behind_the_last_group_of_a_segment_do_not_come_back() {
 fn on_a_full_disk_a_loss_is_told_until_there_is_room() {
     let disk = log_of(&[row(1, b"one"), row(2, b"two")]);
     change(&disk, |bytes| bytes[FIRST_GROUP_AT as usize + GROUP_BYTES + RECORD_BYTES..][..3].fill(0xee));
-    disk.copies.store(true, Relaxed);
+    disk.copies_on_write.store(true, Relaxed);
     disk.size.store(1, Relaxed);
     for _ in 0..2 {
         let (shared, _) = open_on(&disk);

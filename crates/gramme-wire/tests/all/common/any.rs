@@ -6,11 +6,11 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode};
 use gramme_core::closed::Closed;
 use gramme_core::codec::Mark;
 use gramme_core::collection::fetch::Wanted;
-use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::gossip::{self, Line, Name, PARTS};
 use gramme_core::limits::STAGED_KEY_BYTES_MAX;
 use gramme_core::notifications::Event;
-use gramme_core::paxos::{Decree, Says};
+use gramme_core::paxos::{Decree, Vote};
 use gramme_core::record::Spent;
 use gramme_core::seen::SeenRow;
 use gramme_core::{
@@ -19,7 +19,8 @@ use gramme_core::{
 };
 use gramme_wire::{
     Acks, Body, Compared, Difference, Digest, Done, Entry, Expect, Failure, Generation, Message, Op,
-    PeerReply, PeerRequest, PullOf, PullPage, Pulled, Put, Reason, Reconcile, Remembered, Told, TreeRoot,
+    PeerReply, PeerRequest, PullPage, PullSource, Pulled, Put, Reason, Reconcile, Remembered, TimeReport,
+    TreeRoot,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -42,8 +43,8 @@ fn wanted() -> impl Strategy<Value = Wanted> {
     any::<(u32, u32, bool)>().prop_map(|(first, count, is_missing)| Wanted { first, count, is_missing })
 }
 
-fn pull_of() -> impl Strategy<Value = PullOf> {
-    prop_oneof![Just(PullOf::Home), Just(PullOf::Hints), Just(PullOf::FormerHome)]
+fn pull_source() -> impl Strategy<Value = PullSource> {
+    prop_oneof![Just(PullSource::Home), Just(PullSource::Hints), Just(PullSource::FormerHome)]
 }
 
 fn body() -> impl Strategy<Value = Body> {
@@ -79,7 +80,7 @@ fn body() -> impl Strategy<Value = Body> {
         Just(Body::Reply(PeerReply::Merge)),
         Just(Body::Request(PeerRequest::Paxos(Box::new(prepare())))),
         Just(Body::Request(PeerRequest::Paxos(Box::new(accept())))),
-        Just(paxos_reply(Says::Promise(Some(accepted())))),
+        Just(paxos_reply(Vote::Promise(Some(accepted())))),
         put().prop_map(|put| Body::Request(PeerRequest::Forward { put: Box::new(put) })),
         done().prop_map(|done| Body::Reply(PeerReply::Forward { result: Ok(Box::new(done)) })),
         failure().prop_map(|failure| Body::Reply(PeerReply::Forward { result: Err(Box::new(failure)) })),
@@ -127,14 +128,14 @@ fn body() -> impl Strategy<Value = Body> {
         Just(Body::Request(PeerRequest::AuditDone)),
         Just(Body::Request(PeerRequest::Ping)),
         (1..u64::MAX, 1..u64::MAX).prop_map(|(wall_ms, agreed)| {
-            Body::Reply(PeerReply::Ping { told: Told { wall_ms, agreed_ms: Some(agreed) } })
+            Body::Reply(PeerReply::Ping { time: TimeReport { wall_ms, agreed_ms: Some(agreed) } })
         }),
         any::<u64>().prop_map(|digest| Body::Request(PeerRequest::BucketsDigest { digest })),
         (vec(("[a-z]{1,9}", fact()), 0..5), any::<bool>())
             .prop_map(|(facts, reply)| Body::Request(PeerRequest::Buckets { facts, reply })),
         failure().prop_map(|failure| Body::Reply(PeerReply::Refused { failure: Box::new(failure) })),
         exchange(),
-        reconcile().prop_map(|it| Body::Request(PeerRequest::Reconcile(it))),
+        reconcile().prop_map(|step| Body::Request(PeerRequest::Reconcile(step))),
     ]
 }
 
@@ -183,8 +184,8 @@ fn exchange() -> impl Strategy<Value = Body> {
     prop_oneof![
         vec(digest, 0..20).prop_map(|digests| Body::Request(PeerRequest::Digests { digests })),
         vec(compared, 0..9).prop_map(|compared| Body::Reply(PeerReply::Digests { compared })),
-        (generation(), seen(), pull_of(), any::<bool>()).prop_map(|(generation, seen, of, full)| {
-            Body::Request(PeerRequest::Pull { generation, seen, of, full })
+        (generation(), seen(), pull_source(), any::<bool>()).prop_map(|(generation, seen, source, full)| {
+            Body::Request(PeerRequest::Pull { generation, seen, source, full })
         }),
         (any::<u64>(), key())
             .prop_map(|(session, after)| Body::Request(PeerRequest::PullMore { session, after })),
@@ -227,7 +228,7 @@ fn exchange() -> impl Strategy<Value = Body> {
 
 fn row() -> impl Strategy<Value = SeenRow> {
     vec((0..1000u64, 1..20u64), 0..5)
-        .prop_map(|runs| SeenRow::from_runs(runs.into_iter().map(|(lo, len)| (lo, lo + len))))
+        .prop_map(|runs| SeenRow::from_ranges(runs.into_iter().map(|(lo, len)| (lo, lo + len))))
 }
 
 fn generation() -> impl Strategy<Value = Generation> {
@@ -248,7 +249,11 @@ fn closed() -> impl Strategy<Value = Closed> {
 
 fn op() -> impl Strategy<Value = Op> {
     let stamp = || (1..u64::MAX).prop_map(Stamp);
-    let to = prop_oneof![Just(To::Gone), short().prop_map(To::Value), any::<i64>().prop_map(To::Sum)];
+    let to = prop_oneof![
+        Just(EditOp::Remove),
+        short().prop_map(EditOp::Value),
+        any::<i64>().prop_map(EditOp::Sum)
+    ];
     let list = vec((short(), to).prop_map(|(name, to)| Edit { name, to }), 0..3);
     prop_oneof![
         value().prop_map(Op::Set),
@@ -354,7 +359,7 @@ fn fact() -> impl Strategy<Value = BucketFact> {
                 ttl_ms,
                 require_context,
                 buffered: require_context,
-                ..BucketSettings::default_of("x")
+                ..BucketSettings::default_for("x")
             },
             stamp: Stamp(stamp),
             author,
@@ -372,8 +377,8 @@ fn context() -> impl Strategy<Value = Context> {
         request: RequestId(request),
         checksum,
         stamp: Stamp(stamp),
-        turn: 0,
-        shown: true,
+        sequence: 0,
+        was_read: true,
     });
     (vec(interval, 0..6), option::of(node()), vec(spent, 0..4)).prop_map(
         |(intervals, preferred, requests)| Context {

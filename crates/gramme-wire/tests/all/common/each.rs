@@ -5,10 +5,10 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode};
 use gramme_core::closed::{Closed, End};
 use gramme_core::codec::Mark;
 use gramme_core::collection::fetch::Wanted;
-use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 use gramme_core::gossip::{self, Line, Name, NodeFact, PARTS};
-use gramme_core::paxos::{Accepted, Ballot, Decree, Proposal, Reply, Request, Says, Settled};
+use gramme_core::paxos::{Accepted, Ballot, Decree, Proposal, Reply, Request, Settled, Vote};
 use gramme_core::record::Spent;
 use gramme_core::seen::SeenRow;
 use gramme_core::{
@@ -17,7 +17,8 @@ use gramme_core::{
 };
 use gramme_wire::{
     Acks, Body, Compared, Difference, Digest, Done, Entry, Expect, Failure, Generation, Message, Op,
-    PeerReply, PeerRequest, PullOf, PullPage, Pulled, Put, Reason, Reconcile, Remembered, Told, TreeRoot,
+    PeerReply, PeerRequest, PullPage, PullSource, Pulled, Put, Reason, Reconcile, Remembered, TimeReport,
+    TreeRoot,
 };
 
 /// One message of every variant, with every optional part present and absent: the golden files.
@@ -35,8 +36,8 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             request: RequestId(77),
             checksum: 88,
             stamp: Stamp(99),
-            turn: 0,
-            shown: true,
+            sequence: 0,
+            was_read: true,
         }],
     };
     let put = Put {
@@ -95,7 +96,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         })
     };
     let fact = |mode| BucketFact {
-        settings: BucketSettings { mode, ttl_ms: 5000, ..BucketSettings::default_of("x") },
+        settings: BucketSettings { mode, ttl_ms: 5000, ..BucketSettings::default_for("x") },
         stamp: Stamp(1 << 40),
         author: NodeId(9),
     };
@@ -259,7 +260,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             Body::Request(PeerRequest::Pull {
                 generation,
                 seen: seen.clone(),
-                of: PullOf::Home,
+                source: PullSource::Home,
                 full: false,
             }),
         ),
@@ -268,7 +269,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             Body::Request(PeerRequest::Pull {
                 generation: unproven,
                 seen: Seen::new(),
-                of: PullOf::Hints,
+                source: PullSource::Hints,
                 full: true,
             }),
         ),
@@ -351,11 +352,14 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "freeze",
             Body::Request(PeerRequest::Freeze {
                 incarnation: Incarnation(0xa1),
-                set: SeenRow::from_runs([(0, 7), (9, 300)]),
+                set: SeenRow::from_ranges([(0, 7), (9, 300)]),
                 fence: 0,
             }),
         ),
-        ("freeze_reply", Body::Reply(PeerReply::Freeze { frozen: true, seen: SeenRow::from_runs([(0, 7)]) })),
+        (
+            "freeze_reply",
+            Body::Reply(PeerReply::Freeze { frozen: true, seen: SeenRow::from_ranges([(0, 7)]) }),
+        ),
         ("ends", Body::Request(PeerRequest::Ends { ends: closed_of([(0xd4, true, (1, 2))]) })),
         ("refused_damaged", Body::Reply(PeerReply::Refused { failure: failure(Reason::Damaged) })),
         (
@@ -391,20 +395,20 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             Body::Request(PeerRequest::Pull {
                 generation,
                 seen: seen.clone(),
-                of: PullOf::FormerHome,
+                source: PullSource::FormerHome,
                 full: false,
             }),
         ),
         ("refused_stale_layout", Body::Reply(PeerReply::Refused { failure: failure(Reason::StaleLayout) })),
         ("paxos_prepare", Body::Request(PeerRequest::Paxos(Box::new(prepare())))),
         ("paxos_accept", Body::Request(PeerRequest::Paxos(Box::new(accept())))),
-        ("paxos_promise", paxos_reply(Says::Promise(None))),
-        ("paxos_promise_accepted", paxos_reply(Says::Promise(Some(accepted())))),
-        ("paxos_accepted", paxos_reply(Says::Accepted)),
-        ("paxos_outbid", paxos_reply(Says::Outbid(ballot()))),
-        ("paxos_settled", paxos_reply(Says::Settled(settled()))),
-        ("paxos_behind", paxos_reply(Says::Behind(settled()))),
-        ("paxos_other_parent", paxos_reply(Says::OtherParent(settled()))),
+        ("paxos_promise", paxos_reply(Vote::Promise(None))),
+        ("paxos_promise_accepted", paxos_reply(Vote::Promise(Some(accepted())))),
+        ("paxos_accepted", paxos_reply(Vote::Accepted)),
+        ("paxos_outbid", paxos_reply(Vote::Outbid(ballot()))),
+        ("paxos_settled", paxos_reply(Vote::Settled(settled()))),
+        ("paxos_behind", paxos_reply(Vote::Behind(settled()))),
+        ("paxos_other_parent", paxos_reply(Vote::OtherParent(settled()))),
         (
             "merge_fenced",
             Body::Request(PeerRequest::Merge {
@@ -427,7 +431,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         ),
         (
             "pong_with_the_time",
-            Body::Reply(PeerReply::Ping { told: Told { wall_ms: 1 << 40, agreed_ms: Some(3 << 39) } }),
+            Body::Reply(PeerReply::Ping { time: TimeReport { wall_ms: 1 << 40, agreed_ms: Some(3 << 39) } }),
         ),
         ("forward_extends", Body::Request(PeerRequest::Forward { put: Box::new(extension) })),
         (
@@ -530,11 +534,11 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
 pub(crate) fn one_of_each_op() -> Vec<(String, Message)> {
     let stamp = Stamp(0x0123_4567_89ab_cdef);
     let list = vec![
-        Edit { name: "name".into(), to: To::Value("ann".into()) },
-        Edit { name: "city".into(), to: To::Gone },
+        Edit { name: "name".into(), to: EditOp::Value("ann".into()) },
+        Edit { name: "city".into(), to: EditOp::Remove },
     ];
     let edits = Edits { kind: Kind::Hash, clears: false, list };
-    let sum = Edit { name: "visits".into(), to: To::Sum(-3) };
+    let sum = Edit { name: "visits".into(), to: EditOp::Sum(-3) };
     let put = |op| Put::with_op(Key::new("carts", b"alice").unwrap(), op, RequestId(7));
     let until = |op| Put { ttl_ms: Some(5000), expires_ms: Some(2_000_000_000_000), ..put(op) };
     let expect = Some(Expect::Elements(Expected { checksum: 7, index: Some(-1) }));
@@ -627,15 +631,15 @@ pub(super) fn accept() -> Request {
     Request::Accept { decree: decree(), parent: LayoutHash(0xabc), ballot, proposal }
 }
 
-pub(super) fn paxos_reply(says: Says) -> Body {
-    Body::Reply(PeerReply::Paxos(Box::new(Reply { decree: decree(), ballot: ballot(), says })))
+pub(super) fn paxos_reply(says: Vote) -> Body {
+    Body::Reply(PeerReply::Paxos(Box::new(Reply { decree: decree(), ballot: ballot(), vote: says })))
 }
 
 /// Builds the ended incarnations from each one's id, whether it is closed, and its range of writes.
 pub(super) fn closed_of(ends: impl IntoIterator<Item = (u64, bool, (u64, u64))>) -> Closed {
     let mut all = Closed::new();
     for (incarnation, closed, run) in ends {
-        all.set(Incarnation(incarnation), End { closed, set: SeenRow::from_runs([run]) });
+        all.set(Incarnation(incarnation), End { closed, set: SeenRow::from_ranges([run]) });
     }
     all
 }

@@ -4,7 +4,7 @@ use super::each::seen_of;
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::codec::Mark;
-use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::gossip::Entry;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::notifications::Event;
@@ -219,7 +219,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
 }
 
 fn about_commits() -> Vec<(&'static str, Transact)> {
-    let list = vec![Edit { name: "name".into(), to: To::Value("ann".into()) }];
+    let list = vec![Edit { name: "name".into(), to: EditOp::Value("ann".into()) }];
     // Each of these puts ends with other optional fields.
     let puts = [
         put(Op::Set("apples".into())),

@@ -2,7 +2,7 @@
 //! afterwards. No request is sent twice.
 
 use crate::support::failure::Failure;
-use crate::support::resp_client::{Answer, Command, Connection};
+use crate::support::resp_client::{Command, Connection, RespReply};
 use gramme_check::redis::{Mix, Operation, Reply, Request, Words, Workload};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -107,7 +107,7 @@ pub(super) async fn read(
 pub(super) async fn ping(address: &str) -> Result<(), Failure> {
     let ping = Request::Command(vec!["PING".into()]);
     let problem = match Client::new(&[address.to_owned()], 0).send(&ping).await {
-        Ok(answers) => answers.iter().find_map(Answer::refusal).map(str::to_owned),
+        Ok(replies) => replies.iter().find_map(RespReply::error).map(str::to_owned),
         Err(Unanswered::NotSent(e) | Unanswered::Sent(e)) => Some(e.to_string()),
     };
     problem
@@ -164,28 +164,28 @@ impl Client {
     }
 
     /// Returns the replies that belong in the history. For a transaction, that is only the reply to EXEC.
-    async fn send(&mut self, request: &Request) -> Result<Vec<Answer>, Unanswered> {
+    async fn send(&mut self, request: &Request) -> Result<Vec<RespReply>, Unanswered> {
         let result = self.exchange(&commands(request)).await;
-        let is_loading = |answer: &Answer| answer.refusal().is_some_and(|error| error.starts_with("LOADING"));
-        if result.as_ref().map_or(true, |answers| answers.iter().any(is_loading)) {
+        let is_loading = |raw: &RespReply| raw.error().is_some_and(|error| error.starts_with("LOADING"));
+        if result.as_ref().map_or(true, |replies| replies.iter().any(is_loading)) {
             self.node = (self.node + 1) % self.nodes.len();
             (self.connection, self.left_at, self.is_watching) = (None, Some(Instant::now()), false);
         }
-        let mut answers = result?;
+        let mut replies = result?;
         match request {
             Request::Watch(_) => self.is_watching = true,
             Request::Multi { .. } => {
                 self.is_watching = false;
                 // If a command was refused while it was queued, that error says more than EXECABORT.
-                let first_error = answers.iter().position(|answer| answer.refusal().is_some());
-                answers = vec![answers.swap_remove(first_error.unwrap_or(answers.len() - 1))];
+                let first_error = replies.iter().position(|raw| raw.error().is_some());
+                replies = vec![replies.swap_remove(first_error.unwrap_or(replies.len() - 1))];
             }
             Request::Command(_) | Request::Pipeline(_) => {}
         }
-        Ok(answers)
+        Ok(replies)
     }
 
-    async fn exchange(&mut self, commands: &[Command<'_>]) -> Result<Vec<Answer>, Unanswered> {
+    async fn exchange(&mut self, commands: &[Command<'_>]) -> Result<Vec<RespReply>, Unanswered> {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => {
@@ -193,8 +193,8 @@ impl Client {
                 self.connection.insert(connection)
             }
         };
-        let answers = timeout(REPLY_TIMEOUT, connection.exchange(commands)).await;
-        answers.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(Unanswered::Sent)
+        let replies = timeout(REPLY_TIMEOUT, connection.exchange(commands)).await;
+        replies.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(Unanswered::Sent)
     }
 }
 
@@ -206,18 +206,18 @@ impl Shared {
         node: usize,
         request: Request,
         invoked: Duration,
-        result: &Result<Vec<Answer>, Unanswered>,
+        result: &Result<Vec<RespReply>, Unanswered>,
     ) -> Operation {
         let returned = self.started.elapsed();
         let mut history = self.history.borrow_mut();
         history.longest_waits[node] = history.longest_waits[node].max(returned - invoked);
         let replies = match result {
-            Ok(answers) => {
-                if let Some(error) = failure_in(answers) {
+            Ok(raw_replies) => {
+                if let Some(error) = failure_in(raw_replies) {
                     history.failed += 1;
                     history.first_failure.get_or_insert_with(|| format!("{request}: {error}"));
                 }
-                answers.iter().map(reply).collect()
+                raw_replies.iter().map(reply).collect()
             }
             Err(Unanswered::NotSent(_)) => request.failed(Reply::NotApplied),
             Err(Unanswered::Sent(_)) => {
@@ -233,7 +233,7 @@ impl Shared {
 async fn connect(address: &str) -> io::Result<Connection> {
     let socket = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
     socket.set_nodelay(true)?;
-    Ok(Connection::over(Box::new(socket)))
+    Ok(Connection::new(Box::new(socket)))
 }
 
 fn commands(request: &Request) -> Vec<Command<'_>> {
@@ -250,16 +250,16 @@ fn commands(request: &Request) -> Vec<Command<'_>> {
     }
 }
 
-fn reply(answer: &Answer) -> Reply {
-    match answer {
-        Answer::Text(text) => Reply::Text(String::from_utf8_lossy(text).into_owned()),
-        Answer::Number(number) => Reply::Integer(*number),
-        Answer::List(items) => Reply::Array(items.iter().map(reply).collect()),
-        Answer::Nothing => Reply::Nil,
-        Answer::Refused(error) if error.contains("outcome=maybe_applied") => Reply::MaybeApplied,
-        Answer::Refused(error) if is_not_applied(error) => Reply::NotApplied,
-        Answer::Refused(error) => Reply::Error(error.clone()),
-        Answer::TooLarge => Reply::Error("the reply is too large".into()),
+fn reply(raw: &RespReply) -> Reply {
+    match raw {
+        RespReply::Text(text) => Reply::Text(String::from_utf8_lossy(text).into_owned()),
+        RespReply::Number(number) => Reply::Integer(*number),
+        RespReply::List(items) => Reply::Array(items.iter().map(reply).collect()),
+        RespReply::Null => Reply::Nil,
+        RespReply::Error(error) if error.contains("outcome=maybe_applied") => Reply::MaybeApplied,
+        RespReply::Error(error) if is_not_applied(error) => Reply::NotApplied,
+        RespReply::Error(error) => Reply::Error(error.clone()),
+        RespReply::TooLarge => Reply::Error("the reply is too large".into()),
     }
 }
 
@@ -268,9 +268,9 @@ fn is_not_applied(error: &str) -> bool {
 }
 
 /// Returns the first error that says that the cluster could not serve a command.
-fn failure_in(answers: &[Answer]) -> Option<&str> {
-    answers.iter().find_map(|answer| match answer {
-        Answer::List(items) => failure_in(items),
-        _ => answer.refusal().filter(|_| reply(answer).is_failure()),
+fn failure_in(replies: &[RespReply]) -> Option<&str> {
+    replies.iter().find_map(|raw| match raw {
+        RespReply::List(items) => failure_in(items),
+        _ => raw.error().filter(|_| reply(raw).is_failure()),
     })
 }

@@ -2,8 +2,8 @@
 //! stays with the operator.
 
 use super::files::{Secrecy, write_new};
-use super::shown::Shown;
-use super::{joined, plain_host};
+use super::shown::CertInfo;
+use super::{merge_hosts, normalize_host};
 use crate::support::failure::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -18,45 +18,45 @@ pub(crate) struct Authority {
     /// Its certificate, in PEM.
     pem: String,
     /// When its certificate expires, in Unix seconds.
-    until: u64,
+    not_after: u64,
 }
 
 impl Authority {
     /// Creates a CA, and writes `ca.pem` and `ca.key` to the directory. Fails if either exists.
     pub(crate) fn create(directory: &Path, name: &str) -> Result<Authority, Failure> {
         let mut params = authority_params(name);
-        params.serial_number = Some(fresh_serial()?);
+        params.serial_number = Some(random_serial()?);
         let now = now()?;
-        set_life(&mut params, now, now + AUTHORITY_DAYS * DAY);
-        let made = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
-        let made = made.map_err(unmade)?;
-        write_new(&directory.join(CA_KEY), made.key().serialize_pem().as_bytes(), Secrecy::OwnerOnly)?;
-        write_new(&directory.join(CA_CERT), made.pem().as_bytes(), Secrecy::Public)?;
+        set_validity(&mut params, now, now + AUTHORITY_DAYS * DAY);
+        let ca = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        let ca = ca.map_err(generation_failed)?;
+        write_new(&directory.join(CA_KEY), ca.key().serialize_pem().as_bytes(), Secrecy::OwnerOnly)?;
+        write_new(&directory.join(CA_CERT), ca.pem().as_bytes(), Secrecy::Public)?;
         Authority::load(directory)
     }
 
     /// Reads `ca.pem` and `ca.key` from a directory.
     pub(crate) fn load(directory: &Path) -> Result<Authority, Failure> {
         let (cert, key) = (directory.join(CA_CERT), directory.join(CA_KEY));
-        let (pem, key_pem) = (text(&cert)?, text(&key)?);
-        let shown = Shown::read(&cert)?;
+        let (pem, key_pem) = (read_text(&cert)?, read_text(&key)?);
+        let info = CertInfo::read(&cert)?;
         let key_pair = KeyPair::from_pem(&key_pem)
             .map_err(|e| Failure::failed(format!("{} holds no private key: {e}", key.display())))?;
-        if !shown.is_of(&key_pair) {
+        if !info.matches_key(&key_pair) {
             return Err(Failure::failed(format!(
                 "{} is not the key of {}: take both from the same directory",
                 key.display(),
                 cert.display()
             )));
         }
-        let name = shown.common_name.ok_or_else(|| {
+        let name = info.common_name.ok_or_else(|| {
             Failure::failed(format!(
                 "{} was not made by `gramme cluster init`: have its certificates issued by the program that made it",
                 cert.display()
             ))
         })?;
         let issuer = Issuer::new(authority_params(&name), key_pair);
-        Ok(Authority { issuer, pem, until: shown.until })
+        Ok(Authority { issuer, pem, not_after: info.not_after })
     }
 
     /// Creates a key and a certificate for these hosts, and writes `node.key`, `node.pem` and `ca.pem` to the directory. Fails if the key
@@ -64,14 +64,14 @@ impl Authority {
     pub(crate) fn issue(&self, directory: &Path, hosts: &[String], days: u32) -> Result<(), Failure> {
         let paths = [NODE_KEY, NODE_CERT].map(|name| directory.join(name));
         refuse_existing(&paths)?;
-        let key = KeyPair::generate().map_err(unmade)?;
-        let cert = self.sign(&key, with_this_machine(hosts), days)?;
+        let key = KeyPair::generate().map_err(generation_failed)?;
+        let cert = self.sign(&key, with_localhost(hosts), days)?;
         let [key_path, cert_path] = paths;
         write_new(&key_path, key.serialize_pem().as_bytes(), Secrecy::OwnerOnly)?;
         write_new(&cert_path, cert.as_bytes(), Secrecy::Public)?;
         let trusted = directory.join(CA_CERT);
         match std::fs::read_to_string(&trusted) {
-            Ok(there) if there == self.pem => Ok(()),
+            Ok(existing) if existing == self.pem => Ok(()),
             _ => write_new(&trusted, self.pem.as_bytes(), Secrecy::Public),
         }
     }
@@ -84,31 +84,31 @@ impl Authority {
         days: u32,
     ) -> Result<String, Failure> {
         let now = now()?;
-        if now >= self.until {
+        if now >= self.not_after {
             return Err(Failure::failed(format!(
                 "the CA expired at {}: create a new one, and put both in every node's ca.pem before you install certificates from the new one",
-                gramme_server::time::iso(self.until * 1000)
+                gramme_server::time::iso(self.not_after * 1000)
             )));
         }
-        let hosts = hosts.iter().fold(Vec::new(), |all, host| joined(&all, &[plain_host(host)]));
-        let unfit = format!("{} cannot be used in a certificate", hosts.join(", "));
-        let mut params = CertificateParams::new(hosts).map_err(|_| Failure::usage(unfit))?;
-        let until = self.until.min(now + u64::from(days) * DAY);
-        params.serial_number = Some(fresh_serial()?);
-        params.distinguished_name = named("Gramme node");
-        set_life(&mut params, now, until);
+        let hosts = hosts.iter().fold(Vec::new(), |all, host| merge_hosts(&all, &[normalize_host(host)]));
+        let message = format!("{} cannot be used in a certificate", hosts.join(", "));
+        let mut params = CertificateParams::new(hosts).map_err(|_| Failure::usage(message))?;
+        let not_after = self.not_after.min(now + u64::from(days) * DAY);
+        params.serial_number = Some(random_serial()?);
+        params.distinguished_name = distinguished_name("Gramme node");
+        set_validity(&mut params, now, not_after);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // A node is a server to some of its peers and a client to others.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(key, &self.issuer).map_err(unmade)?.pem())
+        Ok(params.signed_by(key, &self.issuer).map_err(generation_failed)?.pem())
     }
 }
 
 /// Returns a random serial number. Every certificate from a CA needs its own, even for the same key: browsers reject a certificate that
 /// reuses a serial number.
-fn fresh_serial() -> Result<SerialNumber, Failure> {
+fn random_serial() -> Result<SerialNumber, Failure> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|e| {
         Failure::failed(format!("no certificate could be made: the system gives no randomness ({e})"))
@@ -121,25 +121,25 @@ fn fresh_serial() -> Result<SerialNumber, Failure> {
 /// Returns the CA's parameters, both for its own certificate and for signing others.
 fn authority_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = named(name);
+    params.distinguished_name = distinguished_name(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
 /// Adds the names by which programs on the node's own machine reach it.
-fn with_this_machine(hosts: &[String]) -> Vec<String> {
-    joined(hosts, &["localhost", "127.0.0.1"].map(str::to_owned))
+fn with_localhost(hosts: &[String]) -> Vec<String> {
+    merge_hosts(hosts, &["localhost", "127.0.0.1"].map(str::to_owned))
 }
 
 /// Sets the validity period, in Unix seconds. It starts a day ago, to allow for machines whose clocks are behind.
-fn set_life(params: &mut CertificateParams, now: u64, until: u64) {
-    let begin = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = begin + Duration::from_secs(now.saturating_sub(DAY));
-    params.not_after = begin + Duration::from_secs(until);
+fn set_validity(params: &mut CertificateParams, now: u64, not_after: u64) {
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + Duration::from_secs(now.saturating_sub(DAY));
+    params.not_after = epoch + Duration::from_secs(not_after);
 }
 
-fn named(common_name: &str) -> DistinguishedName {
+fn distinguished_name(common_name: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, common_name);
     name
@@ -164,11 +164,11 @@ fn refuse_existing(paths: &[PathBuf]) -> Result<(), Failure> {
     }
 }
 
-fn text(path: &Path) -> Result<String, Failure> {
+fn read_text(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).map_err(|e| Failure::io("cannot read", path, &e))
 }
 
-fn unmade(error: rcgen::Error) -> Failure {
+fn generation_failed(error: rcgen::Error) -> Failure {
     Failure::failed(format!("no certificate could be made: {error}"))
 }
 

@@ -11,13 +11,13 @@ use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTF8STRING};
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, BERReaderSeq, Tag};
 
 /// The fields of the first certificate in a file.
-pub(super) struct Shown {
+pub(super) struct CertInfo {
     /// The host names and addresses for which it is valid.
     pub(super) hosts: Vec<String>,
     /// Its serial number, in hexadecimal.
     pub(super) serial: String,
     /// When it expires, in Unix seconds.
-    pub(super) until: u64,
+    pub(super) not_after: u64,
     /// The common name, if the subject consists of nothing else.
     pub(super) common_name: Option<String>,
     /// Its public key, in DER.
@@ -36,21 +36,22 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-impl Shown {
-    pub(super) fn read(path: &Path) -> Result<Shown, Failure> {
+impl CertInfo {
+    pub(super) fn read(path: &Path) -> Result<CertInfo, Failure> {
         let pem = std::fs::read(path).map_err(|e| Failure::io("cannot read", path, &e))?;
-        let unfit = |why: String| Failure::failed(format!("{} holds no certificate: {why}", path.display()));
-        let cert = CertificateDer::from_pem_slice(&pem).map_err(|e| unfit(e.to_string()))?;
-        Shown::of(&cert).map_err(|e| unfit(e.to_string()))
+        let invalid =
+            |reason: String| Failure::failed(format!("{} holds no certificate: {reason}", path.display()));
+        let cert = CertificateDer::from_pem_slice(&pem).map_err(|e| invalid(e.to_string()))?;
+        CertInfo::from_der(&cert).map_err(|e| invalid(e.to_string()))
     }
 
     /// Parses a DER certificate.
-    fn of(der: &[u8]) -> ASN1Result<Shown> {
+    fn from_der(der: &[u8]) -> ASN1Result<CertInfo> {
         yasna::parse_der(der, read_certificate)
     }
 
     /// Returns whether the certificate is for this key.
-    pub(super) fn is_of(&self, key: &impl PublicKeyData) -> bool {
+    pub(super) fn matches_key(&self, key: &impl PublicKeyData) -> bool {
         self.key_info == key.subject_public_key_info()
     }
 
@@ -62,28 +63,28 @@ impl Shown {
                 info.next().read_bitvec_bytes()
             })
         });
-        bits.ok().map(|(bits, _)| PublicKey(bits)).filter(|key| self.is_of(key))
+        bits.ok().map(|(bits, _)| PublicKey(bits)).filter(|key| self.matches_key(key))
     }
 }
 
-fn read_certificate(cert: BERReader<'_, '_>) -> ASN1Result<Shown> {
+fn read_certificate(cert: BERReader<'_, '_>) -> ASN1Result<CertInfo> {
     cert.read_sequence(|cert| {
-        let shown = cert.next().read_sequence(read_contents)?;
+        let info = cert.next().read_sequence(read_contents)?;
         // Skip the signature: nodes and clients verify it.
         cert.next().read_der()?;
         cert.next().read_der()?;
-        Ok(shown)
+        Ok(info)
     })
 }
 
-fn read_contents(contents: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Shown> {
+fn read_contents(contents: &mut BERReaderSeq<'_, '_>) -> ASN1Result<CertInfo> {
     contents.read_optional(|version| version.read_tagged(Tag::context(0), |version| version.read_u8()))?;
     let (serial, _) = contents.next().read_bigint_bytes()?;
     let serial = serial.iter().map(|byte| format!("{byte:02x}")).collect();
     for _algorithm_issuer in 0..2 {
         contents.next().read_der()?;
     }
-    let until = contents.next().read_sequence(|validity| {
+    let not_after = contents.next().read_sequence(|validity| {
         validity.next().read_der()?;
         read_time(validity.next())
     })?;
@@ -101,7 +102,7 @@ fn read_contents(contents: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Shown> {
                 .read_sequence_of(|extension| extension.read_sequence(|e| read_extension(e, &mut hosts)))
         })
     })?;
-    Ok(Shown { hosts, serial, until, common_name, key_info })
+    Ok(CertInfo { hosts, serial, not_after, common_name, key_info })
 }
 
 /// Reads a GeneralizedTime or a UTCTime.
@@ -121,9 +122,9 @@ fn read_name(name: &[u8]) -> Option<String> {
             parts.collect_set_of(|part| {
                 part.read_sequence(|part| {
                     let kind = part.next().read_oid()?;
-                    let is_plain = part.next().lookahead_tag()? == TAG_UTF8STRING;
+                    let is_utf8 = part.next().lookahead_tag()? == TAG_UTF8STRING;
                     let text = part.next();
-                    if is_plain {
+                    if is_utf8 {
                         text.read_utf8string().map(|text| (kind, Some(text)))
                     } else {
                         text.read_der().map(|_| (kind, None))
@@ -182,12 +183,13 @@ mod tests {
     #[test]
     fn damaged_certificates_are_refused_or_can_be_shown() {
         let valid = [STANDARD.decode(CERTIFICATE).unwrap()];
-        let shown = Shown::of(&valid[0]).unwrap();
+        let info = CertInfo::from_der(&valid[0]).unwrap();
         assert_eq!(
-            (&shown.hosts[..], shown.common_name.as_deref()),
+            (&info.hosts[..], info.common_name.as_deref()),
             (&["n1.example".into(), "10.0.0.1".into()][..], Some("n1"))
         );
-        Samples::of(&valid).damage(|input| Shown::of(input).is_ok_and(|shown| shown.public_key().is_some()));
+        Samples::new(&valid)
+            .damage(|input| CertInfo::from_der(input).is_ok_and(|info| info.public_key().is_some()));
     }
 
     /// The certificate of `n1`. It is fixed, so that the test corrupts the same bytes every time.

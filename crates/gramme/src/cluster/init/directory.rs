@@ -1,8 +1,10 @@
 //! Writes a node's directory: its settings, and all the files that they refer to.
 
-use super::list::{Listed, host_of, port_of};
+use super::list::{NodeSpec, host_of, port_of};
 use super::operator::{Operator, TOKEN};
-use crate::cluster::cert::{CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, joined, plain_host, write_new};
+use crate::cluster::cert::{
+    CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, merge_hosts, normalize_host, write_new,
+};
 use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE};
 use crate::support::failure::Failure;
 use gramme_core::NodeId;
@@ -12,7 +14,7 @@ use std::path::PathBuf;
 /// The inputs for one node's directory.
 pub(super) struct Directory<'a> {
     pub(super) path: PathBuf,
-    pub(super) node: &'a Listed,
+    pub(super) node: &'a NodeSpec,
     pub(super) id: NodeId,
     pub(super) file: &'a ClusterFile,
     /// The addresses that a joining node dials. Empty for the first members.
@@ -27,13 +29,13 @@ impl Directory<'_> {
         std::fs::create_dir_all(&self.path).map_err(|e| Failure::io("cannot make", &self.path, &e))?;
         self.file.write(&self.path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
         let settings = match operator {
-            None => self.open_settings(),
+            None => self.local_settings(),
             Some(operator) => {
-                let hosts = joined(&self.node.hosts(), self.hosts);
+                let hosts = merge_hosts(&self.node.hosts(), self.hosts);
                 operator.authority.issue(&self.path, &hosts, NODE_DAYS)?;
                 write_new(&self.path.join(TOKEN), operator.token.as_bytes(), Secrecy::OwnerOnly)?;
                 write_new(&self.path.join("gramme.service"), UNIT.as_bytes(), Secrecy::Public)?;
-                self.safe_settings()
+                self.secure_settings()
             }
         };
         write_new(&self.path.join(SETTINGS_FILE), settings.as_bytes(), Secrecy::Public)
@@ -45,7 +47,7 @@ impl Directory<'_> {
     }
 
     /// Returns the settings of a node that only its own machine can reach.
-    fn open_settings(&self) -> String {
+    fn local_settings(&self) -> String {
         format!(
             "{header}[node]\nid = \"{id}\"\n\n[cluster]\nfile = \"{CLUSTER_FILE}\"\n\n[storage]\ndata_dir = \"data\"\n\n\
              [listen]\nhttp = \"{http}\"\nresp = \"{resp}\"\npeer = \"{peer}\"\n\n\
@@ -61,7 +63,7 @@ impl Directory<'_> {
     }
 
     /// Returns the settings of a node that other machines can reach.
-    fn safe_settings(&self) -> String {
+    fn secure_settings(&self) -> String {
         let node = self.node;
         let joins = !self.seeds.is_empty();
         let mut text = format!("{}[node]\nid = \"{}\"\n", self.header(), self.id);
@@ -75,7 +77,7 @@ impl Directory<'_> {
         }
         text += &format!("\n[storage]\ndata_dir = \"{DATA}\"\n\n[listen]\n");
         for (door, address) in [("http", &node.http), ("resp", &node.resp()), ("peer", &node.address)] {
-            text += &format!("{door} = \"{}\"\n", listening(address));
+            text += &format!("{door} = \"{}\"\n", listen_address(address));
         }
         if joins {
             text += &format!("advertise = \"{}\"\n", node.address);
@@ -93,10 +95,10 @@ impl Directory<'_> {
 
 /// Returns the listen address for an advertised address. On many systems the machine's own name resolves to 127.0.1.1, which no other
 /// machine can reach. So a node that is known by name listens on all addresses, both IPv4 and IPv6, because the name may resolve to either.
-fn listening(address: &str) -> String {
+fn listen_address(address: &str) -> String {
     match host_of(address).parse::<std::net::IpAddr>() {
         Ok(_) => address.to_owned(),
-        Err(_) if plain_host(host_of(address)) == "localhost" => address.to_owned(),
+        Err(_) if normalize_host(host_of(address)) == "localhost" => address.to_owned(),
         Err(_) => format!("[::]:{}", port_of(address).unwrap_or_default()),
     }
 }

@@ -1,7 +1,7 @@
 //! The list of nodes for `gramme cluster init`, read from a file or derived from the hosts on the command line.
 
-use super::{OPERATOR, fresh_id};
-use crate::cluster::cert::{for_scp, is_host, plain_host};
+use super::{OPERATOR, random_node_id};
+use crate::cluster::cert::{for_scp, is_host, normalize_host};
 use crate::support::failure::Failure;
 use gramme_core::Member;
 use serde::Deserialize;
@@ -11,13 +11,13 @@ use std::path::Path;
 #[serde(deny_unknown_fields)]
 struct NodeList {
     #[serde(default)]
-    node: Vec<Listed>,
+    node: Vec<NodeSpec>,
 }
 
 /// A node as the operator describes it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Listed {
+pub(super) struct NodeSpec {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) http: String,
@@ -29,7 +29,7 @@ pub(super) struct Listed {
 }
 
 /// Reads a list of nodes in TOML.
-pub(super) fn read_list(path: &Path) -> Result<Vec<Listed>, Failure> {
+pub(super) fn read_list(path: &Path) -> Result<Vec<NodeSpec>, Failure> {
     let text = std::fs::read_to_string(path).map_err(|e| Failure::io("cannot read", path, &e))?;
     let list: NodeList = toml::from_str(&text).map_err(|e| {
         Failure::usage(format!("{} is not a list of nodes: {}", path.display(), e.to_string().trim_end()))
@@ -41,33 +41,33 @@ pub(super) fn read_list(path: &Path) -> Result<Vec<Listed>, Failure> {
 }
 
 /// Returns a node for each host, named n1, n2 and so on, skipping the names in `taken`.
-pub(super) fn from_hosts(hosts: &[String], taken: &[String]) -> Result<Vec<Listed>, Failure> {
+pub(super) fn from_hosts(hosts: &[String], taken: &[String]) -> Result<Vec<NodeSpec>, Failure> {
     let names = (1..).map(|number| format!("n{number}")).filter(|name| !taken.contains(name));
-    let node = |(at, (host, name)): (usize, (&String, String))| {
+    let node = |(index, (host, name)): (usize, (&String, String))| {
         if !is_host(host) {
             return Err(Failure::usage(format!(
                 "{host:?} is not a host: write an IP address or a name, without a port; --nodes FILE takes other ports"
             )));
         }
-        let host = &plain_host(host);
-        if hosts[..at].iter().any(|earlier| plain_host(earlier) == *host) {
+        let host = &normalize_host(host);
+        if hosts[..index].iter().any(|earlier| normalize_host(earlier) == *host) {
             return Err(Failure::usage(format!(
                 "{host} is named twice: each node needs a machine of its own; `gramme dev` runs several on this one"
             )));
         }
-        let at = |port: u16| format!("{}:{port}", for_scp(host));
-        let (address, http) = (at(7402), at(7400));
-        Ok(Listed { name, address, http, resp: None, zone: default_zone(), weight: default_weight() })
+        let with_port = |port: u16| format!("{}:{port}", for_scp(host));
+        let (address, http) = (with_port(7402), with_port(7400));
+        Ok(NodeSpec { name, address, http, resp: None, zone: default_zone(), weight: default_weight() })
     };
     hosts.iter().zip(names).enumerate().map(node).collect()
 }
 
-impl Listed {
+impl NodeSpec {
     /// Returns the node as a member of the first layout, with a new id.
     pub(super) fn member(&self) -> Result<Member, Failure> {
         self.check()?;
         Ok(Member {
-            id: fresh_id()?,
+            id: random_node_id()?,
             name: self.name.clone(),
             address: self.address.clone(),
             http: self.http.clone(),
@@ -78,29 +78,29 @@ impl Listed {
 
     /// Checks the name and the addresses.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-        if self.name.is_empty() || self.name.starts_with('.') || !self.name.chars().all(plain) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        if self.name.is_empty() || self.name.starts_with('.') || !self.name.chars().all(is_allowed) {
             return Err(Failure::usage(format!(
                 "{:?} cannot name a node: use a-z A-Z 0-9 - _ . and do not begin with a dot",
                 self.name
             )));
         }
-        for (what, address) in [("address", &self.address), ("http", &self.http)] {
+        for (field, address) in [("address", &self.address), ("http", &self.http)] {
             if port_of(address).is_none() {
                 return Err(Failure::usage(format!(
-                    "node {}: {what} is {address:?}: write host:port, such as \"10.0.0.1:7402\"",
+                    "node {}: {field} is {address:?}: write host:port, such as \"10.0.0.1:7402\"",
                     self.name
                 )));
             }
         }
         if !self.is_local() {
-            self.check_safe()?;
+            self.check_remote()?;
         }
         Ok(())
     }
 
     /// The additional checks for a node that other machines can reach.
-    fn check_safe(&self) -> Result<(), Failure> {
+    fn check_remote(&self) -> Result<(), Failure> {
         if self.name == OPERATOR {
             return Err(Failure::usage(format!(
                 "a node cannot be named {OPERATOR}: the directory of that name keeps the authority's key"
@@ -118,7 +118,7 @@ impl Listed {
 
     /// Returns where the node's Redis door listens.
     pub(super) fn resp(&self) -> String {
-        self.resp.clone().unwrap_or_else(|| beside(&self.http))
+        self.resp.clone().unwrap_or_else(|| next_port(&self.http))
     }
 
     /// Returns whether only this machine can reach the node.
@@ -148,18 +148,18 @@ impl Listed {
     pub(super) fn url(&self) -> String {
         let host = host_of(&self.http);
         let is_any = host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        let host = plain_host(if is_any { self.host() } else { host });
+        let host = normalize_host(if is_any { self.host() } else { host });
         format!("https://{}:{}", for_scp(&host), port_of(&self.http).unwrap_or_default())
     }
 }
 
 /// Rejects loopback peer addresses, unless the whole cluster uses them. `members` are the cluster's existing nodes.
-pub(super) fn check_reach(listed: &[Listed], members: &[Member]) -> Result<(), Failure> {
-    let there = members.iter().map(|member| &member.address);
-    if listed.iter().map(|node| &node.address).chain(there).all(|address| is_loopback(address)) {
+pub(super) fn check_reachable(specs: &[NodeSpec], members: &[Member]) -> Result<(), Failure> {
+    let existing = members.iter().map(|member| &member.address);
+    if specs.iter().map(|node| &node.address).chain(existing).all(|address| is_loopback(address)) {
         return Ok(());
     }
-    match listed.iter().find(|node| is_loopback(&node.address)) {
+    match specs.iter().find(|node| is_loopback(&node.address)) {
         None => Ok(()),
         Some(node) => Err(Failure::usage(format!(
             "node {}: {} is a loopback address, which other machines cannot reach: write the address at which the other nodes reach it",
@@ -170,14 +170,14 @@ pub(super) fn check_reach(listed: &[Listed], members: &[Member]) -> Result<(), F
 }
 
 /// Returns whether two of the nodes run on one machine.
-pub(super) fn shares_a_machine(listed: &[Listed]) -> bool {
-    let hosts: Vec<&str> = listed.iter().map(Listed::host).collect();
-    (1..hosts.len()).any(|at| hosts[..at].contains(&hosts[at]))
+pub(super) fn shares_a_machine(specs: &[NodeSpec]) -> bool {
+    let hosts: Vec<&str> = specs.iter().map(NodeSpec::host).collect();
+    (1..hosts.len()).any(|index| hosts[..index].contains(&hosts[index]))
 }
 
 /// Returns whether the host is `localhost` or a loopback IP address.
 fn is_loopback(address: &str) -> bool {
-    let host = plain_host(host_of(address));
+    let host = normalize_host(host_of(address));
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
@@ -193,7 +193,7 @@ pub(super) fn port_of(address: &str) -> Option<u16> {
 }
 
 /// Returns the address with the next port on the same host.
-fn beside(http: &str) -> String {
+fn next_port(http: &str) -> String {
     let host = http.rsplit_once(':').map_or(http, |(host, _)| host);
     format!("{host}:{}", port_of(http).unwrap_or_default().saturating_add(1))
 }

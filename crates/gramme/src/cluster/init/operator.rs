@@ -1,7 +1,7 @@
 //! The directory that the operator keeps: the CA's key, a copy of the cluster file, the administrator's token, and a shell profile that
 //! points `gramme` at the cluster.
 
-use super::list::Listed;
+use super::list::NodeSpec;
 use crate::cluster::CLUSTER_FILE;
 use crate::cluster::cert::{Authority, CA_CERT, Secrecy, write_new};
 use crate::support::failure::Failure;
@@ -19,7 +19,7 @@ pub(super) struct Operator {
 
 impl Operator {
     /// Creates the directory for a new cluster. Only its owner has access.
-    pub(super) fn create(path: &Path, file: &ClusterFile, nodes: &[Listed]) -> Result<Operator, Failure> {
+    pub(super) fn create(path: &Path, file: &ClusterFile, nodes: &[NodeSpec]) -> Result<Operator, Failure> {
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -27,7 +27,7 @@ impl Operator {
             .map_err(|e| Failure::io("cannot make", path, &e))?;
         let authority = Authority::create(path, &format!("Gramme cluster {}", file.cluster))?;
         file.write(&path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
-        let token = fresh_token()?;
+        let token = random_token()?;
         write_new(&path.join(TOKEN), token.as_bytes(), Secrecy::OwnerOnly)?;
         write_new(&path.join(PROFILE), profile(path, nodes)?.as_bytes(), Secrecy::Public)?;
         Ok(Operator { authority, token, file: file.clone() })
@@ -50,10 +50,10 @@ impl Operator {
 
 /// Adds nodes to the profile's node list, so that it still works after the first machines have been replaced. The operator's other edits
 /// are preserved.
-pub(super) fn add_to_profile(path: &Path, nodes: &[Listed]) -> Result<(), Failure> {
+pub(super) fn add_to_profile(path: &Path, nodes: &[NodeSpec]) -> Result<(), Failure> {
     let file = path.join(PROFILE);
     let text = std::fs::read_to_string(&file).map_err(|e| Failure::io("cannot read", &file, &e))?;
-    let text = with_nodes(&text, &nodes.iter().map(Listed::url).collect::<Vec<_>>());
+    let text = with_nodes(&text, &nodes.iter().map(NodeSpec::url).collect::<Vec<_>>());
     let new = path.join("client.env.new");
     std::fs::write(&new, text).map_err(|e| Failure::io("cannot write", &new, &e))?;
     std::fs::rename(&new, &file).map_err(|e| Failure::io("cannot replace", &file, &e))
@@ -72,24 +72,24 @@ fn with_nodes(profile: &str, urls: &[String]) -> String {
 }
 
 /// Returns the shell variables that point `gramme` at the cluster.
-fn profile(directory: &Path, nodes: &[Listed]) -> Result<String, Failure> {
-    let whole = std::path::absolute(directory).map_err(|e| Failure::io("cannot find", directory, &e))?;
-    let urls: Vec<String> = nodes.iter().map(Listed::url).collect();
-    let path = |name: &str| for_shell(&whole.join(name));
+fn profile(directory: &Path, nodes: &[NodeSpec]) -> Result<String, Failure> {
+    let absolute = std::path::absolute(directory).map_err(|e| Failure::io("cannot find", directory, &e))?;
+    let urls: Vec<String> = nodes.iter().map(NodeSpec::url).collect();
+    let path = |name: &str| shell_quote(&absolute.join(name));
     Ok(format!(
         "# Type `. {}` in a shell, and `gramme` reaches this cluster.\n\
          {NODES}{}\nexport GRAMME_CA={}\nexport GRAMME_TOKEN_FILE={}\n",
-        for_shell(&whole.join(PROFILE)),
+        shell_quote(&absolute.join(PROFILE)),
         urls.join(","),
         path(CA_CERT),
         path(TOKEN),
     ))
 }
 
-pub(super) fn for_shell(path: &Path) -> String {
+pub(super) fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%".contains(c);
-    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%".contains(c);
+    if text.chars().all(is_safe) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Returns the path of the profile for the cluster in `out`.
@@ -97,7 +97,7 @@ pub(super) fn profile_path(out: &Path) -> PathBuf {
     out.join(OPERATOR).join(PROFILE)
 }
 
-fn fresh_token() -> Result<String, Failure> {
+fn random_token() -> Result<String, Failure> {
     let mut random = [0; 24];
     getrandom::fill(&mut random).map_err(|e| {
         Failure::failed(format!("no token could be made: the system gives no randomness ({e})"))

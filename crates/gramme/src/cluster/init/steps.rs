@@ -1,42 +1,42 @@
 //! The next steps that `gramme cluster init` prints for the operator.
 
-use super::list::Listed;
-use super::operator::{OPERATOR, for_shell, profile_path};
+use super::list::NodeSpec;
+use super::operator::{OPERATOR, profile_path, shell_quote};
 use crate::cluster::cert::for_scp;
 use std::path::Path;
 
 /// Returns the commands that start a new cluster.
-pub(super) fn to_start(out: &Path, nodes: &[Listed]) -> String {
+pub(super) fn to_start(out: &Path, nodes: &[NodeSpec]) -> String {
     format!(
         "\n{operator} stays with you. Keep it safe: its keys make certificates and new nodes of this cluster.\n\n\
          Install gramme on each machine. Then copy each node's directory, and start it:\n\n{copy}\n\
          See how the cluster is:\n\n  . {profile}\n  gramme status",
         operator = out.join(OPERATOR).display(),
-        copy = copies(out, nodes),
+        copy = deploy_commands(out, nodes),
         profile = shell_profile(out),
     )
 }
 
 /// Returns the commands that make new nodes join.
-pub(super) fn to_join(out: &Path, nodes: &[Listed]) -> String {
+pub(super) fn to_join(out: &Path, nodes: &[NodeSpec]) -> String {
     let joins: String = nodes.iter().map(|node| format!("  gramme cluster join {}\n", node.name)).collect();
     format!(
         "Install gramme on the machine. Then copy the directory, and start the node:\n\n{copy}\n\
          Make it a member:\n\n  . {profile}\n{joins}  gramme cluster plan\n\n\
          The last command shows what would move, and the command that does it.",
-        copy = copies(out, nodes),
+        copy = deploy_commands(out, nodes),
         profile = shell_profile(out),
     )
 }
 
 /// Returns the commands that copy each node's directory and start the node.
-fn copies(out: &Path, nodes: &[Listed]) -> String {
-    let copy = |node: &Listed| {
+fn deploy_commands(out: &Path, nodes: &[NodeSpec]) -> String {
+    let copy = |node: &NodeSpec| {
         let host = node.host();
         format!(
             "  scp {from}/* root@{to}:/etc/gramme/\n  \
              ssh root@{host} 'chown gramme: /etc/gramme/* && systemctl enable --now gramme'\n",
-            from = for_shell(&out.join(&node.name)),
+            from = shell_quote(&out.join(&node.name)),
             to = for_scp(host),
         )
     };
@@ -46,5 +46,5 @@ fn copies(out: &Path, nodes: &[Listed]) -> String {
 /// Returns the profile's path for the shell's `.` command, which would search `PATH` for a name without a slash.
 fn shell_profile(out: &Path) -> String {
     let path = profile_path(out);
-    for_shell(&path)
+    shell_quote(&path)
 }

@@ -27,7 +27,7 @@ pub(super) enum Outcome {
 }
 
 impl Sink {
-    pub(super) async fn take(
+    pub(super) async fn write_entry(
         &mut self,
         client: &Client,
         bucket: &str,
@@ -35,11 +35,11 @@ impl Sink {
     ) -> Result<Outcome, Failure> {
         let values = match entry_values(&entry.line) {
             Ok(values) => values,
-            Err(why) => return Ok(Outcome::Refused(why)),
+            Err(reason) => return Ok(Outcome::Refused(reason)),
         };
         for value in values.iter().filter(|value| !value.is_typed()) {
-            if let Some(why) = self.loss_by_earlier_release(client, bucket, entry, value).await? {
-                return Ok(Outcome::Inexact(why));
+            if let Some(reason) = self.loss_by_earlier_release(client, bucket, entry, value).await? {
+                return Ok(Outcome::Inexact(reason));
             }
         }
         match (self, values.as_slice()) {
@@ -49,7 +49,7 @@ impl Sink {
                 Ok(Outcome::Written { loses_attributes: false, loses_type: false })
             }
             (Sink::Rows(rows), [value]) => Ok(write_row(rows, value)?),
-            (Sink::Rows(_), several) => Ok(Outcome::Siblings(several.len())),
+            (Sink::Rows(_), siblings) => Ok(Outcome::Siblings(siblings.len())),
         }
     }
 
@@ -96,7 +96,7 @@ impl Sink {
     /// Finishes the output. Returns the requested columns that no row has.
     pub(super) fn finish(self) -> io::Result<Vec<String>> {
         match self {
-            Sink::Rows(rows) => rows.finish().map(|(_, unseen)| unseen),
+            Sink::Rows(rows) => rows.finish().map(|(_, missing)| missing),
             Sink::Entries(mut output) => output.flush().map(|()| Vec::new()),
         }
     }
@@ -106,7 +106,7 @@ fn write_row(rows: &mut Writer<Box<dyn Write>>, value: &ExactValue<'_>) -> io::R
     let written = match value.view() {
         Ok(Some(text)) => rows.row(&text)?,
         Ok(None) => Err("it has bytes that are not UTF-8: use --format entries".to_string()),
-        Err(why) => Err(why),
+        Err(reason) => Err(reason),
     };
     Ok(written.map_or_else(Outcome::Refused, |()| Outcome::Written {
         loses_attributes: value.has_expiry() || value.metadata().is_ok_and(|meta| !meta.is_empty()),

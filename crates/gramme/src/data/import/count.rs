@@ -9,11 +9,11 @@ use serde_json::json;
 use std::time::Duration;
 
 use super::reasons::Reasons;
-use super::store::{Became, Tried};
+use super::store::{RowOutcome, RowResult};
 
 /// How many rows were stored, skipped and rejected.
 #[derive(Debug, Default)]
-pub(super) struct Count {
+pub(super) struct Totals {
     /// Rows read, including invalid ones.
     pub(super) rows: u64,
     stored: u64,
@@ -25,32 +25,32 @@ pub(super) struct Count {
     expired: u64,
     reasons: Reasons,
     /// Failed rows that are invalid in the file, so that a retry cannot help.
-    pub(super) bad: u64,
+    pub(super) invalid: u64,
     /// How many rows have failed since the last stored one.
     pub(super) failed_in_a_row: u64,
     /// Remarks about unusual lines in the file.
     pub(super) remarks: Vec<String>,
 }
 
-impl Count {
-    pub(super) fn take(&mut self, tried: Tried) {
-        match tried.became {
-            Ok(Became::Stored { retried }) => {
+impl Totals {
+    pub(super) fn add_result(&mut self, result: RowResult) {
+        match result.outcome {
+            Ok(RowOutcome::Stored { retried }) => {
                 self.stored += 1;
                 self.retried += u64::from(retried);
                 self.failed_in_a_row = 0;
             }
-            Ok(Became::Expired) => self.expired += 1,
-            Err(why) => {
+            Ok(RowOutcome::Expired) => self.expired += 1,
+            Err(reason) => {
                 self.failed_in_a_row += 1;
-                self.fail(format!("line {} ({}): {why}", tried.line, readable(&tried.key)));
+                self.fail(format!("line {} ({}): {reason}", result.line, readable(&result.key)));
             }
         }
     }
 
-    pub(super) fn bad(&mut self, bad: &BadRow) {
-        self.bad += 1;
-        self.fail(format!("line {}: {}", bad.line, bad.why));
+    pub(super) fn add_invalid(&mut self, add_invalid: &BadRow) {
+        self.invalid += 1;
+        self.fail(format!("line {}: {}", add_invalid.line, add_invalid.reason));
     }
 
     pub(super) fn fail(&mut self, reason: String) {
@@ -58,7 +58,7 @@ impl Count {
     }
 
     /// Prints the results, as text or JSON.
-    pub(super) fn tell(&self, bucket: &str, time: Duration, json: bool) -> Result<(), Failure> {
+    pub(super) fn report(&self, bucket: &str, elapsed: Duration, json: bool) -> Result<(), Failure> {
         if json {
             return print_json(&json!({
                 "rows": self.rows,
@@ -69,16 +69,16 @@ impl Count {
                 "failed": self.reasons.failed,
                 "reasons": self.reasons.first,
                 "remarks": self.remarks,
-                "seconds": time.as_secs_f64(),
+                "seconds": elapsed.as_secs_f64(),
             }));
         }
-        let mut words = format!("{} stored in bucket {bucket}", counted(self.stored, "row", "rows"));
-        words.push_str(&format!(" in {:.1} s ({})", time.as_secs_f64(), rate(self.stored, time)));
+        let mut summary = format!("{} stored in bucket {bucket}", counted(self.stored, "row", "rows"));
+        summary.push_str(&format!(" in {:.1} s ({})", elapsed.as_secs_f64(), rate(self.stored, elapsed)));
         if self.retried > 0 {
-            words.push_str(&format!(", {} of them with the help of a second node", grouped(self.retried)));
+            summary.push_str(&format!(", {} of them with the help of a second node", grouped(self.retried)));
         }
-        words.push_str(&format!(", {} failed", grouped(self.reasons.failed)));
-        print_line(&words)?;
+        summary.push_str(&format!(", {} failed", grouped(self.reasons.failed)));
+        print_line(&summary)?;
         if self.repeated > 0 {
             let verb = if self.repeated == 1 { "has" } else { "have" };
             print_line(&format!(
@@ -89,13 +89,13 @@ impl Count {
         if self.expired > 0 {
             print_line(&format!("{} skipped as expired", counted(self.expired, "row", "rows")))?;
         }
-        self.remarks.iter().for_each(|words| eprintln!("{words}"));
+        self.remarks.iter().for_each(|text| eprintln!("{text}"));
         self.reasons.print();
         Ok(())
     }
 
     /// Fails if any row was not stored.
-    pub(super) fn verdict(&self) -> Result<(), Failure> {
+    pub(super) fn exit_status(&self) -> Result<(), Failure> {
         if self.reasons.failed == 0 {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl Count {
             "not stored: {} of {}; {}",
             grouped(self.reasons.failed),
             counted(self.rows, "row", "rows"),
-            if self.bad > 0 {
+            if self.invalid > 0 {
                 "correct the rows that the reasons name, and import the file again"
             } else {
                 "import the file again to store what is missing"

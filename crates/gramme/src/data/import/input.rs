@@ -11,30 +11,34 @@ pub(super) struct Input {
     inner: Box<dyn BufRead>,
     /// The file's length. `None` for a stream, which cannot be read twice.
     pub(super) bytes: Option<u64>,
-    pub(super) passed: Rc<Cell<u64>>,
+    pub(super) bytes_read: Rc<Cell<u64>>,
 }
 
 impl Input {
     pub(super) fn open(path: &Path) -> Result<Input, Failure> {
         if path == Path::new("-") {
             let inner = Box::new(BufReader::new(io::stdin()));
-            return Ok(Input { inner, bytes: None, passed: Rc::default() });
+            return Ok(Input { inner, bytes: None, bytes_read: Rc::default() });
         }
         let unreadable = |e| Failure::io("cannot read", path, &e);
         let file = File::open(path).map_err(unreadable)?;
-        let about = file.metadata().map_err(unreadable)?;
-        if about.is_dir() {
+        let metadata = file.metadata().map_err(unreadable)?;
+        if metadata.is_dir() {
             return Err(Failure::usage(format!("{} is a directory: name a file", path.display())));
         }
-        let bytes = Some(about.len()).filter(|_| about.is_file());
-        Ok(Input { inner: Box::new(BufReader::with_capacity(1 << 18, file)), bytes, passed: Rc::default() })
+        let bytes = Some(metadata.len()).filter(|_| metadata.is_file());
+        Ok(Input {
+            inner: Box::new(BufReader::with_capacity(1 << 18, file)),
+            bytes,
+            bytes_read: Rc::default(),
+        })
     }
 }
 
 impl Read for Input {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
-        self.passed.set(self.passed.get() + read as u64);
+        self.bytes_read.set(self.bytes_read.get() + read as u64);
         Ok(read)
     }
 }
@@ -45,7 +49,7 @@ impl BufRead for Input {
     }
 
     fn consume(&mut self, amount: usize) {
-        self.passed.set(self.passed.get() + amount as u64);
+        self.bytes_read.set(self.bytes_read.get() + amount as u64);
         self.inner.consume(amount);
     }
 }

@@ -67,12 +67,12 @@ impl Options {
 
     /// Returns the addresses of `--from` as HOST:PORT.
     fn earlier_addresses(&self) -> Result<Vec<String>, Failure> {
-        self.from.iter().map(|text| Ok(Address::read(text)?.shown())).collect()
+        self.from.iter().map(|text| Ok(Address::parse(text)?.host_port())).collect()
     }
 }
 
 /// The state that server and dump imports share: the upload to the cluster, and the report.
-struct Run<'c> {
+struct RedisImport<'c> {
     client: &'c Client,
     upload: Upload,
     report: Report,
@@ -80,26 +80,26 @@ struct Run<'c> {
     /// The databases whose buckets are ready for keys.
     is_open: [bool; DATABASES],
     /// Whether the cluster's format level supports consumer groups. Checked when a stream first needs it.
-    takes_groups: Option<bool>,
+    supports_groups: Option<bool>,
 }
 
-impl<'c> Run<'c> {
+impl<'c> RedisImport<'c> {
     /// New keys belong to the first of the `owners`. The import may change and delete keys that belong to any of them.
-    fn begin(client: &'c Client, owners: &[String], is_json: bool) -> Result<Run<'c>, Failure> {
-        Ok(Run {
+    fn begin(client: &'c Client, owners: &[String], is_json: bool) -> Result<RedisImport<'c>, Failure> {
+        Ok(RedisImport {
             client,
             upload: Upload::new(client, owners)?,
             report: Report::default(),
             progress: Progress::begin(None, is_json),
             is_open: [false; DATABASES],
-            takes_groups: None,
+            supports_groups: None,
         })
     }
 
     /// Waits for the last rows, and prints the report.
-    async fn end(mut self, place: &str, options: &Options, is_json: bool) -> Result<(), Failure> {
+    async fn end(mut self, source: &str, options: &Options, is_json: bool) -> Result<(), Failure> {
         self.flush().await?;
-        self.report.print(place, self.progress.end().as_secs_f64(), &options.accept, is_json)
+        self.report.print(source, self.progress.end().as_secs_f64(), &options.accept, is_json)
     }
 
     fn count_key(&mut self) {
@@ -113,29 +113,29 @@ impl<'c> Run<'c> {
         match key_for(&name).and_then(|key| Ok((key, value?))) {
             Ok((key, mut value)) => {
                 self.open(name.database).await?;
-                self.fit_formats(&mut value).await?;
+                self.downgrade_if_needed(&mut value).await?;
                 value.losses.iter().for_each(|loss| self.report.differs(*loss, &name));
                 self.upload.add(name, &key, Some(value), &mut self.report).await
             }
-            Err(why) => {
-                self.report.fail(format!("{name}: {why}"));
+            Err(reason) => {
+                self.report.fail(format!("{name}: {reason}"));
                 Ok(())
             }
         }
     }
 
     /// Drops a stream's consumer groups and counters if the cluster has not been upgraded to store them.
-    async fn fit_formats(&mut self, value: &mut Value) -> Result<(), Failure> {
+    async fn downgrade_if_needed(&mut self, value: &mut Value) -> Result<(), Failure> {
         let Content::Elements(elements) = &mut value.content else { return Ok(()) };
         if !entries::needs_level_3(elements) {
             return Ok(());
         }
-        if self.takes_groups.is_none() {
+        if self.supports_groups.is_none() {
             let level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
             // A new cluster is briefly at level 0. If the row arrives then, the cluster waits for its level.
-            self.takes_groups = (level > 0).then_some(level >= GROUPS_FROM.into());
+            self.supports_groups = (level > 0).then_some(level >= GROUPS_FROM.into());
         }
-        if self.takes_groups == Some(false) {
+        if self.supports_groups == Some(false) {
             value.losses.extend(groups::exist_in(elements).then_some(Difference::Groups));
             *elements = stream::without_groups(elements).into();
         }

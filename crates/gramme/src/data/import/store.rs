@@ -1,7 +1,7 @@
 //! Stores one row in the cluster, replacing its key's previous value.
 
-use crate::data::put::{CONTEXT_REQUIRED, put_over};
-use crate::data::rows::{Life, Row, Stored};
+use crate::data::put::{CONTEXT_REQUIRED, put_replacing};
+use crate::data::rows::{Expiry, Row, RowValue};
 use crate::support::clock::now_ms;
 use gramme_client::{Client, ContextToken, Error, Expected, Got, Read, Write, Written};
 use gramme_core::limits::REQUEST_MS_MAX;
@@ -11,15 +11,15 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The result for one row.
-pub(super) struct Tried {
+pub(super) struct RowResult {
     pub(super) line: u64,
     pub(super) key: Vec<u8>,
     pub(super) bytes: usize,
-    pub(super) became: Result<Became, String>,
+    pub(super) outcome: Result<RowOutcome, String>,
 }
 
 /// What happened to a row that did not fail.
-pub(super) enum Became {
+pub(super) enum RowOutcome {
     /// All values of the row are stored.
     Stored { retried: bool },
     /// All values of the row had expired.
@@ -29,7 +29,7 @@ pub(super) enum Became {
 impl Row {
     /// Returns the memory that the row uses while it is in flight, in bytes. Collections are weighted more heavily.
     pub(super) fn bytes(&self) -> usize {
-        let bytes = |value: &Stored| {
+        let bytes = |value: &RowValue| {
             let weight = if value.is_collection() { COLLECTION_WEIGHT } else { 1 };
             value.bytes.len() + weight * value.exact.as_ref().map_or(0, |exact| exact.json.len())
         };
@@ -39,54 +39,60 @@ impl Row {
 
 /// Stores a row. All its values are written with the context that the key had before the first write, so together they replace the old
 /// value, and become siblings of each other.
-pub(super) async fn store(client: Client, bucket: String, row: Row) -> Tried {
+pub(super) async fn store(client: Client, bucket: String, row: Row) -> RowResult {
     let (line, bytes) = (row.line, row.bytes());
-    let became = tried(&client, &bucket, &row.key, row.values).await;
-    Tried { line, key: row.key, bytes, became }
+    let outcome = try_store(&client, &bucket, &row.key, row.values).await;
+    RowResult { line, key: row.key, bytes, outcome }
 }
 
-async fn tried(client: &Client, bucket: &str, key: &[u8], values: Vec<Stored>) -> Result<Became, String> {
-    let words = |error: Error| error.to_string();
+async fn try_store(
+    client: &Client,
+    bucket: &str,
+    key: &[u8],
+    values: Vec<RowValue>,
+) -> Result<RowOutcome, String> {
+    let describe = |error: Error| error.to_string();
     let now_ms = now_ms();
-    let living = values.into_iter().filter(|value| !matches!(value.life, Life::Until(at) if at <= now_ms));
-    let mut living: Vec<Stored> = living.collect();
-    if living.is_empty() {
-        return Ok(Became::Expired);
+    let unexpired =
+        values.into_iter().filter(|value| !matches!(value.expiry, Expiry::At(at) if at <= now_ms));
+    let mut unexpired: Vec<RowValue> = unexpired.collect();
+    if unexpired.is_empty() {
+        return Ok(RowOutcome::Expired);
     }
-    let mut waits = Waits::new();
-    let settings = match living.len() {
+    let mut backoff = Backoff::new();
+    let settings = match unexpired.len() {
         1 => Json::Null,
         _ => loop {
             let settings = client.bucket(bucket).await;
-            if !waits.allow_another(settings.as_ref().err()).await {
-                break settings.map_err(words)?;
+            if !backoff.should_retry(settings.as_ref().err()).await {
+                break settings.map_err(describe)?;
             }
         },
     };
     if settings["mode"] == "lww" {
         return Err(format!(
             "it has {} siblings, and this bucket shows only the last written value: import it into a bucket of mode siblings",
-            living.len()
+            unexpired.len()
         ));
     }
-    let (found, mut retried) = waits.read(client, bucket, key).await.map_err(words)?;
-    let is_json = matches!(&found, Got::One(value) if value.content_type == "application/json");
+    let (current, mut retried) = backoff.read(client, bucket, key).await.map_err(describe)?;
+    let is_json = matches!(&current, Got::One(value) if value.content_type == "application/json");
     if is_json
-        && living.iter().any(Stored::may_be_collection)
-        && let Some(kind) = client.collection_type(bucket, key).await.map_err(words)?
+        && unexpired.iter().any(RowValue::may_be_collection)
+        && let Some(kind) = client.collection_type(bucket, key).await.map_err(describe)?
     {
         return Err(format!(
             "the key holds a {kind}, and the file has only JSON text for it, as earlier releases exported collections: the {kind} stays; delete the key to import the text as a string"
         ));
     }
-    let mut context = found.context().cloned();
+    let mut context = current.context().cloned();
     // If the bucket requires a context, the siblings of a new key need one that covers none of them. An initial write provides that
     // context, and the siblings then replace it.
-    let needs_first = context.is_none() && settings["require_context"] == true;
-    if needs_first {
-        living.insert(0, living[0].clone());
+    let needs_initial_write = context.is_none() && settings["require_context"] == true;
+    if needs_initial_write {
+        unexpired.insert(0, unexpired[0].clone());
     }
-    for value in living {
+    for value in unexpired {
         let put = match put(client, bucket, key, value, context.clone()).await.transpose() {
             Some(put) => put,
             None => {
@@ -96,16 +102,16 @@ async fn tried(client: &Client, bucket: &str, key: &[u8], values: Vec<Stored>) -
             }
         };
         let mut put = put.map(|written| written.via.retried);
-        while waits.allow_another(put.as_ref().err()).await {
+        while backoff.should_retry(put.as_ref().err()).await {
             let Err(failed) = put else { break };
             put = failed.again().await.map(|()| true);
         }
-        retried |= put.map_err(words)?;
-        if needs_first && context.is_none() {
-            context = waits.read(client, bucket, key).await.map_err(words)?.0.context().cloned();
+        retried |= put.map_err(describe)?;
+        if needs_initial_write && context.is_none() {
+            context = backoff.read(client, bucket, key).await.map_err(describe)?.0.context().cloned();
         }
     }
-    Ok(Became::Stored { retried })
+    Ok(RowOutcome::Stored { retried })
 }
 
 /// Writes one value: an entry's in the exact format, and any other with an ordinary PUT. A node of an earlier release also gets an ordinary
@@ -114,14 +120,14 @@ async fn put(
     client: &Client,
     bucket: &str,
     key: &[u8],
-    value: Stored,
+    value: RowValue,
     context: Option<ContextToken>,
 ) -> Result<Option<Written>, Error> {
     let write = Write { context, ..Write::default() };
     if let Some(exact) = value.exact {
         let written = match client.put_exact(bucket, key, exact.json.clone(), &write).await {
             // The key was never written, so the read returned no context.
-            Err(refused) if refused.status() == Some(CONTEXT_REQUIRED) => {
+            Err(error) if error.status() == Some(CONTEXT_REQUIRED) => {
                 let write = Write { expect: Some(Expected::Absent), ..write.clone() };
                 client.put_exact(bucket, key, exact.json, &write).await?
             }
@@ -131,22 +137,22 @@ async fn put(
             return Ok(written);
         }
     }
-    let ttl_seconds = match value.life {
-        Life::Usual => None,
-        Life::Forever => Some(0),
-        Life::Until(at) => Some(at.saturating_sub(now_ms()).div_ceil(1000).max(1)),
+    let ttl_seconds = match value.expiry {
+        Expiry::BucketDefault => None,
+        Expiry::Never => Some(0),
+        Expiry::At(at) => Some(at.saturating_sub(now_ms()).div_ceil(1000).max(1)),
     };
     let write = Write { content_type: value.content_type, ttl_seconds, ..write };
-    put_over(client, bucket, key, value.bytes.into(), &write, &value.meta).await.map(Some)
+    put_replacing(client, bucket, key, value.bytes.into(), &write, &value.meta).await.map(Some)
 }
 
 /// A row's remaining retry delays. While no node can serve a request, the row waits and retries: all nodes may be briefly busy or
 /// restarting, and a failed row costs the user another import.
-pub(super) struct Waits(Iter<'static, Duration>);
+pub(super) struct Backoff(Iter<'static, Duration>);
 
-impl Waits {
-    pub(super) fn new() -> Waits {
-        Waits(PAUSES.iter())
+impl Backoff {
+    pub(super) fn new() -> Backoff {
+        Backoff(RETRY_DELAYS.iter())
     }
 
     /// Reads a key, and returns whether that needed a second node. The last attempt gets a longer timeout, since the key may hold a large
@@ -155,8 +161,8 @@ impl Waits {
         let mut options = Read::default();
         loop {
             let read = client.get_with(bucket, key, &options).await;
-            if !self.allow_another(read.as_ref().err()).await {
-                return read.map(|(found, via)| (found, via.retried));
+            if !self.should_retry(read.as_ref().err()).await {
+                return read.map(|(result, via)| (result, via.retried));
             }
             if self.0.len() == 0 {
                 options.consistency = Some(format!("timeout={REQUEST_MS_MAX}ms"));
@@ -165,8 +171,8 @@ impl Waits {
     }
 
     /// Returns whether to retry a request, and if so waits first.
-    pub(super) async fn allow_another(&mut self, failed: Option<&Error>) -> bool {
-        failed.is_some_and(Error::is_retryable) && self.pause().await
+    pub(super) async fn should_retry(&mut self, error: Option<&Error>) -> bool {
+        error.is_some_and(Error::is_retryable) && self.pause().await
     }
 
     /// Waits before the next attempt. Returns false if no attempts are left.
@@ -181,5 +187,5 @@ impl Waits {
 /// alone.
 const COLLECTION_WEIGHT: usize = 64;
 /// The delay before each retry.
-const PAUSES: [Duration; 4] =
+const RETRY_DELAYS: [Duration; 4] =
     [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];

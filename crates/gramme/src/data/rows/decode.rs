@@ -13,7 +13,7 @@ pub(super) struct Text<R> {
     /// The decoder; none for UTF-8.
     decoder: Option<Decoder>,
     decoded: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     /// The number of line breaks decoded so far, for error messages.
     lines: u64,
     finished: bool,
@@ -21,27 +21,27 @@ pub(super) struct Text<R> {
 
 impl<R: BufRead> Text<R> {
     /// Detects the encoding from the first bytes. `requested` is the encoding that the user gave; a byte-order mark overrides it.
-    pub(super) fn new(mut input: R, named: Option<&'static Encoding>) -> Result<Text<R>, String> {
+    pub(super) fn new(mut input: R, requested: Option<&'static Encoding>) -> Result<Text<R>, String> {
         // Read only enough for a byte-order mark, so as not to block on more input than necessary.
         let mut first = Vec::new();
-        while first.len() < MARK_BYTES {
-            let part = input.fill_buf().map_err(super::unreadable)?;
-            let length = part.len();
-            first.extend_from_slice(part);
+        while first.len() < BOM_BYTES_MAX {
+            let chunk = input.fill_buf().map_err(super::unreadable)?;
+            let length = chunk.len();
+            first.extend_from_slice(chunk);
             input.consume(length);
             if length == 0 {
                 break;
             }
         }
-        if let Some((_, what)) = NO_TEXT.iter().find(|(mark, _)| first.starts_with(mark)) {
-            return Err(format!("the file is {what}"));
+        if let Some((_, description)) = NOT_TEXT.iter().find(|(magic, _)| first.starts_with(magic)) {
+            return Err(format!("the file is {description}"));
         }
-        let encoding = marked(&first).or(named).unwrap_or(UTF_8);
+        let encoding = detect(&first).or(requested).unwrap_or(UTF_8);
         Ok(Text {
             input: Cursor::new(first).chain(input),
             decoder: (encoding != UTF_8).then(|| encoding.new_decoder_without_bom_handling()),
             decoded: Vec::new(),
-            taken: 0,
+            consumed: 0,
             lines: 0,
             finished: false,
         })
@@ -49,11 +49,11 @@ impl<R: BufRead> Text<R> {
 
     /// Decodes until there is some text, or the file ends.
     fn decode(&mut self, decoder: &mut Decoder) -> io::Result<()> {
-        while self.taken == self.decoded.len() && !self.finished {
+        while self.consumed == self.decoded.len() && !self.finished {
             let raw = self.input.fill_buf()?;
             let last = raw.is_empty();
-            self.taken = 0;
-            self.decoded.resize(raw.len().min(PART_BYTES) * 3 + DECODED_BYTES_MIN, 0);
+            self.consumed = 0;
+            self.decoded.resize(raw.len().min(CHUNK_BYTES) * 3 + DECODED_BYTES_MIN, 0);
             let (result, read, written) =
                 decoder.decode_to_utf8_without_replacement(raw, &mut self.decoded, last);
             self.input.consume(read);
@@ -80,12 +80,12 @@ impl<R: BufRead> BufRead for Text<R> {
         let Some(mut decoder) = self.decoder.take() else { return self.input.fill_buf() };
         let decoded = self.decode(&mut decoder);
         self.decoder = Some(decoder);
-        decoded.map(|()| &self.decoded[self.taken..])
+        decoded.map(|()| &self.decoded[self.consumed..])
     }
 
     fn consume(&mut self, amount: usize) {
         match self.decoder {
-            Some(_) => self.taken += amount,
+            Some(_) => self.consumed += amount,
             None => self.input.consume(amount),
         }
     }
@@ -100,7 +100,7 @@ impl<R: BufRead> Read for Text<R> {
 }
 
 /// Looks up an encoding by any of its names.
-pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
+pub(crate) fn by_label(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.trim().as_bytes()).ok_or_else(|| {
         "not known: use a name that browsers know, such as windows-1252, iso-8859-2, shift_jis or utf-16le"
             .to_string()
@@ -108,7 +108,7 @@ pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
 }
 
 /// Detects the encoding from the first bytes. A NUL among the first two can only mean UTF-16.
-fn marked(first: &[u8]) -> Option<&'static Encoding> {
+fn detect(first: &[u8]) -> Option<&'static Encoding> {
     match first {
         [0xef, 0xbb, 0xbf, ..] => Some(UTF_8),
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(UTF_16LE),
@@ -118,7 +118,7 @@ fn marked(first: &[u8]) -> Option<&'static Encoding> {
 }
 
 /// The magic bytes of files that users mistake for text, each with a description.
-const NO_TEXT: [(&[u8], &str); 9] = [
+const NOT_TEXT: [(&[u8], &str); 9] = [
     (b"\xff\xfe\0\0", "UTF-32 text: save it as UTF-8"),
     (b"\0\0\xfe\xff", "UTF-32 text: save it as UTF-8"),
     (b"PK\x03\x04", "a workbook or a ZIP archive: save its table as CSV, or unpack it first"),
@@ -132,7 +132,7 @@ const NO_TEXT: [(&[u8], &str); 9] = [
     (b"BZh9", "compressed: unpack it first, such as with `bzcat FILE | gramme import - --format csv ...`"),
     (b"PAR1", "a Parquet file: save its table as CSV"),
 ];
-const MARK_BYTES: usize = 4;
+const BOM_BYTES_MAX: usize = 4;
 /// How many bytes are decoded at a time. One byte of a legacy code page becomes up to three in UTF-8.
-const PART_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 const DECODED_BYTES_MIN: usize = 16;

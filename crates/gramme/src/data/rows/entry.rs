@@ -1,6 +1,6 @@
 //! Parses a line of `gramme export --format entries`: a key with all its values, as nodes list it over HTTP (`docs/format/entries.md`).
 
-use super::{Exact, Life, Stored, object};
+use super::{Exact, Expiry, RowValue, object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -24,14 +24,14 @@ impl Entry<'_> {
 }
 
 /// Returns the key and its values.
-pub(super) fn entry(text: &str) -> Result<(Vec<u8>, Vec<Stored>), String> {
+pub(super) fn entry(text: &str) -> Result<(Vec<u8>, Vec<RowValue>), String> {
     let entry = Entry::parse(text.as_bytes())?;
     let key = entry.key.map(String::into_bytes).or_else(|| STANDARD.decode(entry.key_base64?).ok());
     let key = key.ok_or("it has no key")?;
-    let values = entry.values.into_iter().map(stored).collect::<Result<Vec<_>, _>>()?;
+    let values = entry.values.into_iter().map(parse_value).collect::<Result<Vec<_>, _>>()?;
     match values.len() {
         0 => Err("it has no value".to_string()),
-        2.. if values.iter().any(Stored::is_collection) => Err("a collection has no siblings".to_string()),
+        2.. if values.iter().any(RowValue::is_collection) => Err("a collection has no siblings".to_string()),
         _ => Ok((key, values)),
     }
 }
@@ -60,7 +60,7 @@ pub(super) fn is_entry(text: &[u8]) -> bool {
     })
 }
 
-fn stored(json: &RawValue) -> Result<Stored, String> {
+fn parse_value(json: &RawValue) -> Result<RowValue, String> {
     let parsed = ExactValue::parse(json.get().as_bytes())?;
     let value = parsed.decode(0)?;
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).ok();
@@ -77,11 +77,11 @@ fn stored(json: &RawValue) -> Result<Stored, String> {
         may_be_collection: may_be_collection(&parsed),
         is_required: is_collection || content_type.is_none() || meta.len() < value.meta.len(),
     };
-    Ok(Stored {
+    Ok(RowValue {
         bytes,
         content_type: content_type.filter(|media| !media.is_empty()),
         meta,
-        life: value.expires_ms.map_or(Life::Forever, Life::Until),
+        expiry: value.expires_ms.map_or(Expiry::Never, Expiry::At),
         exact: Some(exact),
     })
 }

@@ -29,32 +29,36 @@ pub(super) struct Field {
 
 /// An error after which the start of the next row is unknown.
 #[derive(Debug)]
-pub(super) enum Fault {
+pub(super) enum SyntaxError {
     /// The text ends inside quotes.
-    Open(String),
-    Wrong(String),
+    UnclosedQuote(String),
+    Invalid(String),
 }
 
-impl From<String> for Fault {
-    fn from(why: String) -> Fault {
-        Fault::Wrong(why)
+impl From<String> for SyntaxError {
+    fn from(reason: String) -> SyntaxError {
+        SyntaxError::Invalid(reason)
     }
 }
 
-impl From<Fault> for String {
-    fn from(fault: Fault) -> String {
-        let (Fault::Open(why) | Fault::Wrong(why)) = fault;
-        why
+impl From<SyntaxError> for String {
+    fn from(error: SyntaxError) -> String {
+        let (SyntaxError::UnclosedQuote(reason) | SyntaxError::Invalid(reason)) = error;
+        reason
     }
 }
 
 impl Dialect {
     /// Reads the row that begins with `line`.
-    pub(super) fn row<R: BufRead>(self, mut line: Line, lines: &mut Lines<R>) -> Result<Vec<Field>, Fault> {
+    pub(super) fn row<R: BufRead>(
+        self,
+        mut line: Line,
+        lines: &mut Lines<R>,
+    ) -> Result<Vec<Field>, SyntaxError> {
         let mut fields = Vec::new();
         let mut at = 0;
         loop {
-            let spaces = if self.separator == b' ' { 0 } else { blanks(&line.text[at..]) };
+            let spaces = if self.separator == b' ' { 0 } else { leading_spaces(&line.text[at..]) };
             // Spaces before an opening quote are not part of the field: a program that meant them would have quoted them too.
             let is_quoted = self.quotes && line.text.get(at + spaces) == Some(&b'"');
             if self.spaced || is_quoted {
@@ -62,7 +66,7 @@ impl Dialect {
             }
             let field = match is_quoted {
                 true => self.quoted(fields.len() + 1, &mut line, &mut at, lines)?,
-                false => self.plain(&line.text, &mut at),
+                false => self.unquoted(&line.text, &mut at),
             };
             fields.push(Field { indented: spaces > 0, ..field });
             if at == line.text.len() {
@@ -72,7 +76,7 @@ impl Dialect {
         }
     }
 
-    fn plain(self, text: &[u8], at: &mut usize) -> Field {
+    fn unquoted(self, text: &[u8], at: &mut usize) -> Field {
         let rest = &text[*at..];
         if !self.backslashes {
             let length = rest.iter().position(|byte| *byte == self.separator).unwrap_or(rest.len());
@@ -90,11 +94,11 @@ impl Dialect {
     /// Reads a quoted field, over several lines if necessary, and stops at the separator or the end of the row.
     fn quoted<R: BufRead>(
         self,
-        place: usize,
+        column: usize,
         line: &mut Line,
         at: &mut usize,
         lines: &mut Lines<R>,
-    ) -> Result<Field, Fault> {
+    ) -> Result<Field, SyntaxError> {
         let opened = lines.number;
         let mut field = Field { quoted: true, ..Field::default() };
         *at += 1;
@@ -103,15 +107,15 @@ impl Dialect {
                 None => {
                     field.text.extend_from_slice(line.end.as_bytes());
                     *line = lines.next()?.ok_or_else(|| {
-                        Fault::Open(format!(
-                            "line {opened}: the quote that begins field {place} is never closed"
+                        SyntaxError::UnclosedQuote(format!(
+                            "line {opened}: the quote that begins field {column} is never closed"
                         ))
                     })?;
                     *at = 0;
                     if field.text.len() + line.text.len() > ROW_BYTES_MAX {
-                        let why = "bytes: is its closing quote missing?";
-                        return Err(Fault::Wrong(format!(
-                            "line {opened}: field {place} is longer than {ROW_BYTES_MAX} {why}"
+                        let advice = "bytes: is its closing quote missing?";
+                        return Err(SyntaxError::Invalid(format!(
+                            "line {opened}: field {column} is longer than {ROW_BYTES_MAX} {advice}"
                         )));
                     }
                     continue;
@@ -130,23 +134,23 @@ impl Dialect {
         let backslash = field.text.ends_with(b"\\") || field.text.windows(2).any(|pair| pair == b"\\\"");
         let rest = &line.text[*at + 1..];
         // Spaces between the closing quote and the separator belong to no field.
-        let spaces = if self.separator == b' ' { 0 } else { blanks(rest) };
+        let spaces = if self.separator == b' ' { 0 } else { leading_spaces(rest) };
         if rest.get(spaces).is_none_or(|byte| *byte == self.separator) {
             *at += 1 + spaces;
             return Ok(field);
         }
-        Err(Fault::Wrong(if backslash {
+        Err(SyntaxError::Invalid(if backslash {
             format!(
-                "line {opened}: field {place} has a backslash before a quote: write the quote twice, or add --backslashes if the whole file is written so"
+                "line {opened}: field {column} has a backslash before a quote: write the quote twice, or add --backslashes if the whole file is written so"
             )
         } else if lines.number > opened {
             format!(
-                "line {opened}: the quote that begins field {place} is closed only on line {}, in the middle of a field: a closing quote is missing",
+                "line {opened}: the quote that begins field {column} is closed only on line {}, in the middle of a field: a closing quote is missing",
                 lines.number
             )
         } else {
             format!(
-                "line {opened}: field {place} goes on after its closing quote: write a quote within quotes twice"
+                "line {opened}: field {column} goes on after its closing quote: write a quote within quotes twice"
             )
         }))
     }
@@ -165,6 +169,6 @@ impl Dialect {
     }
 }
 
-fn blanks(text: &[u8]) -> usize {
+fn leading_spaces(text: &[u8]) -> usize {
     text.iter().take_while(|byte| **byte == b' ').count()
 }

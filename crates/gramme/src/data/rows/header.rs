@@ -1,7 +1,7 @@
 //! Detects a table's header and dialect. Users put titles above their tables, and save "CSV" with semicolons or tabs. So this tries the
 //! likely separators on each line, and takes the first line in which one of them yields the name of the key column.
 
-use super::fields::{Dialect, Fault, Field};
+use super::fields::{Dialect, Field, SyntaxError};
 use super::lines::{Line, Lines};
 use super::{Format, Options, formulas, not_utf8};
 use gramme_core::limits::HEADER_LINES_MAX;
@@ -15,7 +15,7 @@ pub(super) struct Header {
     pub(super) columns: Vec<String>,
     /// The number of unnamed columns at the end of the header.
     pub(super) nameless: usize,
-    pub(super) key_at: usize,
+    pub(super) key_index: usize,
     /// The line where the header starts, or 0 if it comes from `--columns`. `is_first` is true if there are no rows above it.
     pub(super) line: u64,
     pub(super) is_first: bool,
@@ -23,15 +23,19 @@ pub(super) struct Header {
 
 impl Header {
     /// Builds the header from `--columns`, for a file without one.
-    pub(super) fn given(format: Format, options: &Options, key: Option<&str>) -> Result<Header, String> {
+    pub(super) fn from_options(
+        format: Format,
+        options: &Options,
+        key: Option<&str>,
+    ) -> Result<Header, String> {
         let columns = options.columns.clone();
         let names = columns.join(", ");
         let key =
             key.ok_or_else(|| format!("say with --key which column holds the keys: there are {names}"))?;
-        let key_at = columns.iter().position(|column| column == key);
+        let key_index = columns.iter().position(|column| column == key);
         Ok(Header {
             dialect: dialects(format, options)[0],
-            key_at: key_at.ok_or_else(|| format!("--key is {key:?}, but --columns names {names}"))?,
+            key_index: key_index.ok_or_else(|| format!("--key is {key:?}, but --columns names {names}"))?,
             columns,
             nameless: 0,
             line: 0,
@@ -53,11 +57,11 @@ impl Header {
         for _ in 0..HEADER_LINES_MAX {
             let Some(mut line) = lines.next()? else { break };
             if head.is_empty() {
-                line.unmark();
+                line.strip_bom();
             }
             let is_blank =
                 line.text.is_empty() || line.is_blank() && key.is_none_or(|key| !key.trim().is_empty());
-            if head.is_empty() && (is_blank || declared(&line, key, &mut dialects)) {
+            if head.is_empty() && (is_blank || apply_sep_line(&line, key, &mut dialects)) {
                 skipped = lines.number;
                 continue;
             }
@@ -67,18 +71,18 @@ impl Header {
             for dialect in &dialects {
                 match header(&head, *dialect, key) {
                     Ok(Some((row, dialect))) => {
-                        return Header::of(row, dialect, skipped, options.verbatim).map(Some);
+                        return Header::from_row(row, dialect, skipped, options.verbatim).map(Some);
                     }
                     // The next line may close this quote. A less likely separator would find only part of the header.
-                    Err(Fault::Open(_)) => break,
-                    Ok(None) | Err(Fault::Wrong(_)) => {}
+                    Err(SyntaxError::UnclosedQuote(_)) => break,
+                    Ok(None) | Err(SyntaxError::Invalid(_)) => {}
                 }
             }
         }
-        if head.is_empty() { Ok(None) } else { Err(missing(&head, &dialects, key)) }
+        if head.is_empty() { Ok(None) } else { Err(missing_key_error(&head, &dialects, key)) }
     }
 
-    fn of(mut row: Row, dialect: Dialect, skipped: u64, verbatim: bool) -> Result<Header, String> {
+    fn from_row(mut row: Row, dialect: Dialect, skipped: u64, verbatim: bool) -> Result<Header, String> {
         let line = skipped + row.line;
         let is_space = |byte: &u8| dialect.quotes && *byte == b' ';
         let is_nameless = |field: &Field| !field.quoted && field.text.iter().all(is_space);
@@ -91,28 +95,28 @@ impl Header {
         let names = row.fields.into_iter().map(|field| name(field, dialect));
         let columns =
             names.collect::<Option<Vec<String>>>().ok_or_else(|| format!("line {line}: {}", not_utf8()))?;
-        for (at, column) in columns.iter().enumerate() {
-            if columns[..at].contains(column) {
+        for (index, column) in columns.iter().enumerate() {
+            if columns[..index].contains(column) {
                 return Err(format!(
                     "line {line}: the header names the column {column:?} twice: rename one of them"
                 ));
             }
         }
-        Ok(Header { dialect, columns, nameless, key_at: row.key_at, line, is_first: row.is_first })
+        Ok(Header { dialect, columns, nameless, key_index: row.key_index, line, is_first: row.is_first })
     }
 }
 
 /// A row that names the key column.
 struct Row {
     fields: Vec<Field>,
-    key_at: usize,
+    key_index: usize,
     line: u64,
     is_first: bool,
 }
 
 /// Returns the last row of `head` if it is a header: every row above it must have fewer non-empty fields. Titles do, while data rows have
 /// as many.
-fn header(head: &[u8], dialect: Dialect, key: &str) -> Result<Option<(Row, Dialect)>, Fault> {
+fn header(head: &[u8], dialect: Dialect, key: &str) -> Result<Option<(Row, Dialect)>, SyntaxError> {
     let mut rows = rows(head, dialect)?;
     let Some((line, mut fields)) = rows.pop() else { return Ok(None) };
     let mut dialect = dialect;
@@ -121,15 +125,15 @@ fn header(head: &[u8], dialect: Dialect, key: &str) -> Result<Option<(Row, Diale
         dialect.spaced = true;
         fields = self::rows(head, dialect)?.pop().map_or(fields, |(_, fields)| fields);
     }
-    let Some(key_at) = position(&fields, key) else { return Ok(None) };
+    let Some(key_index) = position(&fields, key) else { return Ok(None) };
     let filled = |fields: &[Field]| fields.iter().filter(|field| !field.text.trim_ascii().is_empty()).count();
     let below_titles = rows.iter().all(|(_, above)| filled(above) < filled(&fields));
     let is_first = rows.is_empty();
-    Ok(below_titles.then_some((Row { fields, key_at, line, is_first }, dialect)))
+    Ok(below_titles.then_some((Row { fields, key_index, line, is_first }, dialect)))
 }
 
 /// Splits lines into rows, each with its line number.
-fn rows(head: &[u8], dialect: Dialect) -> Result<Vec<(u64, Vec<Field>)>, Fault> {
+fn rows(head: &[u8], dialect: Dialect) -> Result<Vec<(u64, Vec<Field>)>, SyntaxError> {
     let mut lines = Lines::new(head);
     let mut rows = Vec::new();
     while let Some(line) = lines.next()? {
@@ -146,12 +150,13 @@ fn position(fields: &[Field], key: &str) -> Option<usize> {
     if let Some(at) = formulas::escaped(key).and_then(|name| exactly(&name)).or_else(|| exactly(key)) {
         return Some(at);
     }
-    let plain = |text: &str| text.trim().to_lowercase();
-    let wanted = plain(key);
-    let alike = |field: &Field| std::str::from_utf8(&field.text).is_ok_and(|text| plain(text) == wanted);
-    let mut found = fields.iter().enumerate().filter(|(_, field)| alike(field));
-    let (at, _) = found.next()?;
-    found.next().is_none().then_some(at)
+    let normalize = |text: &str| text.trim().to_lowercase();
+    let wanted = normalize(key);
+    let is_match =
+        |field: &Field| std::str::from_utf8(&field.text).is_ok_and(|text| normalize(text) == wanted);
+    let mut candidates = fields.iter().enumerate().filter(|(_, field)| is_match(field));
+    let (at, _) = candidates.next()?;
+    candidates.next().is_none().then_some(at)
 }
 
 fn name(field: Field, dialect: Dialect) -> Option<String> {
@@ -178,15 +183,15 @@ fn dialects(format: Format, options: &Options) -> Vec<Dialect> {
 
 /// Returns whether this is Excel's separator line, such as `sep=;`. If so, only that separator is tried. Programs that do not know such
 /// lines treat them as rows, and append separators.
-fn declared(line: &Line, key: Option<&str>, dialects: &mut Vec<Dialect>) -> bool {
+fn apply_sep_line(line: &Line, key: Option<&str>, dialects: &mut Vec<Dialect>) -> bool {
     let (separator, rest) = match &*line.text {
         [b's', b'e', b'p', b'=', separator, rest @ ..] => (*separator, rest),
         [b'"', b's', b'e', b'p', b'=', separator, b'"', rest @ ..] => (*separator, rest),
         _ => return false,
     };
-    let is_over = rest.iter().all(|byte| b",;\t|".contains(byte));
+    let only_separators = rest.iter().all(|byte| b",;\t|".contains(byte));
     let is_key = key.is_some_and(|key| key.starts_with("sep="));
-    if !is_over || is_key || separator == b'"' || separator.is_ascii_alphanumeric() {
+    if !only_separators || is_key || separator == b'"' || separator.is_ascii_alphanumeric() {
         return false;
     }
     // If the user named a separator, there is only one dialect, and the `sep=` line does not change it.
@@ -199,7 +204,7 @@ fn declared(line: &Line, key: Option<&str>, dialects: &mut Vec<Dialect>) -> bool
 }
 
 /// Returns the error for a file in which no line names the key column.
-fn missing(head: &[u8], dialects: &[Dialect], key: Option<&str>) -> String {
+fn missing_key_error(head: &[u8], dialects: &[Dialect], key: Option<&str>) -> String {
     let first = dialects.iter().filter_map(|dialect| rows(head, *dialect).ok()?.into_iter().next());
     let Some((_, fields)) = first.max_by_key(|(_, fields)| fields.len()) else {
         return "its first line must name the columns, and has a quote that is never closed".to_string();

@@ -9,7 +9,7 @@ pub(super) struct Lines<R> {
     /// The number of the line that was read last; the first is 1.
     pub(super) number: u64,
     /// The maximum line length, in bytes.
-    longest: usize,
+    max_bytes: usize,
 }
 
 #[derive(Default)]
@@ -21,30 +21,30 @@ pub(super) struct Line {
 
 impl<R: BufRead> Lines<R> {
     pub(super) fn new(input: R) -> Lines<R> {
-        Lines { input, number: 0, longest: ROW_BYTES_MAX }
+        Lines { input, number: 0, max_bytes: ROW_BYTES_MAX }
     }
 
     /// Sets the maximum line length, in bytes.
-    pub(super) fn allow(&mut self, longest: usize) {
-        self.longest = longest;
+    pub(super) fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Line>, String> {
         let mut text = Vec::new();
         self.number += 1;
         loop {
-            let part = self.input.fill_buf().map_err(unreadable)?;
-            if part.is_empty() {
+            let chunk = self.input.fill_buf().map_err(unreadable)?;
+            if chunk.is_empty() {
                 return Ok((!text.is_empty()).then_some(Line { text, end: "" }));
             }
-            let end = part.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
-            let taken = end.unwrap_or(part.len());
-            text.extend_from_slice(&part[..taken]);
-            if text.len() > self.longest {
+            let end = chunk.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+            let taken = end.unwrap_or(chunk.len());
+            text.extend_from_slice(&chunk[..taken]);
+            if text.len() > self.max_bytes {
                 let hint = if self.number == 1 && text.starts_with(b"{") { ROWS_HINT } else { "" };
-                return Err(format!("line {} is longer than {} bytes{hint}", self.number, self.longest));
+                return Err(format!("line {} is longer than {} bytes{hint}", self.number, self.max_bytes));
             }
-            let cr = part.get(taken) == Some(&b'\r');
+            let cr = chunk.get(taken) == Some(&b'\r');
             self.input.consume(taken + usize::from(end.is_some()));
             if end.is_none() {
                 continue;
@@ -66,7 +66,7 @@ impl<R: BufRead> Lines<R> {
 impl Line {
     /// Removes leading byte-order marks, and returns whether there were any. They occur at the start of a file, and in the middle if files
     /// were concatenated.
-    pub(super) fn unmark(&mut self) -> bool {
+    pub(super) fn strip_bom(&mut self) -> bool {
         let before = self.text.len();
         while self.text.starts_with(BYTE_ORDER_MARK.as_bytes()) {
             self.text.drain(..BYTE_ORDER_MARK.len());

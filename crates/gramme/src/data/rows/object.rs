@@ -12,9 +12,9 @@ pub(super) fn object(text: &str) -> Result<Object<'_>, String> {
         if error.is_data() {
             return "it is not a JSON object".to_string();
         }
-        let words = error.to_string();
-        let what = words.rsplit_once(" at line ").map_or(&*words, |(what, _)| what);
-        format!("it is not JSON: {what} at character {}", error.column())
+        let message = error.to_string();
+        let cause = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause);
+        format!("it is not JSON: {cause} at character {}", error.column())
     })
 }
 
@@ -26,7 +26,7 @@ pub(super) fn key(row: &Object<'_>, column: &str) -> Result<String, String> {
         return Err(format!("it has no {column:?} to take a key from{}", hint.unwrap_or_default()));
     };
     match value.get().as_bytes()[0] {
-        b'"' => usable(text(value)?),
+        b'"' => non_empty(text(value)?),
         b'-' | b'0'..=b'9' => Ok(value.get().to_string()),
         _ => Err(format!("its {column:?} is neither text nor a number")),
     }
@@ -71,7 +71,7 @@ pub(super) fn text(value: &RawValue) -> Result<String, String> {
 }
 
 /// Rejects an empty key.
-pub(super) fn usable(key: String) -> Result<String, String> {
+pub(super) fn non_empty(key: String) -> Result<String, String> {
     if key.is_empty() { Err("its key is empty".to_string()) } else { Ok(key) }
 }
 
@@ -80,11 +80,11 @@ pub(super) fn on_one_line(text: &str) -> String {
     if !text.contains(['\n', '\r']) {
         return text.to_string();
     }
-    let (mut in_text, mut escaped) = (false, false);
+    let (mut in_string, mut escaped) = (false, false);
     let keep = |c: &char| {
-        let blank = !in_text && c.is_ascii_whitespace();
-        in_text ^= *c == '"' && !escaped;
-        escaped = in_text && *c == '\\' && !escaped;
+        let blank = !in_string && c.is_ascii_whitespace();
+        in_string ^= *c == '"' && !escaped;
+        escaped = in_string && *c == '\\' && !escaped;
         !blank
     };
     text.chars().filter(keep).collect()

@@ -5,9 +5,9 @@ use super::decode::Text;
 use super::fields::Field;
 use super::header::Header;
 use super::lines::{Line, Lines};
-use super::remarks::{Oddity, Remarks};
+use super::remarks::{RemarkKind, Remarks};
 use super::values::Values;
-use super::{BadRow, Format, Life, Options, Row, Stored, entry, formulas, object, unreadable, utf8};
+use super::{BadRow, Expiry, Format, Options, Row, RowValue, entry, formulas, object, unreadable, utf8};
 use gramme_core::limits::ENTRY_BYTES_MAX;
 use serde::Serializer;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) struct Reader<R> {
     /// The reader for JSON values that are not one per line.
     values: Option<Values>,
     /// A line that was read ahead, to see whether the first object is an entry.
-    held: Option<Line>,
+    peeked: Option<Line>,
     remarks: Remarks,
     verbatim: bool,
 }
@@ -48,7 +48,7 @@ impl<R: BufRead> Reader<R> {
             key: key_name,
             rows,
             values: None,
-            held: None,
+            peeked: None,
             remarks: Remarks::default(),
             verbatim: options.verbatim,
         };
@@ -57,11 +57,11 @@ impl<R: BufRead> Reader<R> {
                 return Err("--rows is for JSON: leave it out, or add --format jsonl".to_string());
             }
             Format::Tsv | Format::Csv if !options.columns.is_empty() => {
-                Rows::Table(Header::given(format, options, key)?)
+                Rows::Table(Header::from_options(format, options, key)?)
             }
             Format::Tsv | Format::Csv => match Header::find(&mut reader.lines, format, options, key)? {
                 Some(header) => {
-                    header.remark(&mut reader.remarks);
+                    header.check_names(&mut reader.remarks);
                     Rows::Table(header)
                 }
                 // The file is empty, and nothing follows.
@@ -73,10 +73,10 @@ impl<R: BufRead> Reader<R> {
             Format::Jsonl | Format::Entries => {
                 // Only entries need no key column, and the first one may be as long as any.
                 if format == Format::Entries || key.is_none() {
-                    reader.lines.allow(ENTRY_BYTES_MAX);
+                    reader.lines.set_max_bytes(ENTRY_BYTES_MAX);
                 }
                 if reader.begins_with_entry(options.rows.as_deref())? || format == Format::Entries {
-                    reader.lines.allow(ENTRY_BYTES_MAX);
+                    reader.lines.set_max_bytes(ENTRY_BYTES_MAX);
                     Rows::Entries
                 } else {
                     key.ok_or("say with --key which column holds the keys")?;
@@ -90,15 +90,15 @@ impl<R: BufRead> Reader<R> {
     /// Whether the first object of the file is an entry. A file without objects needs no key.
     fn begins_with_entry(&mut self, member: Option<&str>) -> Result<bool, String> {
         let is_keyless = self.key.is_empty();
-        if member.is_some() || Values::are_in(self.lines.input.fill_buf().map_err(unreadable)?) {
+        if member.is_some() || Values::is_needed(self.lines.input.fill_buf().map_err(unreadable)?) {
             let values = self.values.insert(Values::new());
             if let Some(member) = member {
                 values.enter(&mut self.lines.input, member)?;
             }
-            return Ok(values.first(&mut self.lines.input)?.map_or(is_keyless, entry::is_entry));
+            return Ok(values.peek_first(&mut self.lines.input)?.map_or(is_keyless, entry::is_entry));
         }
-        self.held = next_with_words(&mut self.lines)?;
-        Ok(self.held.as_ref().map_or(is_keyless, |line| entry::is_entry(&line.text)))
+        self.peeked = next_non_blank(&mut self.lines)?;
+        Ok(self.peeked.as_ref().map_or(is_keyless, |line| entry::is_entry(&line.text)))
     }
 
     /// Whether the file has entries, which have keys of their own.
@@ -108,7 +108,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Returns warnings about lines that may not have been read as intended.
     pub(crate) fn remarks(&self) -> Vec<String> {
-        self.remarks.told()
+        self.remarks.render()
     }
 
     /// Returns the next row, or `None` at the end. The outer error is fatal.
@@ -118,47 +118,47 @@ impl<R: BufRead> Reader<R> {
             return Ok(Some(row(line, self.object(line, value))));
         }
         loop {
-            let held = self.held.take();
-            let Some(mut line) = held.map_or_else(|| self.lines.next(), |line| Ok(Some(line)))? else {
+            let peeked = self.peeked.take();
+            let Some(mut line) = peeked.map_or_else(|| self.lines.next(), |line| Ok(Some(line)))? else {
                 return Ok(None);
             };
-            let marked = line.unmark();
+            let had_bom = line.strip_bom();
             let number = self.lines.number;
-            let found = match &self.rows {
+            let parsed = match &self.rows {
                 Rows::Table(header) => {
                     if line.text.is_empty() || header.columns.len() > 1 && line.is_blank() {
                         continue;
                     }
                     let mut fields = header.dialect.row(line, &mut self.lines)?;
                     if !self.verbatim && formulas::unescape(&mut fields) {
-                        self.remarks.add(Oddity::Formula, number);
+                        self.remarks.add(RemarkKind::Formula, number);
                     }
                     let is_empty = fields.len() > 1 && fields.iter().all(|field| field.text.is_empty());
                     let is_header = header.is_repeated_by(&fields);
-                    if is_empty || marked && is_header {
+                    if is_empty || had_bom && is_header {
                         continue;
                     }
                     if is_header {
-                        self.remarks.add(Oddity::HeaderAgain, number);
+                        self.remarks.add(RemarkKind::HeaderAgain, number);
                     }
-                    header.look_at(&fields, number, &mut self.remarks);
+                    header.check_fields(&fields, number, &mut self.remarks);
                     header.row(fields).map(|(key, json)| (key.into_bytes(), vec![as_json(json)]))
                 }
                 _ if line.text.trim_ascii().is_empty() => continue,
                 Rows::Objects | Rows::Entries => self.object(number, line.text),
             };
-            return Ok(Some(row(number, found)));
+            return Ok(Some(row(number, parsed)));
         }
     }
 
-    fn object(&mut self, line: u64, text: Vec<u8>) -> Found {
+    fn object(&mut self, line: u64, text: Vec<u8>) -> ParsedRow {
         let text = utf8(text)?;
         if !matches!(self.rows, Rows::Entries) {
             return keyed(&text, &self.key);
         }
         let (key, values) = entry::entry(&text)?;
-        if values.iter().any(Stored::may_be_collection) {
-            self.remarks.add(Oddity::UntypedJson, line);
+        if values.iter().any(RowValue::may_be_collection) {
+            self.remarks.add(RemarkKind::UntypedJson, line);
         }
         Ok((key, values))
     }
@@ -168,10 +168,10 @@ impl Header {
     /// Returns the key of a row, and the row as a JSON object.
     fn row(&self, fields: Vec<Field>) -> Result<(String, String), String> {
         if fields.len() != self.columns.len() + self.nameless {
-            let (has, wants) = (fields.len(), self.columns.len() + self.nameless);
-            let word = if has == 1 { "field" } else { "fields" };
+            let (actual, expected) = (fields.len(), self.columns.len() + self.nameless);
+            let word = if actual == 1 { "field" } else { "fields" };
             let header = if self.line == 0 { "--columns names" } else { "the header" };
-            return Err(format!("it has {has} {word}, {header} {wants}"));
+            return Err(format!("it has {actual} {word}, {header} {expected}"));
         }
         let mut texts = fields.into_iter().map(|field| utf8(field.text)).collect::<Result<Vec<_>, _>>()?;
         let nameless = texts.split_off(self.columns.len());
@@ -183,7 +183,7 @@ impl Header {
             columns.push("");
             texts.push(text);
         }
-        let key = object::usable(texts[self.key_at].clone())?;
+        let key = object::non_empty(texts[self.key_index].clone())?;
         let mut json = Vec::new();
         let written = serde_json::Serializer::new(&mut json).collect_map(columns.into_iter().zip(&texts));
         written.map_err(|error| error.to_string())?;
@@ -200,47 +200,47 @@ impl Header {
     }
 
     /// Notes what is unusual about the header.
-    fn remark(&self, remarks: &mut Remarks) {
+    fn check_names(&self, remarks: &mut Remarks) {
         if !self.is_first {
-            remarks.add(Oddity::LateHeader, self.line);
+            remarks.add(RemarkKind::LateHeader, self.line);
         }
-        if !self.dialect.quotes && self.columns.iter().any(|name| is_spreadsheets(name.as_bytes())) {
-            remarks.add(Oddity::QuotesKept, self.line);
+        if !self.dialect.quotes && self.columns.iter().any(|name| is_spreadsheet_quoted(name.as_bytes())) {
+            remarks.add(RemarkKind::QuotesKept, self.line);
         }
         if !self.dialect.quotes && self.columns.iter().any(|name| name.trim() != name) {
-            remarks.add(Oddity::SpacesInNames, self.line);
+            remarks.add(RemarkKind::SpacesInNames, self.line);
         }
     }
 
     /// Notes fields that parse, but may not be read as intended.
-    fn look_at(&self, fields: &[Field], line: u64, remarks: &mut Remarks) {
+    fn check_fields(&self, fields: &[Field], line: u64, remarks: &mut Remarks) {
         let dialect = self.dialect;
-        let key = fields.get(self.key_at).filter(|field| !field.quoted);
+        let key = fields.get(self.key_index).filter(|field| !field.quoted);
         if key.is_some_and(|field| field.text.trim_ascii() != field.text) {
-            remarks.add(Oddity::SpacesInKey, line);
+            remarks.add(RemarkKind::SpacesInKey, line);
         }
-        if !dialect.quotes && fields.iter().any(|field| is_spreadsheets(&field.text)) {
-            remarks.add(Oddity::QuotesKept, line);
+        if !dialect.quotes && fields.iter().any(|field| is_spreadsheet_quoted(&field.text)) {
+            remarks.add(RemarkKind::QuotesKept, line);
         }
         let is_rule = |field: &Field| field.text.iter().all(|byte| b"-:= ".contains(byte));
         if fields.iter().all(is_rule) && fields.iter().any(|field| field.text.starts_with(b"---")) {
-            remarks.add(Oddity::RuleKept, line);
+            remarks.add(RemarkKind::RuleKept, line);
         }
         if fields.iter().any(|field| !field.quoted && field.text == b"\\N") {
-            remarks.add(Oddity::NullKept, line);
+            remarks.add(RemarkKind::NullKept, line);
         }
         let separators = |text: &[u8]| text.iter().filter(|byte| **byte == dialect.separator).count();
         let is_row = |text: &[u8]| separators(text) + 1 == fields.len();
         let holds_rows = |field: &Field| field.text.split(|byte| *byte == b'\n').skip(1).any(is_row);
         if fields.len() > 1 && fields.iter().any(|field| field.quoted && holds_rows(field)) {
-            remarks.add(Oddity::RowsInField, line);
+            remarks.add(RemarkKind::RowsInField, line);
         }
     }
 }
 
 /// Returns whether the quotes around this TSV field look like a spreadsheet's rather than part of the value. Spreadsheets quote a field
 /// that contains a comma, a quote or a line break.
-fn is_spreadsheets(text: &[u8]) -> bool {
+fn is_spreadsheet_quoted(text: &[u8]) -> bool {
     let Some(rest) = text.strip_prefix(b"\"") else { return false };
     match rest.strip_suffix(b"\"") {
         None => !rest.contains(&b'"'),
@@ -252,31 +252,31 @@ fn is_spreadsheets(text: &[u8]) -> bool {
     }
 }
 
-type Found = Result<(Vec<u8>, Vec<Stored>), String>;
+type ParsedRow = Result<(Vec<u8>, Vec<RowValue>), String>;
 
-fn row(line: u64, found: Found) -> Result<Row, BadRow> {
-    found.map(|(key, values)| Row { line, key, values }).map_err(|why| BadRow { line, why })
+fn row(line: u64, parsed: ParsedRow) -> Result<Row, BadRow> {
+    parsed.map(|(key, values)| Row { line, key, values }).map_err(|reason| BadRow { line, reason })
 }
 
 /// Parses a JSON object, and extracts its key.
-fn keyed(text: &str, column: &str) -> Found {
+fn keyed(text: &str, column: &str) -> ParsedRow {
     let key = object::key(&object::object(text)?, column)?;
     Ok((key.into_bytes(), vec![as_json(object::on_one_line(text.trim()))]))
 }
 
-fn as_json(json: String) -> Stored {
-    Stored {
+fn as_json(json: String) -> RowValue {
+    RowValue {
         bytes: json.into_bytes(),
         content_type: Some("application/json".to_string()),
         meta: BTreeMap::new(),
-        life: Life::Usual,
+        expiry: Expiry::BucketDefault,
         exact: None,
     }
 }
 
-fn next_with_words<R: BufRead>(lines: &mut Lines<R>) -> Result<Option<Line>, String> {
+fn next_non_blank<R: BufRead>(lines: &mut Lines<R>) -> Result<Option<Line>, String> {
     while let Some(mut line) = lines.next()? {
-        line.unmark();
+        line.strip_bom();
         if !line.text.trim_ascii().is_empty() {
             return Ok(Some(line));
         }

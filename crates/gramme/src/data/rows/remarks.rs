@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Oddity {
+pub(super) enum RemarkKind {
     /// There are titles above the header.
     LateHeader,
     /// A row repeats the header.
@@ -27,43 +27,43 @@ pub(super) enum Oddity {
 
 /// For each kind of remark, the number of the first such line, and how many such lines there are.
 #[derive(Debug, Default)]
-pub(super) struct Remarks(BTreeMap<Oddity, (u64, u64)>);
+pub(super) struct Remarks(BTreeMap<RemarkKind, (u64, u64)>);
 
 impl Remarks {
-    pub(super) fn add(&mut self, oddity: Oddity, line: u64) {
-        self.0.entry(oddity).or_insert((line, 0)).1 += 1;
+    pub(super) fn add(&mut self, kind: RemarkKind, line: u64) {
+        self.0.entry(kind).or_insert((line, 0)).1 += 1;
     }
 
-    pub(super) fn told(&self) -> Vec<String> {
-        let told = |(oddity, (line, times)): (&Oddity, &(u64, u64))| {
+    pub(super) fn render(&self) -> Vec<String> {
+        let format_remark = |(kind, (line, times)): (&RemarkKind, &(u64, u64))| {
             let more = if *times > 1 { format!(" (and {} more)", times - 1) } else { String::new() };
-            format!("line {line}{more}: {}", oddity.as_str())
+            format!("line {line}{more}: {}", kind.as_str())
         };
-        self.0.iter().map(told).collect()
+        self.0.iter().map(format_remark).collect()
     }
 }
 
-impl Oddity {
+impl RemarkKind {
     fn as_str(self) -> &'static str {
         match self {
-            Oddity::LateHeader => "the header is here; the lines above it are no rows",
-            Oddity::HeaderAgain => {
+            RemarkKind::LateHeader => "the header is here; the lines above it are no rows",
+            RemarkKind::HeaderAgain => {
                 "it says the same as the header, and was taken for a row: were two files joined?"
             }
-            Oddity::QuotesKept => {
+            RemarkKind::QuotesKept => {
                 "quotes around a field are part of it in TSV: if a spreadsheet wrote the file, add --format csv"
             }
-            Oddity::Formula => {
+            RemarkKind::Formula => {
                 "an apostrophe before a formula, as export writes it, was left out: --verbatim keeps it"
             }
-            Oddity::UntypedJson => {
+            RemarkKind::UntypedJson => {
                 "JSON without a type is imported as a string: if it was a collection that an earlier release exported, export it again with this one"
             }
-            Oddity::RuleKept => "a line of dashes was taken for a row",
-            Oddity::NullKept => "\\N is kept as text: some databases write it for no value",
-            Oddity::SpacesInNames => "spaces around the names of columns are part of them in TSV",
-            Oddity::SpacesInKey => "spaces around the key are part of it: nobody finds it without them",
-            Oddity::RowsInField => {
+            RemarkKind::RuleKept => "a line of dashes was taken for a row",
+            RemarkKind::NullKept => "\\N is kept as text: some databases write it for no value",
+            RemarkKind::SpacesInNames => "spaces around the names of columns are part of them in TSV",
+            RemarkKind::SpacesInKey => "spaces around the key are part of it: nobody finds it without them",
+            RemarkKind::RowsInField => {
                 "a quoted field goes on over lines that look like rows: if they are, a closing quote is missing here"
             }
         }

@@ -7,7 +7,7 @@ mod round;
 use super::*;
 
 /// For each row, its key and value, or its line and why it cannot be stored.
-pub(super) type Told = Vec<Result<(String, String), (u64, String)>>;
+pub(super) type RowResults = Vec<Result<(String, String), (u64, String)>>;
 
 pub(super) fn open<'t>(
     format: Format,
@@ -19,25 +19,25 @@ pub(super) fn open<'t>(
 }
 
 /// Returns the rows and the remarks, or why the file is rejected.
-pub(super) fn whole(
+pub(super) fn read_all(
     format: Format,
     text: impl AsRef<[u8]>,
     options: Options,
-) -> Result<(Told, Vec<String>), String> {
+) -> Result<(RowResults, Vec<String>), String> {
     let mut reader = open(format, "id", text.as_ref(), options)?;
     let mut rows = Vec::new();
     while let Some(row) = reader.next()? {
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         rows.push(match row {
             Ok(mut row) => Ok((text(row.key), text(row.values.remove(0).bytes))),
-            Err(bad) => Err((bad.line, bad.why)),
+            Err(bad) => Err((bad.line, bad.reason)),
         });
     }
     Ok((rows, reader.remarks()))
 }
 
-pub(super) fn read(format: Format, text: impl AsRef<[u8]>) -> Told {
-    whole(format, text, Options::default()).unwrap().0
+pub(super) fn read(format: Format, text: impl AsRef<[u8]>) -> RowResults {
+    read_all(format, text, Options::default()).unwrap().0
 }
 
 pub(super) fn write(format: Format, columns: &[&str], values: &[&str]) -> (String, Vec<String>) {
@@ -54,7 +54,7 @@ fn columns_keep_their_order_and_every_field_is_text() {
 
 #[test]
 fn a_bad_row_is_told_with_its_line_and_the_others_are_read() {
-    for (format, text, line, why) in [
+    for (format, text, line, expected) in [
         (Format::Tsv, "id\tb\nx\nok\t1\n".as_bytes(), 2, "it has 1 field, the header 2"),
         (Format::Tsv, b"id\tb\n\xff\t\nok\t1\n", 2, "it is not UTF-8"),
         (Format::Tsv, b"id\tb\n\t1\nok\t1\n", 2, "its key is empty"),
@@ -72,8 +72,8 @@ fn a_bad_row_is_told_with_its_line_and_the_others_are_read() {
         (Format::Jsonl, b"{\"id\":1\n{\"id\":\"ok\"}\n", 1, "it is not JSON: EOF while parsing an object"),
     ] {
         let rows = read(format, text);
-        let (told_line, told) = rows[0].clone().unwrap_err();
-        assert!(told_line == line && told.starts_with(why), "{told_line}: {told}");
+        let (actual_line, reason) = rows[0].clone().unwrap_err();
+        assert!(actual_line == line && reason.starts_with(expected), "{actual_line}: {reason}");
         assert_eq!(rows[1].as_ref().unwrap().0, "ok");
         assert_eq!(rows.len(), 2);
     }
@@ -81,7 +81,7 @@ fn a_bad_row_is_told_with_its_line_and_the_others_are_read() {
 
 #[test]
 fn a_header_that_cannot_give_keys_is_refused() {
-    for (format, text, why) in [
+    for (format, text, expected) in [
         (Format::Tsv, "name\tb\n", "there is no column \"id\" to take keys from: the file has name, b"),
         (
             Format::Csv,
@@ -91,19 +91,23 @@ fn a_header_that_cannot_give_keys_is_refused() {
         (Format::Csv, "name;b\n", "there is no column \"id\" to take keys from: the file has name, b"),
         (Format::Csv, "id,a,a\n", "line 1: the header names the column \"a\" twice: rename one of them"),
     ] {
-        assert_eq!(whole(format, text, Options::default()), Err(why.to_string()), "{text:?}");
+        assert_eq!(read_all(format, text, Options::default()), Err(expected.to_string()), "{text:?}");
     }
     let without = |format, text: &str| Reader::new(text.as_bytes(), format, &Options::default(), None).err();
-    let why = "say with --key which column holds the keys";
-    assert_eq!(without(Format::Csv, "a,b\n1,2\n"), Some(format!("{why}: the file has a, b")));
-    assert_eq!(without(Format::Jsonl, "{}"), Some(why.to_string()));
+    let expected = "say with --key which column holds the keys";
+    assert_eq!(without(Format::Csv, "a,b\n1,2\n"), Some(format!("{expected}: the file has a, b")));
+    assert_eq!(without(Format::Jsonl, "{}"), Some(expected.to_string()));
 }
 
 #[test]
 fn a_file_without_rows_is_read_in_every_format() {
     for format in [Format::Tsv, Format::Csv, Format::Jsonl] {
         for text in ["", "\n\n"] {
-            assert_eq!(whole(format, text, Options::default()), Ok((vec![], vec![])), "{format:?} {text:?}");
+            assert_eq!(
+                read_all(format, text, Options::default()),
+                Ok((vec![], vec![])),
+                "{format:?} {text:?}"
+            );
         }
     }
 }
@@ -117,17 +121,17 @@ fn the_columns_of_a_file_without_a_header_are_named_by_its_user() {
     let pen = || Ok(("7".to_string(), r#"{"name":"pen, red","id":"7"}"#.to_string()));
     let short = || Err((2, "it has 1 field, --columns names 2".to_string()));
     for (format, text) in [(Format::Csv, "\"pen, red\",7\nink\n"), (Format::Tsv, "pen, red\t7\nink\n")] {
-        let (rows, remarks) = whole(format, text, named(&["name", "id"])).unwrap();
+        let (rows, remarks) = read_all(format, text, named(&["name", "id"])).unwrap();
         assert_eq!((rows, remarks), (vec![pen(), short()], vec![]));
     }
-    let refused = |format, columns: &[&str]| whole(format, "", named(columns)).unwrap_err();
+    let refused = |format, columns: &[&str]| read_all(format, "", named(columns)).unwrap_err();
     assert_eq!(refused(Format::Csv, &["a", "b"]), "--key is \"id\", but --columns names a, b");
     assert_eq!(refused(Format::Jsonl, &["id"]), "JSON names its own columns: leave --columns out");
 }
 
 #[test]
 fn a_key_may_stand_within_an_object_or_in_the_wrapper_of_its_type() {
-    for (key, row, found) in [
+    for (key, row, expected) in [
         ("_id", r#"{"_id":{"$oid":"5f2c"},"a":1}"#, Ok("5f2c")),
         ("n", r#"{"n":{"$numberLong":"7"}}"#, Ok("7")),
         ("user.id", r#"{"user":{"name":"Ann","id":7}}"#, Ok("7")),
@@ -139,8 +143,8 @@ fn a_key_may_stand_within_an_object_or_in_the_wrapper_of_its_type() {
     ] {
         let row =
             open(Format::Jsonl, key, row.as_bytes(), Options::default()).unwrap().next().unwrap().unwrap();
-        let told = row.map(|row| String::from_utf8(row.key).unwrap()).map_err(|bad| bad.why);
-        assert_eq!(told.as_deref().map_err(|why| &**why), found, "{key}");
+        let actual = row.map(|row| String::from_utf8(row.key).unwrap()).map_err(|bad| bad.reason);
+        assert_eq!(actual.as_deref().map_err(|reason| &**reason), expected, "{key}");
     }
 }
 
@@ -158,7 +162,7 @@ fn a_number_keeps_every_digit_as_key_and_as_field() {
 
 #[test]
 fn a_value_that_a_format_cannot_hold_is_refused_by_name_and_the_others_are_written() {
-    for (format, value, why) in [
+    for (format, value, expected) in [
         (Format::Tsv, r#"{"a":"x\ty"}"#, "has a tab or an end of line"),
         (Format::Tsv, r#"{"a":"\ufeffx"}"#, "begins with a byte-order mark"),
         (Format::Tsv, r#"{"a":"1","b":"2"}"#, "a column \"b\" that the header lacks"),
@@ -168,7 +172,7 @@ fn a_value_that_a_format_cannot_hold_is_refused_by_name_and_the_others_are_writt
     ] {
         let (written, refused) = write(format, &[], &[r#"{"a":"1"}"#, value, r#"{"a":2}"#]);
         assert_eq!(written, "a\n1\n2\n");
-        assert!(refused.len() == 1 && refused[0].contains(why), "{refused:?}");
+        assert!(refused.len() == 1 && refused[0].contains(expected), "{refused:?}");
     }
 }
 
@@ -199,7 +203,7 @@ fn names_of_files_promise_formats() {
         ("c.ndjson", Some(Format::Jsonl)),
         ("d", None),
     ] {
-        assert_eq!(Format::of(Path::new(name)), format);
+        assert_eq!(Format::from_extension(Path::new(name)), format);
     }
-    assert_eq!(Format::promised(Path::new("rows.csv.gz")), Some(Format::Csv));
+    assert_eq!(Format::infer(Path::new("rows.csv.gz")), Some(Format::Csv));
 }

@@ -13,23 +13,23 @@ pub(super) struct Values {
     /// The line where the array begins, while the reader is inside it.
     array: Option<u64>,
     /// The first value, if `peek_first` has already read it.
-    held: Option<(u64, Vec<u8>)>,
+    peeked: Option<(u64, Vec<u8>)>,
     /// How many objects are open around the array.
     wrappers: usize,
 }
 
 impl Values {
     /// Returns whether a file that starts like this has its objects in an array, or spread over several lines.
-    pub(super) fn are_in(beginning: &[u8]) -> bool {
+    pub(super) fn is_needed(beginning: &[u8]) -> bool {
         let text = beginning.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(beginning).trim_ascii_start();
         let first =
             text.split(|byte| matches!(byte, b'\n' | b'\r')).next().unwrap_or_default().trim_ascii_end();
-        let goes_on = first.len() < text.len() && matches!(first.last(), Some(b'{' | b'[' | b','));
-        text.starts_with(b"[") || text.starts_with(b"{") && goes_on
+        let continues = first.len() < text.len() && matches!(first.last(), Some(b'{' | b'[' | b','));
+        text.starts_with(b"[") || text.starts_with(b"{") && continues
     }
 
     pub(super) fn new() -> Values {
-        Values { line: 1, array: None, held: None, wrappers: 0 }
+        Values { line: 1, array: None, peeked: None, wrappers: 0 }
     }
 
     /// Skips to the array in a field of the file's top-level object. A dotted path leads through nested objects.
@@ -115,78 +115,78 @@ impl Values {
     fn skip_blanks<R: BufRead>(&mut self, input: &mut R) -> Result<(), String> {
         let is_blank = |byte: &u8| byte.is_ascii_whitespace() || BYTE_ORDER_MARK.as_bytes().contains(byte);
         while let Some(byte) = peek(input)?.filter(is_blank) {
-            self.pass(input, byte);
+            self.advance(input, byte);
         }
         Ok(())
     }
 
     /// Returns the first value without consuming it.
-    pub(super) fn first<R: BufRead>(&mut self, input: &mut R) -> Result<Option<&[u8]>, String> {
-        self.held = self.next(input)?;
-        Ok(self.held.as_ref().map(|(_, value)| &**value))
+    pub(super) fn peek_first<R: BufRead>(&mut self, input: &mut R) -> Result<Option<&[u8]>, String> {
+        self.peeked = self.next(input)?;
+        Ok(self.peeked.as_ref().map(|(_, value)| &**value))
     }
 
     /// Returns the next value, and the line where it begins.
     pub(super) fn next<R: BufRead>(&mut self, input: &mut R) -> Result<Option<(u64, Vec<u8>)>, String> {
-        if let Some(held) = self.held.take() {
-            return Ok(Some(held));
+        if let Some(peeked) = self.peeked.take() {
+            return Ok(Some(peeked));
         }
         loop {
             let Some(byte) = peek(input)? else {
-                let cut =
+                let truncated =
                     |line| format!("line {line}: the array that begins here never ends: is the file whole?");
-                return self.array.map_or(Ok(None), |line| Err(cut(line)));
+                return self.array.map_or(Ok(None), |line| Err(truncated(line)));
             };
             match byte {
                 b'[' if self.array.is_none() => self.array = Some(self.line),
                 b']' if self.wrappers > 0 => {
-                    self.pass(input, byte);
+                    self.advance(input, byte);
                     self.array = None;
                     return self.leave(input).map(|()| None);
                 }
                 b']' => self.array = None,
-                _ if is_between(byte) || BYTE_ORDER_MARK.as_bytes().contains(&byte) => {}
+                _ if is_delimiter(byte) || BYTE_ORDER_MARK.as_bytes().contains(&byte) => {}
                 _ => break,
             }
-            self.pass(input, byte);
+            self.advance(input, byte);
         }
         self.value(input).map(Some)
     }
 
     /// Reads the value that begins here, and returns it with its first line.
     fn value<R: BufRead>(&mut self, input: &mut R) -> Result<(u64, Vec<u8>), String> {
-        let begun = self.line;
+        let start_line = self.line;
         let mut value = Vec::new();
-        let (mut depth, mut in_text, mut escaped) = (0_u32, false, false);
+        let (mut depth, mut in_string, mut escaped) = (0_u32, false, false);
         while let Some(byte) = peek(input)? {
-            let ends_scalar = is_between(byte) || !value.is_empty() && matches!(byte, b':' | b'}');
-            if depth == 0 && !in_text && ends_scalar {
+            let ends_scalar = is_delimiter(byte) || !value.is_empty() && matches!(byte, b':' | b'}');
+            if depth == 0 && !in_string && ends_scalar {
                 break;
             }
-            self.pass(input, byte);
+            self.advance(input, byte);
             value.push(byte);
             match byte {
-                _ if in_text => (in_text, escaped) = (escaped || byte != b'"', !escaped && byte == b'\\'),
-                b'"' => in_text = true,
+                _ if in_string => (in_string, escaped) = (escaped || byte != b'"', !escaped && byte == b'\\'),
+                b'"' => in_string = true,
                 b'{' | b'[' => depth += 1,
-                b'}' | b']' if depth == 1 => return Ok((begun, value)),
+                b'}' | b']' if depth == 1 => return Ok((start_line, value)),
                 b'}' | b']' => depth = depth.saturating_sub(1),
                 _ => {}
             }
             if value.len() > ROW_BYTES_MAX {
                 let hint = if self.array.is_none() && self.wrappers == 0 { ROWS_HINT } else { "" };
                 return Err(format!(
-                    "line {begun}: the value that begins here is longer than {ROW_BYTES_MAX} bytes{hint}"
+                    "line {start_line}: the value that begins here is longer than {ROW_BYTES_MAX} bytes{hint}"
                 ));
             }
         }
-        match depth > 0 || in_text {
-            true => Err(format!("line {begun}: the value that begins here never ends")),
-            false => Ok((begun, value)),
+        match depth > 0 || in_string {
+            true => Err(format!("line {start_line}: the value that begins here never ends")),
+            false => Ok((start_line, value)),
         }
     }
 
-    fn pass<R: BufRead>(&mut self, input: &mut R, byte: u8) {
+    fn advance<R: BufRead>(&mut self, input: &mut R, byte: u8) {
         self.line += u64::from(byte == b'\n');
         input.consume(1);
     }
@@ -197,7 +197,7 @@ fn peek<R: BufRead>(input: &mut R) -> Result<Option<u8>, String> {
 }
 
 /// Returns whether this byte separates values, and so ends a number or literal.
-fn is_between(byte: u8) -> bool {
+fn is_delimiter(byte: u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, b',' | b']')
 }
 

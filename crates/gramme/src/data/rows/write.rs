@@ -15,8 +15,8 @@ pub(crate) struct Writer<W: Write> {
     /// Whether the user chose the columns, so that others are omitted.
     chosen: bool,
     /// Chosen columns that no row has had so far.
-    unseen: Vec<String>,
-    header_due: bool,
+    missing: Vec<String>,
+    header_pending: bool,
     verbatim: bool,
     /// How many fields were prefixed with an apostrophe.
     pub(crate) formulas: u64,
@@ -25,8 +25,17 @@ pub(crate) struct Writer<W: Write> {
 impl<W: Write> Writer<W> {
     /// If `columns` is empty, the rows determine the columns.
     pub(crate) fn new(output: W, format: Format, columns: Vec<String>) -> Writer<W> {
-        let (chosen, unseen) = (!columns.is_empty(), columns.clone());
-        Writer { output, format, columns, chosen, unseen, header_due: true, verbatim: false, formulas: 0 }
+        let (chosen, missing) = (!columns.is_empty(), columns.clone());
+        Writer {
+            output,
+            format,
+            columns,
+            chosen,
+            missing,
+            header_pending: true,
+            verbatim: false,
+            formulas: 0,
+        }
     }
 
     /// Sets whether [`formulas`] are written unescaped.
@@ -40,7 +49,7 @@ impl<W: Write> Writer<W> {
         let Ok(row) = object::object(text) else {
             return Ok(Err("its value is no JSON object: use --format entries".to_string()));
         };
-        self.unseen.retain(|column| !row.contains_key(column));
+        self.missing.retain(|column| !row.contains_key(column));
         if self.format == Format::Jsonl {
             let line = if self.chosen { self.choose(&row)? } else { object::on_one_line(text) };
             writeln!(self.output, "{line}")?;
@@ -51,9 +60,9 @@ impl<W: Write> Writer<W> {
         }
         let fields = match self.fields(&row) {
             Ok(fields) => fields,
-            Err(why) => return Ok(Err(why)),
+            Err(reason) => return Ok(Err(reason)),
         };
-        if std::mem::take(&mut self.header_due) {
+        if std::mem::take(&mut self.header_pending) {
             self.header()?;
         }
         self.line(fields, false)?;
@@ -62,22 +71,22 @@ impl<W: Write> Writer<W> {
 
     /// Finishes the file. Returns the output, and the chosen columns that no row had.
     pub(crate) fn finish(mut self) -> io::Result<(W, Vec<String>)> {
-        if self.header_due && self.format != Format::Jsonl && !self.columns.is_empty() {
+        if self.header_pending && self.format != Format::Jsonl && !self.columns.is_empty() {
             self.header()?;
         }
         self.output.flush()?;
-        Ok((self.output, self.unseen))
+        Ok((self.output, self.missing))
     }
 
     fn choose(&self, row: &Object<'_>) -> io::Result<String> {
-        let there = self.columns.iter().filter_map(|column| Some((column, row.get(column)?)));
-        Ok(object::on_one_line(&serde_json::to_string(&there.collect::<IndexMap<_, _>>())?))
+        let present = self.columns.iter().filter_map(|column| Some((column, row.get(column)?)));
+        Ok(object::on_one_line(&serde_json::to_string(&present.collect::<IndexMap<_, _>>())?))
     }
 
     fn fields(&self, row: &Object<'_>) -> Result<Vec<String>, String> {
-        if let Some(stranger) = row.keys().find(|column| !self.chosen && !self.columns.contains(column)) {
+        if let Some(unknown) = row.keys().find(|column| !self.chosen && !self.columns.contains(column)) {
             return Err(format!(
-                "it has a column {stranger:?} that the header lacks: choose columns with --columns, or use --format jsonl"
+                "it has a column {unknown:?} that the header lacks: choose columns with --columns, or use --format jsonl"
             ));
         }
         let mut fields = Vec::with_capacity(self.columns.len());
@@ -99,9 +108,9 @@ impl<W: Write> Writer<W> {
             }
             fields.push(field);
         }
-        let begins = [self.columns.first(), fields.first()];
+        let line_starts = [self.columns.first(), fields.first()];
         if self.format == Format::Tsv
-            && begins.into_iter().flatten().any(|text| text.starts_with(BYTE_ORDER_MARK))
+            && line_starts.into_iter().flatten().any(|text| text.starts_with(BYTE_ORDER_MARK))
         {
             return Err("it begins with a byte-order mark, which TSV cannot hold: use --format csv or jsonl"
                 .to_string());
@@ -132,9 +141,10 @@ impl<W: Write> Writer<W> {
             return writeln!(self.output, "{}", fields.join("\t"));
         }
         // A reader would skip a byte-order mark or a blank line, unless it is quoted.
-        let passed_over =
+        let would_be_skipped =
             fields[0].starts_with(BYTE_ORDER_MARK) || fields.len() == 1 && fields[0].trim().is_empty();
-        let style = if quoted || passed_over { csv::QuoteStyle::Always } else { csv::QuoteStyle::Necessary };
+        let style =
+            if quoted || would_be_skipped { csv::QuoteStyle::Always } else { csv::QuoteStyle::Necessary };
         let mut record = csv::WriterBuilder::new().quote_style(style).from_writer(&mut self.output);
         record.write_record(fields)?;
         record.flush()

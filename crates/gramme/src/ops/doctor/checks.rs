@@ -11,56 +11,57 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use Verdict::{Bad, Ok as Fine, Warn};
 
-pub(super) type Found = Vec<(Verdict, String)>;
+pub(super) type CheckResults = Vec<(Verdict, String)>;
 
 /// Runs all checks on the response from `/v1/cluster/overview`, in the order in which an operator would. A check that finds nothing wrong
 /// produces one line that says so.
 pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, Reading>) -> Vec<Finding> {
-    let (asked, nodes) = (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
-    let says: Vec<(&str, &Json)> = nodes
+    let (own_status, nodes) =
+        (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
+    let status: Vec<(&str, &Json)> = nodes
         .iter()
         .filter(|node| node["says"].is_object())
         .filter_map(|node| Some((node["name"].as_str()?, &node["says"])))
         .collect();
-    let of_each = |check: fn(&str, &Json) -> Found| -> Found {
-        says.iter().flat_map(|(name, says)| check(name, says)).collect()
+    let for_each_node = |check: fn(&str, &Json) -> CheckResults| -> CheckResults {
+        status.iter().flat_map(|(name, status)| check(name, status)).collect()
     };
-    let checks: [(&'static str, Found, &str); 15] = [
+    let checks: [(&'static str, CheckResults, &str); 15] = [
         (
             "nodes",
             node_problems(overview).into_iter().map(problem).collect(),
             "every node answers and serves",
         ),
         ("homes", homes(&overview["verdict"]), ""),
-        ("links", links(&says), "the nodes that answer reach each other"),
-        ("versions", versions(&says), "the nodes that answer run one version with one layout"),
+        ("links", links(&status), "the nodes that answer reach each other"),
+        ("versions", versions(&status), "the nodes that answer run one version with one layout"),
         ("clocks", vec![clocks::judge(readings)], ""),
-        ("syncs", of_each(syncs), "syncs are quick wherever they were measured"),
-        ("space", of_each(space), "the disks have room"),
-        ("memory", memory(&says), "no node reports its memory, as earlier releases do not"),
-        ("files", of_each(files), "the nodes may open enough files"),
+        ("syncs", for_each_node(syncs), "syncs are quick wherever they were measured"),
+        ("space", for_each_node(space), "the disks have room"),
+        ("memory", memory(&status), "no node reports its memory, as earlier releases do not"),
+        ("files", for_each_node(files), "the nodes may open enough files"),
         (
             "layout",
-            layout(asked, nodes.len() as u64),
+            layout(own_status, nodes.len() as u64),
             "copies are spread over the nodes and zones that there are",
         ),
         ("ring", ring::change(&overview["change"]), "nothing keeps the ring from changing"),
         ("plan", ring::plan(&overview["change"]), "no staged change has warnings"),
         (
             "quorums",
-            quorums(asked, buckets),
+            quorums(own_status, buckets),
             "every bucket reads and writes so that a read meets every write",
         ),
         ("conflicts", conflicts(nodes), "the nodes have met no key with several values since they started"),
-        ("doors", of_each(doors), "no door is open to other machines without a token or TLS"),
+        ("doors", for_each_node(doors), "no door is open to other machines without a token or TLS"),
     ];
     checks
         .into_iter()
-        .flat_map(|(check, mut found, well)| {
-            if found.is_empty() {
-                found.push((Fine, well.to_string()));
+        .flat_map(|(check, mut results, ok_message)| {
+            if results.is_empty() {
+                results.push((Fine, ok_message.to_string()));
             }
-            found.into_iter().map(move |(verdict, says)| Finding { check, verdict, says })
+            results.into_iter().map(move |(verdict, message)| Finding { check, verdict, message })
         })
         .collect()
 }
@@ -72,7 +73,7 @@ fn problem(problem: NodeProblem<'_>) -> (Verdict, String) {
 }
 
 /// Returns the verdict of `gramme status`, which says whether every partition has a quorum of live homes.
-fn homes(verdict: &Json) -> Found {
+fn homes(verdict: &Json) -> CheckResults {
     let level = match verdict["level"].as_str() {
         Some("critical") => Bad,
         Some("degraded") => Warn,
@@ -82,15 +83,15 @@ fn homes(verdict: &Json) -> Found {
 }
 
 /// Finds nodes that we can reach, but that cannot reach each other.
-fn links(says: &[(&str, &Json)]) -> Found {
-    let answering: BTreeSet<&str> = says.iter().map(|(name, _)| *name).collect();
-    let mut found = Found::new();
-    for (name, says) in says {
-        for peer in says["members"].as_array().into_iter().flatten() {
+fn links(status: &[(&str, &Json)]) -> CheckResults {
+    let responding: BTreeSet<&str> = status.iter().map(|(name, _)| *name).collect();
+    let mut results = CheckResults::new();
+    for (name, status) in status {
+        for peer in status["members"].as_array().into_iter().flatten() {
             let other = word(&peer["name"]);
             let is_down = peer["health"] == "down";
-            if is_down && answering.contains(&*other) {
-                found.push((
+            if is_down && responding.contains(&*other) {
+                results.push((
                     Bad,
                     format!(
                         "{name} does not reach {other}, which answers us: look at the network between them, at {}",
@@ -100,72 +101,72 @@ fn links(says: &[(&str, &Json)]) -> Found {
             }
         }
     }
-    found
+    results
 }
 
-fn versions(says: &[(&str, &Json)]) -> Found {
-    let by = |of: &dyn Fn(&Json) -> String| {
+fn versions(status: &[(&str, &Json)]) -> CheckResults {
+    let group_by = |key: &dyn Fn(&Json) -> String| {
         let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        says.iter().for_each(|(name, says)| names.entry(of(says)).or_default().push(name));
+        status.iter().for_each(|(name, status)| names.entry(key(status)).or_default().push(name));
         names
     };
-    let differ = |names: &BTreeMap<String, Vec<&str>>, what: &str| {
+    let describe = |names: &BTreeMap<String, Vec<&str>>, prefix: &str| {
         let each: Vec<String> =
-            names.iter().map(|(of, names)| format!("{} {what}{of}", names.join(", "))).collect();
+            names.iter().map(|(value, names)| format!("{} {prefix}{value}", names.join(", "))).collect();
         each.join("; ")
     };
-    let mut found = Found::new();
-    let versions = by(&|says| word(&says["version"]));
+    let mut results = CheckResults::new();
+    let versions = group_by(&|status| word(&status["version"]));
     if versions.len() > 1 {
-        let says = format!("{}: bring all to one version", differ(&versions, "run v"));
-        found.push((Warn, says));
+        let message = format!("{}: bring all to one version", describe(&versions, "run v"));
+        results.push((Warn, message));
     }
-    let layouts = by(&|says| word(&says["layout"]["version"]));
+    let layouts = group_by(&|status| word(&status["layout"]["version"]));
     if layouts.len() > 1 {
-        let says = format!(
+        let message = format!(
             "{}: if that lasts for over a minute, look at the links between them",
-            differ(&layouts, "use layout ")
+            describe(&layouts, "use layout ")
         );
-        found.push((Warn, says));
+        results.push((Warn, message));
     }
-    found
+    results
 }
 
-fn syncs(name: &str, says: &Json) -> Found {
-    let us = says["node"]["background"]["sync_p99_us"].as_u64().unwrap_or(0);
+fn syncs(name: &str, status: &Json) -> CheckResults {
+    let us = status["node"]["background"]["sync_p99_us"].as_u64().unwrap_or(0);
     let verdict = match us {
-        0..SYNC_WARN_US => return Found::new(),
+        0..SYNC_WARN_US => return CheckResults::new(),
         SYNC_WARN_US..SYNC_BAD_US => Warn,
         _ => Bad,
     };
-    let says = format!(
+    let message = format!(
         "one in a hundred syncs of {name} takes {} ms or more, and writes wait for them: give its data directory a faster disk, or one of its own",
         us / 1000
     );
-    vec![(verdict, says)]
+    vec![(verdict, message)]
 }
 
-fn space(name: &str, says: &Json) -> Found {
-    if says["store"]["engine"] == "memory" {
-        let says = format!(
+fn space(name: &str, status: &Json) -> CheckResults {
+    if status["store"]["engine"] == "memory" {
+        let message = format!(
             "{name} keeps everything in memory and loses it when it ends: set storage.engine = \"log\" for what is to last"
         );
-        return vec![(Warn, says)];
+        return vec![(Warn, message)];
     }
-    let figure = |key: &str| says["machine"][key].as_u64();
-    let (Some(free), Some(bytes)) = (figure("disk_free_bytes"), figure("disk_bytes")) else {
-        return Found::new();
+    let metric = |key: &str| status["machine"][key].as_u64();
+    let (Some(free), Some(bytes)) = (metric("disk_free_bytes"), metric("disk_bytes")) else {
+        return CheckResults::new();
     };
-    let judged = judge_space(name, free, bytes, figure("disk_reserve_bytes").unwrap_or(0));
-    if judged.0 == Fine { Found::new() } else { vec![judged] }
+    let judged = judge_space(name, free, bytes, metric("disk_reserve_bytes").unwrap_or(0));
+    if judged.0 == Fine { CheckResults::new() } else { vec![judged] }
 }
 
 /// Reports the node that is closest to its memory limit. The `nodes` check says what to do about it.
-fn memory(statuses: &[(&str, &Json)]) -> Found {
+fn memory(statuses: &[(&str, &Json)]) -> CheckResults {
     let measured =
         statuses.iter().filter_map(|(name, status)| Some((memory_percent(status)?, name, &status["memory"])));
     let fullest = measured.max_by_key(|(percent, _, memory)| (memory["pressure"] != "normal", *percent));
-    let Some((percent, name, memory)) = fullest else { return Found::new() };
+    let Some((percent, name, memory)) = fullest else { return CheckResults::new() };
     let verdict = match memory["pressure"].as_str() {
         Some("normal") => Fine,
         Some("high") => Warn,
@@ -179,82 +180,83 @@ fn memory(statuses: &[(&str, &Json)]) -> Found {
     )]
 }
 
-fn files(name: &str, says: &Json) -> Found {
-    let Some(max) = says["machine"]["files_max"].as_u64() else { return Found::new() };
+fn files(name: &str, status: &Json) -> CheckResults {
+    let Some(max) = status["machine"]["files_max"].as_u64() else { return CheckResults::new() };
     let judged = judge_files(name, Some(max));
-    if judged.0 == Fine { Found::new() } else { vec![judged] }
+    if judged.0 == Fine { CheckResults::new() } else { vec![judged] }
 }
 
 /// Checks whether there are enough copies, in enough zones.
-fn layout(asked: &Json, members: u64) -> Found {
-    let layout = &asked["layout"];
+fn layout(status: &Json, members: u64) -> CheckResults {
+    let layout = &status["layout"];
     let n = layout["n"].as_u64().unwrap_or(1);
     if n == 1 {
-        let says = "N=1 keeps one copy of each key, which is lost with its disk: for data that must last make a cluster of three nodes with N=3";
-        return vec![(Warn, says.to_string())];
+        let message = "N=1 keeps one copy of each key, which is lost with its disk: for data that must last make a cluster of three nodes with N=3";
+        return vec![(Warn, message.to_string())];
     }
-    let mut found = Found::new();
+    let mut results = CheckResults::new();
     if members <= n {
-        let says = format!(
+        let message = format!(
             "with N={n} and {} no other node takes the writes of one that is down, and it fetches them when it is back: from {} on, each write has {n} copies meanwhile too",
             counted(members, "node", "nodes"),
             counted(n + 1, "node", "nodes")
         );
-        found.push((Fine, says));
+        results.push((Fine, message));
     }
     let spread = &layout["spread"];
     let zones = spread["zones"].as_u64().unwrap_or(1);
-    let lone = spread["in_one_zone"].as_u64().unwrap_or(0);
-    if zones > 1 && lone > 0 {
-        let says = format!(
+    let in_one_zone = spread["in_one_zone"].as_u64().unwrap_or(0);
+    if zones > 1 && in_one_zone > 0 {
+        let message = format!(
             "all copies of {} lie in one zone, and are lost with it: have nodes of more weight in the other zones",
-            counted(lone, "partition", "partitions")
+            counted(in_one_zone, "partition", "partitions")
         );
-        found.push((Bad, says));
+        results.push((Bad, message));
     }
     for (zone, partitions) in spread["majorities"].as_object().into_iter().flatten().filter(|_| zones > 1) {
-        let says = format!(
+        let message = format!(
             "zone {zone} has most copies of {}, which cannot be read or written at quorum without it: spread nodes evenly over three zones or more",
             counted(partitions.as_u64().unwrap_or(0), "partition", "partitions")
         );
-        found.push((Warn, says));
+        results.push((Warn, message));
     }
-    if zones == 1 && members > 1 && found.is_empty() {
-        let says =
+    if zones == 1 && members > 1 && results.is_empty() {
+        let message =
             "all nodes are in one zone: name zones in the cluster file if some of them can fail together";
-        found.push((Fine, says.to_string()));
+        results.push((Fine, message.to_string()));
     }
-    found
+    results
 }
 
 /// Finds buckets in which a read may miss an acknowledged write. That is the operator's choice, so it is only informational.
-fn quorums(asked: &Json, buckets: &Json) -> Found {
-    let n = asked["layout"]["n"].as_u64().unwrap_or(1) as usize;
+fn quorums(status: &Json, buckets: &Json) -> CheckResults {
+    let n = status["layout"]["n"].as_u64().unwrap_or(1) as usize;
     let level = |json: &Json| Level::parse(&word(json))?.resolve(n).ok();
     let buckets = buckets["buckets"].as_array().into_iter().flatten();
     let weak = buckets.filter_map(|bucket| {
         let (r, w) = (level(&bucket["r"])?, level(&bucket["w"])?);
-        let says = format!(
+        let message = format!(
             "bucket {} has R={r} and W={w} of N={n}: a read may miss a write just acknowledged, unless it says what it has seen (Gramme-Min)",
             word(&bucket["bucket"])
         );
-        (r + w <= n).then_some((Fine, says))
+        (r + w <= n).then_some((Fine, message))
     });
     weak.collect()
 }
 
 /// Finds keys with several values. Applications resolve those, so this is only informational.
-fn conflicts(nodes: &[Json]) -> Found {
-    let of = |(bucket, keys): (String, u64)| {
+fn conflicts(nodes: &[Json]) -> CheckResults {
+    let describe = |(bucket, keys): (String, u64)| {
         let keys = counted(keys, "key", "keys");
-        let says = format!("bucket {bucket} has {keys} with several values: gramme ls {bucket} --conflicts");
-        (Fine, says)
+        let message =
+            format!("bucket {bucket} has {keys} with several values: gramme ls {bucket} --conflicts");
+        (Fine, message)
     };
-    crate::ops::status::conflicts(nodes).into_iter().map(of).collect()
+    crate::ops::status::conflicts(nodes).into_iter().map(describe).collect()
 }
 
-fn doors(name: &str, says: &Json) -> Found {
-    let open = says["machine"]["open_doors"].as_array().into_iter().flatten();
+fn doors(name: &str, status: &Json) -> CheckResults {
+    let open = status["machine"]["open_doors"].as_array().into_iter().flatten();
     open.map(|door| {
         (Warn, format!("{name}: {}: guard it, or be sure that only friends reach that address", word(door)))
     })
@@ -268,11 +270,11 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn says(at: usize) -> Json {
+    fn status(index: usize) -> Json {
         let member = |other: usize| {
             json!({
                 "name": format!("n{other}"), "zone": format!("z{other}"), "http": format!("h:{other}"),
-                "peer": format!("p:{other}"), "self": at == other, "health": "up",
+                "peer": format!("p:{other}"), "self": index == other, "health": "up",
             })
         };
         json!({
@@ -283,7 +285,7 @@ mod tests {
             },
             "members": [member(0), member(1), member(2), member(3)],
             "node": {
-                "name": format!("n{at}"), "standing": "continuous", "hint_bytes": 0, "hint_bytes_max": 1 << 30,
+                "name": format!("n{index}"), "standing": "continuous", "hint_bytes": 0, "hint_bytes_max": 1 << 30,
                 "background": { "sync_p99_us": 900 },
             },
             "store": { "engine": "fjall", "broken": null, "tombstones": 0, "reclaim_blocked_by": [] },
@@ -295,19 +297,19 @@ mod tests {
     }
 
     /// Changes what node 1 reports, and returns the findings that are not ok.
-    fn found(change: impl FnOnce(&mut Json)) -> Vec<(&'static str, Verdict, String)> {
-        let node = |at: usize| json!({ "name": format!("n{at}"), "state": "up", "colour": "green", "problems": [], "says": says(at) });
-        let mut overview = json!({ "asked": says(0), "nodes": [node(0), node(1), node(2), node(3)] });
+    fn problems_after(change: impl FnOnce(&mut Json)) -> Vec<(&'static str, Verdict, String)> {
+        let node = |index: usize| json!({ "name": format!("n{index}"), "state": "up", "colour": "green", "problems": [], "says": status(index) });
+        let mut overview = json!({ "asked": status(0), "nodes": [node(0), node(1), node(2), node(3)] });
         change(&mut overview["nodes"][1]);
-        let reading = |at: usize| (format!("n{at}"), Reading { ahead_ms: 0.0, uncertain_ms: 1.0 });
+        let reading = |index: usize| (format!("n{index}"), Reading { ahead_ms: 0.0, uncertain_ms: 1.0 });
         let findings = all(&overview, &json!({ "buckets": [] }), &(0..4).map(reading).collect());
-        let unwell = findings.into_iter().filter(|finding| finding.verdict != Fine);
-        unwell.map(|finding| (finding.check, finding.verdict, finding.says)).collect()
+        let problems = findings.into_iter().filter(|finding| finding.verdict != Fine);
+        problems.map(|finding| (finding.check, finding.verdict, finding.message)).collect()
     }
 
     #[test]
     fn a_cluster_that_is_well_gives_nothing_to_do() {
-        assert_eq!(found(|_| ()), []);
+        assert_eq!(problems_after(|_| ()), []);
     }
 
     #[test]
@@ -357,10 +359,10 @@ mod tests {
                 node["says"]["machine"]["open_doors"] = json!(["listen.http is open"]);
             }),
         ];
-        for (check, verdict, words, change) in cases {
-            match &*found(change) {
-                [(c, v, says)] if (*c, *v) == (check, verdict) && says.contains(words) => {}
-                other => panic!("{words}: {other:?}"),
+        for (check, verdict, expected, change) in cases {
+            match &*problems_after(change) {
+                [(c, v, message)] if (*c, *v) == (check, verdict) && message.contains(expected) => {}
+                other => panic!("{expected}: {other:?}"),
             }
         }
     }
@@ -370,8 +372,8 @@ mod tests {
         let with = |n: u64, members: u64, spread: Json| {
             layout(&json!({ "layout": { "n": n, "spread": spread } }), members)
         };
-        let spread = |zones: u64, lone: u64, majorities: Json| json!({ "zones": zones, "in_one_zone": lone, "majorities": majorities });
-        for (found, verdict, words) in [
+        let spread = |zones: u64, in_one_zone: u64, majorities: Json| json!({ "zones": zones, "in_one_zone": in_one_zone, "majorities": majorities });
+        for (results, verdict, expected) in [
             (with(1, 1, spread(1, 16, json!({ "a": 16 }))), Warn, "N=1 keeps one copy"),
             (
                 with(3, 3, spread(3, 0, json!({}))),
@@ -383,8 +385,8 @@ mod tests {
             (with(3, 4, spread(1, 16, json!({ "a": 16 }))), Fine, "all nodes are in one zone"),
         ] {
             assert!(
-                matches!(&*found, [(v, says)] if *v == verdict && says.contains(words)),
-                "{words}: {found:?}"
+                matches!(&*results, [(v, message)] if *v == verdict && message.contains(expected)),
+                "{expected}: {results:?}"
             );
         }
         assert_eq!(with(3, 4, spread(4, 0, json!({}))), []);
@@ -393,13 +395,13 @@ mod tests {
     #[test]
     fn a_bucket_whose_reads_may_miss_writes_is_worth_a_remark() {
         let bucket = |r: Json, w: Json| json!({ "bucket": "carts", "r": r, "w": w });
-        let asked = says(0);
-        let of = |r: Json, w: Json| quorums(&asked, &json!({ "buckets": [bucket(r, w)] }));
-        assert_eq!(of("quorum".into(), "quorum".into()), []);
-        assert_eq!(of("one".into(), "all".into()), []);
-        let weak = of(1.into(), "one".into());
+        let own_status = status(0);
+        let check = |r: Json, w: Json| quorums(&own_status, &json!({ "buckets": [bucket(r, w)] }));
+        assert_eq!(check("quorum".into(), "quorum".into()), []);
+        assert_eq!(check("one".into(), "all".into()), []);
+        let weak = check(1.into(), "one".into());
         assert!(
-            matches!(&*weak, [(Fine, says)] if says.starts_with("bucket carts has R=1 and W=1 of N=3")),
+            matches!(&*weak, [(Fine, message)] if message.starts_with("bucket carts has R=1 and W=1 of N=3")),
             "{weak:?}"
         );
     }

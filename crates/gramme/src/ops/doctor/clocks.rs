@@ -28,14 +28,14 @@ impl Reading {
 /// Returns a node's name and the clock reading from the fastest of a few requests, or `None` if it does not respond.
 pub(super) async fn read(client: &Client, node: &str) -> Option<(String, Reading)> {
     let mut best: Option<(String, Reading)> = None;
-    for _ in 0..LOOKS {
+    for _ in 0..SAMPLES {
         let (sent_ms, sent) = (wall_ms(), Instant::now());
-        let Ok(says) = client.status_of(node).await else { break };
+        let Ok(status) = client.status_of(node).await else { break };
         let round_trip_ms = sent.elapsed().as_secs_f64() * 1000.0;
-        let Some(time_ms) = says["machine"]["time_ms"].as_u64() else { break };
+        let Some(time_ms) = status["machine"]["time_ms"].as_u64() else { break };
         let reading = Reading::new(time_ms, sent_ms, round_trip_ms);
         if best.as_ref().is_none_or(|(_, best)| reading.uncertain_ms < best.uncertain_ms) {
-            best = Some((says["node"]["name"].as_str().unwrap_or(node).to_string(), reading));
+            best = Some((status["node"]["name"].as_str().unwrap_or(node).to_string(), reading));
         }
     }
     best
@@ -46,27 +46,27 @@ pub(super) fn judge(readings: &BTreeMap<String, Reading>) -> (Verdict, String) {
     let order = |a: &(&String, &Reading), b: &(&String, &Reading)| a.1.ahead_ms.total_cmp(&b.1.ahead_ms);
     let (Some(slowest), Some(fastest)) = (readings.iter().min_by(order), readings.iter().max_by(order))
     else {
-        return (Verdict::Warn, "no node told its time: start them anew with this version".to_string());
+        return (Verdict::Warn, "no node reported its time: restart them with this version".to_string());
     };
-    let apart_ms = fastest.1.ahead_ms - slowest.1.ahead_ms;
+    let skew_ms = fastest.1.ahead_ms - slowest.1.ahead_ms;
     let uncertain_ms =
         if readings.len() == 1 { 0.0 } else { fastest.1.uncertain_ms + slowest.1.uncertain_ms };
-    let at_least_ms = apart_ms - uncertain_ms;
-    let named = format!("{} is {} ms ahead of {}", fastest.0, apart_ms.round(), slowest.0);
+    let at_least_ms = skew_ms - uncertain_ms;
+    let description = format!("{} is {} ms ahead of {}", fastest.0, skew_ms.round(), slowest.0);
     let because = "`lww` buckets and expiry go by them";
     if at_least_ms > CLOCK_AHEAD_MS_MAX as f64 {
         (
             Verdict::Bad,
             format!(
-                "{named}, more than nodes accept of each other: run a time service (chrony, ntpd) on both"
+                "{description}, more than nodes accept of each other: run a time service (chrony, ntpd) on both"
             ),
         )
     } else if at_least_ms > SKEW_MS {
-        (Verdict::Warn, format!("{named}: run a time service (chrony, ntpd) on both, for {because}"))
+        (Verdict::Warn, format!("{description}: run a time service (chrony, ntpd) on both, for {because}"))
     } else if readings.len() == 1 {
         (Verdict::Ok, "one node answers: there is nothing to compare its clock with".to_string())
     } else {
-        let within_ms = (apart_ms + uncertain_ms).ceil();
+        let within_ms = (skew_ms + uncertain_ms).ceil();
         (Verdict::Ok, format!("the clocks of {} nodes agree within {within_ms} ms", readings.len()))
     }
 }
@@ -78,7 +78,7 @@ fn wall_ms() -> f64 {
 /// The largest acceptable skew. A time service keeps clocks within a few milliseconds, so more than this means that none is running.
 const SKEW_MS: f64 = 100.0;
 /// Requests per node. Only the fastest counts; the first is slower because it opens the connection.
-const LOOKS: usize = 4;
+const SAMPLES: usize = 4;
 
 #[cfg(test)]
 mod tests {
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn clocks_are_apart_only_as_far_as_the_round_trip_does_not_explain_it() {
-        for (readings, verdict, words) in [
+        for (readings, verdict, expected) in [
             (
                 &[("n0", -1.0, 1.0), ("n1", 2.0, 1.0)][..],
                 Verdict::Ok,
@@ -117,10 +117,10 @@ mod tests {
                 "n2 is 930 ms ahead of n1, more than nodes accept",
             ),
             (&[("n0", -5000.0, 1.0)], Verdict::Ok, "nothing to compare"),
-            (&[], Verdict::Warn, "no node told its time"),
+            (&[], Verdict::Warn, "no node reported its time"),
         ] {
-            let (judged, says) = judged(readings);
-            assert!(judged == verdict && says.contains(words), "{judged:?} {says}");
+            let (judged, message) = judged(readings);
+            assert!(judged == verdict && message.contains(expected), "{judged:?} {message}");
         }
     }
 }

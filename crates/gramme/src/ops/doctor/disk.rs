@@ -26,7 +26,7 @@ pub(super) fn examine(dir: &Path) -> Result<Vec<Finding>, Failure> {
         ("space here", judge_space("this disk", bytes(space.f_bavail), bytes(space.f_blocks), RESERVE_BYTES)),
         ("files here", judge_files("a node that is started from here", getrlimit(Resource::Nofile).maximum)),
     ];
-    Ok(findings.map(|(check, (verdict, says))| Finding { check, verdict, says }).into())
+    Ok(findings.map(|(check, (verdict, message))| Finding { check, verdict, message }).into())
 }
 
 /// A temporary file, which is removed when this value is dropped.
@@ -56,57 +56,67 @@ impl Drop for Scratch {
 fn measure(dir: &Path) -> std::io::Result<Vec<Duration>> {
     let mut scratch = Scratch::create(dir)?;
     let start = Instant::now();
-    let mut took = Vec::with_capacity(WRITES_MAX);
-    while took.len() < WRITES_MAX && (took.is_empty() || start.elapsed() < PATIENCE) {
-        let begun = Instant::now();
+    let mut durations = Vec::with_capacity(WRITES_MAX);
+    while durations.len() < WRITES_MAX && (durations.is_empty() || start.elapsed() < MEASURE_TIME_MAX) {
+        let started = Instant::now();
         scratch.file.write_all(&[0x67; WRITE_BYTES])?;
         scratch.file.sync_data()?;
-        took.push(begun.elapsed());
+        durations.push(started.elapsed());
     }
-    took.sort();
-    Ok(took)
+    durations.sort();
+    Ok(durations)
 }
 
-fn judge_syncs(took: &[Duration], in_memory: bool) -> (Verdict, String) {
-    let (Some(&median), Some(&longest)) = (took.get(took.len() / 2), took.last()) else {
+fn judge_syncs(durations: &[Duration], in_memory: bool) -> (Verdict, String) {
+    let (Some(&median), Some(&longest)) = (durations.get(durations.len() / 2), durations.last()) else {
         return (Verdict::Bad, "not one sync ended: look at the disk".to_string());
     };
     let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
-    let figures = format!(
+    let summary = format!(
         "{} syncs of {} KiB: half within {}, the longest {}",
-        took.len(),
+        durations.len(),
         WRITE_BYTES >> 10,
         ms(median),
         ms(longest)
     );
     if in_memory {
-        let says =
-            format!("{figures}; this is memory: put the data directory on a disk, or a power cut takes it");
-        (Verdict::Bad, says)
+        let message =
+            format!("{summary}; this is memory: put the data directory on a disk, or a power cut takes it");
+        (Verdict::Bad, message)
     } else if median > SYNC_BAD {
         (
             Verdict::Bad,
-            format!("{figures}; every write waits for that: put the data directory on an SSD of its own"),
+            format!("{summary}; every write waits for that: put the data directory on an SSD of its own"),
         )
     } else if median > SYNC_WARN || longest > SYNC_BAD {
-        (Verdict::Warn, format!("{figures}; every write waits for that: look at what else uses this disk"))
+        (Verdict::Warn, format!("{summary}; every write waits for that: look at what else uses this disk"))
     } else {
-        (Verdict::Ok, figures)
+        (Verdict::Ok, summary)
     }
 }
 
 /// Checks whether a disk has enough free space, given that the node reserves `reserve_bytes`.
-pub(super) fn judge_space(whose: &str, free_bytes: u64, bytes: u64, reserve_bytes: u64) -> (Verdict, String) {
-    let free = format!("{whose} has {} of {} free", size(free_bytes), size(bytes));
+pub(super) fn judge_space(
+    subject: &str,
+    free_bytes: u64,
+    bytes: u64,
+    reserve_bytes: u64,
+) -> (Verdict, String) {
+    let free = format!("{subject} has {} of {} free", size(free_bytes), size(bytes));
     if free_bytes <= reserve_bytes {
         (
             Verdict::Bad,
-            format!("{free}, no more than its reserve: delete or make room, for nothing else is taken there"),
+            format!(
+                "{free}, no more than its reserve: delete keys or free up space, because only deletes are accepted"
+            ),
         )
     } else if free_bytes < 4 * reserve_bytes || free_bytes < bytes / 10 {
         (
             Verdict::Warn,
-            format!("{free}: make room, for only deletes may use its reserve of {}", size(reserve_bytes)),
+            format!(
+                "{free}: free up space, because only deletes may use its reserve of {}",
+                size(reserve_bytes)
+            ),
         )
     } else {
         (Verdict::Ok, free)
@@ -114,21 +124,23 @@ pub(super) fn judge_space(whose: &str, free_bytes: u64, bytes: u64, reserve_byte
 }
 
 /// Checks a node's open file limit: it needs a file for each client, and for each table of its store.
-pub(super) fn judge_files(whose: &str, files_max: Option<u64>) -> (Verdict, String) {
-    let Some(max) = files_max else { return (Verdict::Ok, format!("{whose} may open any number of files")) };
-    let may = format!("{whose} may open {max} files");
-    let what = "raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= of its unit)";
+pub(super) fn judge_files(subject: &str, files_max: Option<u64>) -> (Verdict, String) {
+    let Some(max) = files_max else {
+        return (Verdict::Ok, format!("{subject} may open any number of files"));
+    };
+    let limit = format!("{subject} may open {max} files");
+    let advice = "raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= of its unit)";
     match max {
-        0..FILES_BAD => (Verdict::Bad, format!("{may}, too few for its store: {what}")),
-        FILES_BAD..FILES_WARN => (Verdict::Warn, format!("{may}, and every client takes one: {what}")),
-        _ => (Verdict::Ok, may),
+        0..FILES_BAD => (Verdict::Bad, format!("{limit}, too few for its store: {advice}")),
+        FILES_BAD..FILES_WARN => (Verdict::Warn, format!("{limit}, and every client takes one: {advice}")),
+        _ => (Verdict::Ok, limit),
     }
 }
 
 const WRITES_MAX: usize = 64;
 const WRITE_BYTES: usize = 4 << 10;
 /// No new write starts after this time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const MEASURE_TIME_MAX: Duration = Duration::from_secs(2);
 /// Slower syncs get a warning. Hard disks take about this long, and SSDs much less.
 const SYNC_WARN: Duration = Duration::from_millis(15);
 const SYNC_BAD: Duration = Duration::from_millis(100);
@@ -145,22 +157,22 @@ mod tests {
 
     #[test]
     fn syncs_are_measured_in_a_file_that_is_gone_afterwards() {
-        let place = tempfile::tempdir().unwrap_or_else(|e| panic!("{e}"));
-        let took = measure(place.path()).unwrap_or_else(|e| panic!("{e}"));
-        assert!((1..=WRITES_MAX).contains(&took.len()) && took.is_sorted());
-        assert_eq!(std::fs::read_dir(place.path()).map(Iterator::count).ok(), Some(0));
+        let temp = tempfile::tempdir().unwrap_or_else(|e| panic!("{e}"));
+        let durations = measure(temp.path()).unwrap_or_else(|e| panic!("{e}"));
+        assert!((1..=WRITES_MAX).contains(&durations.len()) && durations.is_sorted());
+        assert_eq!(std::fs::read_dir(temp.path()).map(Iterator::count).ok(), Some(0));
     }
 
     #[test]
     fn a_directory_that_is_none_is_refused() {
-        let refused = examine(Path::new("/nowhere")).err().map(|failure| failure.sentence().to_string());
+        let refused = examine(Path::new("/nowhere")).err().map(|failure| failure.message().to_string());
         assert_eq!(refused.as_deref(), Some("/nowhere is no directory: name a node's storage.data_dir"));
     }
 
     #[test]
     fn slow_syncs_are_told_by_half_of_them_and_by_the_longest() {
         let all = |ms: &[u64]| ms.iter().map(|&ms| Duration::from_millis(ms)).collect::<Vec<_>>();
-        for (took, in_memory, verdict) in [
+        for (durations, in_memory, verdict) in [
             (all(&[1, 1, 2]), false, Verdict::Ok),
             (all(&[1, 1, 2]), true, Verdict::Bad),
             (all(&[1, 20, 30]), false, Verdict::Warn),
@@ -168,10 +180,10 @@ mod tests {
             (all(&[1, 200, 400]), false, Verdict::Bad),
             (Vec::new(), false, Verdict::Bad),
         ] {
-            assert_eq!(judge_syncs(&took, in_memory).0, verdict, "{took:?}");
+            assert_eq!(judge_syncs(&durations, in_memory).0, verdict, "{durations:?}");
         }
-        let (_, says) = judge_syncs(&all(&[1, 1, 2]), false);
-        assert_eq!(says, "3 syncs of 4 KiB: half within 1.0 ms, the longest 2.0 ms");
+        let (_, message) = judge_syncs(&all(&[1, 1, 2]), false);
+        assert_eq!(message, "3 syncs of 4 KiB: half within 1.0 ms, the longest 2.0 ms");
     }
 
     #[test]

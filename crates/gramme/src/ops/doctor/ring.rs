@@ -1,7 +1,7 @@
 //! Checks the ring for stalled changes, and for nodes or plans that await a decision. It uses only the overview's `change` field.
 
 use super::Verdict;
-use super::checks::Found;
+use super::checks::CheckResults;
 use crate::ops::status::word;
 use gramme_server::figures::span;
 use serde_json::Value as Json;
@@ -11,49 +11,54 @@ use Verdict::{Bad, Warn};
 
 /// Finds two layouts with the same number, a change that is waiting for a node that is down, paused transfers, nodes that have long been
 /// asking to join, and removed nodes that can be stopped.
-pub(super) fn change(change: &Json) -> Found {
-    if let Some(why) = change["error"].as_str() {
-        let says = format!("the asked node does not tell how the ring changes: {why}: look at its log");
-        return vec![(Warn, says)];
+pub(super) fn change(change: &Json) -> CheckResults {
+    if let Some(error) = change["error"].as_str() {
+        let message = format!("the queried node cannot report on ring changes: {error}: look at its log");
+        return vec![(Warn, message)];
     }
     let layout = &change["layout"];
     let is_bad = !layout["contradiction"].is_null();
-    let problems = change["problems"].as_array().into_iter().flatten().enumerate().map(|(at, problem)| {
+    let problems = change["problems"].as_array().into_iter().flatten().enumerate().map(|(index, problem)| {
         // The worst problem comes first.
-        let verdict = if is_bad && at == 0 { Bad } else { Warn };
+        let verdict = if is_bad && index == 0 { Bad } else { Warn };
         (verdict, format!("{}: {}", word(&problem["what"]), word(&problem["remedy"])))
     });
-    problems.chain(asking(layout)).chain(gone(layout)).collect()
+    problems.chain(waiting_to_join(layout)).chain(gone(layout)).collect()
 }
 
 /// Finds problems with the staged plan that an operator should know about before committing it.
-pub(super) fn plan(change: &Json) -> Found {
+pub(super) fn plan(change: &Json) -> CheckResults {
     let plan = &change["plan"];
-    if let Some(why) = plan["error"].as_str() {
-        let says =
-            format!("what is staged cannot be planned: {why}: stage something else, or gramme cluster clear");
-        return vec![(Warn, says)];
+    if let Some(error) = plan["error"].as_str() {
+        let message = format!(
+            "what is staged cannot be planned: {error}: stage something else, or gramme cluster clear"
+        );
+        return vec![(Warn, message)];
     }
     let warnings = plan["warnings"].as_array().into_iter().flatten();
     let warn = |warning: &Json| {
-        let says = format!(
+        let message = format!(
             "committing what is staged: {}: see gramme cluster plan, and stage more or clear it",
             word(warning)
         );
-        (Warn, says)
+        (Warn, message)
     };
     warnings.map(warn).collect()
 }
 
 /// Finds nodes that have long been asking to join, but have no staged change.
-fn asking(layout: &Json) -> Found {
-    let staged: BTreeSet<&str> =
-        layout["staged"].as_array().into_iter().flatten().filter_map(|one| one["node"].as_str()).collect();
-    let long = |node: &&Json| {
-        node["said_ms_ago"].as_u64().is_some_and(|ms| ms >= ASKED_MS)
+fn waiting_to_join(layout: &Json) -> CheckResults {
+    let staged: BTreeSet<&str> = layout["staged"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|change| change["node"].as_str())
+        .collect();
+    let is_overdue = |node: &&Json| {
+        node["said_ms_ago"].as_u64().is_some_and(|ms| ms >= JOIN_WAIT_WARN_MS)
             && node["node"].as_str().is_none_or(|id| !staged.contains(id))
     };
-    let says = |node: &Json| {
+    let message = |node: &Json| {
         let asked_s = node["said_ms_ago"].as_u64().unwrap_or(0) / 1000;
         format!(
             "{0} has asked to join for {1}, and keeps nothing until it is a member: gramme cluster join {0}, or stop it if it is not to join",
@@ -62,27 +67,27 @@ fn asking(layout: &Json) -> Found {
         )
     };
     let asking = layout["asking"].as_array().into_iter().flatten();
-    asking.filter(long).map(|node| (Warn, says(node))).collect()
+    asking.filter(is_overdue).map(|node| (Warn, message(node))).collect()
 }
 
 /// Finds a node that was removed, but is still running.
-pub(super) fn gone(layout: &Json) -> Found {
+pub(super) fn gone(layout: &Json) -> CheckResults {
     if layout["is_gone"] != true {
-        return Found::new();
+        return CheckResults::new();
     }
-    let says = format!("{} was removed and has handed over all it had: stop it", word(&layout["name"]));
-    vec![(Warn, says)]
+    let message = format!("{} was removed and has handed over all it had: stop it", word(&layout["name"]));
+    vec![(Warn, message)]
 }
 
 /// A node is reported once it has been asking to join for this long without a staged change.
-const ASKED_MS: u64 = 600_000;
+const JOIN_WAIT_WARN_MS: u64 = 600_000;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
 
-    fn told(contradiction: Json, problems: &[&str]) -> Json {
+    fn change_report(contradiction: Json, problems: &[&str]) -> Json {
         let problems: Vec<Json> =
             problems.iter().map(|what| json!({ "what": what, "remedy": "do something" })).collect();
         json!({
@@ -93,50 +98,54 @@ mod tests {
 
     #[test]
     fn a_stuck_change_is_to_be_looked_at_and_two_layouts_under_one_number_are_bad() {
-        assert_eq!(change(&told(Json::Null, &[])), []);
-        let stuck = change(&told(Json::Null, &["it waits for n3"]));
+        assert_eq!(change(&change_report(Json::Null, &[])), []);
+        let stuck = change(&change_report(Json::Null, &["it waits for n3"]));
         assert_eq!(stuck, [(Warn, "it waits for n3: do something".to_string())]);
-        let worst = change(&told(json!({ "version": 5, "lineage": 0 }), &["two layouts", "it waits"]));
+        let worst =
+            change(&change_report(json!({ "version": 5, "lineage": 0 }), &["two layouts", "it waits"]));
         assert_eq!(worst.iter().map(|(verdict, _)| *verdict).collect::<Vec<_>>(), [Bad, Warn]);
     }
 
     #[test]
     fn a_node_that_has_long_asked_to_join_is_named_until_it_is_staged() {
-        let mut told = told(Json::Null, &[]);
+        let mut report = change_report(Json::Null, &[]);
         let asks = |id: &str, ms: u64| json!({ "node": id, "name": format!("n{id}"), "said_ms_ago": ms });
-        told["layout"]["asking"] = json!([asks("4", 7_200_000), asks("5", 60_000)]);
-        let found = change(&told);
+        report["layout"]["asking"] = json!([asks("4", 7_200_000), asks("5", 60_000)]);
+        let results = change(&report);
         assert!(
-            matches!(&*found, [(Warn, says)] if says.starts_with("n4 has asked to join for 2 h") && says.contains("gramme cluster join n4")),
-            "{found:?}"
+            matches!(&*results, [(Warn, message)] if message.starts_with("n4 has asked to join for 2 h") && message.contains("gramme cluster join n4")),
+            "{results:?}"
         );
-        told["layout"]["staged"] = json!([{ "node": "4" }]);
-        assert_eq!(change(&told), []);
+        report["layout"]["staged"] = json!([{ "node": "4" }]);
+        assert_eq!(change(&report), []);
     }
 
     #[test]
     fn a_node_that_is_gone_may_be_stopped() {
-        let mut told = told(Json::Null, &[]);
-        told["layout"]["is_gone"] = true.into();
-        assert!(matches!(&*change(&told), [(Warn, says)] if says.contains("n1 was removed")));
+        let mut report = change_report(Json::Null, &[]);
+        report["layout"]["is_gone"] = true.into();
+        assert!(matches!(&*change(&report), [(Warn, message)] if message.contains("n1 was removed")));
     }
 
     #[test]
     fn a_plan_is_told_by_its_warnings() {
-        let of = |told: Json| plan(&json!({ "plan": told }));
-        assert_eq!((of(Json::Null), of(json!({ "warnings": [] }))), (Found::new(), Found::new()));
-        let warned = of(json!({ "warnings": ["nobody can stand in for one that fails"] }));
+        let check = |report: Json| plan(&json!({ "plan": report }));
+        assert_eq!(
+            (check(Json::Null), check(json!({ "warnings": [] }))),
+            (CheckResults::new(), CheckResults::new())
+        );
+        let warned = check(json!({ "warnings": ["nobody can stand in for one that fails"] }));
         assert!(
-            matches!(&*warned, [(Warn, says)] if says.starts_with("committing what is staged: nobody can stand in")),
+            matches!(&*warned, [(Warn, message)] if message.starts_with("committing what is staged: nobody can stand in")),
             "{warned:?}"
         );
         assert!(
-            matches!(&*of(json!({ "error": "too few" })), [(Warn, says)] if says.contains("too few: stage"))
+            matches!(&*check(json!({ "error": "too few" })), [(Warn, message)] if message.contains("too few: stage"))
         );
     }
 
     #[test]
     fn an_overview_without_a_change_has_nothing_to_find() {
-        assert_eq!((change(&Json::Null), plan(&Json::Null)), (Found::new(), Found::new()));
+        assert_eq!((change(&Json::Null), plan(&Json::Null)), (CheckResults::new(), CheckResults::new()));
     }
 }

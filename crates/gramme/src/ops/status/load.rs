@@ -20,7 +20,7 @@ pub(crate) struct Rate {
 
 impl Rate {
     /// Returns reads and writes together.
-    pub(crate) fn all(&self) -> f64 {
+    pub(crate) fn total(&self) -> f64 {
         self.reads + self.writes
     }
 }
@@ -46,64 +46,64 @@ pub(crate) struct Load {
 
 impl Load {
     /// Adds up the reports of the nodes.
-    pub(crate) fn of(answers: Vec<(String, Result<Json, Error>)>) -> Result<Load, Failure> {
+    pub(crate) fn from_responses(responses: Vec<(String, Result<Json, Error>)>) -> Result<Load, Failure> {
         let mut load = Load { rates: BTreeMap::new(), busy: Vec::new(), silent: Vec::new() };
-        let asked = answers.len();
-        for (address, answer) in answers {
-            match answer {
-                Ok(told) => load.add(&told),
-                Err(why) => load.silent.push((address, why.to_string())),
+        let queried = responses.len();
+        for (address, response) in responses {
+            match response {
+                Ok(report) => load.add(&report),
+                Err(error) => load.silent.push((address, error.to_string())),
             }
         }
         let weight =
-            |one: &Json| one["bytes"].as_f64().unwrap_or(0.0) * one["changes_per_s"].as_f64().unwrap_or(0.0);
+            |key: &Json| key["bytes"].as_f64().unwrap_or(0.0) * key["changes_per_s"].as_f64().unwrap_or(0.0);
         load.busy.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
         match load.silent.first() {
-            Some((address, why)) if load.silent.len() == asked => {
-                Err(Failure::failed(format!("{address}: {why}")))
+            Some((address, reason)) if load.silent.len() == queried => {
+                Err(Failure::failed(format!("{address}: {reason}")))
             }
             _ => Ok(load),
         }
     }
 
-    fn add(&mut self, told: &Json) {
+    fn add(&mut self, report: &Json) {
         // Use at least one second: the window of a node that has just started is too short for a rate.
-        let seconds = (told["window_ms"].as_f64().unwrap_or(0.0) / 1000.0).max(1.0);
-        for partition in told["partitions"].as_array().into_iter().flatten() {
+        let seconds = (report["window_ms"].as_f64().unwrap_or(0.0) / 1000.0).max(1.0);
+        for partition in report["partitions"].as_array().into_iter().flatten() {
             let Some(number) = partition["partition"].as_u64() else { continue };
             let rate = self.rates.entry(number).or_default();
             rate.reads += partition["reads"].as_f64().unwrap_or(0.0) / seconds;
             rate.writes += partition["writes"].as_f64().unwrap_or(0.0) / seconds;
             rate.homes = partition["homes"].as_array().into_iter().flatten().map(word).collect();
         }
-        for one in told["busy"].as_array().into_iter().flatten() {
+        for key in report["busy"].as_array().into_iter().flatten() {
             // If nodes disagree about who is up, two of them may report the same key.
             let is_same =
-                |other: &Json| ["bucket", "key", "key_base64"].iter().all(|name| one[name] == other[name]);
+                |other: &Json| ["bucket", "key", "key_base64"].iter().all(|name| key[name] == other[name]);
             if !self.busy.iter().any(is_same) {
-                self.busy.push(one.clone());
+                self.busy.push(key.clone());
             }
         }
     }
 
     /// Returns the requests to all partitions, per second.
     pub(crate) fn total(&self) -> f64 {
-        sum(self.rates.values().map(Rate::all))
+        sum(self.rates.values().map(Rate::total))
     }
 
     /// Returns the share of each member of an overview, in the same order.
     pub(crate) fn shares(&self, members: &[Json]) -> Vec<Share> {
-        let carried: f64 = self.rates.values().map(|rate| rate.all() * rate.homes.len() as f64).sum();
-        let part = |of: f64, all: f64| if all > 0.0 { of / all } else { 0.0 };
+        let carried: f64 = self.rates.values().map(|rate| rate.total() * rate.homes.len() as f64).sum();
+        let fraction = |value: f64, total: f64| if total > 0.0 { value / total } else { 0.0 };
         let share = |member: &Json| {
             let name = word(&member["name"]);
-            let with = |held: &dyn Fn(&Rate) -> bool| {
-                sum(self.rates.values().filter(|rate| held(rate)).map(Rate::all))
+            let rate_where = |matches: &dyn Fn(&Rate) -> bool| {
+                sum(self.rates.values().filter(|rate| matches(rate)).map(Rate::total))
             };
             Share {
                 owns: member["share"].as_f64().unwrap_or(0.0),
-                primary: part(with(&|rate| rate.homes.first() == Some(&name)), self.total()),
-                carries: part(with(&|rate| rate.homes.contains(&name)), carried),
+                primary: fraction(rate_where(&|rate| rate.homes.first() == Some(&name)), self.total()),
+                carries: fraction(rate_where(&|rate| rate.homes.contains(&name)), carried),
                 name,
             }
         };
@@ -119,7 +119,7 @@ impl Load {
     pub(crate) fn hottest(&self) -> Vec<(u64, &Rate)> {
         let mut rates: Vec<(u64, &Rate)> =
             self.rates.iter().map(|(partition, rate)| (*partition, rate)).collect();
-        rates.sort_by(|a, b| b.1.all().total_cmp(&a.1.all()));
+        rates.sort_by(|a, b| b.1.total().total_cmp(&a.1.total()));
         rates.truncate(HOTTEST);
         rates
     }
@@ -140,7 +140,7 @@ impl Load {
         let partitions = self.hottest().into_iter().map(|(partition, rate)| {
             json!({ "partition": partition, "reads_per_s": rate.reads, "writes_per_s": rate.writes, "homes": rate.homes })
         });
-        let silent = self.silent.iter().map(|(node, why)| json!({ "node": node, "why": why }));
+        let silent = self.silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason }));
         json!({
             "requests_per_s": self.total(),
             "imbalance": self.imbalance(&shares, members),
@@ -150,7 +150,7 @@ impl Load {
         })
     }
 
-    pub(super) fn screen(&self, members: &[Json]) -> String {
+    pub(super) fn render(&self, members: &[Json]) -> String {
         let shares = self.shares(members);
         let percent = |part: f64| format!("{:.1}%", part * 100.0);
         let mut nodes = table(["NODE", "OWNS", "PRIMARY", "CARRIES"]);
@@ -162,9 +162,9 @@ impl Load {
                 percent(share.carries),
             ]);
         }
-        let out = (self.imbalance(&shares, members) * members.len() as f64).round() as usize;
+        let unbalanced = (self.imbalance(&shares, members) * members.len() as f64).round() as usize;
         let mut text = format!(
-            "{} requests/s to {} partitions; {out} of {} nodes have over 15 % more or less load than their share\n{}",
+            "{} requests/s to {} partitions; {unbalanced} of {} nodes have over 15 % more or less load than their share\n{}",
             grouped(self.total().round() as u64),
             self.rates.len(),
             members.len(),
@@ -172,13 +172,13 @@ impl Load {
         );
         let mut hottest = table(["PARTITION", "REQUESTS/S", "OF ALL", "READS/S", "WRITES/S", "HOMES"]);
         for (partition, rate) in self.hottest() {
-            let figure = |per_s: f64| format!("{per_s:.1}");
+            let rounded = |per_s: f64| format!("{per_s:.1}");
             hottest.add_row([
                 partition.to_string(),
-                figure(rate.all()),
-                percent(rate.all() / self.total()),
-                figure(rate.reads),
-                figure(rate.writes),
+                rounded(rate.total()),
+                percent(rate.total() / self.total()),
+                rounded(rate.reads),
+                rounded(rate.writes),
                 rate.homes.join(", "),
             ]);
         }
@@ -186,8 +186,8 @@ impl Load {
             text.push_str("\n\n");
             text.push_str(&lines(&hottest));
         }
-        for (node, why) in &self.silent {
-            text.push_str(&format!("\nwarning  {node}: {why}"));
+        for (node, reason) in &self.silent {
+            text.push_str(&format!("\nwarning  {node}: {reason}"));
         }
         text.push_str(
             "\nof the last minute or two; PRIMARY: to partitions of which it is the first home; CARRIES: of all homes' load",
@@ -197,8 +197,8 @@ impl Load {
 }
 
 /// Unlike `Iterator::sum`, returns 0 rather than -0 for no values, which would print with a minus sign.
-fn sum(figures: impl Iterator<Item = f64>) -> f64 {
-    figures.fold(0.0, |sum, figure| sum + figure)
+fn sum(values: impl Iterator<Item = f64>) -> f64 {
+    values.fold(0.0, |sum, value| sum + value)
 }
 
 /// How many of the hottest partitions are listed.
@@ -211,20 +211,20 @@ mod tests {
     #[test]
     fn what_nodes_tell_is_added_up_to_each_nodes_share_and_the_hottest_partitions() {
         let members: Vec<Json> = (0..4)
-            .map(|at| json!({ "name": format!("n{at}"), "share": 0.25, "described": { "weight": 1 } }))
+            .map(|index| json!({ "name": format!("n{index}"), "share": 0.25, "described": { "weight": 1 } }))
             .collect();
-        let told = |window_ms: u64, partitions: Json| {
+        let report = |window_ms: u64, partitions: Json| {
             Ok(json!({ "window_ms": window_ms, "partitions": partitions }))
         };
-        let of = |partition: u64, reads: u64, writes: u64, homes: [&str; 2]| json!({ "partition": partition, "reads": reads, "writes": writes, "homes": homes });
-        let answers = vec![
-            ("http://h:0".to_string(), told(10_000, json!([of(3, 600, 100, ["n0", "n1"])]))),
+        let entry = |partition: u64, reads: u64, writes: u64, homes: [&str; 2]| json!({ "partition": partition, "reads": reads, "writes": writes, "homes": homes });
+        let responses = vec![
+            ("http://h:0".to_string(), report(10_000, json!([entry(3, 600, 100, ["n0", "n1"])]))),
             (
                 "http://h:1".to_string(),
-                told(20_000, json!([of(3, 200, 0, ["n0", "n1"]), of(5, 0, 400, ["n2", "n3"])])),
+                report(20_000, json!([entry(3, 200, 0, ["n0", "n1"]), entry(5, 0, 400, ["n2", "n3"])])),
             ),
         ];
-        let load = Load::of(answers).unwrap_or_else(|failure| panic!("{}", failure.sentence()));
+        let load = Load::from_responses(responses).unwrap_or_else(|failure| panic!("{}", failure.message()));
         let expected = "100 requests/s to 2 partitions; 4 of 4 nodes have over 15 % more or less load than their share\n\
             NODE  OWNS   PRIMARY  CARRIES\n\
             n0    25.0%  80.0%    40.0%\n\
@@ -236,15 +236,17 @@ mod tests {
             3          80.0        80.0%   70.0     10.0      n0, n1\n\
             5          20.0        20.0%   0.0      20.0      n2, n3\n\
             of the last minute or two; PRIMARY: to partitions of which it is the first home; CARRIES: of all homes' load";
-        assert_eq!(load.screen(&members), expected);
+        assert_eq!(load.render(&members), expected);
         assert_eq!(load.json(&members)["imbalance"], 1.0);
     }
 
     #[test]
     fn a_cluster_without_load_is_in_balance() {
-        let load =
-            Load::of(vec![("http://h:0".to_string(), Ok(json!({ "window_ms": 5, "partitions": [] })))]);
-        let screen = load.unwrap_or_else(|failure| panic!("{}", failure.sentence())).screen(&[]);
+        let load = Load::from_responses(vec![(
+            "http://h:0".to_string(),
+            Ok(json!({ "window_ms": 5, "partitions": [] })),
+        )]);
+        let screen = load.unwrap_or_else(|failure| panic!("{}", failure.message())).render(&[]);
         assert!(screen.starts_with("0 requests/s to 0 partitions; 0 of 0 nodes"), "{screen}");
     }
 }

@@ -1,32 +1,32 @@
 //! Describes the large collections that change often.
 
-use crate::data::keys::named_in;
+use crate::data::keys::key_name_from_json;
 use crate::ops::status::load::Load;
 use gramme_server::figures::{bytes, counted};
 use serde_json::Value as Json;
 
 /// Returns a line for each of the busiest collections. Only the first has a label.
 pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {
-    let names = std::iter::once("busy").chain(std::iter::repeat(""));
-    names.zip(load.busy().iter().take(SHOWN_MAX).map(sentence)).collect()
+    let labels = std::iter::once("busy").chain(std::iter::repeat(""));
+    labels.zip(load.busy().iter().take(SHOWN_MAX).map(sentence)).collect()
 }
 
-fn sentence(one: &Json) -> String {
-    let (element, elements) = match one["type"].as_str() {
+fn sentence(key: &Json) -> String {
+    let (element, elements) = match key["type"].as_str() {
         Some("hash") => ("field", "fields"),
         Some("list") => ("item", "items"),
         Some("stream") => ("entry", "entries"),
         _ => ("member", "members"),
     };
-    let mut name = named_in(one);
+    let mut name = key_name_from_json(key);
     if let Some((end, _)) = name.char_indices().nth(NAME_MAX) {
         name.replace_range(end.., "…");
     }
     format!(
         "{name}: {} ({}), {} a second",
-        counted(one["elements"].as_u64().unwrap_or(0), element, elements),
-        bytes(one["bytes"].as_u64().unwrap_or(0)),
-        counted(one["changes_per_s"].as_f64().unwrap_or(0.0).round() as u64, "change", "changes"),
+        counted(key["elements"].as_u64().unwrap_or(0), element, elements),
+        bytes(key["bytes"].as_u64().unwrap_or(0)),
+        counted(key["changes_per_s"].as_f64().unwrap_or(0.0).round() as u64, "change", "changes"),
     )
 }
 
@@ -41,15 +41,16 @@ mod tests {
 
     #[test]
     fn the_busiest_are_named_once_each_and_their_keys_give_no_orders_to_the_terminal() {
-        let one = |key: &str, kind: &str, bytes: u64, changes_per_s: f64| json!({ "bucket": "default", "key": key, "type": kind, "elements": 1000, "bytes": bytes, "changes_per_s": changes_per_s });
-        let told = [
-            json!({ "window_ms": 5, "busy": [one("jobs", "list", 9 << 10, 1.2), one("board", "zset", 2 << 20, 900.4)] }),
-            json!({ "window_ms": 5, "busy": [one("board", "zset", 2 << 20, 890.0), one("\u{1b}[2J", "hash", 1 << 20, 7.0)] }),
-            json!({ "window_ms": 5, "busy": [one(&"k".repeat(99), "set", 1 << 20, 2.0)] }),
+        let entry = |key: &str, kind: &str, bytes: u64, changes_per_s: f64| json!({ "bucket": "default", "key": key, "type": kind, "elements": 1000, "bytes": bytes, "changes_per_s": changes_per_s });
+        let report = [
+            json!({ "window_ms": 5, "busy": [entry("jobs", "list", 9 << 10, 1.2), entry("board", "zset", 2 << 20, 900.4)] }),
+            json!({ "window_ms": 5, "busy": [entry("board", "zset", 2 << 20, 890.0), entry("\u{1b}[2J", "hash", 1 << 20, 7.0)] }),
+            json!({ "window_ms": 5, "busy": [entry(&"k".repeat(99), "set", 1 << 20, 2.0)] }),
             json!({ "window_ms": 5 }),
         ];
-        let answers = told.map(|told| ("http://h:0".to_string(), Ok(told)));
-        let load = Load::of(answers.into()).unwrap_or_else(|bad| panic!("{}", bad.sentence()));
+        let responses = report.map(|report| ("http://h:0".to_string(), Ok(report)));
+        let load =
+            Load::from_responses(responses.into()).unwrap_or_else(|failure| panic!("{}", failure.message()));
         let expected = [
             ("busy", "default/board: 1,000 members (2.0 MiB), 900 changes a second".to_string()),
             ("", "default/%1B[2J: 1,000 fields (1.0 MiB), 7 changes a second".to_string()),

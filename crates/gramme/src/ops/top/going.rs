@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// The sums and maxima of the nodes' metrics.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Going {
+pub(super) struct Activity {
     pub(super) hints: u64,
     pub(super) hint_oldest_ms: u64,
     /// The nodes that are being refilled, each with the number of partitions.
@@ -26,32 +26,33 @@ pub(super) struct Going {
     pub(super) waits_for: BTreeSet<String>,
 }
 
-impl Going {
-    pub(super) fn of(view: &View) -> Going {
-        let says: Vec<&Json> = view.nodes().iter().map(|node| &node["says"]).collect();
-        let figures = |section: &str, key: &str| -> Vec<u64> {
-            says.iter().filter_map(|says| says[section][key].as_u64()).collect()
+impl Activity {
+    pub(super) fn from_view(view: &View) -> Activity {
+        let status: Vec<&Json> = view.nodes().iter().map(|node| &node["says"]).collect();
+        let metrics = |section: &str, key: &str| -> Vec<u64> {
+            status.iter().filter_map(|status| status[section][key].as_u64()).collect()
         };
-        let sum = |section: &str, key: &str| figures(section, key).iter().sum::<u64>();
+        let sum = |section: &str, key: &str| metrics(section, key).iter().sum::<u64>();
         let refilled = view.nodes().iter().filter_map(|node| {
             let partitions = node["says"]["refilling"].as_array()?.len() as u64;
             (partitions > 0).then(|| (word(&node["name"]), partitions))
         });
         // Skip nodes that are being filled for a new layout: what they lack is on its way, and not a sign of trouble.
-        let whole = says.iter().filter(|says| says["node"]["filling"].as_u64().unwrap_or(0) == 0);
-        let lags = whole.flat_map(|says| says["behind"].as_array().into_iter().flatten());
-        let waits =
-            says.iter().flat_map(|says| says["store"]["reclaim_blocked_by"].as_array().into_iter().flatten());
-        Going {
+        let filled = status.iter().filter(|status| status["node"]["filling"].as_u64().unwrap_or(0) == 0);
+        let lags = filled.flat_map(|status| status["behind"].as_array().into_iter().flatten());
+        let waits = status
+            .iter()
+            .flat_map(|status| status["store"]["reclaim_blocked_by"].as_array().into_iter().flatten());
+        Activity {
             hints: sum("node", "hints"),
-            hint_oldest_ms: figures("node", "hint_oldest_ms").into_iter().max().unwrap_or(0),
+            hint_oldest_ms: metrics("node", "hint_oldest_ms").into_iter().max().unwrap_or(0),
             refilled: refilled.collect(),
             // Nodes of release 5feb7bb report only `oldest_ms`, which counts from their start if there has been no audit.
-            audit_oldest_ms: match says.iter().any(|says| !says["audits"]["pairs"].is_null()) {
-                true => figures("audits", "verified_ms").into_iter().max(),
-                false => figures("audits", "oldest_ms").into_iter().max(),
+            audit_oldest_ms: match status.iter().any(|status| !status["audits"]["pairs"].is_null()) {
+                true => metrics("audits", "verified_ms").into_iter().max(),
+                false => metrics("audits", "oldest_ms").into_iter().max(),
             },
-            audits_begin_ms: figures("audits", "interval_ms")
+            audits_begin_ms: metrics("audits", "interval_ms")
                 .into_iter()
                 .max()
                 .filter(|_| sum("audits", "missing") > 0),
@@ -75,10 +76,10 @@ impl Going {
         let refills = match self.refilled.as_slice() {
             [] => "no node is being refilled".to_string(),
             nodes => {
-                let of = |(name, partitions): &(String, u64)| {
+                let describe = |(name, partitions): &(String, u64)| {
                     format!("{name} still lacks {}", counted(*partitions, "partition", "partitions"))
                 };
-                nodes.iter().map(of).collect::<Vec<_>>().join("; ")
+                nodes.iter().map(describe).collect::<Vec<_>>().join("; ")
             }
         };
         let mut audits = match (self.audit_oldest_ms, self.audits_begin_ms) {
@@ -123,13 +124,13 @@ impl Going {
 /// Describes the partition with the most requests, and how evenly the nodes carry the load.
 pub(super) fn load_sentence(load: &Load, members: &[Json]) -> String {
     let hottest = load.hottest();
-    let Some((partition, rate)) = hottest.first().filter(|(_, rate)| rate.all() > 0.0) else {
+    let Some((partition, rate)) = hottest.first().filter(|(_, rate)| rate.total() > 0.0) else {
         return "no requests in the last minute or two".to_string();
     };
-    let out = (load.imbalance(&load.shares(members), members) * members.len() as f64).round() as usize;
+    let unbalanced = (load.imbalance(&load.shares(members), members) * members.len() as f64).round() as usize;
     format!(
-        "partition {partition} is the hottest: {:.1}% of requests, at {}; {out} of {} have over 15 % more or less load than their share",
-        rate.all() / load.total() * 100.0,
+        "partition {partition} is the hottest: {:.1}% of requests, at {}; {unbalanced} of {} have over 15 % more or less load than their share",
+        rate.total() / load.total() * 100.0,
         rate.homes.join(", "),
         counted(members.len() as u64, "node", "nodes"),
     )
@@ -140,22 +141,22 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn of(says: Json) -> Going {
+    fn activity_with(status: Json) -> Activity {
         let overview = json!({ "nodes": [
-            { "name": "n0", "says": says },
+            { "name": "n0", "says": status },
             { "name": "n1", "says": { "node": { "hints": 2, "hint_oldest_ms": 1_000 }, "audits": { "oldest_ms": 9_000 } } },
             { "name": "n2", "says": null },
         ] });
-        Going::of(&View::next(None, overview, Duration::ZERO))
+        Activity::from_view(&View::next(None, overview, Duration::ZERO))
     }
 
-    fn sentences(going: &Going) -> Vec<String> {
-        going.sentences().into_iter().map(|(name, sentence)| format!("{name}: {sentence}")).collect()
+    fn sentences(activity: &Activity) -> Vec<String> {
+        activity.sentences().into_iter().map(|(name, sentence)| format!("{name}: {sentence}")).collect()
     }
 
     #[test]
     fn what_nodes_say_is_summed_and_the_oldest_is_told() {
-        let going = of(json!({
+        let activity = activity_with(json!({
             "node": { "hints": 1200, "hint_oldest_ms": 65_000 },
             "refilling": [{ "partition": 3, "from": ["n1"] }],
             "behind": [{ "partition": 3, "peer": "n1", "unseen": 4 }, { "partition": 4, "peer": "n1", "unseen": 1 }],
@@ -169,28 +170,28 @@ mod tests {
             "unseen: 5 writes are on the way to some home",
             "tombstones: 7 in all, some wait for n2",
         ];
-        assert_eq!(sentences(&going), expected);
+        assert_eq!(sentences(&activity), expected);
     }
 
     #[test]
     fn an_audit_that_never_ran_and_writes_that_a_new_home_fetches_are_no_news() {
         let audits = |pairs: u64| json!({ "oldest_ms": 44_000, "pairs": pairs, "missing": pairs, "different": 0, "interval_ms": 300_000 });
-        let says = json!({
+        let status = json!({
             "node": { "filling": 3 }, "behind": [{ "partition": 3, "peer": "n1", "unseen": 64_242 }],
             "audits": audits(512),
         });
-        let overview = json!({ "nodes": [{ "name": "n0", "says": says }] });
-        let going = Going::of(&View::next(None, overview, Duration::ZERO));
+        let overview = json!({ "nodes": [{ "name": "n0", "says": status }] });
+        let activity = Activity::from_view(&View::next(None, overview, Duration::ZERO));
         let expected = "audits: none yet; the first within 5 min; 512 not yet done, 0 left a difference";
-        assert_eq!(sentences(&going)[2..], [expected]);
+        assert_eq!(sentences(&activity)[2..], [expected]);
     }
 
     #[test]
     fn a_quiet_cluster_says_so_in_three_lines() {
-        let going = of(json!({
+        let activity = activity_with(json!({
             "node": { "hints": 0, "hint_oldest_ms": 0 }, "audits": { "oldest_ms": 5_000, "missing": 0, "different": 0 },
         }));
-        let quiet = Going { hints: 0, ..going };
+        let quiet = Activity { hints: 0, ..activity };
         let expected = [
             "hints: none is kept for another node",
             "refills: no node is being refilled",

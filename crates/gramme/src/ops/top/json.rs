@@ -1,6 +1,6 @@
 //! Formats each poll of `gramme top` as a line of JSON, for scripts.
 
-use super::going::Going;
+use super::going::Activity;
 use super::ring;
 use super::view::{Rate, View};
 use crate::ops::status::load::Load;
@@ -8,11 +8,11 @@ use gramme_server::time::iso;
 use serde_json::{Value as Json, json};
 
 /// Returns the line for a response that arrived at `time_ms`.
-pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
+pub(super) fn response_line(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
     let overview = &view.overview;
     let shares = load.map(|load| load.shares(view.nodes())).unwrap_or_default();
-    let nodes = view.nodes().iter().zip(&view.rows).enumerate().map(|(at, (node, row))| {
-        let says = &node["says"];
+    let nodes = view.nodes().iter().zip(&view.rows).enumerate().map(|(index, (node, row))| {
+        let status = &node["says"];
         let silent = row.silent_for(view.at);
         json!({
             "name": node["name"],
@@ -23,19 +23,19 @@ pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
             "silent_ms": silent.map(|(time, _)| time.as_millis() as u64),
             "get": row.rates.as_ref().map(|rates| rate(&rates[0])),
             "put": row.rates.as_ref().map(|rates| rate(&rates[1])),
-            "hints": says["node"]["hints"],
-            "tombstones": says["store"]["tombstones"],
+            "hints": status["node"]["hints"],
+            "tombstones": status["store"]["tombstones"],
             "owns": node["share"],
-            "carries": shares.get(at).map(|share| share.carries),
-            "stored_bytes": says["store"]["stored_bytes"],
-            "disk_bytes": says["machine"]["disk_bytes"],
-            "disk_free_bytes": says["machine"]["disk_free_bytes"],
-            "memory_used_bytes": says["memory"]["used_bytes"],
-            "memory_limit_bytes": says["memory"]["limit_bytes"],
+            "carries": shares.get(index).map(|share| share.carries),
+            "stored_bytes": status["store"]["stored_bytes"],
+            "disk_bytes": status["machine"]["disk_bytes"],
+            "disk_free_bytes": status["machine"]["disk_free_bytes"],
+            "memory_used_bytes": status["memory"]["used_bytes"],
+            "memory_limit_bytes": status["memory"]["limit_bytes"],
             "problems": node["problems"],
         })
     });
-    let all = view.all();
+    let all = view.totals();
     json!({
         "time": iso(time_ms),
         "asked": overview["asked"]["node"]["name"],
@@ -45,23 +45,23 @@ pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
         "get": all.as_ref().map(|rates| rate(&rates[0])),
         "put": all.as_ref().map(|rates| rate(&rates[1])),
         "nodes": nodes.collect::<Vec<_>>(),
-        "going_on": Going::of(view).json(),
+        "going_on": Activity::from_view(view).json(),
         "change": ring::json(&overview["change"]),
         "load": load.map(|load| load_json(load, view.nodes())),
     })
 }
 
 /// Returns the line for a request that failed at `time_ms`.
-pub(super) fn silent(why: &str, time_ms: u64) -> Json {
-    json!({ "time": iso(time_ms), "error": why })
+pub(super) fn error_line(error: &str, time_ms: u64) -> Json {
+    json!({ "time": iso(time_ms), "error": error })
 }
 
 fn rate(rate: &Rate) -> Json {
     json!({
         "per_s": rate.per_s,
-        "p50_us": rate.took.quantile_us(0.5),
-        "p99_us": rate.took.quantile_us(0.99),
-        "p999_us": rate.took.quantile_us(0.999),
+        "p50_us": rate.latency.quantile_us(0.5),
+        "p99_us": rate.latency.quantile_us(0.99),
+        "p999_us": rate.latency.quantile_us(0.999),
     })
 }
 

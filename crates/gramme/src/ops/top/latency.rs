@@ -17,11 +17,11 @@ impl Histogram {
 
     /// Returns the requests that were counted since `earlier`.
     pub(crate) fn since(&self, earlier: &Histogram) -> Histogram {
-        let grown = self
+        let delta = self
             .0
             .iter()
             .map(|(bound, count)| (*bound, count.saturating_sub(earlier.0.get(bound).copied().unwrap_or(0))));
-        Histogram(grown.filter(|(_, count)| *count > 0).collect())
+        Histogram(delta.filter(|(_, count)| *count > 0).collect())
     }
 
     pub(crate) fn merge(&mut self, other: &Histogram) {
@@ -57,10 +57,10 @@ mod tests {
     #[test]
     fn quantiles_are_those_of_what_was_counted_between_two_looks() {
         let earlier = histogram(json!([[100, 1000], [9000, 50]]));
-        let grown = histogram(json!([[100, 1090], [400, 9], [9000, 51]])).since(&earlier);
-        assert_eq!(grown, histogram(json!([[100, 90], [400, 9], [9000, 1]])));
-        assert_eq!([0.5, 0.99, 0.999].map(|q| grown.quantile_us(q)), [Some(100), Some(400), Some(9000)]);
-        let mut both = grown.clone();
+        let delta = histogram(json!([[100, 1090], [400, 9], [9000, 51]])).since(&earlier);
+        assert_eq!(delta, histogram(json!([[100, 90], [400, 9], [9000, 1]])));
+        assert_eq!([0.5, 0.99, 0.999].map(|q| delta.quantile_us(q)), [Some(100), Some(400), Some(9000)]);
+        let mut both = delta.clone();
         both.merge(&histogram(json!([[400, 900]])));
         assert_eq!((both.total(), both.quantile_us(0.5)), (1000, Some(400)));
     }

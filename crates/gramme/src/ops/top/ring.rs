@@ -1,6 +1,6 @@
 //! Describes a ring change that is in progress, or is waiting for a node or an operator, based on the overview's `change` field.
 
-use crate::ops::ring_change::{course_parts, partitions, remarks};
+use crate::ops::ring_change::{change_parts, partitions, remarks};
 use crate::ops::status::word;
 use crate::support::output::counted;
 use gramme_server::figures::bytes;
@@ -12,35 +12,35 @@ pub(super) fn sentences(change: &Json) -> Vec<(&'static str, String)> {
     if !layout.is_object() {
         return Vec::new();
     }
-    let under_way = course_parts(layout, told(change)).map(|parts| with_bar(parts, change));
-    let handing = handing_over(change).filter(|_| under_way.is_none());
-    under_way.into_iter().chain(handing).chain(remarks(layout)).map(|sentence| ("ring", sentence)).collect()
+    let in_progress = change_parts(layout, transfers(change)).map(|parts| with_bar(parts, change));
+    let handing = handing_over(change).filter(|_| in_progress.is_none());
+    in_progress.into_iter().chain(handing).chain(remarks(layout)).map(|sentence| ("ring", sentence)).collect()
 }
 
 /// Joins the parts, with a progress bar after the layouts, and the rate after the partition count.
 fn with_bar(mut parts: Vec<String>, change: &Json) -> String {
-    let (there, all) = partitions(told(change));
-    if all == 0 {
+    let (received, total) = partitions(transfers(change));
+    if total == 0 {
         return parts.join(", ");
     }
-    let per_s: u64 = told(change).iter().filter_map(|node| node["bytes_per_s"].as_u64()).sum();
+    let per_s: u64 = transfers(change).iter().filter_map(|node| node["bytes_per_s"].as_u64()).sum();
     if per_s > 0 {
         parts.insert(2, format!("{}/s", bytes(per_s)));
     }
-    let full = (there * BAR / all) as usize;
-    let bar = format!("[{}{}]", "#".repeat(full), ".".repeat(BAR as usize - full));
+    let full = (received * BAR_WIDTH / total) as usize;
+    let bar = format!("[{}{}]", "#".repeat(full), ".".repeat(BAR_WIDTH as usize - full));
     format!("{} {bar} {}", parts[0], parts[1..].join(", "))
 }
 
 /// Lists the former homes that still have data after all nodes have switched their reads to the new layout.
 fn handing_over(change: &Json) -> Option<String> {
     let busy =
-        told(change).iter().filter(|node| node["handing_over"].as_u64().is_some_and(|count| count > 0));
-    let of = |node: &Json| {
+        transfers(change).iter().filter(|node| node["handing_over"].as_u64().is_some_and(|count| count > 0));
+    let describe = |node: &Json| {
         let partitions = node["handing_over"].as_u64().unwrap_or(0);
         format!("{} {}", word(&node["name"]), counted(partitions, "partition", "partitions"))
     };
-    let busy: Vec<String> = busy.map(of).collect();
+    let busy: Vec<String> = busy.map(describe).collect();
     (!busy.is_empty()).then(|| format!("former homes hand over: {}", busy.join(", ")))
 }
 
@@ -50,24 +50,24 @@ pub(super) fn json(change: &Json) -> Json {
     if !layout.is_object() {
         return Json::Null;
     }
-    let (there, all) = partitions(told(change));
+    let (received, total) = partitions(transfers(change));
     json!({
         "changing": layout["changing"],
         "reads": layout["reads"],
         "target": layout["target"],
         "awaited": layout["awaited"],
         "waiting": layout["waiting"],
-        "partitions_there": there,
-        "partitions": all,
+        "partitions_there": received,
+        "partitions": total,
         "problems": change["problems"],
     })
 }
 
-fn told(change: &Json) -> &[Json] {
+fn transfers(change: &Json) -> &[Json] {
     change["transfers"].as_array().map_or(&[], Vec::as_slice)
 }
 
-const BAR: u64 = 12;
+const BAR_WIDTH: u64 = 12;
 
 #[cfg(test)]
 mod tests {
@@ -88,12 +88,12 @@ mod tests {
     #[test]
     fn a_change_is_shown_with_a_bar_and_a_node_that_asks_to_join_with_what_to_do() {
         let node = json!({ "name": "n4", "arrived": 3, "coming": 3, "handing_over": 0, "bytes_per_s": 0 });
-        let told = sentences(&change(true, json!([node, { "name": "n5", "error": "no answer" }])));
+        let actual = sentences(&change(true, json!([node, { "name": "n5", "error": "no answer" }])));
         let expected = [
             ("ring", "layout 4 -> 5 [######......] 3 of 6 partitions are there".to_string()),
             ("ring", "n7 asks to join: gramme cluster join n7".to_string()),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(actual, expected);
         assert_eq!(sentences(&change(true, json!([])))[0].1, "layout 4 -> 5");
     }
 

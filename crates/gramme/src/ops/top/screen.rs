@@ -3,9 +3,9 @@
 //! Invariant: the screen never exceeds the given size. Nodes with problems take priority over all others.
 
 use super::busy;
-use super::going::{Going, load_sentence};
+use super::going::{Activity, load_sentence};
 use super::ring;
-use super::terminal::{Line, Paint, Size};
+use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};
 use crate::ops::status::load::Load;
 use crate::ops::status::{node_problems, word};
@@ -13,62 +13,64 @@ use gramme_server::figures::{bytes, counted, grouped, span};
 use serde_json::Value as Json;
 use std::time::Duration;
 
-pub(super) struct Shown<'a> {
+pub(super) struct Frame<'a> {
     pub(super) view: &'a View,
     pub(super) load: Option<&'a Load>,
     /// The time of day at which the response arrived.
-    pub(super) answered: &'a str,
+    pub(super) response_time: &'a str,
     /// The time since the first request.
     pub(super) now: Duration,
     /// Why the last request failed, if it did.
-    pub(super) silent: Option<&'a str>,
+    pub(super) last_error: Option<&'a str>,
 }
 
-pub(super) fn screen(shown: &Shown<'_>, size: Size) -> Vec<Line> {
-    let mut lines = head(shown, size.columns);
+pub(super) fn screen(frame: &Frame<'_>, size: Size) -> Vec<Line> {
+    let mut lines = head(frame, size.columns);
     lines.push(Line::default());
-    let (mut wrong, going) = (wrong(shown, size.columns), going(shown, size.columns));
-    let nodes = shown.view.nodes().len();
+    let (mut problems, activity) = (problem_lines(frame, size.columns), activity_lines(frame, size.columns));
+    let nodes = frame.view.nodes().len();
     // The table has two more lines: its header, and the totals.
-    let room = size.rows.saturating_sub(lines.len() + 2);
-    let listed = nodes.min(room.saturating_sub((wrong.len() + going.len() + 1).min(room / 2)));
-    lines.extend(table(shown, listed, size.columns));
+    let free_rows = size.rows.saturating_sub(lines.len() + 2);
+    let listed =
+        nodes.min(free_rows.saturating_sub((problems.len() + activity.len() + 1).min(free_rows / 2)));
+    lines.extend(table(frame, listed, size.columns));
     if listed < nodes {
         let more = counted((nodes - listed) as u64, "more node", "more nodes");
-        lines.push(Line::of(Paint::Quiet, format!("… {more}")));
+        lines.push(Line::new(Style::Dim, format!("… {more}")));
     }
     lines.push(Line::default());
     // Leave space for the activity lines. `gramme status` shows all the problems.
-    let most = size.rows.saturating_sub(lines.len() + going.len()).clamp(WRONG_LINES_MIN, WRONG_LINES_MAX);
-    if wrong.len() > most {
-        wrong.truncate(most - 1);
-        wrong.push(Line::of(Paint::Quiet, "… `gramme status` has the rest"));
+    let limit =
+        size.rows.saturating_sub(lines.len() + activity.len()).clamp(PROBLEM_LINES_MIN, PROBLEM_LINES_MAX);
+    if problems.len() > limit {
+        problems.truncate(limit - 1);
+        problems.push(Line::new(Style::Dim, "… `gramme status` has the rest"));
     }
-    lines.extend(wrong);
-    lines.extend(going);
+    lines.extend(problems);
+    lines.extend(activity);
     lines.truncate(size.rows);
     lines
 }
 
-fn head(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
-    let overview = &shown.view.overview;
+fn head(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
+    let overview = &frame.view.overview;
     let (verdict, asked) = (&overview["verdict"], &overview["asked"]);
-    let age = span(shown.now.saturating_sub(shown.view.at).as_secs());
-    let (paint, level, sentence) = match shown.silent {
-        Some(why) => (Paint::Bad, "silent".to_string(), format!("no answer for {age}: {why}")),
+    let age = span(frame.now.saturating_sub(frame.view.at).as_secs());
+    let (paint, level, sentence) = match frame.last_error {
+        Some(error) => (Style::Bad, "silent".to_string(), format!("no answer for {age}: {error}")),
         None => {
             let level = word(&verdict["level"]);
             let paint = match level.as_str() {
-                "healthy" => Paint::Good,
-                "degraded" => Paint::Warn,
-                _ => Paint::Bad,
+                "healthy" => Style::Good,
+                "degraded" => Style::Warn,
+                _ => Style::Bad,
             };
             (paint, level, word(&verdict["sentence"]))
         }
     };
-    let when = match shown.silent {
-        Some(_) => format!("the data below is from {} UTC", shown.answered),
-        None => format!("{} UTC, {age} ago", shown.answered),
+    let when = match frame.last_error {
+        Some(_) => format!("the data below is from {} UTC", frame.response_time),
+        None => format!("{} UTC, {age} ago", frame.response_time),
     };
     let second = format!(
         "{when}, seen from {}; cluster {}, N={}, {} partitions",
@@ -77,18 +79,18 @@ fn head(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
         asked["layout"]["n"],
         asked["layout"]["partitions"],
     );
-    let mut lines = under(paint, &format!("{:<10}", level.to_uppercase()), &sentence, columns);
-    lines.push(Line::of(Paint::Quiet, second));
+    let mut lines = labelled(paint, &format!("{:<10}", level.to_uppercase()), &sentence, columns);
+    lines.push(Line::new(Style::Dim, second));
     lines
 }
 
-type Cell = (Paint, String);
+type Cell = (Style, String);
 
 /// A column of the table. On a narrow screen, columns with the highest `drop_priority` are dropped first; those with 0 never are.
 struct Column {
     name: &'static str,
-    is_words: bool,
-    spare: u8,
+    is_text: bool,
+    drop_priority: u8,
     cells: Vec<Cell>,
 }
 
@@ -100,46 +102,46 @@ impl Column {
 }
 
 /// Returns the table: its header, the totals, and `listed` nodes.
-fn table(shown: &Shown<'_>, listed: usize, columns: usize) -> Vec<Line> {
-    let shares = shown.load.map(|load| load.shares(shown.view.nodes())).unwrap_or_default();
-    let weights: f64 = shown.view.nodes().iter().map(weight).sum();
-    let members: Vec<Member<'_>> = chosen(shown.view, listed)
+fn table(frame: &Frame<'_>, listed: usize, columns: usize) -> Vec<Line> {
+    let shares = frame.load.map(|load| load.shares(frame.view.nodes())).unwrap_or_default();
+    let weights: f64 = frame.view.nodes().iter().map(weight).sum();
+    let members: Vec<Member<'_>> = chosen(frame.view, listed)
         .into_iter()
-        .map(|at| {
-            let node = &shown.view.nodes()[at];
+        .map(|index| {
+            let node = &frame.view.nodes()[index];
             Member {
-                row: &shown.view.rows[at],
+                row: &frame.view.rows[index],
                 node,
-                carries: shares.get(at).map(|share| share.carries).filter(|_| has_load(shown.load)),
+                carries: shares.get(index).map(|share| share.carries).filter(|_| has_load(frame.load)),
                 fair: if weights > 0.0 { weight(node) / weights } else { 0.0 },
             }
         })
         .collect();
-    let mut all = columns_of(shown, &members);
+    let mut all = columns_of(frame, &members);
     let width = |all: &[Column]| all.iter().map(|column| column.width() + 2).sum::<usize>().saturating_sub(2);
     while width(&all) > columns {
-        let most = all.iter().map(|column| column.spare).max().unwrap_or(0);
-        if most == 0 {
+        let highest = all.iter().map(|column| column.drop_priority).max().unwrap_or(0);
+        if highest == 0 {
             break;
         }
-        all.retain(|column| column.spare < most);
+        all.retain(|column| column.drop_priority < highest);
     }
     let line = |cell: &dyn Fn(&Column) -> Cell| {
         let mut line = Line::default();
-        for (at, column) in all.iter().enumerate() {
+        for (index, column) in all.iter().enumerate() {
             let (paint, text) = cell(column);
             let blank = " ".repeat(column.width() - text.chars().count());
-            let gap = if at == 0 { "" } else { "  " };
+            let gap = if index == 0 { "" } else { "  " };
             // The last column needs no trailing spaces.
-            line = match column.is_words {
-                true if at + 1 == all.len() => line.and(Paint::Plain, gap).and(paint, text),
-                true => line.and(Paint::Plain, gap).and(paint, text).and(Paint::Plain, blank),
-                false => line.and(Paint::Plain, format!("{gap}{blank}")).and(paint, text),
+            line = match column.is_text {
+                true if index + 1 == all.len() => line.and(Style::Plain, gap).and(paint, text),
+                true => line.and(Style::Plain, gap).and(paint, text).and(Style::Plain, blank),
+                false => line.and(Style::Plain, format!("{gap}{blank}")).and(paint, text),
             };
         }
         line
     };
-    let mut lines = vec![line(&|column| (Paint::Head, column.name.to_string()))];
+    let mut lines = vec![line(&|column| (Style::Heading, column.name.to_string()))];
     lines.extend((0..=members.len()).map(|row| line(&|column| column.cells[row].clone())));
     lines
 }
@@ -154,7 +156,7 @@ fn has_load(load: Option<&Load>) -> bool {
 
 /// Chooses the nodes to list. If not all fit, those with problems take priority.
 fn chosen(view: &View, listed: usize) -> Vec<usize> {
-    let rank = |at: &usize| match view.nodes()[*at]["colour"].as_str() {
+    let rank = |index: &usize| match view.nodes()[*index]["colour"].as_str() {
         Some("green") => 2,
         Some("yellow") => 1,
         _ => 0,
@@ -175,15 +177,15 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    fn says(&self, section: &str, key: &str) -> Option<u64> {
+    fn metric(&self, section: &str, key: &str) -> Option<u64> {
         self.node["says"][section][key].as_u64()
     }
 
     fn state(&self, now: Duration) -> Cell {
         let paint = match self.node["colour"].as_str() {
-            Some("green") => Paint::Good,
-            Some("yellow") => Paint::Warn,
-            _ => Paint::Bad,
+            Some("green") => Style::Good,
+            Some("yellow") => Style::Warn,
+            _ => Style::Bad,
         };
         let state = word(&self.node["state"]);
         (
@@ -198,77 +200,81 @@ impl Member<'_> {
 
     /// Shows the node's share of the load, highlighted if it differs from the fair share by more than the paper's 15 % threshold.
     fn load(&self) -> Cell {
-        let Some(carries) = self.carries else { return nothing() };
-        let is_out = (carries - self.fair).abs() > 0.15 * self.fair;
-        (if is_out { Paint::Warn } else { Paint::Plain }, percent(carries))
+        let Some(carries) = self.carries else { return no_value() };
+        let is_unbalanced = (carries - self.fair).abs() > 0.15 * self.fair;
+        (if is_unbalanced { Style::Warn } else { Style::Plain }, percent(carries))
     }
 
     /// Shows how much of its memory limit the node uses.
     fn memory(&self) -> Cell {
-        let Some(percent) = crate::ops::status::memory_percent(&self.node["says"]) else { return nothing() };
+        let Some(percent) = crate::ops::status::memory_percent(&self.node["says"]) else { return no_value() };
         let paint = match self.node["says"]["memory"]["pressure"].as_str() {
-            Some("normal") => Paint::Plain,
-            Some("high") => Paint::Warn,
-            _ => Paint::Bad,
+            Some("normal") => Style::Plain,
+            Some("high") => Style::Warn,
+            _ => Style::Bad,
         };
         (paint, format!("{percent}%"))
     }
 
     /// Shows the free disk space, highlighted at the same multiples of the reserve as in `gramme doctor`.
     fn free(&self) -> Cell {
-        let Some(free) = self.says("machine", "disk_free_bytes") else { return nothing() };
-        let reserve = self.says("machine", "disk_reserve_bytes").unwrap_or(0);
+        let Some(free) = self.metric("machine", "disk_free_bytes") else { return no_value() };
+        let reserve = self.metric("machine", "disk_reserve_bytes").unwrap_or(0);
         let paint = match free {
-            _ if free <= reserve => Paint::Bad,
-            _ if free <= reserve.saturating_mul(4) => Paint::Warn,
-            _ => Paint::Plain,
+            _ if free <= reserve => Style::Bad,
+            _ if free <= reserve.saturating_mul(4) => Style::Warn,
+            _ => Style::Plain,
         };
         (paint, bytes(free))
     }
 }
 
-fn columns_of(shown: &Shown<'_>, members: &[Member<'_>]) -> Vec<Column> {
-    let all = shown.view.all();
-    let going = Going::of(shown.view);
-    let column = |name, is_words, spare, of_all: Cell, of: &dyn Fn(&Member<'_>) -> Cell| {
-        let cells = std::iter::once(of_all).chain(members.iter().map(of)).collect();
-        Column { name, is_words, spare, cells }
+fn columns_of(frame: &Frame<'_>, members: &[Member<'_>]) -> Vec<Column> {
+    let all = frame.view.totals();
+    let activity = Activity::from_view(frame.view);
+    let column = |name, is_text, drop_priority, total: Cell, cell: &dyn Fn(&Member<'_>) -> Cell| {
+        let cells = std::iter::once(total).chain(members.iter().map(cell)).collect();
+        Column { name, is_text, drop_priority, cells }
     };
-    let plain = |text: String| (Paint::Plain, text);
+    let plain = |text: String| (Style::Plain, text);
     let blank = || plain(String::new());
     let mut columns = vec![
-        column("NODE", true, 0, plain("all".to_string()), &|member| plain(cut(&member.row.name))),
-        column("ZONE", true, 7, blank(), &|member| plain(cut(&word(&member.node["described"]["zone"])))),
-        column("STATE", true, 0, blank(), &|member| member.state(shown.now)),
+        column("NODE", true, 0, plain("all".to_string()), &|member| plain(truncate(&member.row.name))),
+        column("ZONE", true, 7, blank(), &|member| plain(truncate(&word(&member.node["described"]["zone"])))),
+        column("STATE", true, 0, blank(), &|member| member.state(frame.now)),
     ];
     for (operation, name) in [(0, "GET/S"), (1, "PUT/S")] {
-        let of = |rates: &Option<[Rate; 2]>, figure: &dyn Fn(&Rate) -> Cell| match rates {
-            Some(rates) => figure(&rates[operation]),
-            None => nothing(),
+        let rate_cell = |rates: &Option<[Rate; 2]>, cell: &dyn Fn(&Rate) -> Cell| match rates {
+            Some(rates) => cell(&rates[operation]),
+            None => no_value(),
         };
-        columns.push(column(name, false, 0, of(&all, &per_s), &|member| of(&member.row.rates, &per_s)));
-        for (name, spare, quantile) in [("P50", 8, 0.5), ("P99", 3, 0.99), ("P99.9", 6, 0.999)] {
-            let took = |rate: &Rate| rate.took.quantile_us(quantile).map_or_else(nothing, millis);
-            columns.push(column(name, false, spare, of(&all, &took), &|member| of(&member.row.rates, &took)));
+        columns.push(column(name, false, 0, rate_cell(&all, &per_s), &|member| {
+            rate_cell(&member.row.rates, &per_s)
+        }));
+        for (name, drop_priority, quantile) in [("P50", 8, 0.5), ("P99", 3, 0.99), ("P99.9", 6, 0.999)] {
+            let latency = |rate: &Rate| rate.latency.quantile_us(quantile).map_or_else(no_value, millis);
+            columns.push(column(name, false, drop_priority, rate_cell(&all, &latency), &|member| {
+                rate_cell(&member.row.rates, &latency)
+            }));
         }
     }
-    let figure = |value: Option<u64>, paint: Paint| match value {
+    let count_cell = |value: Option<u64>, paint: Style| match value {
         Some(0) => plain("0".to_string()),
         Some(value) => (paint, grouped(value)),
-        None => nothing(),
+        None => no_value(),
     };
-    let stored: u64 = members.iter().filter_map(|member| member.says("store", "stored_bytes")).sum();
+    let stored: u64 = members.iter().filter_map(|member| member.metric("store", "stored_bytes")).sum();
     columns.extend([
-        column("HINTS", false, 2, figure(Some(going.hints), Paint::Warn), &|member| {
-            figure(member.says("node", "hints"), Paint::Warn)
+        column("HINTS", false, 2, count_cell(Some(activity.hints), Style::Warn), &|member| {
+            count_cell(member.metric("node", "hints"), Style::Warn)
         }),
-        column("TOMBSTONES", false, 5, figure(Some(going.tombstones), Paint::Plain), &|member| {
-            figure(member.says("store", "tombstones"), Paint::Plain)
+        column("TOMBSTONES", false, 5, count_cell(Some(activity.tombstones), Style::Plain), &|member| {
+            count_cell(member.metric("store", "tombstones"), Style::Plain)
         }),
         column("LOAD", false, 1, blank(), &|member| member.load()),
         column("FAIR", false, 4, blank(), &|member| plain(percent(member.fair))),
         column("STORED", false, 9, plain(bytes(stored)), &|member| {
-            member.says("store", "stored_bytes").map_or_else(nothing, |stored| plain(bytes(stored)))
+            member.metric("store", "stored_bytes").map_or_else(no_value, |stored| plain(bytes(stored)))
         }),
         column("FREE", false, 4, blank(), &|member| member.free()),
         column("MEM", false, 3, blank(), &|member| member.memory()),
@@ -276,22 +282,22 @@ fn columns_of(shown: &Shown<'_>, members: &[Member<'_>]) -> Vec<Column> {
     columns
 }
 
-fn nothing() -> Cell {
-    (Paint::Quiet, "-".to_string())
+fn no_value() -> Cell {
+    (Style::Dim, "-".to_string())
 }
 
 fn per_s(rate: &Rate) -> Cell {
-    let shown = match rate.per_s {
+    let text = match rate.per_s {
         0.0 => "0".to_string(),
         few if few < 9.95 => format!("{few:.1}"),
         many => grouped(many.round() as u64),
     };
-    (Paint::Plain, shown)
+    (Style::Plain, text)
 }
 
 /// Formats microseconds as milliseconds, with one decimal below 10.
 fn millis(us: u64) -> Cell {
-    (Paint::Plain, if us < 9950 { format!("{:.1}", us as f64 / 1000.0) } else { grouped((us + 500) / 1000) })
+    (Style::Plain, if us < 9950 { format!("{:.1}", us as f64 / 1000.0) } else { grouped((us + 500) / 1000) })
 }
 
 fn percent(part: f64) -> String {
@@ -299,54 +305,54 @@ fn percent(part: f64) -> String {
 }
 
 /// Truncates a long name, to leave space for the other columns.
-fn cut(name: &str) -> String {
+fn truncate(name: &str) -> String {
     if name.chars().count() <= NAME_MAX {
         return name.to_string();
     }
-    let mut cut: String = name.chars().take(NAME_MAX - 1).collect();
-    cut.push('…');
-    cut
+    let mut truncated: String = name.chars().take(NAME_MAX - 1).collect();
+    truncated.push('…');
+    truncated
 }
 
 /// Returns the problems and their remedies, the worst first.
-fn wrong(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
-    let mut problems: Vec<(Paint, String, String)> = Vec::new();
-    for problem in shown.view.overview["change"]["problems"].as_array().into_iter().flatten() {
+fn problem_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
+    let mut problems: Vec<(Style, String, String)> = Vec::new();
+    for problem in frame.view.overview["change"]["problems"].as_array().into_iter().flatten() {
         let sentence = format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
-        problems.push((Paint::Warn, "the ring: ".to_string(), sentence));
+        problems.push((Style::Warn, "the ring: ".to_string(), sentence));
     }
-    for problem in node_problems(&shown.view.overview) {
+    for problem in node_problems(&frame.view.overview) {
         let is_bad = problem.node.is_none_or(|node| node["colour"] == "red");
-        let paint = if is_bad { Paint::Bad } else { Paint::Warn };
+        let paint = if is_bad { Style::Bad } else { Style::Warn };
         problems.push((paint, format!("{}: ", problem.subject), problem.sentence));
     }
-    problems.sort_by_key(|(paint, _, _)| *paint != Paint::Bad);
-    problems.iter().flat_map(|(paint, name, sentence)| under(*paint, name, sentence, columns)).collect()
+    problems.sort_by_key(|(paint, _, _)| *paint != Style::Bad);
+    problems.iter().flat_map(|(paint, name, sentence)| labelled(*paint, name, sentence, columns)).collect()
 }
 
 /// Returns the lines on background activity, and the table's legend.
-fn going(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
-    let mut sentences = ring::sentences(&shown.view.overview["change"]);
-    sentences.extend(Going::of(shown.view).sentences());
-    if let Some(load) = shown.load {
-        sentences.push(("load", load_sentence(load, shown.view.nodes())));
+fn activity_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
+    let mut sentences = ring::sentences(&frame.view.overview["change"]);
+    sentences.extend(Activity::from_view(frame.view).sentences());
+    if let Some(load) = frame.load {
+        sentences.push(("load", load_sentence(load, frame.view.nodes())));
         sentences.extend(busy::sentences(load));
     }
     let widest = sentences.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    let of = |(name, sentence): &(&str, String)| {
-        under(Paint::Head, &format!("{name:<widest$}  "), sentence, columns)
+    let to_lines = |(name, sentence): &(&str, String)| {
+        labelled(Style::Heading, &format!("{name:<widest$}  "), sentence, columns)
     };
-    let mut lines: Vec<Line> = sentences.iter().flat_map(of).collect();
-    lines.extend(wrapped(LEGEND, columns).into_iter().map(|line| Line::of(Paint::Quiet, line)));
+    let mut lines: Vec<Line> = sentences.iter().flat_map(to_lines).collect();
+    lines.extend(wrapped(LEGEND, columns).into_iter().map(|line| Line::new(Style::Dim, line)));
     lines
 }
 
 /// Returns a label followed by a sentence, which wraps with a hanging indent.
-fn under(paint: Paint, name: &str, sentence: &str, columns: usize) -> Vec<Line> {
-    let indent = name.chars().count();
-    let line = |(at, part): (usize, String)| match at {
-        0 => Line::of(paint, name).and(Paint::Plain, part),
-        _ => Line::of(Paint::Plain, " ".repeat(indent)).and(Paint::Plain, part),
+fn labelled(paint: Style, label: &str, sentence: &str, columns: usize) -> Vec<Line> {
+    let indent = label.chars().count();
+    let line = |(index, part): (usize, String)| match index {
+        0 => Line::new(paint, label).and(Style::Plain, part),
+        _ => Line::new(Style::Plain, " ".repeat(indent)).and(Style::Plain, part),
     };
     // On a very narrow screen, let the sentence be truncated rather than put each word on its own line.
     wrapped(sentence, columns.saturating_sub(indent).max(20)).into_iter().enumerate().map(line).collect()
@@ -370,8 +376,8 @@ fn wrapped(text: &str, columns: usize) -> Vec<String> {
 }
 
 const NAME_MAX: usize = 24;
-const WRONG_LINES_MIN: usize = 2;
-const WRONG_LINES_MAX: usize = 8;
+const PROBLEM_LINES_MIN: usize = 2;
+const PROBLEM_LINES_MAX: usize = 8;
 const LEGEND: &str = "P99: 99th percentile of latency since the last update, in ms; LOAD: share of all work in the last minute or two; FAIR: by weight";
 
 #[cfg(test)]
@@ -379,15 +385,15 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn node(name: &str, colour: &str, says: Json) -> Json {
-        let state = if says.is_null() { "down" } else { "up" };
+    fn node(name: &str, colour: &str, status: Json) -> Json {
+        let state = if status.is_null() { "down" } else { "up" };
         json!({
-            "name": name, "state": state, "colour": colour, "share": 0.5, "says": says, "problems": [],
+            "name": name, "state": state, "colour": colour, "share": 0.5, "says": status, "problems": [],
             "described": { "zone": "z1", "weight": 1 },
         })
     }
 
-    fn says(uptime_ms: u64, gets: u64, puts: u64) -> Json {
+    fn node_status(uptime_ms: u64, gets: u64, puts: u64) -> Json {
         json!({
             "node": { "uptime_ms": uptime_ms, "hints": 0, "hint_oldest_ms": 0 },
             "store": { "tombstones": 3, "stored_bytes": 2 << 20 },
@@ -413,27 +419,34 @@ mod tests {
     /// Returns the view after two polls of two nodes, one second apart. In between, n0 served 102 gets, and n1 served 2,040 gets and 1 put.
     fn busy() -> View {
         let first = overview(vec![
-            node("n0", "green", says(9_000, 0, 0)),
-            node("n1", "green", says(5_000, 1_000, 9)),
+            node("n0", "green", node_status(9_000, 0, 0)),
+            node("n1", "green", node_status(5_000, 1_000, 9)),
         ]);
         let second = overview(vec![
-            node("n0", "green", says(10_000, 100, 0)),
-            node("n1", "green", says(6_000, 3_000, 10)),
+            node("n0", "green", node_status(10_000, 100, 0)),
+            node("n1", "green", node_status(6_000, 3_000, 10)),
         ]);
         View::next(Some(&View::next(None, first, at(0))), second, at(1))
     }
 
     fn load() -> Load {
-        let of = |partition: u64, reads: u64, homes: &[&str]| json!({ "partition": partition, "reads": reads, "writes": 0, "homes": homes });
-        let told = json!({ "window_ms": 60_000, "partitions": [of(7, 900, &["n1"]), of(8, 100, &["n0"])] });
-        Load::of(vec![("http://h:0".to_string(), Ok(told))])
-            .unwrap_or_else(|bad| panic!("{}", bad.sentence()))
+        let entry = |partition: u64, reads: u64, homes: &[&str]| json!({ "partition": partition, "reads": reads, "writes": 0, "homes": homes });
+        let report =
+            json!({ "window_ms": 60_000, "partitions": [entry(7, 900, &["n1"]), entry(8, 100, &["n0"])] });
+        Load::from_responses(vec![("http://h:0".to_string(), Ok(report))])
+            .unwrap_or_else(|failure| panic!("{}", failure.message()))
     }
 
-    fn text(view: &View, now: Duration, silent: Option<&str>, columns: usize, rows: usize) -> Vec<String> {
+    fn text(
+        view: &View,
+        now: Duration,
+        last_error: Option<&str>,
+        columns: usize,
+        rows: usize,
+    ) -> Vec<String> {
         let load = load();
-        let shown = Shown { view, load: Some(&load), answered: "08:12:05", now, silent };
-        let lines = screen(&shown, Size { columns, rows });
+        let frame = Frame { view, load: Some(&load), response_time: "08:12:05", now, last_error };
+        let lines = screen(&frame, Size { columns, rows });
         lines.iter().map(|line| line.fitted(columns, false).trim_end().to_string()).collect()
     }
 
@@ -480,11 +493,11 @@ mod tests {
     fn of_many_nodes_those_that_are_not_well_are_listed_first() {
         let nodes = (0..40).map(|number| match number {
             37 => node("n37", "red", Json::Null),
-            _ => node(&format!("n{number:02}"), "green", says(9_000, 0, 0)),
+            _ => node(&format!("n{number:02}"), "green", node_status(9_000, 0, 0)),
         });
-        let mut answer = overview(nodes.collect());
-        answer["nodes"][37]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
-        let screen = text(&View::next(None, answer, at(0)), at(12), None, 80, 24);
+        let mut response = overview(nodes.collect());
+        response["nodes"][37]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
+        let screen = text(&View::next(None, response, at(0)), at(12), None, 80, 24);
         let lines = screen.join("\n");
         assert_eq!(screen.len(), 24, "{lines}");
         assert!(lines.contains("n37   down >12 s"), "{lines}");
@@ -505,15 +518,15 @@ mod tests {
 
     #[test]
     fn what_is_wrong_leaves_room_for_what_is_going_on() {
-        let mut answer =
-            overview(vec![node("n0", "green", says(9_000, 0, 0)), node("n1", "red", Json::Null)]);
+        let mut response =
+            overview(vec![node("n0", "green", node_status(9_000, 0, 0)), node("n1", "red", Json::Null)]);
         let remedy = "start it again, and it fetches what it missed from the others; if its disk is lost, start it with an empty directory, and it is refilled";
-        answer["nodes"][1]["problems"] = json!([{ "what": "it is down", "remedy": remedy }]);
-        answer["verdict"] = json!({
+        response["nodes"][1]["problems"] = json!([{ "what": "it is down", "remedy": remedy }]);
+        response["verdict"] = json!({
             "level": "degraded",
             "sentence": "1 of 2 nodes up; requests at quorum go on, but no further node may fail",
         });
-        let screen = text(&View::next(None, answer, at(0)), at(0), None, 60, 16);
+        let screen = text(&View::next(None, response, at(0)), at(0), None, 60, 16);
         let expected = [
             "DEGRADED  1 of 2 nodes up; requests at quorum go on, but no",
             "          further node may fail",
@@ -529,9 +542,9 @@ mod tests {
 
     #[test]
     fn a_ring_that_changes_says_how_far_it_is_and_what_it_waits_for() {
-        let mut answer = overview(vec![node("n0", "green", says(9_000, 0, 0))]);
+        let mut response = overview(vec![node("n0", "green", node_status(9_000, 0, 0))]);
         let number = |version: u64| json!({ "version": version, "lineage": 0 });
-        answer["change"] = json!({
+        response["change"] = json!({
             "layout": {
                 "changing": true, "reads": number(4), "target": number(5), "head": number(5), "waiting": 0,
                 "awaited": [{ "name": "n3" }], "staged": [], "asking": [], "leaving": [],
@@ -539,7 +552,7 @@ mod tests {
             "transfers": [{ "name": "n4", "arrived": 48, "coming": 16, "handing_over": 0, "bytes_per_s": 2 << 20 }],
             "problems": [{ "what": "n3 is down", "remedy": "start it again" }],
         });
-        let screen = text(&View::next(None, answer, at(0)), at(0), None, 100, 30).join("\n");
+        let screen = text(&View::next(None, response, at(0)), at(0), None, 100, 30).join("\n");
         assert!(
             screen.contains("ring     layout 4 -> 5 [#########...] 48 of 64 partitions are there, 2.0 MiB/s, waiting for n3"),
             "{screen}"
@@ -552,6 +565,6 @@ mod tests {
         assert_eq!(wrapped("it is down; start it", 10), ["it is", "down;", "start it"]);
         assert_eq!(wrapped("incomprehensible it", 5), ["incomprehensible", "it"]);
         assert_eq!([850, 9_949, 9_950, 1_234_567].map(|us| millis(us).1), ["0.8", "9.9", "10", "1,235"]);
-        assert_eq!(cut("a-node-with-a-name-that-is-long").chars().count(), NAME_MAX);
+        assert_eq!(truncate("a-node-with-a-name-that-is-long").chars().count(), NAME_MAX);
     }
 }

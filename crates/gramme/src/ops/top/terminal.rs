@@ -12,10 +12,10 @@ pub(super) struct Size {
 
 /// The style of a span of text, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Paint {
+pub(super) enum Style {
     Plain,
-    Quiet,
-    Head,
+    Dim,
+    Heading,
     Good,
     Warn,
     Bad,
@@ -23,15 +23,15 @@ pub(super) enum Paint {
 
 /// A line of styled spans.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Line(Vec<(Paint, String)>);
+pub(super) struct Line(Vec<(Style, String)>);
 
 impl Line {
-    pub(super) fn of(paint: Paint, text: impl Into<String>) -> Line {
-        Line(vec![(paint, text.into())])
+    pub(super) fn new(style: Style, text: impl Into<String>) -> Line {
+        Line(vec![(style, text.into())])
     }
 
-    pub(super) fn and(mut self, paint: Paint, text: impl Into<String>) -> Line {
-        self.0.push((paint, text.into()));
+    pub(super) fn and(mut self, style: Style, text: impl Into<String>) -> Line {
+        self.0.push((style, text.into()));
         self
     }
 
@@ -39,12 +39,12 @@ impl Line {
     /// colours.
     pub(super) fn fitted(&self, columns: usize, colours: bool) -> String {
         let length: usize = self.0.iter().map(|(_, text)| text.chars().count()).sum();
-        let mut left = if length > columns { columns.saturating_sub(1) } else { length };
+        let mut remaining = if length > columns { columns.saturating_sub(1) } else { length };
         let mut fitted = String::new();
-        for (paint, text) in &self.0 {
-            let part: String = text.chars().take(left).collect();
-            left -= part.chars().count();
-            match paint.code() {
+        for (style, text) in &self.0 {
+            let part: String = text.chars().take(remaining).collect();
+            remaining -= part.chars().count();
+            match style.code() {
                 Some(code) if colours && !part.is_empty() => {
                     fitted.push_str(&format!("\x1b[{code}m{part}\x1b[0m"));
                 }
@@ -58,15 +58,15 @@ impl Line {
     }
 }
 
-impl Paint {
+impl Style {
     fn code(self) -> Option<&'static str> {
         match self {
-            Paint::Plain => None,
-            Paint::Quiet => Some("2"),
-            Paint::Head => Some("1"),
-            Paint::Good => Some("32"),
-            Paint::Warn => Some("33"),
-            Paint::Bad => Some("1;31"),
+            Style::Plain => None,
+            Style::Dim => Some("2"),
+            Style::Heading => Some("1"),
+            Style::Good => Some("32"),
+            Style::Warn => Some("33"),
+            Style::Bad => Some("1;31"),
         }
     }
 }
@@ -74,47 +74,47 @@ impl Paint {
 /// The terminal on stdout. It shows the alternate screen until this value is dropped.
 pub(super) struct Terminal {
     colours: bool,
-    is_left: bool,
+    is_restored: bool,
 }
 
 impl Terminal {
-    pub(super) fn is_there() -> bool {
+    pub(super) fn is_available() -> bool {
         stdout().is_terminal()
     }
 
     pub(super) fn enter() -> std::io::Result<Terminal> {
         let colours = std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
-        let mut terminal = Terminal { colours, is_left: true };
+        let mut terminal = Terminal { colours, is_restored: true };
         terminal.enter_again()?;
         Ok(terminal)
     }
 
     /// Switches to the alternate screen again.
     pub(super) fn enter_again(&mut self) -> std::io::Result<()> {
-        self.is_left = false;
-        say(ENTER)
+        self.is_restored = false;
+        write_stdout(ENTER)
     }
 
     /// Returns to the normal screen.
     pub(super) fn leave(&mut self) -> std::io::Result<()> {
-        if std::mem::replace(&mut self.is_left, true) {
+        if std::mem::replace(&mut self.is_restored, true) {
             return Ok(());
         }
-        say(LEAVE)
+        write_stdout(LEAVE)
     }
 
     /// Replaces the screen with these lines, which were laid out for this `size`.
     pub(super) fn show(&self, lines: &[Line], size: Size) -> std::io::Result<()> {
-        say(&frame(lines, size, self.colours))
+        write_stdout(&frame(lines, size, self.colours))
     }
 
     /// Returns the size of the terminal, falling back to `COLUMNS` and `LINES` if it does not report one.
     pub(super) fn size() -> Size {
-        let told = rustix::termios::tcgetwinsize(stdout()).map(|size| (size.ws_col, size.ws_row));
-        let (columns, rows) = told.unwrap_or((0, 0));
-        let or = |told: u16, variable: &str, usual: usize| match usize::from(told) {
-            0 => std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(usual),
-            told => told,
+        let reported = rustix::termios::tcgetwinsize(stdout()).map(|size| (size.ws_col, size.ws_row));
+        let (columns, rows) = reported.unwrap_or((0, 0));
+        let or = |reported: u16, variable: &str, default: usize| match usize::from(reported) {
+            0 => std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(default),
+            reported => reported,
         };
         Size { columns: or(columns, "COLUMNS", 80), rows: or(rows, "LINES", 24) }
     }
@@ -137,7 +137,7 @@ fn frame(lines: &[Line], size: Size, colours: bool) -> String {
     format!("\x1b[H{}\x1b[J", shown.join("\r\n"))
 }
 
-fn say(text: &str) -> std::io::Result<()> {
+fn write_stdout(text: &str) -> std::io::Result<()> {
     let mut out = stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_line_is_cut_where_the_terminal_ends_and_its_colours_do_not_count() {
-        let line = Line::of(Paint::Bad, "down").and(Paint::Plain, " for 12 s");
+        let line = Line::new(Style::Bad, "down").and(Style::Plain, " for 12 s");
         assert_eq!(line.fitted(80, false), "down for 12 s");
         assert_eq!(line.fitted(13, true), "\x1b[1;31mdown\x1b[0m for 12 s");
         assert_eq!(line.fitted(8, true), "\x1b[1;31mdown\x1b[0m fo…");
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_frame_is_never_taller_than_the_terminal() {
-        let lines = ["a", "b", "c"].map(|text| Line::of(Paint::Plain, text));
+        let lines = ["a", "b", "c"].map(|text| Line::new(Style::Plain, text));
         let framed = frame(&lines, Size { columns: 9, rows: 2 }, true);
         assert_eq!(framed, "\x1b[Ha\x1b[K\r\nb\x1b[K\x1b[J");
     }

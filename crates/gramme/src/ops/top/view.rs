@@ -24,24 +24,24 @@ pub(super) struct Row {
     /// When the node last responded, or `None` if it has not since the first request.
     pub(super) heard: Option<Duration>,
     /// Whether this overview has a report from the node.
-    pub(super) answers: bool,
+    pub(super) is_responding: bool,
     /// The node's gets and puts since its previous report. `None` if it has reported only once, or is silent.
     pub(super) rates: Option<[Rate; 2]>,
-    counted: Option<Counted>,
+    counters: Option<Counters>,
 }
 
 /// The rate and the latencies of one kind of request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Rate {
     pub(super) per_s: f64,
-    pub(super) took: Histogram,
+    pub(super) latency: Histogram,
 }
 
 /// A node's cumulative counters since it started.
 #[derive(Clone, Debug)]
-struct Counted {
+struct Counters {
     uptime_ms: u64,
-    took: [Histogram; 2],
+    latency: [Histogram; 2],
 }
 
 impl View {
@@ -61,16 +61,16 @@ impl View {
     }
 
     /// Returns the total gets and puts of all nodes, or `None` if no node has rates.
-    pub(super) fn all(&self) -> Option<[Rate; 2]> {
-        let mut told = self.rows.iter().filter_map(|row| row.rates.as_ref());
-        let mut all = told.next()?.clone();
-        for rates in told {
-            for (sum, rate) in all.iter_mut().zip(rates) {
+    pub(super) fn totals(&self) -> Option<[Rate; 2]> {
+        let mut node_rates = self.rows.iter().filter_map(|row| row.rates.as_ref());
+        let mut totals = node_rates.next()?.clone();
+        for rates in node_rates {
+            for (sum, rate) in totals.iter_mut().zip(rates) {
                 sum.per_s += rate.per_s;
-                sum.took.merge(&rate.took);
+                sum.latency.merge(&rate.latency);
             }
         }
-        Some(all)
+        Some(totals)
     }
 }
 
@@ -78,64 +78,69 @@ impl Row {
     /// Returns how long the node has been silent at `now`, or `None` if it responds. The flag is true if it was already silent at the first
     /// request, and so possibly for longer.
     pub(super) fn silent_for(&self, now: Duration) -> Option<(Duration, bool)> {
-        (!self.answers).then(|| (now.saturating_sub(self.heard.unwrap_or_default()), self.heard.is_none()))
+        (!self.is_responding)
+            .then(|| (now.saturating_sub(self.heard.unwrap_or_default()), self.heard.is_none()))
     }
 }
 
-fn row(name: &str, before: Option<&Row>, says: &Json, at: Duration) -> Row {
+fn row(name: &str, before: Option<&Row>, status: &Json, at: Duration) -> Row {
     let name = name.to_string();
-    let Some(now) = Counted::read(says) else {
-        let (heard, counted) = before.map_or((None, None), |row| (row.heard, row.counted.clone()));
-        return Row { name, heard, answers: false, rates: None, counted };
+    let Some(now) = Counters::read(status) else {
+        let (heard, counters) = before.map_or((None, None), |row| (row.heard, row.counters.clone()));
+        return Row { name, heard, is_responding: false, rates: None, counters };
     };
-    let earlier = before.and_then(|row| row.counted.as_ref());
+    let earlier = before.and_then(|row| row.counters.as_ref());
     if let (Some(row), Some(earlier)) = (before, earlier)
-        && row.answers
-        && now.uptime_ms < earlier.uptime_ms + SHORT_MS
-        && now.uptime_ms + OLDER_MS > earlier.uptime_ms
+        && row.is_responding
+        && now.uptime_ms < earlier.uptime_ms + INTERVAL_MS_MIN
+        && now.uptime_ms + STALE_MS_MAX > earlier.uptime_ms
     {
         return Row { heard: Some(at), ..row.clone() };
     }
     let rates = earlier.map(|earlier| now.rates(earlier));
-    Row { name, heard: Some(at), answers: true, rates, counted: Some(now) }
+    Row { name, heard: Some(at), is_responding: true, rates, counters: Some(now) }
 }
 
-impl Counted {
-    fn read(says: &Json) -> Option<Counted> {
-        let took = |operation: &str| Histogram::read(&says["latency"][operation]).unwrap_or_default();
-        Some(Counted { uptime_ms: says["node"]["uptime_ms"].as_u64()?, took: [took("get"), took("put")] })
+impl Counters {
+    fn read(status: &Json) -> Option<Counters> {
+        let latency = |operation: &str| Histogram::read(&status["latency"][operation]).unwrap_or_default();
+        Some(Counters {
+            uptime_ms: status["node"]["uptime_ms"].as_u64()?,
+            latency: [latency("get"), latency("put")],
+        })
     }
 
-    fn rates(&self, earlier: &Counted) -> [Rate; 2] {
+    fn rates(&self, earlier: &Counters) -> [Rate; 2] {
         // A node that has restarted counts from zero again.
-        let started_again = self.uptime_ms < earlier.uptime_ms;
-        let since_ms = if started_again { self.uptime_ms } else { self.uptime_ms - earlier.uptime_ms };
+        let restarted = self.uptime_ms < earlier.uptime_ms;
+        let since_ms = if restarted { self.uptime_ms } else { self.uptime_ms - earlier.uptime_ms };
         let rate = |operation: usize| {
-            let took = &self.took[operation];
-            let took = if started_again { took.clone() } else { took.since(&earlier.took[operation]) };
-            Rate { per_s: took.total() as f64 * 1000.0 / since_ms.max(SHORT_MS) as f64, took }
+            let latency = &self.latency[operation];
+            let latency =
+                if restarted { latency.clone() } else { latency.since(&earlier.latency[operation]) };
+            Rate { per_s: latency.total() as f64 * 1000.0 / since_ms.max(INTERVAL_MS_MIN) as f64, latency }
         };
         [rate(0), rate(1)]
     }
 }
 
 /// If a node's uptime has grown by less than this since its last report, its row keeps its current rates.
-const SHORT_MS: u64 = 200;
+const INTERVAL_MS_MIN: u64 = 200;
 /// How far an uptime may go backwards without a restart: the queried node may pass on an older report from another node.
-const OLDER_MS: u64 = 3000;
+const STALE_MS_MAX: u64 = 3000;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
 
-    fn says(uptime_ms: u64, gets: Json, puts: Json) -> Json {
+    fn node_status(uptime_ms: u64, gets: Json, puts: Json) -> Json {
         json!({ "node": { "uptime_ms": uptime_ms }, "latency": { "get": gets, "put": puts } })
     }
 
-    fn look(before: Option<&View>, at_s: u64, says: &[Json]) -> View {
-        let node = |(at, says): (usize, &Json)| json!({ "name": format!("n{at}"), "says": says });
-        let nodes: Vec<Json> = says.iter().enumerate().map(node).collect();
+    fn poll(before: Option<&View>, at_s: u64, statuses: &[Json]) -> View {
+        let node = |(index, status): (usize, &Json)| json!({ "name": format!("n{index}"), "says": status });
+        let nodes: Vec<Json> = statuses.iter().enumerate().map(node).collect();
         View::next(before, json!({ "nodes": nodes }), Duration::from_secs(at_s))
     }
 
@@ -145,47 +150,50 @@ mod tests {
 
     #[test]
     fn two_answers_of_a_node_make_its_rates_by_its_own_clock() {
-        let first = look(
+        let first = poll(
             None,
             0,
-            &[says(60_000, json!([[100, 500]]), json!([])), says(9_000, json!([]), json!([[800, 40]]))],
+            &[
+                node_status(60_000, json!([[100, 500]]), json!([])),
+                node_status(9_000, json!([]), json!([[800, 40]])),
+            ],
         );
-        assert!(first.all().is_none(), "one answer says what was before, not what is");
+        assert!(first.totals().is_none(), "one answer says what was before, not what is");
         // Two seconds passed for the nodes, although five passed here.
-        let second = look(
+        let second = poll(
             Some(&first),
             5,
             &[
-                says(62_000, json!([[100, 590], [400, 10]]), json!([])),
-                says(11_000, json!([]), json!([[800, 44]])),
+                node_status(62_000, json!([[100, 590], [400, 10]]), json!([])),
+                node_status(11_000, json!([]), json!([[800, 44]])),
             ],
         );
         assert_eq!((per_s(&second, 0), per_s(&second, 1)), (Some([50.0, 0.0]), Some([0.0, 2.0])));
-        let [gets, puts] = second.all().unwrap_or_default();
+        let [gets, puts] = second.totals().unwrap_or_default();
         assert_eq!(
-            (gets.per_s, gets.took.quantile_us(0.5), gets.took.quantile_us(0.99)),
+            (gets.per_s, gets.latency.quantile_us(0.5), gets.latency.quantile_us(0.99)),
             (50.0, Some(100), Some(400))
         );
-        assert_eq!((puts.per_s, puts.took.quantile_us(0.999)), (2.0, Some(800)));
+        assert_eq!((puts.per_s, puts.latency.quantile_us(0.999)), (2.0, Some(800)));
     }
 
     #[test]
     fn an_answer_that_is_given_again_or_a_little_older_changes_nothing() {
-        let first = look(None, 0, &[says(60_000, json!([[100, 100]]), json!([]))]);
-        let second = look(Some(&first), 1, &[says(61_000, json!([[100, 110]]), json!([]))]);
-        let again = look(Some(&second), 2, &[says(61_000, json!([[100, 110]]), json!([]))]);
+        let first = poll(None, 0, &[node_status(60_000, json!([[100, 100]]), json!([]))]);
+        let second = poll(Some(&first), 1, &[node_status(61_000, json!([[100, 110]]), json!([]))]);
+        let again = poll(Some(&second), 2, &[node_status(61_000, json!([[100, 110]]), json!([]))]);
         assert_eq!(per_s(&again, 0), Some([10.0, 0.0]));
-        let older = look(Some(&again), 3, &[says(60_400, json!([[100, 104]]), json!([]))]);
+        let older = poll(Some(&again), 3, &[node_status(60_400, json!([[100, 104]]), json!([]))]);
         assert_eq!(per_s(&older, 0), Some([10.0, 0.0]));
-        let later = look(Some(&older), 4, &[says(63_000, json!([[100, 150]]), json!([]))]);
+        let later = poll(Some(&older), 4, &[node_status(63_000, json!([[100, 150]]), json!([]))]);
         assert_eq!(per_s(&later, 0), Some([20.0, 0.0]), "from what was told last");
     }
 
     #[test]
     fn a_node_that_falls_silent_keeps_its_row_and_counts_from_zero_when_it_is_back() {
-        let first = look(None, 0, &[says(60_000, json!([[100, 100]]), json!([])), Json::Null]);
-        let second = look(Some(&first), 3, &[Json::Null, Json::Null]);
-        let third = look(Some(&second), 5, &[Json::Null, says(4_000, json!([]), json!([]))]);
+        let first = poll(None, 0, &[node_status(60_000, json!([[100, 100]]), json!([])), Json::Null]);
+        let second = poll(Some(&first), 3, &[Json::Null, Json::Null]);
+        let third = poll(Some(&second), 5, &[Json::Null, node_status(4_000, json!([]), json!([]))]);
         let silent = |view: &View, node: usize, at_s| {
             view.rows[node]
                 .silent_for(Duration::from_secs(at_s))
@@ -195,7 +203,7 @@ mod tests {
         assert_eq!((silent(&second, 0, 4), silent(&third, 0, 7)), (Some((4, false)), Some((7, false))));
         assert_eq!((silent(&second, 1, 3), silent(&third, 1, 9)), (Some((3, true)), None));
         assert_eq!((per_s(&third, 0), per_s(&third, 1)), (None, None));
-        let back = look(Some(&third), 7, &[says(2_000, json!([[100, 30]]), json!([])), Json::Null]);
+        let back = poll(Some(&third), 7, &[node_status(2_000, json!([[100, 30]]), json!([])), Json::Null]);
         assert_eq!(per_s(&back, 0), Some([15.0, 0.0]), "30 gets in the two seconds since its start");
     }
 }

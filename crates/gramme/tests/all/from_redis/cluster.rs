@@ -1,7 +1,7 @@
 //! Imports from a Redis Cluster during resharding and failover.
 
 use super::servers::Redis;
-use super::{complaints, connect, documented_permissions, import};
+use super::{connect, documented_permissions, import, import_errors};
 use crate::local::Local;
 use serde_json::json;
 
@@ -23,7 +23,7 @@ fn keys_follow_their_slots_through_resharding_and_failover() {
         node.client.run(&format!("ACL SETUSER import on >pw {}", documented_permissions()));
     }
     let url = |node: &Redis| node.url().replace("//", "//import:pw@") + "/0";
-    let values = || connect(&gramme, 0).ask("MGET {a}changed {a}deleted b");
+    let values = || connect(&gramme, 0).call("MGET {a}changed {a}deleted b");
     one.client.run("MSET {a}changed old {a}deleted old");
     two.client.run("SET b old");
     assert_eq!(import(&gramme, &[&one.url()], 0)["brought"], 3, "one address brings all masters");
@@ -32,7 +32,7 @@ fn keys_follow_their_slots_through_resharding_and_failover() {
     one.client.run(&format!("CLUSTER SETSLOT 15495 MIGRATING {two_id}"));
     one.client.run(&format!("MIGRATE 127.0.0.1 {} \"\" 0 60000 KEYS {{a}}changed {{a}}deleted", two.port));
     two.client.run("ASKING; SET {a}changed moving");
-    assert!(complaints(&gramme, &[&url(&one)]).contains("import again when the slots are settled"));
+    assert!(import_errors(&gramme, &[&url(&one)]).contains("import again when the slots are settled"));
     assert_eq!(values(), json!(["moving", "old", "old"]), "ASK is followed");
 
     for master in [&mut two, &mut one] {
@@ -43,14 +43,16 @@ fn keys_follow_their_slots_through_resharding_and_failover() {
     assert_eq!(values(), json!(["moved", null, "old"]));
 
     one.client.run("ACL SETUSER import -info -cluster");
-    assert!(complaints(&gramme, &[&url(&one)]).contains("refuses CLUSTER NODES (NOPERM"));
+    assert!(import_errors(&gramme, &[&url(&one)]).contains("refuses CLUSTER NODES (NOPERM"));
     one.client.run("ACL SETUSER import +cluster|nodes");
 
     replica.wait_for("CLUSTER NODES", "0-3999 15495");
     replica.wait_for("INFO replication", "master_link_status:up");
-    assert_eq!(two.client.ask("WAIT 1 60000"), 1);
+    assert_eq!(two.client.call("WAIT 1 60000"), 1);
     drop(two);
-    assert!(complaints(&gramme, &[&url(&one), "--allow-empty"]).contains("the keys of a master are missing"));
+    assert!(
+        import_errors(&gramme, &[&url(&one), "--allow-empty"]).contains("the keys of a master are missing")
+    );
     assert_eq!(values(), json!(["moved", null, "old"]), "nothing of a master that is down is deleted");
 
     replica.client.run("CLUSTER FAILOVER TAKEOVER");

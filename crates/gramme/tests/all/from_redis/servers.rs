@@ -13,7 +13,7 @@ impl Connection {
         Connection(BufReader::new(TcpStream::connect(("127.0.0.1", port)).unwrap()))
     }
 
-    pub(super) fn ask(&mut self, command: &str) -> Json {
+    pub(super) fn call(&mut self, command: &str) -> Json {
         self.0.get_mut().write_all(format!("{command}\r\n").as_bytes()).unwrap();
         read(&mut self.0).expect("the server hung up")
     }
@@ -21,13 +21,13 @@ impl Connection {
     /// Runs commands, separated by `; `, that must succeed.
     pub(super) fn run(&mut self, commands: &str) {
         for command in commands.split("; ") {
-            let reply = self.ask(command);
+            let reply = self.call(command);
             assert!(!reply.as_str().is_some_and(|text| text.starts_with('-')), "{command}: {reply}");
         }
     }
 
     pub(super) fn text(&mut self, command: &str) -> String {
-        self.ask(command).as_str().unwrap().to_owned()
+        self.call(command).as_str().unwrap().to_owned()
     }
 }
 

@@ -1,6 +1,6 @@
 //! A Rust program that was written against the client of release 83b03a0. Half of the test is that it still compiles.
 
-use crate::local::{Local, PATIENCE};
+use crate::local::{LONG_TIMEOUT, Local};
 use gramme_client::{
     Client, ContextToken, Entry, Error, Expected, Got, Kind, List, Listing, Options, Read, Records, Sibling,
     Siblings, Value, Via, Write, Written,
@@ -18,7 +18,7 @@ async fn shop(node: String) -> Result<(), Error> {
     };
     assert!(explain.is_empty());
 
-    let read = Read { consistency: Some(PATIENCE.into()), min: Some(context), explain: true };
+    let read = Read { consistency: Some(LONG_TIMEOUT.into()), min: Some(context), explain: true };
     let (Got::One(Value { bytes, content_type, meta, context }), _) =
         db.get_with("carts", b"u42", &read).await?
     else {
@@ -29,7 +29,7 @@ async fn shop(node: String) -> Result<(), Error> {
         context: Some(ContextToken::new(context.as_str())),
         content_type: Some("text/plain".into()),
         ttl_seconds: Some(3600),
-        consistency: Some(PATIENCE.into()),
+        consistency: Some(LONG_TIMEOUT.into()),
         expect: Some(Expected::Tag(etag)),
         buffered: Some(false),
         explain: false,
@@ -80,7 +80,7 @@ async fn operate(db: &Client, node: &str) -> Result<(), Error> {
     assert!(db.overview().await?["verdict"].is_object());
     assert!(db.layout().await?["reads"].is_object() && db.layout_of(node).await?["reads"].is_object());
     assert!(db.history().await?["layouts"].is_array());
-    for answers in [
+    for responses in [
         db.statuses().await,
         db.loads().await,
         db.repairs().await,
@@ -90,7 +90,7 @@ async fn operate(db: &Client, node: &str) -> Result<(), Error> {
         db.transfers().await,
         db.pause_transfers(false).await?,
     ] {
-        assert!(answers.len() == 1 && answers[0].1.is_ok(), "{answers:?}");
+        assert!(responses.len() == 1 && responses[0].1.is_ok(), "{responses:?}");
     }
     let name = &status["node"]["name"];
     db.stage(&json!({ "change": "weight", "node": name, "weight": 2 })).await?;

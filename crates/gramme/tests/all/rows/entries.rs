@@ -4,7 +4,7 @@ mod earlier_release;
 mod redis;
 mod round_trip;
 
-use crate::local::{Local, told};
+use crate::local::{Local, output_text};
 use redis::Redis;
 
 const IMPORT: [&str; 5] = ["import", "-", "--format", "entries", "--bucket"];
@@ -19,7 +19,7 @@ fn import(cluster: &Local, bucket: &str, file: &str) -> std::process::Output {
 fn the_documented_format_imports_and_rows_leave_out_what_they_would_change() {
     let cluster = Local::start(1);
     let imported = import(&cluster, "default", GOLDEN);
-    assert!(imported.status.success() && imported.stderr.is_empty(), "{}", told(&imported));
+    assert!(imported.status.success() && imported.stderr.is_empty(), "{}", output_text(&imported));
     let mut redis = Redis::connect(&cluster, 0, 0);
     for (command, reply) in [
         ("PEXPIRETIME session", ":4102444800123"),
@@ -43,25 +43,33 @@ fn the_documented_format_imports_and_rows_leave_out_what_they_would_change() {
             )
         };
         let (twins, board) = (export("twins"), export("board"));
-        assert_eq!(twins.status.code(), Some(1), "{}", told(&twins));
-        assert!(told(&twins).contains("twins: it has bytes that are not UTF-8"), "{}", told(&twins));
+        assert_eq!(twins.status.code(), Some(1), "{}", output_text(&twins));
+        assert!(
+            output_text(&twins).contains("twins: it has bytes that are not UTF-8"),
+            "{}",
+            output_text(&twins)
+        );
         assert_eq!(String::from_utf8_lossy(&board.stdout).lines().last(), Some(row));
-        assert!(told(&board).contains("would be imported as strings"), "{}", told(&board));
+        assert!(output_text(&board).contains("would be imported as strings"), "{}", output_text(&board));
     }
     let twins = cluster.run(0, &["get", "default", "twins"], b"");
     assert_eq!(twins.stdout, "{\"\u{fffd}fe\":\"two\",\"\u{fffd}ff\":\"one\"}".as_bytes());
-    assert!(told(&twins).contains("is a hash, shown as JSON in which U+FFFD"), "{}", told(&twins));
+    assert!(
+        output_text(&twins).contains("is a hash, shown as JSON in which U+FFFD"),
+        "{}",
+        output_text(&twins)
+    );
     assert!(cluster.run(0, &["get", "default", "cart"], b"").stderr.is_empty());
 }
 
 #[test]
 fn a_bucket_that_cannot_hold_collections_gets_nothing_of_the_file() {
     let cluster = Local::start(1);
-    let file = cluster.place.path().join("all.jsonl");
+    let file = cluster.dir.path().join("all.jsonl");
     std::fs::write(&file, GOLDEN).unwrap();
     let refused = cluster.run(0, &["import", file.to_str().unwrap(), "--bucket", "copy"], b"");
     assert_eq!(refused.status.code(), Some(1));
-    assert!(told(&refused).contains("gramme bucket set copy mode=lww"), "{}", told(&refused));
+    assert!(output_text(&refused).contains("gramme bucket set copy mode=lww"), "{}", output_text(&refused));
     assert_eq!(cluster.ok(0, &["ls", "copy"], b""), "");
 
     // Importing ordinary rows also leaves a bucket that Redis clients can select.
@@ -69,5 +77,5 @@ fn a_bucket_that_cannot_hold_collections_gets_nothing_of_the_file() {
     assert_eq!(Redis::connect(&cluster, 0, 5).text("GET 7"), r#"{\"id\":\"7\"}"#);
 
     let url = cluster.run(0, &["import", "s3://shop/all.jsonl", "--bucket", "copy"], b"");
-    assert!(url.status.code() == Some(2) && told(&url).contains("URL"), "{}", told(&url));
+    assert!(url.status.code() == Some(2) && output_text(&url).contains("URL"), "{}", output_text(&url));
 }

@@ -8,7 +8,7 @@ use mlua::{Lua, Table, Value};
 
 enum Token {
     /// One of `{}[]:,`.
-    Mark(u8),
+    Punctuation(u8),
     Scalar(Value),
     End,
     Invalid(&'static str),
@@ -53,11 +53,13 @@ impl Decoder<'_> {
         loop {
             let mut value = match token {
                 Token::Scalar(value) => value,
-                Token::Mark(bracket @ (b'[' | b'{')) => {
+                Token::Punctuation(bracket @ (b'[' | b'{')) => {
                     let table = self.table(open.len() + 1)?;
                     token = self.token()?;
                     match (bracket, &token) {
-                        (b'[', Token::Mark(b']')) | (b'{', Token::Mark(b'}')) => Value::Table(table),
+                        (b'[', Token::Punctuation(b']')) | (b'{', Token::Punctuation(b'}')) => {
+                            Value::Table(table)
+                        }
                         (b'[', _) => {
                             open.push(Open::Array(table, 1));
                             continue;
@@ -112,7 +114,7 @@ impl Decoder<'_> {
 
     fn continues(&mut self, closing: u8, expected: &str) -> mlua::Result<bool> {
         match self.token()? {
-            Token::Mark(mark) if mark == b',' || mark == closing => Ok(mark == b','),
+            Token::Punctuation(byte) if byte == b',' || byte == closing => Ok(byte == b','),
             other => Err(self.expected(expected, &other)),
         }
     }
@@ -123,7 +125,7 @@ impl Decoder<'_> {
             return Err(self.expected("object key string", &token));
         };
         match self.token()? {
-            Token::Mark(b':') => Ok(key),
+            Token::Punctuation(b':') => Ok(key),
             other => Err(self.expected("colon", &other)),
         }
     }
@@ -136,7 +138,7 @@ impl Decoder<'_> {
         let is_lenient = self.settings.decodes_invalid_numbers == Switch::On;
         let (token, length) = match rest {
             [] => (Token::End, 0),
-            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (Token::Mark(*mark), 1),
+            [byte @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (Token::Punctuation(*byte), 1),
             [b'"', ..] => (self.string()?, 0),
             [b't', b'r', b'u', b'e', ..] => (Token::Scalar(Value::Boolean(true)), 4),
             [b'f', b'a', b'l', b's', b'e', ..] => (Token::Scalar(Value::Boolean(false)), 5),
@@ -166,13 +168,13 @@ impl Decoder<'_> {
     fn string(&mut self) -> mlua::Result<Token> {
         self.at += 1;
         self.unescaped.clear();
-        let why = loop {
+        let reason = loop {
             let rest = &self.text[self.at..];
-            let plain = memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
-            self.unescaped.extend_from_slice(&rest[..plain]);
-            self.at += plain;
+            let literal_len = memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+            self.unescaped.extend_from_slice(&rest[..literal_len]);
+            self.at += literal_len;
             self.steps.count(4)?;
-            let (character, length) = match &rest[plain..] {
+            let (character, length) = match &rest[literal_len..] {
                 [] => break "unexpected end of string",
                 [b'"', ..] => {
                     self.at += 1;
@@ -194,23 +196,23 @@ impl Decoder<'_> {
             self.at += length;
         };
         self.token_at = self.at;
-        Ok(Token::Invalid(why))
+        Ok(Token::Invalid(reason))
     }
 
     fn expected(&self, expected: &str, token: &Token) -> mlua::Error {
         let found = match token {
-            Token::Mark(b'{') => "T_OBJ_BEGIN",
-            Token::Mark(b'}') => "T_OBJ_END",
-            Token::Mark(b'[') => "T_ARR_BEGIN",
-            Token::Mark(b']') => "T_ARR_END",
-            Token::Mark(b':') => "T_COLON",
-            Token::Mark(_) => "T_COMMA",
+            Token::Punctuation(b'{') => "T_OBJ_BEGIN",
+            Token::Punctuation(b'}') => "T_OBJ_END",
+            Token::Punctuation(b'[') => "T_ARR_BEGIN",
+            Token::Punctuation(b']') => "T_ARR_END",
+            Token::Punctuation(b':') => "T_COLON",
+            Token::Punctuation(_) => "T_COMMA",
             Token::Scalar(Value::String(_)) => "T_STRING",
             Token::Scalar(Value::Number(_)) => "T_NUMBER",
             Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
             Token::Scalar(_) => "T_NULL",
             Token::End => "T_END",
-            Token::Invalid(why) => why,
+            Token::Invalid(reason) => reason,
         };
         let position = self.token_at + 1;
         native::error(self.lua, format_args!("Expected {expected} but found {found} at character {position}"))
@@ -250,12 +252,12 @@ fn number_length(text: &[u8]) -> usize {
 
 /// Returns the length of digits with an optional point and an optional exponent; `None` without a digit.
 fn digits_length(text: &[u8], is_digit: fn(&u8) -> bool, exponent_letter: &str) -> Option<usize> {
-    let whole = count(text, is_digit);
-    let fraction = text[whole..].strip_prefix(b".").map(|rest| count(rest, is_digit));
-    if whole + fraction.unwrap_or(0) == 0 {
+    let integer = count(text, is_digit);
+    let fraction = text[integer..].strip_prefix(b".").map(|rest| count(rest, is_digit));
+    if integer + fraction.unwrap_or(0) == 0 {
         return None;
     }
-    let mantissa = whole + fraction.map_or(0, |digits| 1 + digits);
+    let mantissa = integer + fraction.map_or(0, |digits| 1 + digits);
     if !begins_with(&text[mantissa..], exponent_letter) {
         return Some(mantissa);
     }

@@ -141,20 +141,22 @@ impl Encoder<'_> {
 
     fn number(&mut self, number: f64) -> mlua::Result<()> {
         match self.settings.encodes_invalid_numbers {
-            _ if number.is_finite() => self.output.write(general(number, self.settings.precision).as_bytes()),
+            _ if number.is_finite() => {
+                self.output.write(format_general(number, self.settings.precision).as_bytes())
+            }
             Switch::Off => Err(self.cannot_serialise("number", "must not be NaN or Inf")),
             Switch::Null => self.output.write(b"null"),
             Switch::On => self.output.write(number.to_string().to_lowercase().as_bytes()),
         }
     }
 
-    fn cannot_serialise(&self, type_name: &str, why: &str) -> mlua::Error {
-        native::error(self.lua, format_args!("Cannot serialise {type_name}: {why}"))
+    fn cannot_serialise(&self, type_name: &str, reason: &str) -> mlua::Error {
+        native::error(self.lua, format_args!("Cannot serialise {type_name}: {reason}"))
     }
 }
 
 /// Formats a finite number as C's `%.*g` does.
-fn general(number: f64, precision: usize) -> String {
+fn format_general(number: f64, precision: usize) -> String {
     let integer = number as i64;
     if (integer as f64).to_bits() == number.to_bits() && integer.unsigned_abs() < 10_u64.pow(precision as u32)
     {

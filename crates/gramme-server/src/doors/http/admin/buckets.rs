@@ -20,13 +20,13 @@ use std::sync::Arc;
 pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
-    Ok(Json(to_json(&bucket, &ask(&service, request::Request::Bucket(bucket.clone())).await?)))
+    Ok(Json(to_json(&bucket, &request_settings(&service, request::Request::Bucket(bucket.clone())).await?)))
 }
 
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
 pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
-    match service.ask(REQUEST_MS, request::Request::Buckets).await {
+    match service.call(REQUEST_MS, request::Request::Buckets).await {
         request::Response::Buckets(all) => {
             let buckets: Vec<Value> = all.iter().map(|(name, settings)| to_json(name, settings)).collect();
             Ok(Json(json!({ "buckets": buckets })))
@@ -54,7 +54,7 @@ pub(crate) async fn remove(
     gramme_core::id::check_bucket(&bucket)?;
     let given = input::query(&parts.uri, &["after"])?.pop();
     let from = given.map_or(b"0".to_vec(), |(_, text)| text);
-    let from = Cursor::read(&from, service.partitions())
+    let from = Cursor::parse(&from, service.partitions())
         .ok_or_else(|| Problem::bad_request("after is no place in this bucket: send back what next said"))?;
     let removed = buckets::remove(&service, &bucket, from).await?;
     Ok(Json(json!({ "deleted": removed.keys, "next": removed.next.map(|next| next.text()) })))
@@ -69,9 +69,9 @@ pub(crate) async fn put(
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
     let wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
-    let before = ask(&service, request::Request::Bucket(bucket.clone())).await?;
+    let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout())?;
-    let settings = ask(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
+    let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
     Ok(Json(to_json(&bucket, &settings)))
 }
 
@@ -96,14 +96,14 @@ fn set(
     option: &str,
     value: &Value,
 ) -> Result<(), Problem> {
-    let whole = |what: &str| {
+    let integer = |unit: &str| {
         value
             .as_u64()
-            .ok_or_else(|| Problem::bad_request(format!("{option} is {value}: use a whole number of {what}")))
+            .ok_or_else(|| Problem::bad_request(format!("{option} is {value}: use a whole number of {unit}")))
     };
     match option {
-        "r" => settings.r = level_of(layout, option, value)?,
-        "w" => settings.w = level_of(layout, option, value)?,
+        "r" => settings.r = parse_level(layout, option, value)?,
+        "w" => settings.w = parse_level(layout, option, value)?,
         "mode" => {
             let mode = value.as_str().and_then(Mode::parse);
             settings.mode = mode.ok_or_else(|| {
@@ -121,12 +121,12 @@ fn set(
                 .ok_or_else(|| Problem::bad_request(format!("buffered is {value}: use true or false")))?;
         }
         "ttl" => {
-            let ms = whole("seconds, or 0 for ever")?.checked_mul(1000);
+            let ms = integer("seconds, or 0 for ever")?.checked_mul(1000);
             settings.ttl_ms =
                 ms.ok_or_else(|| Problem::bad_request(format!("ttl is {value}: that is beyond time")))?;
         }
-        "value_bytes_max" => settings.value_bytes_max = whole("bytes")?,
-        "siblings_max" => settings.siblings_max = whole("siblings")?,
+        "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
+        "siblings_max" => settings.siblings_max = integer("siblings")?,
         "bucket" if value.as_str() == Some(bucket) => {}
         "n" => {
             return Err(Problem::refused(
@@ -143,7 +143,7 @@ fn set(
     Ok(())
 }
 
-fn level_of(layout: &Layout, option: &str, value: &Value) -> Result<Level, Problem> {
+fn parse_level(layout: &Layout, option: &str, value: &Value) -> Result<Level, Problem> {
     match value {
         Value::String(text) => level(option, text, layout),
         Value::Number(number) => level(option, &number.to_string(), layout),
@@ -151,8 +151,8 @@ fn level_of(layout: &Layout, option: &str, value: &Value) -> Result<Level, Probl
     }
 }
 
-async fn ask(service: &Service, request: request::Request) -> Result<BucketSettings, Problem> {
-    match service.ask(REQUEST_MS, request).await {
+async fn request_settings(service: &Service, request: request::Request) -> Result<BucketSettings, Problem> {
+    match service.call(REQUEST_MS, request).await {
         request::Response::Bucket(settings) => Ok(settings),
         other => Err(failed(other)),
     }
@@ -198,11 +198,11 @@ mod tests {
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];
         samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {
             let Ok(Value::Object(wanted)) = serde_json::from_slice(input) else { return false };
-            let Ok(settings) = changed(BucketSettings::default_of("b"), "b", &wanted, &layout) else {
+            let Ok(settings) = changed(BucketSettings::default_for("b"), "b", &wanted, &layout) else {
                 return false;
             };
             let shown = to_json("b", &settings);
-            let again = changed(BucketSettings::default_of("b"), "b", shown.as_object().unwrap(), &layout);
+            let again = changed(BucketSettings::default_for("b"), "b", shown.as_object().unwrap(), &layout);
             assert_eq!(again.unwrap(), settings);
             true
         });

@@ -10,18 +10,20 @@ use serde_json::{Value, json};
 
 /// Returns this node's busy collections, filtered by the permissions of the client that sent `headers`.
 pub(crate) async fn json(service: &Service, headers: &HeaderMap) -> Vec<Value> {
-    let Some(who) = admit::who(service, headers) else { return Vec::new() };
+    let Some(user) = admit::authenticate(service, headers) else { return Vec::new() };
     let statuses = service.statuses().await;
     let busy = statuses.iter().flat_map(|shard| &shard.busy);
-    busy.filter(|one| who.may_with(Right::Read, one.key.bucket(), one.key.key())).map(one_json).collect()
+    busy.filter(|collection| user.may_with(Right::Read, collection.key.bucket(), collection.key.key()))
+        .map(collection_json)
+        .collect()
 }
 
-fn one_json(one: &BusyCollection) -> Value {
-    let mut object = json!({ "bucket": one.key.bucket() });
-    output::put_key(&mut object, one.key.key());
-    object["type"] = one.kind.name().into();
-    object["elements"] = one.elements.into();
-    object["bytes"] = one.bytes.into();
-    object["changes_per_s"] = one.changes_per_s.into();
+fn collection_json(collection: &BusyCollection) -> Value {
+    let mut object = json!({ "bucket": collection.key.bucket() });
+    output::put_key(&mut object, collection.key.key());
+    object["type"] = collection.kind.name().into();
+    object["elements"] = collection.elements.into();
+    object["bytes"] = collection.bytes.into();
+    object["changes_per_s"] = collection.changes_per_s.into();
     object
 }

@@ -33,7 +33,7 @@ pub(crate) async fn layout(
 /// Returns the ring in the form of `/v1/cluster/layout`, and the history in the form of `/v1/cluster/history`.
 pub(super) async fn with_history(service: &Service) -> Result<(Value, Value), Problem> {
     let status = ring(service, request::Request::Ring).await?;
-    let names = Names::of(service).await?;
+    let names = Names::collect(service).await?;
     Ok((to_json::ring_json(service.node(), &service.name, &status, names), to_json::history_json(&status)))
 }
 
@@ -74,7 +74,7 @@ pub(crate) async fn commit(
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let wanted = from_json::commit(input::object(body, from_json::COMMIT_EXAMPLE).await?)?;
-    match service.ask(COMMIT_MS, wanted).await {
+    match service.call(COMMIT_MS, wanted).await {
         Response::Committed(committed) => Ok(Json(to_json::committed_json(&committed))),
         other => Err(failed(other)),
     }
@@ -88,7 +88,7 @@ pub(crate) async fn abort(State(service): State<Arc<Service>>, parts: Parts) -> 
 
 async fn ring_json(service: &Service, request: request::Request) -> Result<Json<Value>, Problem> {
     let status = ring(service, request).await?;
-    let names = Names::of(service).await?;
+    let names = Names::collect(service).await?;
     Ok(Json(to_json::ring_json(service.node(), &service.name, &status, names)))
 }
 
@@ -96,11 +96,11 @@ async fn ring(service: &Service, request: request::Request) -> Result<RingStatus
     // Declaring a removed node lost takes effect immediately, so it needs a vote.
     let is_vote = match &request {
         request::Request::Abort => true,
-        request::Request::Stage(wanted) => matches!(wanted, request::Wanted::Leave { lost: true, .. }),
+        request::Request::Stage(wanted) => matches!(wanted, request::ChangeRequest::Leave { lost: true, .. }),
         _ => false,
     };
     let timeout_ms = if is_vote { COMMIT_MS } else { REQUEST_MS };
-    match service.ask(timeout_ms, request).await {
+    match service.call(timeout_ms, request).await {
         Response::Ring(status) => Ok(*status),
         other => Err(failed(other)),
     }

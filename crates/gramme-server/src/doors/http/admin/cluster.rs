@@ -39,15 +39,15 @@ pub(crate) async fn status(
     parts: Parts,
 ) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
-    let whole = status_json(&service).await;
-    if admit::who(&service, &parts.headers).is_some_and(|who| who.may(Right::Metrics)) {
-        return Ok(Json(whole));
+    let full = status_json(&service).await;
+    if admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics)) {
+        return Ok(Json(full));
     }
-    let members = whole["members"].as_array().map_or(&[][..], Vec::as_slice).iter();
+    let members = full["members"].as_array().map_or(&[][..], Vec::as_slice).iter();
     let members: Vec<Value> = members
         .map(|member| json!({ "id": member["id"], "name": member["name"], "http": member["http"], "resp": member["resp"] }))
         .collect();
-    Ok(Json(json!({ "cluster": whole["cluster"], "version": whole["version"], "members": members })))
+    Ok(Json(json!({ "cluster": full["cluster"], "version": full["version"], "members": members })))
 }
 
 /// Returns the status: what this node knows of itself and its cluster.
@@ -72,7 +72,7 @@ pub(super) async fn status_json(service: &Service) -> Value {
     let complete = shards.iter().all(|shard| shard.complete);
     let tallies = service.metrics.tallies();
     let mut latency = tally::latency_json(&tallies);
-    latency["before"] = service.metrics.past.json(Instant::now());
+    latency["before"] = service.metrics.latency_history.json(Instant::now());
     json!({
         "cluster": service.cluster.hello.cluster.to_string(),
         "version": env!("CARGO_PKG_VERSION"),
@@ -145,16 +145,16 @@ pub(super) async fn status_json(service: &Service) -> Value {
 
 /// Returns the partitions that are being refilled after data loss, and the homes from which they still need data.
 fn refilling_json(service: &Service, shards: &[Status]) -> Vec<Value> {
-    let of = |refilling: &Refilling| {
+    let entry = |refilling: &Refilling| {
         let from: Vec<String> = refilling.from.iter().map(|home| service.cluster.name_of(*home)).collect();
         json!({ "partition": refilling.partition.0, "from": from })
     };
-    shards.iter().flat_map(|shard| &shard.refilling).map(of).collect()
+    shards.iter().flat_map(|shard| &shard.refilling).map(entry).collect()
 }
 
 /// Returns, for each partition and each of its other homes, how many writes this node was missing at their last comparison.
 fn behind_json(service: &Service, shards: &[Status]) -> Vec<Value> {
-    let of = |lag: &Lag| {
+    let entry = |lag: &Lag| {
         json!({
             "partition": lag.partition.0,
             "peer": service.cluster.name_of(lag.peer),
@@ -162,44 +162,45 @@ fn behind_json(service: &Service, shards: &[Status]) -> Vec<Value> {
             "known_for_ms": lag.known_for.as_millis() as u64,
         })
     };
-    shards.iter().flat_map(|shard| &shard.behind).map(of).collect()
+    shards.iter().flat_map(|shard| &shard.behind).map(entry).collect()
 }
 
 /// Returns how often keys had siblings, and how many keys in each bucket have siblings now.
 fn conflicts_json(tallies: &[Arc<Tally>], shards: &[Status]) -> Value {
     let mut buckets: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
-    for one in shards.iter().flat_map(|shard| &shard.conflicts) {
-        let [keys, crowded] = buckets.entry(&one.bucket).or_default();
-        (*keys, *crowded) = (*keys + one.keys, *crowded + one.crowded);
+    for conflicts in shards.iter().flat_map(|shard| &shard.conflicts) {
+        let [keys, crowded] = buckets.entry(&conflicts.bucket).or_default();
+        (*keys, *crowded) = (*keys + conflicts.keys, *crowded + conflicts.crowded);
     }
-    let of = |(bucket, [keys, crowded]): (&str, [usize; 2])| json!({ "bucket": bucket, "keys": keys, "crowded": crowded });
+    let entry = |(bucket, [keys, crowded]): (&str, [usize; 2])| json!({ "bucket": bucket, "keys": keys, "crowded": crowded });
     let mut object = tally::conflicts_json(tallies);
-    object["buckets"] = buckets.into_iter().map(of).collect();
+    object["buckets"] = buckets.into_iter().map(entry).collect();
     object
 }
 
 /// Returns the pacing of background work across all shards: rates are summed, and times are the maximum.
 fn background_json(shards: &[Status]) -> Value {
-    let of = |figure: fn(&AdmissionStatus) -> u64| shards.iter().map(move |shard| figure(&shard.admission));
+    let per_shard =
+        |metric: fn(&AdmissionStatus) -> u64| shards.iter().map(move |shard| metric(&shard.admission));
     json!({
-        "budget_bytes_per_s": of(|a| a.budget_bytes_per_s).sum::<u64>(),
-        "drawn_bytes_per_s": of(|a| a.drawn_bytes_per_s).sum::<u64>(),
-        "foreground_p99_us": of(|a| a.foreground_p99_us).max(),
-        "limit_us": of(|a| a.limit_us).max(),
-        "sync_p99_us": of(|a| a.sync_p99_us).max(),
-        "waiting": of(|a| a.waiting as u64).sum::<u64>(),
+        "budget_bytes_per_s": per_shard(|a| a.budget_bytes_per_s).sum::<u64>(),
+        "drawn_bytes_per_s": per_shard(|a| a.drawn_bytes_per_s).sum::<u64>(),
+        "foreground_p99_us": per_shard(|a| a.foreground_p99_us).max(),
+        "limit_us": per_shard(|a| a.limit_us).max(),
+        "sync_p99_us": per_shard(|a| a.sync_p99_us).max(),
+        "waiting": per_shard(|a| a.waiting as u64).sum::<u64>(),
     })
 }
 
 fn member_json(service: &Service, ring: &Ring, shards: &[Status], member: &Member) -> Value {
     let is_self = member.id == service.node();
-    let seen: Vec<PeerStatus> = shards
+    let statuses: Vec<PeerStatus> = shards
         .iter()
         .filter_map(|shard| shard.peers.iter().find(|peer| peer.node == member.id))
         .copied()
         .collect();
     let (http, resp) = doors_of(service, member);
-    let health = seen.iter().map(|peer| peer.health).max();
+    let health = statuses.iter().map(|peer| peer.health).max();
     json!({
         "id": member.id.to_string(),
         "name": member.name,
@@ -210,7 +211,7 @@ fn member_json(service: &Service, ring: &Ring, shards: &[Status], member: &Membe
         "http": http,
         "resp": resp,
         "self": is_self,
-        "connected": is_self || (!seen.is_empty() && seen.iter().all(|peer| peer.connected)),
+        "connected": is_self || (!statuses.is_empty() && statuses.iter().all(|peer| peer.connected)),
         "health": match health {
             _ if is_self => "up",
             Some(Health::Up) => "up",
@@ -224,9 +225,9 @@ fn member_json(service: &Service, ring: &Ring, shards: &[Status], member: &Membe
             Some(Health::Down) | None => "red",
         },
         "without_rounds": ring.without_rounds.contains(&member.id),
-        "degraded": seen.iter().any(|peer| peer.degraded),
-        "p50_us": seen.iter().map(|peer| peer.p50_us).max().unwrap_or(0),
-        "p99_us": seen.iter().map(|peer| peer.p99_us).max().unwrap_or(0),
+        "degraded": statuses.iter().any(|peer| peer.degraded),
+        "p50_us": statuses.iter().map(|peer| peer.p50_us).max().unwrap_or(0),
+        "p99_us": statuses.iter().map(|peer| peer.p99_us).max().unwrap_or(0),
     })
 }
 
@@ -246,8 +247,8 @@ pub(super) fn doors_of(service: &Service, member: &Member) -> (String, Option<St
 pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     let layout = service.layout();
-    let (window, asked) = service.load.recent(Instant::now());
-    let partitions = asked.iter().enumerate().filter(|(_, asked)| asked.all() > 0).map(|(at, asked)| {
+    let (window, requests) = service.load.recent(Instant::now());
+    let partitions = requests.iter().enumerate().filter(|(_, asked)| asked.all() > 0).map(|(at, asked)| {
         let homes = layout.homes(PartitionId(at as u16)).iter();
         let homes: Vec<String> = homes.map(|home| service.cluster.name_of(*home)).collect();
         json!({ "partition": at, "reads": asked.reads, "writes": asked.writes, "homes": homes })
@@ -256,7 +257,7 @@ pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> R
         "node": service.node().to_string(),
         "name": service.name,
         "window_ms": window.as_millis() as u64,
-        "imbalance": imbalance_of(&layout, &asked),
+        "imbalance": imbalance_of(&layout, &requests),
         "partitions": partitions.collect::<Vec<_>>(),
         "busy": busy::json(&service, &parts.headers).await,
     })))
@@ -271,14 +272,14 @@ pub(crate) async fn ring(State(service): State<Arc<Service>>, parts: Parts) -> R
         other => return Err(failed(other)),
     };
     let name = |node: NodeId| service.cluster.name_of(node);
-    let homes = located.homes.iter().map(|(node, held)| {
+    let homes = located.homes.iter().map(|(node, stored)| {
         let mut home = json!({ "node": node.to_string(), "name": name(*node) });
-        match held {
+        match stored {
             Ok(record) => {
                 home["holds"] =
-                    record.as_ref().map_or(Value::Null, |record| holding_json(record, located.now_ms))
+                    record.as_ref().map_or(Value::Null, |record| record_json(record, located.now_ms))
             }
-            Err(why) => home["error"] = why.clone().into(),
+            Err(error) => home["error"] = error.clone().into(),
         }
         home
     });
@@ -293,11 +294,13 @@ pub(crate) async fn ring(State(service): State<Arc<Service>>, parts: Parts) -> R
     Ok(Json(object))
 }
 
-fn holding_json(record: &Record, now_ms: u64) -> Value {
+fn record_json(record: &Record, now_ms: u64) -> Value {
     let siblings = record.siblings().iter().map(|sibling| {
         let elements = elements_of(sibling).filter(|_| sibling.is_live(now_ms));
-        let bytes =
-            sibling.live_value(now_ms).map(|value| value.len() as u64).or(elements.map(|it| it.bytes()));
+        let bytes = sibling
+            .live_value(now_ms)
+            .map(|value| value.len() as u64)
+            .or(elements.map(|elements| elements.bytes()));
         json!({
             "id": sibling.dot.to_string(),
             "time": crate::keys::written_at(sibling),
@@ -320,11 +323,11 @@ pub(crate) async fn readyz(
 ) -> Result<Response<Body>, Problem> {
     let verbose = !input::query(&parts.uri, &["verbose"])?.is_empty();
     let checks = readiness::checks(&service).await;
-    let ready = checks.iter().all(|(_, holds, _)| *holds);
+    let ready = checks.iter().all(|(_, passed, _)| *passed);
     let mut text = String::new();
     if verbose {
-        for (name, holds, why) in &checks {
-            text.push_str(&format!("[{}] {name}: {why}\n", if *holds { "+" } else { "-" }));
+        for (name, passed, detail) in &checks {
+            text.push_str(&format!("[{}] {name}: {detail}\n", if *passed { "+" } else { "-" }));
         }
     }
     text.push_str(if ready { "ok\n" } else { "not ready\n" });

@@ -10,31 +10,31 @@ use std::time::Instant;
 
 /// Returns the summary for the status.
 pub(super) fn brief_json(service: &Service) -> Value {
-    let (window, asked) = service.load.recent(Instant::now());
-    let mut brief = brief(&service.layout(), &asked, |node| service.cluster.name_of(node));
+    let (window, counts) = service.load.recent(Instant::now());
+    let mut brief = brief(&service.layout(), &counts, |node| service.cluster.name_of(node));
     brief["window_ms"] = (window.as_millis() as u64).into();
     brief
 }
 
 /// Builds the summary. For each node, `carries` counts the requests to partitions of which it is a home.
-fn brief(layout: &Layout, asked: &[Requests], name_of: impl Fn(NodeId) -> String) -> Value {
+fn brief(layout: &Layout, count: &[Requests], name_of: impl Fn(NodeId) -> String) -> Value {
     let mut carries: BTreeMap<NodeId, u64> = layout.members().iter().map(|member| (member.id, 0)).collect();
-    let mut order: Vec<usize> = (0..asked.len()).filter(|&at| asked[at].all() > 0).collect();
+    let mut order: Vec<usize> = (0..count.len()).filter(|&at| count[at].all() > 0).collect();
     for &at in &order {
         for home in layout.homes(PartitionId(at as u16)) {
-            *carries.entry(*home).or_default() += asked[at].all();
+            *carries.entry(*home).or_default() += count[at].all();
         }
     }
     let carries: BTreeMap<String, u64> =
         carries.into_iter().map(|(node, requests)| (name_of(node), requests)).collect();
-    order.sort_by_key(|&at| std::cmp::Reverse(asked[at].all()));
+    order.sort_by_key(|&at| std::cmp::Reverse(count[at].all()));
     let hottest = order.into_iter().take(HOTTEST).map(|at| {
         let homes = layout.homes(PartitionId(at as u16)).iter();
         let homes: Vec<String> = homes.map(|home| name_of(*home)).collect();
-        json!({ "partition": at, "requests": asked[at].all(), "homes": homes })
+        json!({ "partition": at, "requests": count[at].all(), "homes": homes })
     });
     json!({
-        "requests": asked.iter().map(|asked| asked.all()).sum::<u64>(),
+        "requests": count.iter().map(|count| count.all()).sum::<u64>(),
         "carries": carries,
         "hottest": hottest.collect::<Vec<_>>(),
     })
@@ -60,13 +60,13 @@ mod tests {
             weight: 1,
         };
         let layout = Layout::first((1..=3).map(member).collect(), 3, 16).unwrap();
-        let mut asked = vec![Requests { reads: 0, writes: 0 }; 16];
-        asked[4] = Requests { reads: 7, writes: 2 };
-        asked[9] = Requests { reads: 90, writes: 0 };
-        let told = brief(&layout, &asked, |node| format!("n{}", node.0));
-        assert_eq!(told["requests"], 99);
-        assert_eq!(told["carries"], json!({ "n1": 99, "n2": 99, "n3": 99 }));
-        let hottest = told["hottest"].as_array().unwrap();
+        let mut counts = vec![Requests { reads: 0, writes: 0 }; 16];
+        counts[4] = Requests { reads: 7, writes: 2 };
+        counts[9] = Requests { reads: 90, writes: 0 };
+        let summary = brief(&layout, &counts, |node| format!("n{}", node.0));
+        assert_eq!(summary["requests"], 99);
+        assert_eq!(summary["carries"], json!({ "n1": 99, "n2": 99, "n3": 99 }));
+        let hottest = summary["hottest"].as_array().unwrap();
         assert_eq!(
             (hottest.len(), &hottest[0]["partition"], &hottest[0]["requests"]),
             (2, &json!(9), &json!(90))

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 
 /// All nodes that this node knows, by id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(BTreeMap<NodeId, Known>);
+pub(crate) struct Names(BTreeMap<NodeId, NamedNode>);
 
 #[derive(Clone, Debug)]
-struct Known {
+struct NamedNode {
     name: String,
     /// The address at which clients reach the node.
     http: String,
@@ -22,12 +22,12 @@ struct Known {
 
 impl Names {
     /// Collects the names in the layout, and those that nodes report for themselves.
-    pub(crate) async fn of(service: &Service) -> Result<Names, Problem> {
+    pub(crate) async fn collect(service: &Service) -> Result<Names, Problem> {
         let mut names = Names::default();
         for member in service.layout().members() {
             names.add(member.id, &member.name, &member.http);
         }
-        match service.ask(REQUEST_MS, Request::Nodes).await {
+        match service.call(REQUEST_MS, Request::Nodes).await {
             Response::Nodes(nodes) => {
                 nodes.iter().for_each(|known| names.add(known.node, &known.fact.name, &known.fact.http));
                 Ok(names)
@@ -39,7 +39,7 @@ impl Names {
     /// Adds a node. If the node is known, the new name and address replace the old ones.
     pub(crate) fn add(&mut self, node: NodeId, name: &str, http: &str) {
         if !name.is_empty() {
-            self.0.insert(node, Known { name: name.to_owned(), http: http.to_owned() });
+            self.0.insert(node, NamedNode { name: name.to_owned(), http: http.to_owned() });
         }
     }
 

@@ -12,7 +12,7 @@ use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
 use crate::telemetry::health;
-use crate::telemetry::health::{Layouts, Told};
+use crate::telemetry::health::{Layouts, StatusResult};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -27,20 +27,20 @@ use tokio::time::Instant;
 /// Caches the latest results of querying all members.
 #[derive(Default)]
 pub(crate) struct Overview {
-    status: Latest,
-    latency: Latest,
+    status: CachedBody,
+    latency: CachedBody,
 }
 
 /// A response body that all clients share while it is fresh.
 #[derive(Default)]
-struct Latest(Mutex<Option<(Instant, Bytes)>>);
+struct CachedBody(Mutex<Option<(Instant, Bytes)>>);
 
-impl Latest {
-    async fn or(&self, gather: impl Future<Output = Value>) -> Response<Body> {
+impl CachedBody {
+    async fn get_or_refresh(&self, gather: impl Future<Output = Value>) -> Response<Body> {
         // If a refresh is in progress for another client, wait here and share its result.
         let mut latest = self.0.lock().await;
         let text = match &*latest {
-            Some((at, text)) if at.elapsed() < FRESH => text.clone(),
+            Some((at, text)) if at.elapsed() < CACHE_TTL => text.clone(),
             _ => {
                 let text = Bytes::from(gather.await.to_string());
                 *latest = Some((Instant::now(), text.clone()));
@@ -60,30 +60,32 @@ pub(crate) async fn overview(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(cached.status.or(gather(&service)).await)
+    Ok(cached.status.get_or_refresh(gather(&service)).await)
 }
 
 async fn gather(service: &Service) -> Value {
-    let asked = cluster::status_json(service).await;
+    let own_status = cluster::status_json(service).await;
     let ring = service.cluster.ring();
-    let members = asked["members"].as_array().map_or(&[][..], Vec::as_slice);
-    let told = futures_util::future::join_all(members.iter().map(|member| word_of(service, &asked, member)));
-    let (told, change): (Vec<Told>, Value) = tokio::join!(told, change::gather(service));
-    health::overview(asked, &told, change, Layouts { reads: &ring.reads, newest: &ring.newest })
+    let members = own_status["members"].as_array().map_or(&[][..], Vec::as_slice);
+    let reports = futures_util::future::join_all(
+        members.iter().map(|member| member_status(service, &own_status, member)),
+    );
+    let (reports, change): (Vec<StatusResult>, Value) = tokio::join!(reports, change::gather(service));
+    health::overview(own_status, &reports, change, Layouts { reads: &ring.reads, newest: &ring.newest })
 }
 
 /// Returns the status of a member.
-async fn word_of(service: &Service, asked: &Value, member: &Value) -> Told {
+async fn member_status(service: &Service, own_status: &Value, member: &Value) -> StatusResult {
     if member["self"] == true {
-        return Ok(asked.clone());
+        return Ok(own_status.clone());
     }
     let address = member["http"].as_str().unwrap_or_default();
     let id = member["id"].as_str().unwrap_or_default();
     let status = ask::get(service, id, address, "/v1/cluster/status").await?;
-    if status["node"]["id"] != member["id"] || status["cluster"] != asked["cluster"] {
+    if status["node"]["id"] != member["id"] || status["cluster"] != own_status["cluster"] {
         return Err("another node answers there".into());
     }
     Ok(status)
 }
 
-const FRESH: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);

@@ -21,23 +21,23 @@ use std::sync::Arc;
 
 pub(crate) async fn plan(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(Json(told(&service).await?))
+    Ok(Json(report(&service).await?))
 }
 
 /// Returns the plan as the JSON response body.
-pub(crate) async fn told(service: &Service) -> Result<Value, Problem> {
-    let planned = match service.ask(REQUEST_MS, Request::Plan).await {
+pub(crate) async fn report(service: &Service) -> Result<Value, Problem> {
+    let planned = match service.call(REQUEST_MS, Request::Plan).await {
         Response::Planned(planned) => planned,
         other => return Err(failed(other)),
     };
     let keys = super::repair::keys(service).await?;
-    let own = Own::of(service.store.stats().stored_bytes, keys, &service.statuses().await);
+    let own = LocalStats::new(service.store.stats().stored_bytes, keys, &service.statuses().await);
     Ok(plan_json(&planned, own))
 }
 
 /// This node's statistics, on which the estimate is based. The estimate assumes that all other nodes are similar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Own {
+struct LocalStats {
     /// The average size of this node's home replicas; `None` if it has none.
     bytes_per_replica: Option<u64>,
     /// The average number of keys in them.
@@ -46,10 +46,10 @@ struct Own {
     bytes_per_s: u64,
 }
 
-impl Own {
-    fn of(stored_bytes: u64, keys: u64, shards: &[Status]) -> Own {
+impl LocalStats {
+    fn new(stored_bytes: u64, keys: u64, shards: &[Status]) -> LocalStats {
         let homes: usize = shards.iter().map(|shard| shard.homes).sum();
-        Own {
+        LocalStats {
             bytes_per_replica: stored_bytes.checked_div(homes as u64),
             keys_per_replica: keys.checked_div(homes as u64).unwrap_or(0),
             bytes_per_s: shards.iter().map(|shard| shard.admission.budget_bytes_per_s).sum(),
@@ -57,7 +57,7 @@ impl Own {
     }
 }
 
-fn plan_json(planned: &Planned, own: Own) -> Value {
+fn plan_json(planned: &Planned, own: LocalStats) -> Value {
     let plan = &planned.plan;
     let last = plan.last();
     let slots = last.n() * last.partitions();
@@ -81,17 +81,17 @@ fn plan_json(planned: &Planned, own: Own) -> Value {
 
 /// Returns the layouts that a commit creates, in order, and how many replicas each moves.
 fn versions_json(plan: &Plan, after: Decree) -> Vec<Value> {
-    let of = |layout: &Layout| {
+    let entry = |layout: &Layout| {
         let decree = Decree { version: layout.version(), ..after };
         let mut object = settled_json((decree, layout.hash()));
         object["replicas"] = plan.moves().iter().filter(|one| one.version == layout.version()).count().into();
         object
     };
-    plan.chain().iter().map(of).collect()
+    plan.chain().iter().map(entry).collect()
 }
 
 fn share_json(share: &Share, last: &Layout, slots: usize) -> Value {
-    let percent = |of: usize| (of as f64 * 1000.0 / slots as f64).round() / 10.0;
+    let percent = |count: usize| (count as f64 * 1000.0 / slots as f64).round() / 10.0;
     let member = last.member(share.node);
     json!({
         "node": share.node.to_string(),
@@ -113,12 +113,12 @@ fn moves_json(plan: &Plan) -> Vec<Value> {
     let node = |id: NodeId| json!({ "node": id.to_string(), "name": name(id) });
     let mut moved: Vec<((NodeId, NodeId), usize)> = plan.moved().into_iter().collect();
     moved.sort_by_cached_key(|((from, to), _)| (name(*from), name(*to)));
-    let of = |((from, to), replicas): ((NodeId, NodeId), usize)| json!({ "from": node(from), "to": node(to), "replicas": replicas });
-    moved.into_iter().map(of).collect()
+    let entry = |((from, to), replicas): ((NodeId, NodeId), usize)| json!({ "from": node(from), "to": node(to), "replicas": replicas });
+    moved.into_iter().map(entry).collect()
 }
 
 /// Returns the estimate. Numbers that this node cannot estimate are null.
-fn estimate_json(plan: &Plan, own: Own) -> Value {
+fn estimate_json(plan: &Plan, own: LocalStats) -> Value {
     let mut receivers: BTreeMap<NodeId, u64> = BTreeMap::new();
     plan.moves().iter().for_each(|one| *receivers.entry(one.to).or_default() += 1);
     // A new home fetches a full copy from each old home.
@@ -150,7 +150,7 @@ fn zones(layout: &Layout) -> usize {
 #[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 mod tests {
     use super::*;
-    use gramme_core::layout::plan::{plan, zones_at_least};
+    use gramme_core::layout::plan::{min_zones, plan};
     use gramme_core::layout::staged::{Change, Staged};
     use gramme_core::{Member, Stamp};
 
@@ -170,7 +170,7 @@ mod tests {
         let mut staged = Staged::new();
         staged.stage(&layout, NodeId(4), Change::Join(member(4)), Stamp(1), NodeId(1)).unwrap();
         let plan = plan(&layout, &staged).unwrap();
-        let zones = (zones_at_least(&layout), zones_at_least(plan.last()));
+        let zones = (min_zones(&layout), min_zones(plan.last()));
         let live_homes_kept = plan.live_homes_kept(|_| true);
         Planned { plan, after: Decree { lineage: 0, version: 1 }, live_homes_kept, zones }
     }
@@ -178,24 +178,26 @@ mod tests {
     #[test]
     fn a_plan_tells_shares_moves_and_what_it_is_likely_to_take() {
         let planned = a_fourth_joins();
-        let told =
-            plan_json(&planned, Own { bytes_per_replica: Some(1000), keys_per_replica: 2, bytes_per_s: 100 });
-        assert_eq!(told["hash"], planned.plan.hash().to_string());
-        assert_eq!(told["after"], json!({ "version": 1, "lineage": 0 }));
-        assert_eq!(told["replicas"], 48);
+        let body = plan_json(
+            &planned,
+            LocalStats { bytes_per_replica: Some(1000), keys_per_replica: 2, bytes_per_s: 100 },
+        );
+        assert_eq!(body["hash"], planned.plan.hash().to_string());
+        assert_eq!(body["after"], json!({ "version": 1, "lineage": 0 }));
+        assert_eq!(body["replicas"], 48);
         assert_eq!(
-            told["shares"][3],
+            body["shares"][3],
             json!({
                 "node": "0000000000000004", "name": "n4", "zone": "z4", "weight": 1,
                 "slots_before": 0, "slots_after": 48, "percent_before": 0.0, "percent_after": 25.0,
             })
         );
         assert_eq!(
-            (&told["shares"][0]["slots_before"], &told["shares"][0]["slots_after"]),
+            (&body["shares"][0]["slots_before"], &body["shares"][0]["slots_after"]),
             (&json!(64), &json!(48))
         );
         assert_eq!(
-            told["moves"][0],
+            body["moves"][0],
             json!({
                 "from": { "node": "0000000000000001", "name": "n1" },
                 "to": { "node": "0000000000000004", "name": "n4" },
@@ -203,20 +205,20 @@ mod tests {
             })
         );
         assert_eq!(
-            told["estimate"],
+            body["estimate"],
             json!({ "bytes": 3 * 48_000, "bytes_per_replica": 1000, "receivers": 1, "bytes_per_s": 100, "seconds": 3 * (48_000 + 2 * 48 * RECORD_COST_BYTES) / 100 + 2 })
         );
-        assert_eq!(told["zones"], json!({ "before": 3, "after": 3, "of": 3 }));
-        assert_eq!(told["live_homes_kept"], 2);
-        let versions = told["versions"].as_array().unwrap();
+        assert_eq!(body["zones"], json!({ "before": 3, "after": 3, "of": 3 }));
+        assert_eq!(body["live_homes_kept"], 2);
+        let versions = body["versions"].as_array().unwrap();
         let moved: u64 = versions.iter().map(|version| version["replicas"].as_u64().unwrap()).sum();
         assert_eq!((versions.len(), moved), (planned.plan.chain().len(), 48));
-        assert_eq!(versions.last().unwrap()["hash"], told["hash"]);
+        assert_eq!(versions.last().unwrap()["hash"], body["hash"]);
     }
 
     #[test]
     fn a_node_that_holds_nothing_estimates_nothing() {
-        let told = plan_json(&a_fourth_joins(), Own::of(5000, 7, &[]));
-        assert_eq!((&told["estimate"]["bytes"], &told["estimate"]["seconds"]), (&Value::Null, &Value::Null));
+        let body = plan_json(&a_fourth_joins(), LocalStats::new(5000, 7, &[]));
+        assert_eq!((&body["estimate"]["bytes"], &body["estimate"]["seconds"]), (&Value::Null, &Value::Null));
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn get(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
-    let page = page_of(&parts)?;
+    let page = parse_page(&parts)?;
     let call = Call::new(COPY_MS, request::Request::Copy(page));
     let copied = match service.shards.call(call).await {
         request::Response::Copied(copied) => copied,
@@ -52,22 +52,22 @@ pub(crate) async fn get(
     Ok(response)
 }
 
-fn page_of(parts: &Parts) -> Result<CopyPage, Problem> {
+fn parse_page(parts: &Parts) -> Result<CopyPage, Problem> {
     let mut partition = None;
     let mut page = CopyPage { partition: PartitionId(0), after: None, keys_max: LIST_PAGE_KEYS_MAX as u32 };
     for (name, value) in input::query(&parts.uri, &["after", "limit", "partition"])? {
         let text = String::from_utf8_lossy(&value);
-        let wrong = |what: &str| Problem::bad_request(format!("{name} is {text:?}: {what}"));
+        let invalid = |advice: &str| Problem::bad_request(format!("{name} is {text:?}: {advice}"));
         match &*name {
             "partition" => {
-                partition = Some(text.parse().map_err(|_| wrong("write the number of a partition"))?);
+                partition = Some(text.parse().map_err(|_| invalid("write the number of a partition"))?);
             }
             "after" => {
-                page.after = Some(unhex(&text).ok_or_else(|| wrong("send back what Gramme-Next said"))?);
+                page.after = Some(unhex(&text).ok_or_else(|| invalid("send back what Gramme-Next said"))?);
             }
             _ => {
                 let limit = text.parse().ok().filter(|&limit| limit > 0);
-                page.keys_max = limit.ok_or_else(|| wrong("write a number of keys from 1"))?;
+                page.keys_max = limit.ok_or_else(|| invalid("write a number of keys from 1"))?;
             }
         }
     }

@@ -20,13 +20,13 @@ pub(crate) async fn status(
     parts: Parts,
 ) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
-    ask(&service, Request::Repair).await
+    query_json(&service, Request::Repair).await
 }
 
 /// `POST /v1/cluster/repair/now`: starts comparing every partition with all its other homes.
 pub(crate) async fn now(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
-    ask(&service, Request::RepairNow).await
+    query_json(&service, Request::RepairNow).await
 }
 
 /// `POST /v1/cluster/repair/verify[?bucket=BUCKET]`: starts rereading one bucket, or everything.
@@ -36,21 +36,21 @@ pub(crate) async fn verify(
 ) -> Result<Json<Value>, Problem> {
     let bucket = input::query(&parts.uri, &["bucket"])?.pop().map(|(_, bucket)| String::from_utf8(bucket));
     let bucket = bucket.transpose().map_err(|_| gramme_core::id::BadKey::BucketName)?;
-    ask(&service, Request::Verify(bucket)).await
+    query_json(&service, Request::Verify(bucket)).await
 }
 
 /// Queries every shard, and combines the replies.
-async fn ask(service: &Service, request: Request) -> Result<Json<Value>, Problem> {
-    Ok(Json(to_json(service, &ask_shards(service, request).await?)))
+async fn query_json(service: &Service, request: Request) -> Result<Json<Value>, Problem> {
+    Ok(Json(to_json(service, &query_shards(service, request).await?)))
 }
 
 /// Returns the number of keys that this node stores as a home, as far as they have been counted.
 pub(crate) async fn keys(service: &Service) -> Result<u64, Problem> {
-    let shards = ask_shards(service, Request::Repair).await?;
+    let shards = query_shards(service, Request::Repair).await?;
     Ok(shards.iter().flat_map(|shard| &shard.partitions).filter_map(|partition| partition.keys).sum())
 }
 
-async fn ask_shards(service: &Service, request: Request) -> Result<Vec<RepairStatus>, Problem> {
+async fn query_shards(service: &Service, request: Request) -> Result<Vec<RepairStatus>, Problem> {
     let mut shards = Vec::new();
     for shard in 0..service.shards.count() {
         let call = Call::new(REQUEST_MS, request.clone());
@@ -112,7 +112,7 @@ fn verify_json(shards: &[RepairStatus]) -> Value {
         "bucket": first.bucket,
         "running": all.iter().any(|verify| verify.running),
         "done": all.iter().map(|verify| verify.done).sum::<usize>(),
-        "of": all.iter().map(|verify| verify.of).sum::<usize>(),
+        "of": all.iter().map(|verify| verify.total).sum::<usize>(),
         "keys": all.iter().map(|verify| verify.keys).sum::<u64>(),
         "corrupt": all.iter().map(|verify| verify.corrupt).sum::<u64>(),
         "mismatches": all.iter().map(|verify| verify.mismatches).sum::<u64>(),

@@ -11,7 +11,7 @@
 //! The client chooses an id for its run. Each write's request id is derived from that id and the dot in the backup. So rows that are resent
 //! within a run are written once, while another run writes them again.
 
-use crate::doors::http::data::output::{put_key, shown};
+use crate::doors::http::data::output::{put_key, visible_values};
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{failed, input};
 use crate::keys::{self, Listing};
@@ -42,18 +42,18 @@ struct Row {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum RestoreMode {
     Join,
     Anew,
-    Over,
+    Overwrite,
     /// Writes nothing, and counts the keys that `Overwrite` would change.
-    Look,
+    DryRun,
     Follow,
 }
 
 /// The result for one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Given {
+enum RowResult {
     /// The key's visible values changed.
     Changed,
     /// The key's visible values are unchanged.
@@ -68,55 +68,58 @@ pub(crate) async fn post(
     request: Request,
 ) -> Result<Json<Value>, Problem> {
     let (parts, body) = request.into_parts();
-    let way = way_of(&input::query(&parts.uri, &["anew", "overwrite"])?)?;
+    let mode = parse_mode(&input::query(&parts.uri, &["anew", "overwrite"])?)?;
     let run = input::request_id(&parts.headers)?;
-    let (body, _room) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
+    let (body, _permit) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
     let rows: Vec<Row> = Rows::new(body)
         .map(|row| row.map(|(key, record)| Row { key, record }))
         .collect::<Result<_, _>>()
-        .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.why)))?;
+        .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.error)))?;
     let service = &service;
-    let give = |row: Row| async move {
+    let restore_row = |row: Row| async move {
         let key = row.key.clone();
-        let given = match way {
-            Way::Join => join(service, row).await,
-            Way::Anew => write_anew(service, &row, run).await,
-            Way::Over | Way::Look => write_over(service, &row, run, way == Way::Over).await,
-            Way::Follow => follow(service, &row, run).await,
+        let result = match mode {
+            RestoreMode::Join => join(service, row).await,
+            RestoreMode::Anew => write_anew(service, &row, run).await,
+            RestoreMode::Overwrite | RestoreMode::DryRun => {
+                overwrite(service, &row, run, mode == RestoreMode::Overwrite).await
+            }
+            RestoreMode::Follow => follow(service, &row, run).await,
         };
-        (key, given)
+        (key, result)
     };
     // Restore large records one at a time. One keeps the nodes busy for so long that concurrent rows would fail on every attempt.
     let (large, small): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(is_large);
-    let small = stream::iter(small).map(give).buffer_unordered(AT_ONCE);
-    let all: Vec<(Key, Result<Given, Problem>)> = small.chain(stream::iter(large).then(give)).collect().await;
-    let count = |wanted| all.iter().filter(|(_, given)| given.as_ref().ok() == Some(&wanted)).count();
-    let (changed, kept) = (count(Given::Changed), count(Given::Kept));
-    let failures = all.iter().filter(|(_, given)| given.is_err()).count();
+    let small = stream::iter(small).map(restore_row).buffer_unordered(CONCURRENCY);
+    let all: Vec<(Key, Result<RowResult, Problem>)> =
+        small.chain(stream::iter(large).then(restore_row)).collect().await;
+    let count = |wanted| all.iter().filter(|(_, result)| result.as_ref().ok() == Some(&wanted)).count();
+    let (changed, kept) = (count(RowResult::Changed), count(RowResult::Kept));
+    let failures = all.iter().filter(|(_, result)| result.is_err()).count();
     let failed: Vec<Value> = all
         .iter()
-        .filter_map(|(key, given)| given.as_ref().err().map(|problem| told(key, problem)))
+        .filter_map(|(key, result)| result.as_ref().err().map(|problem| failure_json(key, problem)))
         .take(FAILURES_MAX)
         .collect();
     let stored = all.len() - kept - failures;
-    let mut told =
+    let mut report =
         json!({ "stored": stored, "changed": changed, "kept": kept, "failures": failures, "failed": failed });
-    if way == Way::Follow {
-        let kept = all.iter().filter(|(_, given)| given.as_ref().ok() == Some(&Given::Kept));
-        told["kept_keys"] = kept.take(FAILURES_MAX).map(|(key, _)| named(key)).collect();
+    if mode == RestoreMode::Follow {
+        let kept = all.iter().filter(|(_, result)| result.as_ref().ok() == Some(&RowResult::Kept));
+        report["kept_keys"] = kept.take(FAILURES_MAX).map(|(key, _)| key_json(key)).collect();
     }
-    Ok(Json(told))
+    Ok(Json(report))
 }
 
-fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
-    let mut way = Way::Join;
+fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
+    let mut mode = RestoreMode::Join;
     for (name, value) in query {
         let wanted = match (&**name, &value[..]) {
             (_, b"0") => continue,
-            ("anew", b"1") => Way::Anew,
-            ("overwrite", b"1") => Way::Over,
-            ("overwrite", b"look") => Way::Look,
-            ("overwrite", b"own") => Way::Follow,
+            ("anew", b"1") => RestoreMode::Anew,
+            ("overwrite", b"1") => RestoreMode::Overwrite,
+            ("overwrite", b"look") => RestoreMode::DryRun,
+            ("overwrite", b"own") => RestoreMode::Follow,
             ("anew", _) => return Err(Problem::bad_request("anew is 1 or 0")),
             _ => {
                 return Err(Problem::bad_request(
@@ -124,23 +127,23 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
                 ));
             }
         };
-        if way != Way::Join {
+        if mode != RestoreMode::Join {
             return Err(Problem::bad_request("anew and overwrite are two ways to restore: send one of them"));
         }
-        way = wanted;
+        mode = wanted;
     }
-    Ok(way)
+    Ok(mode)
 }
 
 /// Merges a row as it is. If the key cannot be read before or after the merge, it counts as changed.
-async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
-    let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, time_for(&row));
+async fn join(service: &Service, row: Row) -> Result<RowResult, Problem> {
+    let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, timeout_for(&row));
     if hyperloglog::siblings::has_additions(&record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
         return Err(Problem::bad_request(
             "older releases cannot merge this HyperLogLog: once all nodes are up and run this release, run `gramme cluster upgrade`",
         ));
     }
-    let before = glance(service, &key, timeout_ms).await.ok();
+    let before = peek(service, &key, timeout_ms).await.ok();
     let call = Call::new(
         timeout_ms,
         request::Request::Restore(Box::new(Restore { key: key.clone(), record: record.clone() })),
@@ -149,111 +152,121 @@ async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
         request::Response::Restored(_) => {}
         other => return Err(failed(other)),
     }
-    let Some(before) = before else { return Ok(Given::Changed) };
+    let Some(before) = before else { return Ok(RowResult::Changed) };
     let live = |record: &Record| -> Vec<Dot> { record.values(before.now_ms).map(|s| s.dot).collect() };
     let was = live(&before.record);
     if live(&before.record.join(&record)) == was {
-        return Ok(Given::Same);
+        return Ok(RowResult::Same);
     }
     // Read the key again, because the homes may have rejected the row: they may know more of the key's history than its record shows.
-    let after = glance(service, &key, timeout_ms).await.ok();
-    Ok(if after.is_some_and(|after| live(&after.record) == was) { Given::Same } else { Given::Changed })
+    let after = peek(service, &key, timeout_ms).await.ok();
+    Ok(if after.is_some_and(|after| live(&after.record) == was) {
+        RowResult::Same
+    } else {
+        RowResult::Changed
+    })
 }
 
 /// Writes a row's visible values as new versions, if the key has no value. Skips tombstones and expired values.
-async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
+async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowResult, Problem> {
     let mut record = decoded(service, row).await?;
     let now_ms = service.cluster.time_ms();
-    record.show(now_ms);
-    let values = shown(&record, service.settings_of(row.key.bucket()).await?.mode, now_ms);
+    record.resolve(now_ms);
+    let values = visible_values(&record, service.bucket_settings(row.key.bucket()).await?.mode, now_ms);
     for (number, sibling) in values.iter().enumerate() {
-        let mut put = put_of(service, &row.key, sibling, run);
+        let mut put = build_put(service, &row.key, sibling, run);
         // The first value is written only if the key has none. The others are added as siblings.
         if number == 0 {
             put.expect = Some(Expect::Absent);
         } else {
             put.context = Some(Context::blind());
         }
-        match keys::put(service, time_for(row), put).await {
-            Err(failure) if failure.reason == Reason::Unexpected => return Ok(Given::Kept),
+        match keys::put(service, timeout_for(row), put).await {
+            Err(failure) if failure.reason == Reason::Unexpected => return Ok(RowResult::Kept),
             written => _ = written?,
         }
     }
-    Ok(if values.is_empty() { Given::Same } else { Given::Changed })
+    Ok(if values.is_empty() { RowResult::Same } else { RowResult::Changed })
 }
 
 /// Replaces a key's values with a row's visible values, if they differ. If the row has none, the key is left unchanged.
-async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) -> Result<Given, Problem> {
+async fn overwrite(service: &Service, row: &Row, run: RequestId, writes: bool) -> Result<RowResult, Problem> {
     let mut record = decoded(service, row).await?;
-    let Seen { record: found, mode, now_ms } = glance(service, &row.key, time_for(row)).await?;
-    record.show(now_ms);
-    let (then, now) = (shown(&record, mode, now_ms), shown(&found, mode, now_ms));
+    let VisibleRecord { record: current, mode, now_ms } = peek(service, &row.key, timeout_for(row)).await?;
+    record.resolve(now_ms);
+    let (then, now) = (visible_values(&record, mode, now_ms), visible_values(&current, mode, now_ms));
     if then.is_empty() {
-        return Ok(if now.is_empty() { Given::Same } else { Given::Kept });
+        return Ok(if now.is_empty() { RowResult::Same } else { RowResult::Kept });
     }
     // If one row of a request fails, the client sends the whole request again, so this row may already be written.
-    let is_done = then.iter().all(|s| found.sibling_of(request_of(s.dot, run)).is_some());
+    let is_done = then.iter().all(|s| current.sibling_of(request_of(s.dot, run)).is_some());
     if is_done {
-        return Ok(Given::Changed);
+        return Ok(RowResult::Changed);
     }
-    if are_same(&then, &now, SAME_END_MS) {
-        return Ok(Given::Same);
+    if are_same(&then, &now, EXPIRY_TOLERANCE_MS) {
+        return Ok(RowResult::Same);
     }
     if !writes {
-        return Ok(Given::Changed);
+        return Ok(RowResult::Changed);
     }
     // The first value replaces everything that the key holds, and the others are added as siblings.
     let get = Get { r: Some(Level::Quorum), ..Get::new(row.key.clone()) };
-    let mut context = keys::get(service, time_for(row), get).await?.context;
+    let mut context = keys::get(service, timeout_for(row), get).await?.context;
     for sibling in then {
-        let put = Put { context: Some(context), ..put_of(service, &row.key, sibling, run) };
-        keys::put(service, time_for(row), put).await?;
+        let put = Put { context: Some(context), ..build_put(service, &row.key, sibling, run) };
+        keys::put(service, timeout_for(row), put).await?;
         context = Context::blind();
     }
-    Ok(Given::Changed)
+    Ok(RowResult::Changed)
 }
 
 /// Sets a key to a row's visible value, or deletes it if there is none. A key that someone else has written is left unchanged.
-async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
+async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResult, Problem> {
     let (record, key) = (decoded(service, row).await?, &row.key);
-    let mode = service.settings_of(key.bucket()).await?.mode;
+    let mode = service.bucket_settings(key.bucket()).await?.mode;
     let get = Get { r: Some(Level::Quorum), ..Get::new(key.clone()) };
-    let got = keys::get(service, time_for(row), get).await?;
-    let (then, now) = (shown(&record, mode, got.now_ms), shown(&got.record, mode, got.now_ms));
-    if are_same(&then, &now, SAME_END_OWN_MS) {
-        return Ok(Given::Same);
+    let got = keys::get(service, timeout_for(row), get).await?;
+    let (then, now) =
+        (visible_values(&record, mode, got.now_ms), visible_values(&got.record, mode, got.now_ms));
+    if are_same(&then, &now, FOLLOW_EXPIRY_TOLERANCE_MS) {
+        return Ok(RowResult::Same);
     }
     let is_own = |sibling: &&Sibling| sibling.request.0 >> 64 == run.0 >> 64;
     if !now.iter().all(is_own) {
-        return Ok(Given::Kept);
+        return Ok(RowResult::Kept);
     }
     let dot = record.siblings().last().map_or(Dot::default(), |last| last.dot);
     let request = RequestId(run.0 ^ u128::from(dot.n));
     let put = match then.last() {
-        Some(sibling) => Put { request, ..put_of(service, key, sibling, run) },
+        Some(sibling) => Put { request, ..build_put(service, key, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
-    match keys::put(service, time_for(row), Put { expect: Some(keys::unchanged(&got)), retry: true, ..put })
-        .await
+    match keys::put(
+        service,
+        timeout_for(row),
+        Put { expect: Some(keys::unchanged(&got)), retry: true, ..put },
+    )
+    .await
     {
-        Err(failure) if failure.reason == Reason::Unexpected => Ok(Given::Kept),
+        Err(failure) if failure.reason == Reason::Unexpected => Ok(RowResult::Kept),
         written => {
             written?;
-            Ok(Given::Changed)
+            Ok(RowResult::Changed)
         }
     }
 }
 
 /// Returns whether readers see no difference between the values of two records.
-fn are_same(one: &[&Sibling], other: &[&Sibling], end_ms: u64) -> bool {
-    one.len() == other.len() && one.iter().all(|one| other.iter().any(|other| is_same(one, other, end_ms)))
+fn are_same(one: &[&Sibling], other: &[&Sibling], tolerance_ms: u64) -> bool {
+    one.len() == other.len()
+        && one.iter().all(|one| other.iter().any(|other| is_same(one, other, tolerance_ms)))
 }
 
 /// Compares two values. A value restored by an older release expires slightly later than the original, by the duration of the write;
 /// `tolerance_ms` allows for that. Collections are compared by their elements, which a restore rewrites.
-fn is_same(one: &Sibling, other: &Sibling, end_ms: u64) -> bool {
-    let ends_alike = match (one.expires_ms(), other.expires_ms()) {
-        (Some(one), Some(other)) => one.abs_diff(other) < end_ms,
+fn is_same(one: &Sibling, other: &Sibling, tolerance_ms: u64) -> bool {
+    let has_same_expiry = match (one.expires_ms(), other.expires_ms()) {
+        (Some(one), Some(other)) => one.abs_diff(other) < tolerance_ms,
         (one, other) => one == other,
     };
     let has_same_content = match (collection::elements_of(one), collection::elements_of(other)) {
@@ -262,12 +275,14 @@ fn is_same(one: &Sibling, other: &Sibling, end_ms: u64) -> bool {
         }
         _ => one.checksum == other.checksum,
     };
-    ends_alike && has_same_content && (&one.content_type, &one.meta) == (&other.content_type, &other.meta)
+    has_same_expiry
+        && has_same_content
+        && (&one.content_type, &one.meta) == (&other.content_type, &other.meta)
 }
 
-fn put_of(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Put {
+fn build_put(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Put {
     let request = request_of(sibling.dot, run);
-    let put = match collection::whole(sibling) {
+    let put = match collection::to_edits(sibling) {
         Some(edits) => Put::with_op(key.clone(), Op::edit(edits), request),
         None => Put {
             content_type: sibling.content_type.clone(),
@@ -279,7 +294,7 @@ fn put_of(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Pu
 }
 
 /// The record of a key, as readers see it.
-struct Seen {
+struct VisibleRecord {
     /// The record; empty if the key has no value.
     record: Record,
     mode: Mode,
@@ -287,17 +302,17 @@ struct Seen {
 }
 
 /// Reads a key without its values' bytes, by listing one key with `key` as the prefix: if `key` exists, it comes first.
-async fn glance(service: &Service, key: &Key, timeout_ms: u64) -> Result<Seen, Problem> {
-    let all = Listing::of(key.bucket());
+async fn peek(service: &Service, key: &Key, timeout_ms: u64) -> Result<VisibleRecord, Problem> {
+    let all = Listing::new(key.bucket());
     let listing =
         Listing { prefix: key.key(), keys_max: 1, values: true, r: Some(Level::Quorum), timeout_ms, ..all };
     let partition = ring::partition_of(key, service.partitions());
     let Listed { entries, mode, now_ms, .. } = listing.page(service, partition, None).await?;
-    let own = entries.into_iter().find(|(found, _)| found == key.key());
-    Ok(Seen { record: own.map(|(_, record)| record).unwrap_or_default(), mode, now_ms })
+    let own = entries.into_iter().find(|(listed, _)| listed == key.key());
+    Ok(VisibleRecord { record: own.map(|(_, record)| record).unwrap_or_default(), mode, now_ms })
 }
 
-fn time_for(row: &Row) -> u64 {
+fn timeout_for(row: &Row) -> u64 {
     restore_ms(row.record.len())
 }
 
@@ -309,19 +324,21 @@ fn is_large(row: &Row) -> bool {
 async fn decoded(service: &Service, row: &Row) -> Result<Record, Problem> {
     let record = if is_large(row) {
         let row = row.clone();
-        tokio::task::spawn_blocking(move || checked(&row)).await.map_err(|_| Problem::overloaded())??
+        tokio::task::spawn_blocking(move || decode_and_verify(&row))
+            .await
+            .map_err(|_| Problem::overloaded())??
     } else {
-        checked(row)?
+        decode_and_verify(row)?
     };
     if record.siblings().iter().filter_map(collection::elements_of).any(|all| entries::needs_level_3(all)) {
-        crate::doors::http::data::exact::check_takes_groups(service).await?;
+        crate::doors::http::data::exact::require_groups(service).await?;
     }
     Ok(record)
 }
 
-fn checked(row: &Row) -> Result<Record, Problem> {
-    let bad = |why: String| Problem::bad_request(format!("the record of {:?}: {why}", row.key));
-    let record = decode_record(&row.record).map_err(|why| bad(why.to_string()))?;
+fn decode_and_verify(row: &Row) -> Result<Record, Problem> {
+    let bad = |reason: String| Problem::bad_request(format!("the record of {:?}: {reason}", row.key));
+    let record = decode_record(&row.record).map_err(|error| bad(error.to_string()))?;
     if record.summaries().next().is_some() {
         return Err(bad("the elements of its collection are missing".to_string()));
     }
@@ -335,23 +352,23 @@ fn request_of(dot: Dot, run: RequestId) -> RequestId {
     RequestId(run.0 ^ (u128::from(dot.incarnation.0) << 64 | u128::from(dot.n)))
 }
 
-fn told(key: &Key, problem: &Problem) -> Value {
-    let mut object = named(key);
+fn failure_json(key: &Key, problem: &Problem) -> Value {
+    let mut object = key_json(key);
     object["problem"] = problem.json();
     object
 }
 
-fn named(key: &Key) -> Value {
+fn key_json(key: &Key) -> Value {
     let mut object = json!({ "bucket": key.bucket() });
     put_key(&mut object, key.key());
     object
 }
 
 /// How many rows of one request are written concurrently.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// The maximum number of failures that a response lists.
 const FAILURES_MAX: usize = 100;
 /// Expiry times that differ by less than this count as equal.
-const SAME_END_MS: u64 = 60_000;
+const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 /// The same for keys that follow another store.
-const SAME_END_OWN_MS: u64 = 500;
+const FOLLOW_EXPIRY_TOLERANCE_MS: u64 = 500;

@@ -2,7 +2,7 @@
 //! every few seconds, and the ETag saves resending an unchanged body.
 
 use super::cluster;
-use crate::doors::http::data::conditions::{Conditions, Looks};
+use crate::doors::http::data::conditions::{Conditions, KeyState};
 use crate::doors::http::data::output;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, input};
@@ -24,14 +24,15 @@ pub(crate) async fn ring(
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
     let layout = service.layout();
-    let is_brief = !admit::who(&service, &parts.headers).is_some_and(|who| who.may(Right::Metrics));
+    let is_brief =
+        !admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics));
     let members = layout.members().iter().map(|member| {
         let (http, resp) = cluster::doors_of(&service, member);
-        let mut told =
+        let mut entry =
             if is_brief { json!({ "id": member.id.to_string() }) } else { share_of(&layout, member) };
-        told["http"] = http.into();
-        told["resp"] = resp.into();
-        told
+        entry["http"] = http.into();
+        entry["resp"] = resp.into();
+        entry
     });
     let mut ring = json!({ "version": layout.version(), "partitions": layout.partitions() });
     if !is_brief {
@@ -43,7 +44,7 @@ pub(crate) async fn ring(
 
     let text = ring.to_string();
     let tag = tag_of(&text);
-    let is_known = !Conditions::of_read(&parts.headers).none_matches(Looks::tagged(tag));
+    let is_known = !Conditions::for_read(&parts.headers).none_matches(KeyState::tagged(tag));
     let mut response = Response::new(if is_known { Body::empty() } else { Body::from(text) });
     if is_known {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -73,9 +74,10 @@ fn share_of(layout: &Layout, member: &Member) -> Value {
 
 /// Returns the homes of each partition, as indexes into the member list.
 fn homes_of(layout: &Layout) -> Value {
-    let place = |id| layout.members().binary_search_by_key(id, |member| member.id).ok();
-    let of = |at| layout.homes(PartitionId(at as u16)).iter().filter_map(place).collect::<Vec<_>>();
-    (0..layout.partitions()).map(of).collect::<Vec<_>>().into()
+    let index_of = |id| layout.members().binary_search_by_key(id, |member| member.id).ok();
+    let home_indexes =
+        |at| layout.homes(PartitionId(at as u16)).iter().filter_map(index_of).collect::<Vec<_>>();
+    (0..layout.partitions()).map(home_indexes).collect::<Vec<_>>().into()
 }
 
 fn tag_of(text: &str) -> u64 {

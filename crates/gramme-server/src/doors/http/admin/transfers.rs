@@ -24,7 +24,7 @@ pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Re
 
 /// Returns this node's transfers, in the format of the `GET` response.
 pub(crate) async fn own(service: &Service) -> Result<Value, Problem> {
-    ask(service, request::Request::Transfers).await
+    query_shards(service, request::Request::Transfers).await
 }
 
 /// `POST`: pauses or resumes all of this node's transfers, and returns the same as `GET`.
@@ -35,7 +35,7 @@ pub(crate) async fn post(
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let paused = paused(&input::object(body, EXAMPLE).await?)?;
-    Ok(Json(ask(&service, request::Request::PauseTransfers(paused)).await?))
+    Ok(Json(query_shards(&service, request::Request::PauseTransfers(paused)).await?))
 }
 
 fn paused(object: &Map<String, Value>) -> Result<bool, Problem> {
@@ -47,7 +47,7 @@ fn paused(object: &Map<String, Value>) -> Result<bool, Problem> {
 }
 
 /// Queries every shard, and combines the replies.
-async fn ask(service: &Service, request: request::Request) -> Result<Value, Problem> {
+async fn query_shards(service: &Service, request: request::Request) -> Result<Value, Problem> {
     let mut shards = Vec::new();
     for shard in 0..service.shards.count() {
         let call = Call::new(REQUEST_MS, request.clone());
@@ -56,7 +56,7 @@ async fn ask(service: &Service, request: request::Request) -> Result<Value, Prob
             other => return Err(failed(other)),
         }
     }
-    let names = Names::of(service).await?;
+    let names = Names::collect(service).await?;
     Ok(to_json(service.node(), &service.name, &shards, &names))
 }
 
@@ -72,8 +72,8 @@ fn to_json(node: NodeId, name: &str, shards: &[TransfersStatus], names: &Names) 
         "arrived": shards.iter().map(|shard| shard.arrived).sum::<usize>(),
         "bytes": shards.iter().map(|shard| shard.bytes).sum::<u64>(),
         "bytes_per_s": shards.iter().map(|shard| shard.bytes_per_s).sum::<u64>(),
-        "from": counted(names, incoming.iter().flat_map(|one| &one.left)),
-        "to": counted(names, outgoing.iter().flat_map(|one| &one.left)),
+        "from": counted(names, incoming.iter().flat_map(|one| &one.pending)),
+        "to": counted(names, outgoing.iter().flat_map(|one| &one.pending)),
         "incoming": incoming.into_iter().map(|one| incoming_json(names, one)).collect::<Vec<_>>(),
         "outgoing": outgoing.into_iter().map(|one| outgoing_json(names, one)).collect::<Vec<_>>(),
     })
@@ -83,26 +83,26 @@ fn to_json(node: NodeId, name: &str, shards: &[TransfersStatus], names: &Names) 
 fn counted<'n>(names: &Names, nodes: impl Iterator<Item = &'n NodeId>) -> Vec<Value> {
     let mut partitions: BTreeMap<NodeId, usize> = BTreeMap::new();
     nodes.for_each(|node| *partitions.entry(*node).or_default() += 1);
-    let of = |(node, partitions): (NodeId, usize)| {
+    let entry = |(node, partitions): (NodeId, usize)| {
         let mut object = names.json(node);
         object["partitions"] = partitions.into();
         object
     };
-    partitions.into_iter().map(of).collect()
+    partitions.into_iter().map(entry).collect()
 }
 
-fn incoming_json(names: &Names, one: &Incoming) -> Value {
+fn incoming_json(names: &Names, transfer: &Incoming) -> Value {
     json!({
-        "partition": one.partition.0,
-        "done": names.all(&one.done),
-        "left": names.all(&one.left),
-        "records": one.records,
-        "bytes": one.bytes,
+        "partition": transfer.partition.0,
+        "done": names.all(&transfer.done),
+        "left": names.all(&transfer.pending),
+        "records": transfer.records,
+        "bytes": transfer.bytes,
     })
 }
 
-fn outgoing_json(names: &Names, one: &Outgoing) -> Value {
-    json!({ "partition": one.partition.0, "left": names.all(&one.left) })
+fn outgoing_json(names: &Names, transfer: &Outgoing) -> Value {
+    json!({ "partition": transfer.partition.0, "left": names.all(&transfer.pending) })
 }
 
 const EXAMPLE: &str = "{\"paused\": true}";
@@ -120,7 +120,7 @@ mod tests {
         let coming = |partition: u16, left: &[u64]| Incoming {
             partition: PartitionId(partition),
             done: vec![NodeId(1)],
-            left: left.iter().map(|id| NodeId(*id)).collect(),
+            pending: left.iter().map(|id| NodeId(*id)).collect(),
             records: 5,
             bytes: 500,
         };
@@ -135,17 +135,17 @@ mod tests {
             TransfersStatus {
                 incoming: vec![coming(3, &[3])],
                 arrived: 11,
-                outgoing: vec![Outgoing { partition: PartitionId(9), left: vec![NodeId(2)] }],
+                outgoing: vec![Outgoing { partition: PartitionId(9), pending: vec![NodeId(2)] }],
                 paused: true,
                 bytes: 3000,
                 bytes_per_s: 30,
             },
         ];
-        let told = to_json(NodeId(4), "n4", &shards, &names);
+        let body = to_json(NodeId(4), "n4", &shards, &names);
         let node = |id: u64| json!({ "node": format!("{id:016x}"), "name": format!("n{id}") });
         let awaited = |id: u64, partitions: usize| json!({ "node": format!("{id:016x}"), "name": format!("n{id}"), "partitions": partitions });
         assert_eq!(
-            told,
+            body,
             json!({
                 "node": "0000000000000004", "name": "n4", "paused": true, "arrived": 21, "bytes": 10_000,
                 "bytes_per_s": 100,

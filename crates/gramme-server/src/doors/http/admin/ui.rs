@@ -18,7 +18,7 @@ pub(crate) async fn page(parts: Parts) -> Result<Response<Body>, Problem> {
 
 /// `GET /`: redirects browsers to the dashboard.
 pub(crate) async fn from_root(parts: Parts) -> Result<Response<Body>, Problem> {
-    if !browsers::asks(&parts.headers) {
+    if !browsers::is_navigation(&parts.headers) {
         return Err(Problem::unknown_path());
     }
     let mut response = Response::new(Body::empty());

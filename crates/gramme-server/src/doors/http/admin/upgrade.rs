@@ -22,14 +22,14 @@ pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Re
 /// `POST`: starts the upgrade, and returns the same as `GET`.
 pub(crate) async fn post(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
-    match service.ask(ORDER_MS, Request::Upgrade).await {
+    match service.call(UPGRADE_MS, Request::Upgrade).await {
         Response::Published => Ok(Json(to_json(&service).await?)),
         other => Err(failed(other)),
     }
 }
 
 async fn to_json(service: &Service) -> Result<Value, Problem> {
-    let known = match service.ask(REQUEST_MS, Request::Nodes).await {
+    let known = match service.call(REQUEST_MS, Request::Nodes).await {
         Response::Nodes(known) => known,
         other => return Err(failed(other)),
     };
@@ -53,4 +53,4 @@ async fn to_json(service: &Service) -> Result<Value, Problem> {
 }
 
 /// The timeout of the upgrade command, which the node must persist.
-const ORDER_MS: u64 = 3 * REQUEST_MS;
+const UPGRADE_MS: u64 = 3 * REQUEST_MS;

@@ -7,7 +7,7 @@ use crate::doors::http::input;
 use crate::doors::http::problem::{Problem, unknown};
 use crate::service::Service;
 use crate::service::user_changes;
-use crate::service::user_changes::Unchanged;
+use crate::service::user_changes::UserChangeError;
 use crate::users::{grants, tokens};
 use axum::Json;
 use axum::extract::{Path, Request, State};
@@ -28,7 +28,7 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
         }
     };
     let users = &service.cluster.users;
-    let is_open = users.stranger(service.token.as_ref()).is_some();
+    let is_open = users.anonymous(service.token.as_ref()).is_some();
     let users: Vec<Value> = users.all().values().map(|known| to_json(&known.name, &known.user)).collect();
     Ok(Json(json!({ "users": users, "open": is_open })))
 }
@@ -53,15 +53,15 @@ pub(crate) async fn post(
 ) -> Result<Json<Value>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
-    let wanted = Wanted::read(&input::object(body, EXAMPLE).await?)?;
-    let made = wanted.token.then(|| tokens::make(&name));
+    let change = UserChange::parse(&input::object(body, EXAMPLE).await?)?;
+    let new_token = change.token.then(|| tokens::generate(&name));
     let mut user = user_changes::change(&service, &name, |before| {
-        let user = wanted.apply(&name, before, made.as_deref())?;
+        let user = change.apply(&name, before, new_token.as_deref())?;
         let shown = to_json(&name, &user);
         Ok((Some(user), shown))
     })
     .await?;
-    if let Some(token) = made {
+    if let Some(token) = new_token {
         user["token"] = token.into();
     }
     Ok(Json(user))
@@ -83,7 +83,7 @@ pub(crate) async fn remove(
 }
 
 /// The changes to a user that a request body specifies.
-struct Wanted {
+struct UserChange {
     /// Whether the user must not exist yet. Otherwise it must.
     add: bool,
     grant: Vec<Grant>,
@@ -93,38 +93,48 @@ struct Wanted {
     remove_token: Option<String>,
 }
 
-impl Wanted {
-    fn read(body: &Map<String, Value>) -> Result<Wanted, Problem> {
-        let mut wanted =
-            Wanted { add: false, grant: Vec::new(), revoke: Vec::new(), token: false, remove_token: None };
+impl UserChange {
+    fn parse(body: &Map<String, Value>) -> Result<UserChange, Problem> {
+        let mut change = UserChange {
+            add: false,
+            grant: Vec::new(),
+            revoke: Vec::new(),
+            token: false,
+            remove_token: None,
+        };
         for (name, value) in body {
-            let wrong = |what: &str| Problem::bad_request(format!("{name} is {value}: use {what}"));
+            let invalid = |expected: &str| Problem::bad_request(format!("{name} is {value}: use {expected}"));
             match &**name {
-                "add" => wanted.add = value.as_bool().ok_or_else(|| wrong("true or false"))?,
-                "token" => wanted.token = value.as_bool().ok_or_else(|| wrong("true or false"))?,
+                "add" => change.add = value.as_bool().ok_or_else(|| invalid("true or false"))?,
+                "token" => change.token = value.as_bool().ok_or_else(|| invalid("true or false"))?,
                 "grant" | "revoke" => {
-                    let rights = value.as_array().ok_or_else(|| wrong("a list of rights"))?;
-                    let right = |right: &Value| {
-                        let text = right.as_str().ok_or_else(|| wrong("a list of rights"))?;
+                    let permissions = value.as_array().ok_or_else(|| invalid("a list of rights"))?;
+                    let parse_grant = |parse_grant: &Value| {
+                        let text = parse_grant.as_str().ok_or_else(|| invalid("a list of rights"))?;
                         grants::parse(text).map_err(Problem::bad_request)
                     };
-                    let rights = rights.iter().map(right).collect::<Result<_, Problem>>()?;
-                    *(if name == "grant" { &mut wanted.grant } else { &mut wanted.revoke }) = rights;
+                    let permissions = permissions.iter().map(parse_grant).collect::<Result<_, Problem>>()?;
+                    *(if name == "grant" { &mut change.grant } else { &mut change.revoke }) = permissions;
                 }
                 "remove_token" => {
-                    let id = value.as_str().ok_or_else(|| wrong("the id of a token"))?;
-                    wanted.remove_token = Some(id.to_ascii_lowercase());
+                    let id = value.as_str().ok_or_else(|| invalid("the id of a token"))?;
+                    change.remove_token = Some(id.to_ascii_lowercase());
                 }
                 other => return Err(unknown("option of a user", other, &OPTIONS)),
             }
         }
-        Ok(wanted)
+        Ok(change)
     }
 
-    fn apply(&self, name: &str, before: Option<User>, made: Option<&str>) -> Result<User, Unchanged> {
+    fn apply(
+        &self,
+        name: &str,
+        before: Option<User>,
+        new_token: Option<&str>,
+    ) -> Result<User, UserChangeError> {
         let mut user = match before {
             Some(_) if self.add => {
-                return Err(Unchanged::Declined(format!(
+                return Err(UserChangeError::Declined(format!(
                     "there is a user {name} already: change it with `gramme user grant`, `revoke` or `token add`"
                 )));
             }
@@ -134,7 +144,7 @@ impl Wanted {
         for grant in &self.revoke {
             if !user.grants.remove(grant) {
                 let has: Vec<String> = user.grants.iter().map(grants::text).collect();
-                return Err(Unchanged::Declined(format!(
+                return Err(UserChangeError::Declined(format!(
                     "{name} has no right {}: it has {}",
                     grants::text(grant),
                     if has.is_empty() { "none".to_owned() } else { has.join(", ") }
@@ -143,17 +153,17 @@ impl Wanted {
         }
         user.grants.extend(self.grant.iter().cloned());
         if let Some(id) = &self.remove_token {
-            let is_it =
+            let has_id =
                 |hash: &&TokenHash| id.len() >= ID_DIGITS_MIN && tokens::hex(*hash).starts_with(&**id);
-            let found: Vec<TokenHash> = user.tokens.iter().filter(is_it).copied().collect();
-            let [hash] = found[..] else {
-                return Err(Unchanged::Declined(format!(
+            let matching: Vec<TokenHash> = user.tokens.iter().filter(has_id).copied().collect();
+            let [hash] = matching[..] else {
+                return Err(UserChangeError::Declined(format!(
                     "{name} has no single token {id}: `gramme user show {name}` shows the ids of its tokens"
                 )));
             };
             user.tokens.remove(&hash);
         }
-        user.tokens.extend(made.map(|token| tokens::hash(token.as_bytes())));
+        user.tokens.extend(new_token.map(|token| tokens::hash(token.as_bytes())));
         Ok(user)
     }
 }
@@ -167,12 +177,14 @@ fn to_json(name: &str, user: &User) -> Value {
     })
 }
 
-impl From<Unchanged> for Problem {
-    fn from(why: Unchanged) -> Problem {
-        match why {
-            Unchanged::Declined(why) => Problem::refused(StatusCode::CONFLICT, "declined", why),
-            Unchanged::Unknown(why) => Problem::refused(StatusCode::NOT_FOUND, "unknown_user", why),
-            Unchanged::Failed(failure) => (*failure).into(),
+impl From<UserChangeError> for Problem {
+    fn from(error: UserChangeError) -> Problem {
+        match error {
+            UserChangeError::Declined(reason) => Problem::refused(StatusCode::CONFLICT, "declined", reason),
+            UserChangeError::Unknown(reason) => {
+                Problem::refused(StatusCode::NOT_FOUND, "unknown_user", reason)
+            }
+            UserChangeError::Failed(failure) => (*failure).into(),
         }
     }
 }
@@ -194,9 +206,9 @@ mod tests {
         let words: [&[u8]; 8] = [b"null", b"[", b"\"", b"\\u0000", b"%", b":", b"/", b"true"];
         samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {
             let Ok(Value::Object(object)) = serde_json::from_slice(input) else { return false };
-            let Ok(wanted) = Wanted::read(&object) else { return false };
-            let before = (!wanted.add).then(User::default);
-            if let Ok(user) = wanted.apply("ada", before, Some("ada.token")) {
+            let Ok(change) = UserChange::parse(&object) else { return false };
+            let before = (!change.add).then(User::default);
+            if let Ok(user) = change.apply("ada", before, Some("ada.token")) {
                 assert_eq!(to_json("ada", &user)["tokens"].as_array().unwrap().len(), 1);
             }
             true

@@ -23,11 +23,11 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Vec<(Bytes, Bytes)>, Problem> 
     for (name, value) in headers {
         let Some(rest) = name.as_str().strip_prefix(META_PREFIX) else { continue };
         // Skip metadata that the request also has as an HTTP header. A client that echoes all response headers sends both.
-        if !OF_BODY.iter().any(|(header, kept)| *kept == rest && headers.contains_key(header)) {
+        if !BODY_HEADERS.iter().any(|(header, kept)| *kept == rest && headers.contains_key(header)) {
             meta.push((Bytes::copy_from_slice(rest.as_bytes()), Bytes::copy_from_slice(value.as_bytes())));
         }
     }
-    for (header, kept) in &OF_BODY {
+    for (header, kept) in &BODY_HEADERS {
         let lines: Vec<&[u8]> = headers.get_all(header).iter().map(HeaderValue::as_bytes).collect();
         let value = lines.join(&b", "[..]);
         if !value.is_empty() && !value.eq_ignore_ascii_case(b"identity") {
@@ -43,7 +43,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Vec<(Bytes, Bytes)>, Problem> 
 pub(crate) fn write(headers: &mut HeaderMap, meta: &[(Bytes, Bytes)]) {
     for (name, value) in meta {
         let Ok(value) = HeaderValue::from_bytes(value) else { continue };
-        if let Some((header, _)) = OF_BODY.iter().find(|(_, kept)| kept.as_bytes() == name) {
+        if let Some((header, _)) = BODY_HEADERS.iter().find(|(_, kept)| kept.as_bytes() == name) {
             headers.append(header, value.clone());
         }
         if let Ok(name) = HeaderName::from_bytes(&[META_PREFIX.as_bytes(), name].concat()) {
@@ -57,7 +57,7 @@ pub(crate) fn warning(meta: &[(Bytes, Bytes)]) -> Option<String> {
     let is_plain = |name: &Bytes| name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
     let odd = meta.iter().map(|(name, _)| name).find(|name| !is_plain(name));
     let line = |(name, value): &(Bytes, Bytes)| META_PREFIX.len() + name.len() + value.len() + ": \r\n".len();
-    let bytes = BESIDES_BYTES + meta.iter().map(line).sum::<usize>();
+    let bytes = OTHER_HEADERS_BYTES + meta.iter().map(line).sum::<usize>();
     let mut warnings = Vec::new();
     if let Some(name) = odd {
         warnings.push(format!(
@@ -74,10 +74,10 @@ pub(crate) fn warning(meta: &[(Bytes, Bytes)]) -> Option<String> {
 }
 
 /// The estimated size of a response's other headers. Most of it is the context, which grows with the number of nodes that wrote the key.
-const BESIDES_BYTES: usize = 1 << 10;
+const OTHER_HEADERS_BYTES: usize = 1 << 10;
 pub(crate) const META_PREFIX: &str = "gramme-meta-";
 /// The HTTP headers that belong to the value, and the names under which they are stored as metadata.
-const OF_BODY: [(HeaderName, &str); 3] = [
+const BODY_HEADERS: [(HeaderName, &str); 3] = [
     (header::CONTENT_ENCODING, "http-content-encoding"),
     (header::CONTENT_LANGUAGE, "http-content-language"),
     (header::CONTENT_DISPOSITION, "http-content-disposition"),

@@ -22,26 +22,26 @@ enum Tags {
     /// `*`: the key has any value.
     Any,
     /// The key has one of these tags. Tags that Gramme did not generate are omitted, since no key can have them.
-    Of(Vec<u64>),
+    OneOf(Vec<u64>),
 }
 
 /// The properties of a record that conditions check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Looks {
+pub(crate) struct KeyState {
     has_value: bool,
     /// The tag of the record; `None` if the key was never written.
     tag: Option<u64>,
 }
 
-impl Looks {
-    pub(crate) fn of(record: &Record, now_ms: u64) -> Looks {
+impl KeyState {
+    pub(crate) fn from_record(record: &Record, now_ms: u64) -> KeyState {
         let tag = (!record.siblings().is_empty()).then(|| record.tag());
-        Looks { has_value: record.values(now_ms).next().is_some(), tag }
+        KeyState { has_value: record.values(now_ms).next().is_some(), tag }
     }
 
     /// Returns the state of a resource that has this tag and is not a key.
-    pub(crate) fn tagged(tag: u64) -> Looks {
-        Looks { has_value: true, tag: Some(tag) }
+    pub(crate) fn tagged(tag: u64) -> KeyState {
+        KeyState { has_value: true, tag: Some(tag) }
     }
 
     /// Returns a condition that holds only while the key is in this state.
@@ -52,7 +52,7 @@ impl Looks {
 
 impl Conditions {
     /// Parses the conditions of a write. `If-Unmodified-Since` is ignored alongside `If-Match`, and rejected without it.
-    pub(crate) fn of_write(headers: &HeaderMap) -> Result<Conditions, Problem> {
+    pub(crate) fn for_write(headers: &HeaderMap) -> Result<Conditions, Problem> {
         let conditions = Conditions {
             matches: tags(headers, &header::IF_MATCH)?,
             none_match: tags(headers, &header::IF_NONE_MATCH)?,
@@ -66,7 +66,7 @@ impl Conditions {
     }
 
     /// Parses the conditions of a read. Invalid headers are ignored.
-    pub(crate) fn of_read(headers: &HeaderMap) -> Conditions {
+    pub(crate) fn for_read(headers: &HeaderMap) -> Conditions {
         Conditions {
             matches: tags(headers, &header::IF_MATCH).unwrap_or_default(),
             none_match: tags(headers, &header::IF_NONE_MATCH).unwrap_or_default(),
@@ -75,8 +75,8 @@ impl Conditions {
 
     /// Parses the conditions for a response with siblings. Only explicit tags in `If-None-Match` count: with `*`, the client would never
     /// learn that there are siblings.
-    pub(super) fn of_conflict(headers: &HeaderMap) -> Conditions {
-        let tags = Conditions::of_read(headers).none_match;
+    pub(super) fn for_conflict(headers: &HeaderMap) -> Conditions {
+        let tags = Conditions::for_read(headers).none_match;
         Conditions { matches: None, none_match: tags.filter(|tags| *tags != Tags::Any) }
     }
 
@@ -90,28 +90,28 @@ impl Conditions {
         match (&self.matches, &self.none_match) {
             (Some(Tags::Any), None) => Some(Expect::Present),
             (None, Some(Tags::Any)) => Some(Expect::Absent),
-            (Some(Tags::Of(tags)), None) if tags.len() == 1 => Some(Expect::Tag(tags[0])),
-            (None, Some(Tags::Of(tags))) if tags.len() == 1 => Some(Expect::NotTag(tags[0])),
+            (Some(Tags::OneOf(tags)), None) if tags.len() == 1 => Some(Expect::Tag(tags[0])),
+            (None, Some(Tags::OneOf(tags))) if tags.len() == 1 => Some(Expect::NotTag(tags[0])),
             _ => None,
         }
     }
 
     /// Returns whether `If-Match` holds. This header is checked first.
-    pub(crate) fn matches(&self, looks: Looks) -> bool {
-        self.matches.as_ref().is_none_or(|tags| tags.has(looks))
+    pub(crate) fn matches(&self, state: KeyState) -> bool {
+        self.matches.as_ref().is_none_or(|tags| tags.has(state))
     }
 
     /// Returns whether `If-None-Match` holds.
-    pub(crate) fn none_matches(&self, looks: Looks) -> bool {
-        !self.none_match.as_ref().is_some_and(|tags| tags.has(looks))
+    pub(crate) fn none_matches(&self, state: KeyState) -> bool {
+        !self.none_match.as_ref().is_some_and(|tags| tags.has(state))
     }
 }
 
 impl Tags {
-    fn has(&self, looks: Looks) -> bool {
+    fn has(&self, state: KeyState) -> bool {
         match self {
-            Tags::Any => looks.has_value,
-            Tags::Of(tags) => looks.tag.is_some_and(|tag| tags.contains(&tag)),
+            Tags::Any => state.has_value,
+            Tags::OneOf(tags) => state.tag.is_some_and(|tag| tags.contains(&tag)),
         }
     }
 }
@@ -141,7 +141,7 @@ fn list(text: &str) -> Option<Tags> {
     while !rest.is_empty() {
         let strong = rest.strip_prefix("W/").unwrap_or(rest);
         let (opaque, after) = strong.strip_prefix('"')?.split_once('"')?;
-        tags.extend(ours(opaque));
+        tags.extend(parse_tag(opaque));
         count += 1;
         let after = after.trim_start();
         if !after.is_empty() && !after.starts_with(',') {
@@ -149,11 +149,11 @@ fn list(text: &str) -> Option<Tags> {
         }
         rest = after.trim_start_matches([',', ' ', '\t']);
     }
-    (count > 0).then_some(Tags::Of(tags))
+    (count > 0).then_some(Tags::OneOf(tags))
 }
 
 /// Returns the record's tag in an ETag, without the coding that a proxy may have appended.
-fn ours(opaque: &str) -> Option<u64> {
+fn parse_tag(opaque: &str) -> Option<u64> {
     let coded = CODINGS.iter().find_map(|coding| opaque.strip_suffix(coding)?.strip_suffix('-'));
     let digits = coded.unwrap_or(opaque);
     let is_tag = digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -168,10 +168,10 @@ mod tests {
     use super::*;
     use axum::http::HeaderValue;
 
-    fn asked(lines: &[(HeaderName, &'static str)]) -> Result<Conditions, Problem> {
+    fn parse(lines: &[(HeaderName, &'static str)]) -> Result<Conditions, Problem> {
         let headers =
             lines.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect();
-        Conditions::of_write(&headers)
+        Conditions::for_write(&headers)
     }
 
     #[test]
@@ -184,7 +184,7 @@ mod tests {
             ("\"another server's\"", &[]),
             ("\"+000000000000001\"", &[]),
         ] {
-            assert_eq!(list(text), Some(Tags::Of(tags.to_vec())), "{text}");
+            assert_eq!(list(text), Some(Tags::OneOf(tags.to_vec())), "{text}");
         }
         assert_eq!(list("*"), Some(Tags::Any));
         for wrong in ["", "00c0ffee00c0ffee", "\"open", "\"a\" \"b\"", "*, \"a\"", "w/\"a\""] {
@@ -205,23 +205,23 @@ mod tests {
             (vec![(matching.clone(), one), (none.clone(), "*")], None),
             (vec![(matching.clone(), "\"no tag of ours\"")], None),
         ] {
-            assert_eq!(asked(&lines).unwrap().single(), single, "{lines:?}");
+            assert_eq!(parse(&lines).unwrap().single(), single, "{lines:?}");
         }
         let date = (header::IF_UNMODIFIED_SINCE, "Sat, 21 Nov 2026 08:00:00 GMT");
-        assert!(asked(std::slice::from_ref(&date)).is_err());
-        assert_eq!(asked(&[date, (matching, one)]).unwrap().single(), Some(Expect::Tag(1)));
+        assert!(parse(std::slice::from_ref(&date)).is_err());
+        assert_eq!(parse(&[date, (matching, one)]).unwrap().single(), Some(Expect::Tag(1)));
     }
 
     #[test]
     fn both_conditions_are_asked_of_what_is_there() {
-        let never = Looks { has_value: false, tag: None };
-        let deleted = Looks { has_value: false, tag: Some(1) };
-        let value = Looks { has_value: true, tag: Some(1) };
+        let never = KeyState { has_value: false, tag: None };
+        let deleted = KeyState { has_value: false, tag: Some(1) };
+        let value = KeyState { has_value: true, tag: Some(1) };
         let list = "\"0000000000000001\", \"0000000000000002\"";
-        let some = asked(&[(header::IF_MATCH, list)]).unwrap();
-        assert_eq!([never, deleted, value].map(|looks| some.matches(looks)), [false, true, true]);
-        let none = asked(&[(header::IF_NONE_MATCH, list)]).unwrap();
-        assert_eq!([never, deleted, value].map(|looks| none.none_matches(looks)), [true, false, false]);
-        assert_eq!([never, deleted].map(Looks::exactly), [Expect::Absent, Expect::Tag(1)]);
+        let some = parse(&[(header::IF_MATCH, list)]).unwrap();
+        assert_eq!([never, deleted, value].map(|state| some.matches(state)), [false, true, true]);
+        let none = parse(&[(header::IF_NONE_MATCH, list)]).unwrap();
+        assert_eq!([never, deleted, value].map(|state| none.none_matches(state)), [true, false, false]);
+        assert_eq!([never, deleted].map(KeyState::exactly), [Expect::Absent, Expect::Tag(1)]);
     }
 }

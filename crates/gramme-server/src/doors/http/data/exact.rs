@@ -1,7 +1,7 @@
 //! Serves requests with `Gramme-Exact: 1`, which read and write values in the [exact form](crate::exact). Other reads get a collection as
 //! JSON text, with a warning if that text cannot represent all its bytes.
 
-use super::kv::{Write, answer};
+use super::kv::{Write, execute};
 use super::output;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
@@ -59,7 +59,7 @@ impl ExactSibling<'_> {
 /// Replaces the collection in a record with its JSON view. Returns a warning if the view has escaped bytes.
 pub(super) fn replace_with_view(record: &mut Record) -> Option<&'static str> {
     let is_escaped = Cell::new(false);
-    collection::tell(record, |elements| {
+    collection::render(record, |elements| {
         let view = View::new(elements);
         is_escaped.set(is_escaped.get() || view.is_escaped());
         view.to_bytes()
@@ -80,7 +80,7 @@ pub(crate) async fn put(
             "with Gramme-Exact the body has the expiry and the metadata: leave out the header {name}"
         )));
     }
-    let (body, _room) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;
+    let (body, _permit) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;
     let is_large = body.len() as u64 > COLLECTION_ROW_BYTES_MAX;
     let decode = move || {
         let exact = ExactValue::parse(&body)?;
@@ -92,31 +92,31 @@ pub(crate) async fn put(
     };
     let (value, needs_groups) = value.map_err(Problem::bad_request)?;
     if needs_groups {
-        check_takes_groups(service).await?;
+        require_groups(service).await?;
     }
     let op = match value.data {
         Data::String(bytes) => Op::Set(bytes),
         Data::Collection(edits) => {
-            check_takes_collections(service, write.key.bucket()).await?;
+            require_collections(service, write.key.bucket()).await?;
             Op::edit(edits)
         }
     };
     let put = write.put(op, value.content_type, value.meta, None, write.context.clone());
     let put = keys::expiring_at(service, put, value.expires_ms);
     write.consistency.timeout_ms = write.consistency.timeout_ms.max((2 * put.work_ms()).min(REQUEST_MS_MAX));
-    answer(service, &write, put).await
+    execute(service, &write, put).await
 }
 
-async fn check_takes_collections(service: &Service, bucket: &str) -> Result<(), Problem> {
-    if service.settings_of(bucket).await?.mode != Mode::Lww {
+async fn require_collections(service: &Service, bucket: &str) -> Result<(), Problem> {
+    if service.bucket_settings(bucket).await?.mode != Mode::Lww {
         return Err(Problem::bad_request(format!(
             "the bucket {bucket} keeps siblings, and collections need mode lww: run `gramme bucket set {bucket} mode=lww`"
         )));
     }
-    Ok(keys::needs_numbers(service).await?)
+    Ok(keys::require_format_2(service).await?)
 }
 
-pub(crate) async fn check_takes_groups(service: &Service) -> Result<(), Problem> {
+pub(crate) async fn require_groups(service: &Service) -> Result<(), Problem> {
     if service.reaches_level(GROUPS_FROM).await {
         return Ok(());
     }

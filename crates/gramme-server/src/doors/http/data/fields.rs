@@ -1,6 +1,6 @@
 //! Handles `PATCH` with a JSON object: sets and removes fields of a hash, leaving the others unchanged (JSON Merge Patch, RFC 7396).
 
-use super::kv::{PREFIX, Write, answer};
+use super::kv::{PREFIX, Write, execute};
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::keys;
@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::Response;
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
-use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_wire::Op;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -21,33 +21,33 @@ pub(crate) async fn patch(
     request: Request,
 ) -> Result<Response<Body>, Problem> {
     let (parts, body) = request.into_parts();
-    let write = Write::about(&service, &parts, input::key_of(&parts.uri, PREFIX)?)?;
-    let (body, _room) = input::value(&service, &parts.headers, body).await?;
-    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&body).map_err(|why| {
+    let write = Write::for_key(&service, &parts, input::key_of(&parts.uri, PREFIX)?)?;
+    let (body, _permit) = input::value(&service, &parts.headers, body).await?;
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&body).map_err(|error| {
         Problem::bad_request(format!(
-            "the body is no JSON object such as {{\"pen\": \"2\", \"ink\": null}}: {why}"
+            "the body is no JSON object such as {{\"pen\": \"2\", \"ink\": null}}: {error}"
         ))
     })?;
     let list = fields.into_iter().map(edit).collect::<Result<_, _>>()?;
     let bucket = write.key.bucket();
-    if service.settings_of(bucket).await?.mode != Mode::Lww {
+    if service.bucket_settings(bucket).await?.mode != Mode::Lww {
         return Err(Problem::bad_request(format!(
             "the bucket {bucket} keeps siblings, and fields live in buckets of mode lww: use the bucket default, or type `gramme bucket set {bucket} mode=lww`"
         )));
     }
-    keys::needs_numbers(&service).await?;
+    keys::require_format_2(&service).await?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
     let op = Op::edit(Edits { kind: Kind::Hash, clears: false, list });
-    answer(&service, &write, write.put(op, Bytes::new(), Vec::new(), ttl_ms, None)).await
+    execute(&service, &write, write.put(op, Bytes::new(), Vec::new(), ttl_ms, None)).await
 }
 
 /// Converts one JSON member into an edit. A number keeps its original text, since a float would round it.
 fn edit((name, value): (String, &RawValue)) -> Result<Edit, Problem> {
     let json = value.get();
     let to = match serde_json::from_str::<Option<String>>(json) {
-        Ok(None) => To::Gone,
-        Ok(Some(text)) => To::Value(text.into()),
-        Err(_) if matches!(json.as_bytes()[0], b'-' | b'0'..=b'9') => To::Value(json.to_owned().into()),
+        Ok(None) => EditOp::Remove,
+        Ok(Some(text)) => EditOp::Value(text.into()),
+        Err(_) if matches!(json.as_bytes()[0], b'-' | b'0'..=b'9') => EditOp::Value(json.to_owned().into()),
         Err(_) => {
             return Err(Problem::bad_request(format!(
                 "the field {name:?} is neither a text nor a number nor null: send lists and objects as JSON in a text"

@@ -1,7 +1,7 @@
 //! Handles `/v1/kv/{bucket}/{key}`: reads, writes or deletes a key, or adds to its counter.
 
 use super::attributes;
-use super::conditions::{Conditions, Looks};
+use super::conditions::{Conditions, KeyState};
 use super::exact::{self, ExactSibling};
 use super::output::{self, Form};
 use super::waiting::{Wait, Waited};
@@ -9,7 +9,7 @@ use crate::doors::http::admit::{admit, may_read};
 use crate::doors::http::input;
 use crate::doors::http::input::Consistency;
 use crate::doors::http::problem::Problem;
-use crate::doors::http::{Answered, browsers};
+use crate::doors::http::{ResponseKind, browsers};
 use crate::keys;
 use crate::service::Service;
 use axum::body::Body;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::collection::elements_of;
 use gramme_core::counter;
-use gramme_core::limits::CONDITION_LOOKS_MAX;
+use gramme_core::limits::CONDITION_ATTEMPTS_MAX;
 use gramme_core::{Context, Key, RequestId, View};
 use gramme_node::request::{self, Got};
 use gramme_wire::{Done, Failure, Op, Put, Reason};
@@ -33,20 +33,21 @@ pub(crate) async fn get(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let key = input::key_of(&parts.uri, PREFIX)?;
-    let form = if exact::is_requested(&parts.headers)? { Form::Exact } else { Form::of(&parts.headers) };
+    let form =
+        if exact::is_requested(&parts.headers)? { Form::Exact } else { Form::from_accept(&parts.headers) };
     let consistency = input::consistency(&service, &parts.headers)?;
     let min = input::context(&service, &parts.headers, "gramme-min", &key)?;
     let explain = input::flag(&parts.headers, "gramme-explain")?;
-    let Some(mut wait) = Wait::of(&parts.headers) else {
+    let Some(mut wait) = Wait::from_headers(&parts.headers) else {
         let got = read(&service, &key, consistency, min, explain).await?;
-        return Ok(show(&service, &key, got, form, &parts.headers));
+        return Ok(read_response(&service, &key, got, form, &parts.headers));
     };
     let request = Request::from_parts(parts, ());
-    let answer = async {
+    let long_poll = async {
         loop {
             let got = read(&service, &key, consistency, min.clone(), explain).await?;
-            if !wait.holds_back(&service, &got) {
-                return Ok::<_, Problem>(show(&service, &key, got, form, request.headers()));
+            if !wait.should_wait(&service, &got) {
+                return Ok::<_, Problem>(read_response(&service, &key, got, form, request.headers()));
             }
             wait.for_change(&service, &key, got).await;
             // The user may have lost permission in the meantime.
@@ -54,7 +55,7 @@ pub(crate) async fn get(
         }
     };
     // Boxed, to keep the future small for other reads.
-    let mut response = Box::pin(answer).await.into_response();
+    let mut response = Box::pin(long_poll).await.into_response();
     output::put(response.headers_mut(), "preference-applied", &format!("wait={}", wait.seconds));
     response.extensions_mut().insert(Waited(wait.waited));
     Ok(response)
@@ -66,18 +67,18 @@ pub(crate) async fn put(
     request: Request,
 ) -> Result<Response<Body>, Problem> {
     let (parts, body) = request.into_parts();
-    let write = Write::of(&service, &parts)?;
+    let write = Write::parse(&service, &parts)?;
     if exact::is_requested(&parts.headers)? {
         return Box::pin(exact::put(&service, write, &parts.headers, body)).await;
     }
     let content_type = input::content_type(&parts.headers)?;
     let meta = attributes::read(&parts.headers)?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
-    let (value, _room) = input::value(&service, &parts.headers, body).await?;
+    let (value, _permit) = input::value(&service, &parts.headers, body).await?;
     let context = write.context.clone();
     let warning = attributes::warning(&meta);
     let put = write.put(Op::Set(value), content_type, meta, ttl_ms, context);
-    let mut response = answer(&service, &write, put).await?;
+    let mut response = execute(&service, &write, put).await?;
     if let Some(warning) = warning {
         output::put(response.headers_mut(), "gramme-warning", &warning);
     }
@@ -89,7 +90,7 @@ pub(crate) async fn delete(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
-    let write = Write::of(&service, &parts)?;
+    let write = Write::parse(&service, &parts)?;
     let mut context = write.context.clone();
     if context.is_none() && write.conditions.is_empty() && !service.requires_context(&write.key).await? {
         let mut got = read(&service, &write.key, write.consistency, None, write.explain).await?;
@@ -97,12 +98,12 @@ pub(crate) async fn delete(
             if !may_read(&service, &parts.headers, &write.key) {
                 hide_checksums(&mut got.context);
             }
-            return Ok(show(&service, &write.key, got, Form::Plain, &parts.headers));
+            return Ok(read_response(&service, &write.key, got, Form::Plain, &parts.headers));
         }
         context = Some(got.context);
     }
     let put = write.put(Op::Delete { collection: None }, Bytes::new(), Vec::new(), None, context);
-    answer(&service, &write, put).await
+    execute(&service, &write, put).await
 }
 
 /// Handles `POST` with `?add=5`: adds to the key's counter, and returns the sum as text.
@@ -110,7 +111,7 @@ pub(crate) async fn add(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
-    let (key, given) = input::key_and(&parts.uri, PREFIX, &[ADD])?;
+    let (key, given) = input::key_and_params(&parts.uri, PREFIX, &[ADD])?;
     let Some((_, by)) = given.first() else {
         let detail = "this path does not take POST: use PUT to write a key, or ?add=1 to add to a number";
         let problem = Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail);
@@ -118,23 +119,23 @@ pub(crate) async fn add(
         output::put(response.headers_mut(), "allow", "GET,HEAD,PUT,DELETE,PATCH");
         return Ok(response);
     };
-    let by = counter::whole(by).ok_or_else(|| {
+    let by = counter::parse_integer(by).ok_or_else(|| {
         let by = String::from_utf8_lossy(by);
         Problem::bad_request(format!("add is {by:?}: use a whole number of 64 bits, such as 1 or -5"))
     })?;
-    let write = Write::about(&service, &parts, key)?;
-    if service.settings_of(write.key.bucket()).await?.mode != Mode::Lww {
+    let write = Write::for_key(&service, &parts, key)?;
+    if service.bucket_settings(write.key.bucket()).await?.mode != Mode::Lww {
         let bucket = write.key.bucket();
         return Err(Problem::bad_request(format!(
             "the bucket {bucket} keeps siblings, and numbers live in buckets of mode lww: use the bucket default, or type `gramme bucket set {bucket} mode=lww`"
         )));
     }
-    keys::needs_numbers(&service).await?;
+    keys::require_format_2(&service).await?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
     let named = parts.headers.contains_key("idempotency-key");
     let op = Op::Add { by, named, sets_ttl: false, expected_sum: None };
     let put = write.put(op, Bytes::new(), Vec::new(), ttl_ms, None);
-    answer(&service, &write, put).await
+    execute(&service, &write, put).await
 }
 
 /// The parts that all writes have in common.
@@ -152,12 +153,12 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    fn of(service: &Service, parts: &Parts) -> Result<Write, Problem> {
-        Write::about(service, parts, input::key_of(&parts.uri, PREFIX)?)
+    fn parse(service: &Service, parts: &Parts) -> Result<Write, Problem> {
+        Write::for_key(service, parts, input::key_of(&parts.uri, PREFIX)?)
     }
 
-    pub(crate) fn about(service: &Service, parts: &Parts, key: Key) -> Result<Write, Problem> {
-        let conditions = Conditions::of_write(&parts.headers)?;
+    pub(crate) fn for_key(service: &Service, parts: &Parts, key: Key) -> Result<Write, Problem> {
+        let conditions = Conditions::for_write(&parts.headers)?;
         Ok(Write {
             consistency: input::consistency(service, &parts.headers)?,
             context: input::context(service, &parts.headers, "gramme-context", &key)?,
@@ -207,15 +208,17 @@ async fn read(
     Ok(keys::get(service, timeout_ms, get).await?)
 }
 
-pub(crate) async fn answer(service: &Service, write: &Write, put: Put) -> Result<Response<Body>, Problem> {
-    let answered = if write.conditions.is_empty() || put.expect.is_some() {
+pub(crate) async fn execute(service: &Service, write: &Write, put: Put) -> Result<Response<Body>, Problem> {
+    let response = if write.conditions.is_empty() || put.expect.is_some() {
         send(service, write, put).await?
     } else {
-        look_and_send(service, write, put).await?
+        check_and_send(service, write, put).await?
     };
-    match answered {
+    match response {
         Some(response) => Ok(response),
-        None => Ok(unexpected(service, write, Failure::not_applied(Reason::Unexpected).into()).await),
+        None => {
+            Ok(precondition_failed(service, write, Failure::not_applied(Reason::Unexpected).into()).await)
+        }
     }
 }
 
@@ -223,7 +226,7 @@ pub(crate) async fn answer(service: &Service, write: &Write, put: Put) -> Result
 async fn send(service: &Service, write: &Write, put: Put) -> Result<Option<Response<Body>>, Problem> {
     let timeout_ms = write.consistency.timeout_ms;
     match keys::put(service, timeout_ms, put).await {
-        Ok(done) => Ok(Some(written(service, write, &done))),
+        Ok(done) => Ok(Some(write_response(service, write, &done))),
         Err(failure) if failure.reason == Reason::Unexpected => Ok(None),
         Err(failure) => Err(failure.into()),
     }
@@ -231,20 +234,20 @@ async fn send(service: &Service, write: &Write, put: Put) -> Result<Option<Respo
 
 /// Sends a write whose conditions the coordinator cannot check alone. Reads the key and checks them here, then writes on the condition that
 /// the key has not changed since. Retries if another client wrote in between.
-async fn look_and_send(
+async fn check_and_send(
     service: &Service,
     write: &Write,
     put: Put,
 ) -> Result<Option<Response<Body>>, Problem> {
     let consistency = Consistency { r: Some(Level::Quorum), ..write.consistency };
-    for _ in 0..CONDITION_LOOKS_MAX {
+    for _ in 0..CONDITION_ATTEMPTS_MAX {
         let got = read(service, &write.key, consistency, None, false).await?;
-        let looks = Looks::of(&got.record, got.now_ms);
-        let holds = write.conditions.matches(looks) && write.conditions.none_matches(looks);
-        if !holds && put.made_in(&got.record).is_none() {
+        let state = KeyState::from_record(&got.record, got.now_ms);
+        let holds = write.conditions.matches(state) && write.conditions.none_matches(state);
+        if !holds && put.find_in(&got.record).is_none() {
             return Ok(None);
         }
-        let put = Put { expect: Some(looks.exactly()), ..put.clone() };
+        let put = Put { expect: Some(state.exactly()), ..put.clone() };
         if let Some(response) = send(service, write, put).await? {
             return Ok(Some(response));
         }
@@ -253,7 +256,7 @@ async fn look_and_send(
 }
 
 /// Builds the response for a failed condition. It includes the key's ETag and context, so that the writer can decide again.
-async fn unexpected(service: &Service, write: &Write, problem: Problem) -> Response<Body> {
+async fn precondition_failed(service: &Service, write: &Write, problem: Problem) -> Response<Body> {
     let mut response = problem.into_response();
     // If the key cannot be read, the response has no ETag or context.
     let Ok(mut got) = read(service, &write.key, write.consistency, None, false).await else {
@@ -276,7 +279,7 @@ fn hide_checksums(context: &mut Context) {
     context.requests.clear();
 }
 
-fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {
+fn write_response(service: &Service, write: &Write, done: &Done) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     if let Some(number) = done.number {
@@ -295,12 +298,18 @@ fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {
     response
 }
 
-fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMap) -> Response<Body> {
+fn read_response(
+    service: &Service,
+    key: &Key,
+    mut got: Got,
+    form: Form,
+    request_headers: &HeaderMap,
+) -> Response<Body> {
     let now_ms = got.now_ms;
     let kind = got.record.values(now_ms).find_map(elements_of).map(|elements| elements.kind());
     let warning = if form == Form::Exact { None } else { exact::replace_with_view(&mut got.record) };
     let view = got.record.view(got.mode, now_ms);
-    let values = output::shown(&got.record, got.mode, now_ms);
+    let values = output::visible_values(&got.record, got.mode, now_ms);
     // A key that was never written has no context.
     let context = (view != View::Missing).then(|| output::token(service, &got.context, key));
     let etag = output::etag(&got.record);
@@ -311,20 +320,20 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
         _ => StatusCode::OK,
     };
     let conditions = match status {
-        StatusCode::OK => Conditions::of_read(asked),
-        StatusCode::CONFLICT => Conditions::of_conflict(asked),
+        StatusCode::OK => Conditions::for_read(request_headers),
+        StatusCode::CONFLICT => Conditions::for_conflict(request_headers),
         _ => Conditions::default(),
     };
-    let looks = Looks::of(&got.record, now_ms);
+    let state = KeyState::from_record(&got.record, now_ms);
     let plain_json = |sibling| output::sibling_json(sibling, now_ms);
     let mut response = match (form, &values[..]) {
-        _ if !conditions.matches(looks) => Problem::refused(
+        _ if !conditions.matches(state) => Problem::refused(
             StatusCode::PRECONDITION_FAILED,
             "precondition_failed",
             "the key has other values than If-Match names: read it without a condition",
         )
         .response(),
-        _ if !conditions.none_matches(looks) => {
+        _ if !conditions.none_matches(state) => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
@@ -345,8 +354,8 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
             Problem::refused(status, "not_found", deleted).response()
         }
         (_, [value]) => {
-            let mut response = output::one(value, now_ms);
-            if browsers::asks(asked) {
+            let mut response = output::single_value(value, now_ms);
+            if browsers::is_navigation(request_headers) {
                 browsers::show_value(response.headers_mut(), value.live_value(now_ms).map_or(&[], |v| v));
             }
             response
@@ -354,12 +363,12 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
         (Form::Plain, _) => output::json_form(&got.record, context.clone(), plain_json, status),
         (Form::Multipart, values) => output::multipart(values, now_ms, status),
     };
-    let answered = match values.len() {
-        0 => Answered::NotFound,
-        1 => Answered::Ok,
-        _ => Answered::Siblings,
+    let response_kind = match values.len() {
+        0 => ResponseKind::NotFound,
+        1 => ResponseKind::Ok,
+        _ => ResponseKind::Siblings,
     };
-    response.extensions_mut().insert(answered);
+    response.extensions_mut().insert(response_kind);
     let headers = response.headers_mut();
     if let Some(context) = &context {
         output::put(headers, "gramme-context", context);
@@ -373,7 +382,7 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
     if let Some(warning) = warning {
         output::put(headers, "gramme-warning", warning);
     }
-    browsers::disarm(headers);
+    browsers::sandbox(headers);
     output::put(headers, "vary", "accept");
     output::put(headers, "gramme-siblings", &values.len().to_string());
     output::put_acks(headers, got.acks, false, &got.explain);

@@ -37,12 +37,12 @@ pub(crate) async fn list(
     if input::names_key(&parts.uri) {
         return super::kv::get(State(service), parts).await;
     }
-    let asked = ListOptions::of(&service, &parts)?;
+    let options = ListOptions::parse(&service, &parts)?;
     // If the first page fails, respond with an error rather than a list.
-    let first = asked.page(&service, asked.first, asked.after.clone()).await?;
+    let first = options.page(&service, options.first, options.after.clone()).await?;
     let (lines, written) = mpsc::channel(CHUNKS_MAX);
-    let sends_heartbeats = asked.exact;
-    tokio::spawn(async move { write_all(service, asked, first, lines).await });
+    let sends_heartbeats = options.exact;
+    tokio::spawn(async move { write_all(service, options, first, lines).await });
     let body = stream::unfold(written, move |mut written| async move {
         let chunk = match sends_heartbeats {
             true => tokio::time::timeout(HEARTBEAT, written.recv()).await.unwrap_or(Some("\n".into())),
@@ -52,7 +52,7 @@ pub(crate) async fn list(
     });
     let mut response = Response::new(Body::from_stream(body));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    browsers::disarm(response.headers_mut());
+    browsers::sandbox(response.headers_mut());
     Ok(response)
 }
 
@@ -72,9 +72,9 @@ struct ListOptions {
 }
 
 impl ListOptions {
-    fn of(service: &Service, parts: &Parts) -> Result<ListOptions, Problem> {
+    fn parse(service: &Service, parts: &Parts) -> Result<ListOptions, Problem> {
         let bucket = input::bucket_of(&parts.uri, super::kv::PREFIX)?;
-        let mut asked = ListOptions {
+        let mut options = ListOptions {
             bucket,
             prefix: Bytes::new(),
             first: PartitionId(0),
@@ -88,14 +88,14 @@ impl ListOptions {
         for (name, value) in input::query(&parts.uri, &PARAMETERS)? {
             let text = String::from_utf8_lossy(&value);
             match &*name {
-                "prefix" => asked.prefix = value.into(),
+                "prefix" => options.prefix = value.into(),
                 "after" => {
-                    let key = Key::new(&asked.bucket, &value)?;
-                    asked.first = ring::partition_of(&key, service.partitions());
-                    asked.after = Some(value.into());
+                    let key = Key::new(&options.bucket, &value)?;
+                    options.first = ring::partition_of(&key, service.partitions());
+                    options.after = Some(value.into());
                 }
                 "limit" => match text.parse() {
-                    Ok(limit) if limit > 0 => asked.limit = limit,
+                    Ok(limit) if limit > 0 => options.limit = limit,
                     _ => {
                         return Err(Problem::bad_request(format!(
                             "limit is {text:?}: write a number of keys from 1"
@@ -108,11 +108,11 @@ impl ListOptions {
                         "0" | "false" => false,
                         _ => return Err(Problem::bad_request(format!("{flag} is {text:?}: use 1 or 0"))),
                     };
-                    if flag == "conflicts" { asked.conflicts = is_set } else { asked.values = is_set }
+                    if flag == "conflicts" { options.conflicts = is_set } else { options.values = is_set }
                 }
             }
         }
-        Ok(asked)
+        Ok(options)
     }
 
     async fn page(
@@ -157,7 +157,7 @@ impl ListOptions {
         mode: Mode,
         now_ms: u64,
     ) -> Option<String> {
-        let values = output::shown(&record, mode, now_ms);
+        let values = output::visible_values(&record, mode, now_ms);
         if self.conflicts && values.len() < 2 {
             return None;
         }
@@ -169,8 +169,8 @@ impl ListOptions {
         if !self.values {
             return Some(line.to_string());
         }
-        let whole = Key::new(&self.bucket, key).ok()?;
-        line["context"] = output::token(service, &Context::of(&record, None), &whole).into();
+        let full_key = Key::new(&self.bucket, key).ok()?;
+        line["context"] = output::token(service, &Context::from_record(&record, None), &full_key).into();
         if self.exact {
             let values = values.iter().map(|sibling| ExactSibling::new(sibling, now_ms)).collect();
             let line = serde_json::to_string(&ExactLine { members: line, values });
@@ -182,7 +182,7 @@ impl ListOptions {
         if let Some(warning) = exact::replace_with_view(&mut record) {
             line["warning"] = warning.into();
         }
-        let values = output::shown(&record, mode, now_ms);
+        let values = output::visible_values(&record, mode, now_ms);
         line["values"] = values.iter().map(|sibling| output::sibling_json(sibling, now_ms)).collect();
         Some(line.to_string())
     }
@@ -198,16 +198,17 @@ struct ExactLine<'r> {
 
 /// Writes the lines of all partitions. Stops when the limit is reached, when a page fails (the last line then says
 /// why), or when the client has disconnected.
-async fn write_all(service: Arc<Service>, asked: ListOptions, first: Listed, lines: mpsc::Sender<Bytes>) {
-    let asked = Arc::new(asked);
+async fn write_all(service: Arc<Service>, options: ListOptions, first: Listed, lines: mpsc::Sender<Bytes>) {
+    let options = Arc::new(options);
     let partitions = service.partitions();
-    let mut writer = ListWriter { service: service.clone(), asked: asked.clone(), left: asked.limit, lines };
-    if writer.write(asked.first, Ok(first)).await.is_break() {
+    let mut writer =
+        ListWriter { service: service.clone(), options: options.clone(), remaining: options.limit, lines };
+    if writer.write(options.first, Ok(first)).await.is_break() {
         return;
     }
-    let ahead = (usize::from(asked.first.0) + 1..partitions).map(move |p| {
-        let (service, asked, partition) = (service.clone(), asked.clone(), PartitionId(p as u16));
-        async move { (partition, asked.page(&service, partition, None).await) }
+    let ahead = (usize::from(options.first.0) + 1..partitions).map(move |p| {
+        let (service, options, partition) = (service.clone(), options.clone(), PartitionId(p as u16));
+        async move { (partition, options.page(&service, partition, None).await) }
     });
     let mut pages = std::pin::pin!(stream::iter(ahead).buffered(PARTITIONS_AHEAD));
     while let Some((partition, page)) = pages.next().await {
@@ -220,9 +221,9 @@ async fn write_all(service: Arc<Service>, asked: ListOptions, first: Listed, lin
 /// A list that is being written.
 struct ListWriter {
     service: Arc<Service>,
-    asked: Arc<ListOptions>,
+    options: Arc<ListOptions>,
     /// How many more keys may be written.
-    left: u64,
+    remaining: u64,
     lines: mpsc::Sender<Bytes>,
 }
 
@@ -240,11 +241,11 @@ impl ListWriter {
                     return ControlFlow::Break(());
                 }
             };
-            if !chunk.is_empty() && self.lines.send(chunk.into()).await.is_err() || self.left == 0 {
+            if !chunk.is_empty() && self.lines.send(chunk.into()).await.is_err() || self.remaining == 0 {
                 return ControlFlow::Break(());
             }
             match next_after {
-                Some(after) => page = self.asked.page(&self.service, partition, Some(after)).await,
+                Some(after) => page = self.options.page(&self.service, partition, Some(after)).await,
                 None => return ControlFlow::Continue(()),
             }
         }
@@ -254,13 +255,13 @@ impl ListWriter {
     async fn chunk(&mut self, page: Result<Listed, Problem>) -> Result<String, Problem> {
         let listed = page?;
         let bytes: usize = listed.entries.iter().map(|(_, record)| record.content_bytes()).sum();
-        let (service, asked, left) = (self.service.clone(), self.asked.clone(), self.left);
-        let render = move || asked.lines(&service, listed, left);
+        let (service, options, remaining) = (self.service.clone(), self.options.clone(), self.remaining);
+        let render = move || options.lines(&service, listed, remaining);
         let (chunk, count) = match bytes > LIST_PAGE_BYTES_MAX {
             true => tokio::task::spawn_blocking(render).await.map_err(|_| Problem::overloaded())?,
             false => render(),
         };
-        self.left -= count;
+        self.remaining -= count;
         Ok(chunk)
     }
 }

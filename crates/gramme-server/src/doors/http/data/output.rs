@@ -31,7 +31,7 @@ pub(crate) enum Form {
 
 impl Form {
     /// Returns the form that `Accept` asks for.
-    pub(crate) fn of(headers: &HeaderMap) -> Form {
+    pub(crate) fn from_accept(headers: &HeaderMap) -> Form {
         let accepts = |media: &str| {
             let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
             values.flat_map(|value| value.split(',')).any(|part| {
@@ -66,14 +66,14 @@ pub(super) fn put_acks(headers: &mut HeaderMap, acks: Acks, buffered: bool, expl
 }
 
 /// Returns a single value as the body, and its properties as headers.
-pub(crate) fn one(sibling: &Sibling, now_ms: u64) -> Response<Body> {
+pub(crate) fn single_value(sibling: &Sibling, now_ms: u64) -> Response<Body> {
     let value = sibling.live_value(now_ms).cloned().unwrap_or_default();
     let mut response = Response::new(Body::from(value));
-    put_facts(response.headers_mut(), sibling);
+    put_value_headers(response.headers_mut(), sibling);
     response
 }
 
-fn put_facts(headers: &mut HeaderMap, sibling: &Sibling) {
+fn put_value_headers(headers: &mut HeaderMap, sibling: &Sibling) {
     let media = HeaderValue::from_bytes(&sibling.content_type).ok().filter(|value| !value.is_empty());
     headers
         .insert(header::CONTENT_TYPE, media.unwrap_or(HeaderValue::from_static("application/octet-stream")));
@@ -146,7 +146,7 @@ pub(crate) fn multipart(values: &[&Sibling], now_ms: u64, status: StatusCode) ->
     let mut body = BytesMut::new();
     for sibling in values {
         let mut headers = HeaderMap::new();
-        put_facts(&mut headers, sibling);
+        put_value_headers(&mut headers, sibling);
         put(&mut headers, "gramme-sibling", &sibling.dot.to_string());
         put(&mut headers, "gramme-node", &sibling.author.to_string());
         body.put_slice(format!("--{boundary}\r\n").as_bytes());
@@ -168,7 +168,7 @@ pub(crate) fn multipart(values: &[&Sibling], now_ms: u64, status: StatusCode) ->
 }
 
 /// Returns the values of a record that a reader sees, which depend on the mode of the bucket.
-pub(crate) fn shown(record: &Record, mode: Mode, now_ms: u64) -> Vec<&Sibling> {
+pub(crate) fn visible_values(record: &Record, mode: Mode, now_ms: u64) -> Vec<&Sibling> {
     match record.view(mode, now_ms) {
         View::Missing | View::Deleted => Vec::new(),
         View::One(sibling) => vec![sibling],

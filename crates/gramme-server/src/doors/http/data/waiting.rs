@@ -3,7 +3,7 @@
 //! One of the key's homes reports when its copy changes, but the response always comes from an ordinary read. The node also rereads after
 //! [`WATCH_MS`], so a home that is partitioned from the writers only delays the response.
 
-use super::conditions::{Conditions, Looks};
+use super::conditions::{Conditions, KeyState};
 use super::output;
 use crate::net::Phase;
 use crate::service::Service;
@@ -22,42 +22,42 @@ pub(crate) struct Waited(pub(crate) Duration);
 pub(crate) struct Wait {
     pub(crate) seconds: u64,
     pub(crate) waited: Duration,
-    begun: Instant,
+    started: Instant,
     conditions: Conditions,
     /// The tag of the home's copy, once a home has reported it.
-    held: Option<u64>,
+    home_tag: Option<u64>,
     /// The delay before the next read while the home's copy differs from what reads return.
-    soon: Duration,
+    backoff: Duration,
 }
 
 impl Wait {
     /// Returns `None` if the client does not want to wait.
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Wait> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Wait> {
         let lines = headers.get_all("prefer").into_iter().filter_map(|line| line.to_str().ok());
         let seconds = lines.flat_map(|line| line.split(',')).find_map(seconds_of)?;
-        let conditions = Conditions::of_read(headers);
+        let conditions = Conditions::for_read(headers);
         Some(Wait {
             seconds,
             waited: Duration::ZERO,
-            begun: Instant::now(),
+            started: Instant::now(),
             conditions,
-            held: None,
-            soon: SOON,
+            home_tag: None,
+            backoff: BACKOFF_MIN,
         })
     }
 
-    fn end(&self) -> Instant {
-        self.begun + Duration::from_secs(self.seconds)
+    fn deadline(&self) -> Instant {
+        self.started + Duration::from_secs(self.seconds)
     }
 
     /// Returns whether to keep waiting: the client already has these values, or it has no conditions and the key has no value.
-    pub(super) fn holds_back(&self, service: &Service, got: &Got) -> bool {
-        let looks = Looks::of(&got.record, got.now_ms);
-        let is_known = match output::shown(&got.record, got.mode, got.now_ms).len() {
+    pub(super) fn should_wait(&self, service: &Service, got: &Got) -> bool {
+        let state = KeyState::from_record(&got.record, got.now_ms);
+        let is_known = match output::visible_values(&got.record, got.mode, got.now_ms).len() {
             0 => self.conditions.is_empty(),
-            _ => self.conditions.matches(looks) && !self.conditions.none_matches(looks),
+            _ => self.conditions.matches(state) && !self.conditions.none_matches(state),
         };
-        is_known && Instant::now() < self.end() && *service.phase.borrow() == Phase::Serving
+        is_known && Instant::now() < self.deadline() && *service.phase.borrow() == Phase::Serving
     }
 
     /// Waits until the key may differ from `got`, the deadline passes, or the node stops.
@@ -68,26 +68,28 @@ impl Wait {
             Duration::from_millis(expires_ms.map_or(WATCH_MS, |at| WATCH_MS.min(at - got.now_ms)));
         // Thousands of clients may wait for one large value.
         drop(got);
-        if self.held.is_some_and(|held| held != tag) {
-            pause = pause.min(self.soon);
-            self.soon = self.soon.saturating_mul(2);
+        if self.home_tag.is_some_and(|home_tag| home_tag != tag) {
+            pause = pause.min(self.backoff);
+            self.backoff = self.backoff.saturating_mul(2);
         }
-        let until = self.end().min(Instant::now() + pause);
+        let until = self.deadline().min(Instant::now() + pause);
         let mut phase = service.phase.clone();
         tokio::select! {
             () = self.watch(service, key, tag, until) => {}
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
         }
-        self.waited = self.begun.elapsed();
+        self.waited = self.started.elapsed();
     }
 
     async fn watch(&mut self, service: &Service, key: &Key, tag: u64, until: Instant) {
-        let (known, now) = (self.held.unwrap_or(tag), Instant::now());
-        let watch = service.ask(WATCH_MS, Request::Watch(key.clone(), known));
+        let (known, now) = (self.home_tag.unwrap_or(tag), Instant::now());
+        let watch = service.call(WATCH_MS, Request::Watch(key.clone(), known));
         match timeout_at(until, watch).await {
-            Ok(Response::Watched(held)) if held == known => {}
-            Ok(Response::Watched(held)) if held != 0 => (self.held, self.soon) = (Some(held), SOON),
-            Ok(_) => sleep_until(until.min(now + UNWATCHED)).await,
+            Ok(Response::Watched(home_tag)) if home_tag == known => {}
+            Ok(Response::Watched(home_tag)) if home_tag != 0 => {
+                (self.home_tag, self.backoff) = (Some(home_tag), BACKOFF_MIN)
+            }
+            Ok(_) => sleep_until(until.min(now + POLL_INTERVAL)).await,
             Err(_) => {}
         }
     }
@@ -103,9 +105,9 @@ fn seconds_of(preference: &str) -> Option<u64> {
 }
 
 /// The initial backoff when the home has a version that a read did not find: the write may still be in flight to the other homes.
-const SOON: Duration = Duration::from_millis(20);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The pause between two reads while no home watches the key.
-const UNWATCHED: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -116,7 +118,7 @@ mod tests {
         let seconds = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("prefer", text.parse().expect("a header"));
-            Wait::of(&headers).map(|wait| wait.seconds)
+            Wait::from_headers(&headers).map(|wait| wait.seconds)
         };
         for text in ["wait=7", "respond-async, Wait = 7", "wait=\"7\"; x=1", "wait=7, wait=9"] {
             assert_eq!(seconds(text), Some(7), "{text}");

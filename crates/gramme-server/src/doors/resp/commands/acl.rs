@@ -4,10 +4,10 @@ mod rules;
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
-use crate::doors::resp::session::{Session, unknown_subcommand, wrong_number};
+use crate::doors::resp::session::{Session, unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use crate::service::user_changes;
-use crate::service::user_changes::Unchanged;
+use crate::service::user_changes::UserChangeError;
 use crate::telemetry::audit;
 use crate::users::{DEFAULT, tokens};
 use bytes::Bytes;
@@ -34,17 +34,22 @@ pub(crate) fn acl<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a 
                 let named = all.values().map(|known| line(&known.name, &known.user));
                 Reply::texts([line(DEFAULT, &default_user(shard))].into_iter().chain(named))
             }
-            ("getuser", [name]) if name == DEFAULT => described(DEFAULT, &default_user(shard)),
+            ("getuser", [name]) if name == DEFAULT => getuser_reply(DEFAULT, &default_user(shard)),
             ("getuser", [name]) => {
                 let known = std::str::from_utf8(name).ok().and_then(|name| users.get(name));
-                known.map_or(Reply::Null, |known| described(&known.name, &known.user))
+                known.map_or(Reply::Null, |known| getuser_reply(&known.name, &known.user))
             }
             ("setuser", [name, rules @ ..]) => set_user(session, shard, name, rules).await,
             ("deluser", names @ [_, ..]) => remove_users(session, shard, names).await,
             ("cat", []) => Reply::texts(CATEGORIES),
             ("cat", [category]) if CATEGORIES.contains(&&*word(category)) => {
                 let category = word(category);
-                Reply::texts(table::all().iter().filter(|it| it.is_of(&category)).map(|it| it.name))
+                Reply::texts(
+                    table::all()
+                        .iter()
+                        .filter(|entry| entry.is_in_category(&category))
+                        .map(|entry| entry.name),
+                )
             }
             ("cat", [category]) => {
                 Reply::err(format_args!("Unknown category '{}'", String::from_utf8_lossy(category)))
@@ -56,7 +61,7 @@ pub(crate) fn acl<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a 
                     "ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
                 ),
             },
-            (known, _) if SUBCOMMANDS.contains(&known) => wrong_number(&format!("acl|{known}")),
+            (known, _) if SUBCOMMANDS.contains(&known) => wrong_arity(&format!("acl|{known}")),
             _ => unknown_subcommand("ACL", &args[1]),
         }
     })
@@ -66,14 +71,14 @@ async fn set_user(session: &Session, shard: &RespShard, name: &[u8], rules: &[By
     let name = String::from_utf8_lossy(name).into_owned();
     let set = user_changes::change(&shard.service, &name, |before| {
         let user = rules::apply(before.unwrap_or(User { is_off: true, ..User::default() }), rules);
-        user.map(|user| (Some(user), ())).map_err(Unchanged::Declined)
+        user.map(|user| (Some(user), ())).map_err(UserChangeError::Declined)
     });
     let set = set.await;
     let shown = crate::users::name_for_log(&shard.service.cluster.users, &name, set.is_ok());
-    told(session, &format!("ACL SETUSER {shown}{}", rules::without_secrets(rules)), set.is_ok());
+    log_audit(session, &format!("ACL SETUSER {shown}{}", rules::without_secrets(rules)), set.is_ok());
     match set {
         Ok(()) => Reply::Ok,
-        Err(why) => refused(why),
+        Err(error) => refused(error),
     }
 }
 
@@ -88,25 +93,25 @@ async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> 
             user_changes::change(&shard.service, &name, |before| Ok((None, before.is_some()))).await;
         let shown =
             crate::users::name_for_log(&shard.service.cluster.users, &name, matches!(is_there, Ok(true)));
-        told(session, &format!("ACL DELUSER {shown}"), is_there.is_ok());
+        log_audit(session, &format!("ACL DELUSER {shown}"), is_there.is_ok());
         match is_there {
             Ok(is_there) => removed += i64::from(is_there),
-            Err(why) => return refused(why),
+            Err(error) => return refused(error),
         }
     }
     Reply::Integer(removed)
 }
 
 /// Records an admin command in the audit log.
-fn told(session: &Session, what: &str, is_done: bool) {
+fn log_audit(session: &Session, action: &str, is_done: bool) {
     let who = session.who().map_or(DEFAULT, |who| who.name());
-    audit::log(who, session.listed.client().address, what, if is_done { "done" } else { "refused" });
+    audit::log(who, session.client_entry.client().address, action, if is_done { "done" } else { "refused" });
 }
 
-fn refused(why: Unchanged) -> Reply {
-    match why {
-        Unchanged::Declined(why) | Unchanged::Unknown(why) => Reply::err(why),
-        Unchanged::Failed(failure) => Reply::Failed(failure),
+fn refused(error: UserChangeError) -> Reply {
+    match error {
+        UserChangeError::Declined(reason) | UserChangeError::Unknown(reason) => Reply::err(reason),
+        UserChangeError::Failed(failure) => Reply::Failed(failure),
     }
 }
 
@@ -114,7 +119,7 @@ fn refused(why: Unchanged) -> Reply {
 fn default_user(shard: &RespShard) -> User {
     let service = &shard.service;
     let grants = [Grant { right: Right::Admin, scope: Scope::Everything }].into();
-    let is_off = service.token.is_none() && service.cluster.users.stranger(None).is_none();
+    let is_off = service.token.is_none() && service.cluster.users.anonymous(None).is_none();
     let tokens = service.token.iter().map(|token| tokens::hash(token.reveal().as_bytes())).collect();
     User { is_off, tokens, grants }
 }
@@ -128,9 +133,9 @@ fn flags(name: &str, user: &User) -> Vec<&'static str> {
     }
 }
 
-fn described(name: &str, user: &User) -> Reply {
+fn getuser_reply(name: &str, user: &User) -> Reply {
     let text = |text: String| Reply::Text(text);
-    let rules = rules::Rules::of(user);
+    let rules = rules::Rules::from_user(user);
     let flags = flags(name, user);
     let pair = |name: &str, value: Reply| (Reply::Text(name.to_owned()), value);
     Reply::Map(vec![

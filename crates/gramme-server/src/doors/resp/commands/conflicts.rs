@@ -2,7 +2,7 @@
 
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::word;
-use crate::keys::{Cursor, Listing, Turn};
+use crate::keys::{Cursor, Listing, TimeSlice};
 use crate::service::Service;
 use crate::text::options;
 use bytes::Bytes;
@@ -16,13 +16,13 @@ use gramme_wire::resp::Reply;
 /// `GRAMME.CONFLICTS cursor [BUCKET b] [MATCH pattern] [COUNT n]`: replies with the next cursor, and with each key found and its number of
 /// siblings.
 pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Reply {
-    let mut search = match Search::read(service, scope.bucket(), args) {
+    let mut search = match Search::parse(service, scope.bucket(), args) {
         Ok(search) => search,
         Err(refusal) => return refusal,
     };
-    let mut turn = Turn::begin();
+    let mut time_slice = TimeSlice::begin();
     let mut found = Vec::new();
-    let mut looked_at = 0;
+    let mut scanned = 0;
     // A call also stops after PAGES_MAX pages. In a small bucket most partitions are empty, so a limit on keys alone would let one call
     // scan them all.
     for _ in 0..PAGES_MAX {
@@ -31,7 +31,7 @@ pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Repl
             Ok(listed) => listed,
             Err(failure) => return Reply::Failed(failure),
         };
-        looked_at += listed.entries.len();
+        scanned += listed.entries.len();
         for (key, record) in &listed.entries {
             if let View::Siblings(values) = record.view(listed.mode, listed.now_ms)
                 && search.pattern.matches(key)
@@ -39,10 +39,10 @@ pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Repl
                 found
                     .push(Reply::Array(vec![Reply::Value(key.clone()), Reply::Integer(values.len() as i64)]));
             }
-            turn.step().await;
+            time_slice.step().await;
         }
-        search.next = at.behind(listed.next_after, service.partitions());
-        if looked_at >= search.count {
+        search.next = at.advance(listed.next_after, service.partitions());
+        if scanned >= search.count {
             break;
         }
     }
@@ -63,13 +63,13 @@ struct Search {
 }
 
 impl Search {
-    fn read(service: &Service, bucket: &str, args: &[Bytes]) -> Result<Search, Reply> {
+    fn parse(service: &Service, bucket: &str, args: &[Bytes]) -> Result<Search, Reply> {
         let mut search = Search {
             bucket: bucket.to_owned(),
-            pattern: Pattern::read(b"*")?,
+            pattern: Pattern::parse(b"*")?,
             prefix: Bytes::new(),
             count: LIST_PAGE_KEYS_MAX,
-            next: Some(Cursor::read(&args[1], service.partitions()).ok_or_else(|| Reply::err(BAD_CURSOR))?),
+            next: Some(Cursor::parse(&args[1], service.partitions()).ok_or_else(|| Reply::err(BAD_CURSOR))?),
         };
         for pair in args[2..].chunks(2) {
             let name = String::from_utf8_lossy(&pair[0]).to_ascii_uppercase();
@@ -84,8 +84,8 @@ impl Search {
             match &*name {
                 "BUCKET" => search.bucket = String::from_utf8_lossy(value).into_owned(),
                 "MATCH" => {
-                    let pattern = glob::plain(value);
-                    search.pattern = Pattern::read(&pattern)?;
+                    let pattern = glob::escape_simple(value);
+                    search.pattern = Pattern::parse(&pattern)?;
                     search.prefix = Bytes::copy_from_slice(glob::prefix(&pattern));
                 }
                 _ => {
@@ -103,7 +103,7 @@ impl Search {
     }
 
     async fn page(&self, service: &Service, scope: Scope, at: &Cursor) -> Result<Listed, Box<Failure>> {
-        let all = Listing::of(&self.bucket);
+        let all = Listing::new(&self.bucket);
         let listing = Listing { prefix: &self.prefix, keys_max: self.count, r: scope.r, ..all };
         listing.page(service, at.partition, at.after.clone()).await
     }

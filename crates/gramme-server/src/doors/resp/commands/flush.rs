@@ -4,7 +4,7 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::word;
 use crate::keys::{buckets, databases};
-use crate::service::of_several;
+use crate::service::multi_write_failure;
 use bytes::Bytes;
 use gramme_core::limits::DATABASES;
 use gramme_wire::Failure;
@@ -31,7 +31,7 @@ async fn flush(shard: &RespShard, databases: std::ops::Range<usize>, args: &[Byt
         if let Err(failure) = clear(shard, number, &deleted).await {
             return match deleted.get() {
                 // Deletes may have been in flight on other partitions.
-                0 => Reply::Failed(of_several(failure, true)),
+                0 => Reply::Failed(multi_write_failure(failure, true)),
                 keys => Reply::err(format_args!(
                     "{keys} keys were deleted and others were not, so send it again: {failure} (outcome=maybe_applied)"
                 )),

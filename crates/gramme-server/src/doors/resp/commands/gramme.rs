@@ -20,10 +20,10 @@ use options::{DEL_OPTIONS, GET_OPTIONS, Options, PUT_OPTIONS};
 pub(crate) struct Command {
     key: Key,
     timeout_ms: u64,
-    what: What,
+    kind: CommandKind,
 }
 
-enum What {
+enum CommandKind {
     Get(Get),
     Put(Put),
     /// Deletes a key. Without a context, the command reads the key first, and deletes what it has read.
@@ -37,21 +37,21 @@ impl Command {
 
     /// Returns the command's operation label in the metrics.
     pub(crate) fn op(&self) -> Op {
-        match self.what {
-            What::Get(_) => Op::Get,
-            What::Put(_) => Op::Put,
-            What::Delete(_) => Op::Delete,
+        match self.kind {
+            CommandKind::Get(_) => Op::Get,
+            CommandKind::Put(_) => Op::Put,
+            CommandKind::Delete(_) => Op::Delete,
         }
     }
 
     pub(crate) async fn run(&self, client: &KeyClient<'_>) -> Result<Reply, Box<Failure>> {
-        match &self.what {
-            What::Get(get) => {
+        match &self.kind {
+            CommandKind::Get(get) => {
                 let got = client.read_as(get.clone(), self.timeout_ms).await?;
-                Ok(shown(&client.shard.service, &self.key, &got))
+                Ok(read_reply(&client.shard.service, &self.key, &got))
             }
-            What::Put(put) => self.write(client, put, put.context.clone()).await,
-            What::Delete(put) => {
+            CommandKind::Put(put) => self.write(client, put, put.context.clone()).await,
+            CommandKind::Delete(put) => {
                 let mut context = put.context.clone();
                 if context.is_none()
                     && put.expect.is_none()
@@ -80,7 +80,7 @@ impl Command {
             if put.request == RequestId::default() { client.shard.random.request_id() } else { put.request };
         let put = Put { context, request, ..put.clone() };
         match client.write_as(put, self.timeout_ms).await {
-            Ok(done) => Ok(written(&client.shard.service, &self.key, request, &done)),
+            Ok(done) => Ok(write_reply(&client.shard.service, &self.key, request, &done)),
             Err(failure) if failure.reason == Reason::Unexpected => Ok(Reply::Null),
             Err(failure) => Err(failure),
         }
@@ -88,9 +88,9 @@ impl Command {
 }
 
 /// Builds the reply to a read: all siblings, including tombstones, regardless of the bucket's mode.
-fn shown(service: &Service, key: &Key, got: &Got) -> Reply {
+fn read_reply(service: &Service, key: &Key, got: &Got) -> Reply {
     let view = got.record.view(got.mode, got.now_ms);
-    let (deleted, counts) = match view {
+    let (deleted, label) = match view {
         View::Missing => (false, metrics::RequestResult::NotFound),
         View::Deleted => (true, metrics::RequestResult::NotFound),
         View::One(_) => (false, metrics::RequestResult::Ok),
@@ -100,7 +100,7 @@ fn shown(service: &Service, key: &Key, got: &Got) -> Reply {
     let known = view != View::Missing;
     let context = known.then(|| got.context.to_token(key, &service.cluster.secret));
     let etag = known.then(|| tag_text(got.record.tag()));
-    let siblings = got.record.siblings().iter().map(|sibling| one(sibling, got.now_ms)).collect();
+    let siblings = got.record.siblings().iter().map(|sibling| sibling_reply(sibling, got.now_ms)).collect();
     let map = Reply::Map(vec![
         pair("context", text_or_null(context)),
         pair("etag", text_or_null(etag)),
@@ -110,10 +110,10 @@ fn shown(service: &Service, key: &Key, got: &Got) -> Reply {
         pair("homes", Reply::Integer(got.acks.homes.into())),
         pair("fallbacks", Reply::Integer(got.acks.fallbacks.into())),
     ]);
-    Reply::Counted(counts, Box::new(map))
+    Reply::Counted(label, Box::new(map))
 }
 
-fn one(sibling: &Sibling, now_ms: u64) -> Reply {
+fn sibling_reply(sibling: &Sibling, now_ms: u64) -> Reply {
     let value = sibling.live_value(now_ms);
     let bytes = |bytes: &Bytes| Reply::Value(bytes.clone());
     Reply::Map(vec![
@@ -132,7 +132,7 @@ fn one(sibling: &Sibling, now_ms: u64) -> Reply {
 }
 
 /// Builds the reply to a write.
-fn written(service: &Service, key: &Key, request: RequestId, done: &Done) -> Reply {
+fn write_reply(service: &Service, key: &Key, request: RequestId, done: &Done) -> Reply {
     // Return an ETag only if the key has no siblings, since the tag would cover all of them.
     let etag = (done.siblings == 1 && done.dot.n > 0).then(|| tag_text(tag_of([done.dot])));
     Reply::Map(vec![
@@ -165,7 +165,7 @@ pub(crate) fn get(args: &[Bytes], bucket: &'static str, service: &Service) -> Re
     let options = Options::read("GRAMME.GET", bucket, &args[2..], &GET_OPTIONS, service)?;
     let key = options.key(&args[1])?;
     let get = options.get(&key, service)?;
-    Ok(Command { key, timeout_ms: options.timeout_ms, what: What::Get(get) })
+    Ok(Command { key, timeout_ms: options.timeout_ms, kind: CommandKind::Get(get) })
 }
 
 /// `GRAMME.RESOLVE key CONTEXT context value [option...]`: a put that must have the context of the siblings.
@@ -195,7 +195,7 @@ fn write(
     let options = Options::read(command, bucket, options, &PUT_OPTIONS, service)?;
     let key = options.key(key)?;
     let put = options.put(&key, Content::Value(value.clone()), service)?;
-    Ok(Command { key, timeout_ms: options.timeout_ms, what: What::Put(put) })
+    Ok(Command { key, timeout_ms: options.timeout_ms, kind: CommandKind::Put(put) })
 }
 
 /// `GRAMME.DEL key [option...]`.
@@ -203,5 +203,5 @@ pub(crate) fn delete(args: &[Bytes], bucket: &'static str, service: &Service) ->
     let options = Options::read("GRAMME.DEL", bucket, &args[2..], &DEL_OPTIONS, service)?;
     let key = options.key(&args[1])?;
     let put = options.put(&key, Content::Tombstone, service)?;
-    Ok(Command { key, timeout_ms: options.timeout_ms, what: What::Delete(put) })
+    Ok(Command { key, timeout_ms: options.timeout_ms, kind: CommandKind::Delete(put) })
 }

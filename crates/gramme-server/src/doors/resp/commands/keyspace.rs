@@ -26,82 +26,83 @@ use std::collections::BTreeSet;
 /// `SCAN cursor [MATCH pattern] [COUNT n] [TYPE type]`.
 pub(crate) async fn scan(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
-    let (mut place, options) = match Place::read(&args[1]).and_then(|at| Ok((at, Options::read(&args[2..])?)))
-    {
-        Ok(read) => read,
-        Err(answer) => return answer,
-    };
+    let (mut position, options) =
+        match ScanPosition::parse(&args[1]).and_then(|at| Ok((at, Options::parse(&args[2..])?))) {
+            Ok(read) => read,
+            Err(error) => return error,
+        };
     let mut found = Vec::new();
-    let mut looked_into = 0;
-    while place.partition < service.partitions() {
+    let mut scanned = 0;
+    while position.partition < service.partitions() {
         // A call also stops after PARTITIONS_MAX partitions. In a small database most of them are empty, so a limit on keys alone would let
         // one call scan them all.
-        if found.len() >= options.count || looked_into == PARTITIONS_MAX {
-            return page(Some(place), found);
+        if found.len() >= options.count || scanned == PARTITIONS_MAX {
+            return page(Some(position), found);
         }
-        looked_into += 1;
-        let mut next = Next { from: place.hash, wanted: options.count.max(KEYS_MIN), ..Next::default() };
-        let wanted = |key: Bytes, record: &Record| {
-            let is_of_kind = options.kind.as_ref().is_none_or(|kind| kind == kind_name(record));
-            if is_of_kind && options.pattern.matches(&key) {
+        scanned += 1;
+        let mut next =
+            NextKeys { from: position.hash, limit: options.count.max(KEYS_MIN), ..NextKeys::default() };
+        let collect = |key: Bytes, record: &Record| {
+            let has_type = options.kind.as_ref().is_none_or(|kind| kind == kind_name(record));
+            if has_type && options.pattern.matches(&key) {
                 next.take(key);
             }
         };
-        if let Err(failure) = each_key(service, scope, place.partition, &options.prefix, wanted).await {
+        if let Err(failure) = each_key(service, scope, position.partition, &options.prefix, collect).await {
             return Reply::Failed(failure);
         }
         found.extend(next.keys.into_iter().map(|(_, key)| Reply::Value(key)));
-        place = match next.cut {
-            Some(hash) => Place { hash, ..place },
-            None => Place { partition: place.partition + 1, hash: 0 },
+        position = match next.cutoff {
+            Some(hash) => ScanPosition { hash, ..position },
+            None => ScanPosition { partition: position.partition + 1, hash: 0 },
         };
     }
     page(None, found)
 }
 
-fn page(next: Option<Place>, found: Vec<Reply>) -> Reply {
-    let cursor = next.map_or(0, |place| (place.partition as u64) << HASH_BITS | place.hash);
+fn page(next: Option<ScanPosition>, found: Vec<Reply>) -> Reply {
+    let cursor = next.map_or(0, |position| (position.partition as u64) << HASH_BITS | position.hash);
     Reply::Array(vec![Reply::Text(cursor.to_string()), Reply::Array(found)])
 }
 
 /// The position from which a scan continues.
 #[derive(Clone, Copy)]
-struct Place {
+struct ScanPosition {
     partition: usize,
     /// The first hash in the partition that has not been returned yet.
     hash: u64,
 }
 
-impl Place {
-    fn read(cursor: &[u8]) -> Result<Place, Reply> {
+impl ScanPosition {
+    fn parse(cursor: &[u8]) -> Result<ScanPosition, Reply> {
         let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok());
         let cursor = cursor.ok_or_else(|| Reply::err("invalid cursor"))?;
-        Ok(Place { partition: (cursor >> HASH_BITS) as usize, hash: cursor & ((1 << HASH_BITS) - 1) })
+        Ok(ScanPosition { partition: (cursor >> HASH_BITS) as usize, hash: cursor & ((1 << HASH_BITS) - 1) })
     }
 }
 
 /// Collects the next keys of a partition, in hash order.
 #[derive(Default)]
-struct Next {
+struct NextKeys {
     from: u64,
-    wanted: usize,
+    limit: usize,
     keys: BTreeSet<(u64, Bytes)>,
     /// The smallest hash whose keys were left out. The next call starts there.
-    cut: Option<u64>,
+    cutoff: Option<u64>,
 }
 
-impl Next {
+impl NextKeys {
     fn take(&mut self, key: Bytes) {
         let hash = hash(&key);
-        if hash < self.from || self.cut.is_some_and(|cut| hash >= cut) {
+        if hash < self.from || self.cutoff.is_some_and(|cutoff| hash >= cutoff) {
             return;
         }
         self.keys.insert((hash, key));
         let Some(&(last, _)) = self.keys.last() else { return };
         // Keys with the same hash stay together, since a cursor cannot tell them apart.
-        if self.keys.len() > self.wanted && last > self.from {
+        if self.keys.len() > self.limit && last > self.from {
             self.keys.split_off(&(last, Bytes::new()));
-            self.cut = Some(last);
+            self.cutoff = Some(last);
         }
     }
 }
@@ -122,13 +123,13 @@ struct Options {
 }
 
 impl Options {
-    fn read(args: &[Bytes]) -> Result<Options, Reply> {
+    fn parse(args: &[Bytes]) -> Result<Options, Reply> {
         let mut options =
-            Options { pattern: Pattern::read(b"*")?, prefix: Bytes::new(), count: 10, kind: None };
+            Options { pattern: Pattern::parse(b"*")?, prefix: Bytes::new(), count: 10, kind: None };
         for pair in args.chunks(2) {
             match (&*word(&pair[0]), pair.get(1)) {
                 ("match", Some(pattern)) => {
-                    options.pattern = Pattern::read(pattern)?;
+                    options.pattern = Pattern::parse(pattern)?;
                     options.prefix = Bytes::copy_from_slice(glob::prefix(pattern));
                 }
                 ("count", Some(count)) => {
@@ -151,7 +152,7 @@ fn kind_name(record: &Record) -> &'static str {
 
 /// `KEYS pattern`.
 pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
-    let (pattern, prefix) = match Pattern::read(&args[1]) {
+    let (pattern, prefix) = match Pattern::parse(&args[1]) {
         Ok(pattern) => (pattern, glob::prefix(&args[1])),
         Err(refusal) => return refusal,
     };
@@ -168,7 +169,7 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
         };
         each_key(service, scope, partition, prefix, take).await.map(|()| keys)
     });
-    let mut partitions = std::pin::pin!(partitions.buffered(AHEAD));
+    let mut partitions = std::pin::pin!(partitions.buffered(PARTITIONS_AHEAD));
     let mut found = Vec::new();
     while let Some(keys) = partitions.next().await {
         match keys {
@@ -188,18 +189,18 @@ pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
     let count = service.partitions();
     let first = shard.random.word() as usize % count;
     let partitions = stream::iter(first..first + count).map(async |at| {
-        let (mut one, mut seen) = (None, 0);
+        let (mut chosen, mut seen) = (None, 0);
         let take = |key, _: &Record| {
             seen += 1;
             if shard.random.word().is_multiple_of(seen) {
-                one = Some(key);
+                chosen = Some(key);
             }
         };
-        each_key(service, scope, at % count, b"", take).await.map(|()| one)
+        each_key(service, scope, at % count, b"", take).await.map(|()| chosen)
     });
-    let mut partitions = std::pin::pin!(partitions.buffered(AHEAD));
-    while let Some(one) = partitions.next().await {
-        match one {
+    let mut partitions = std::pin::pin!(partitions.buffered(PARTITIONS_AHEAD));
+    while let Some(chosen) = partitions.next().await {
+        match chosen {
             Ok(None) => {}
             Ok(Some(key)) => return Reply::Value(key),
             Err(failure) => return Reply::Failed(failure),
@@ -221,10 +222,10 @@ pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) ->
     let service = &shard.service;
     let counts = stream::iter(0..service.partitions()).map(async |partition| {
         let mut count = 0;
-        let take = |key: Bytes, _: &Record| count += i64::from(slots::of(&key) == slot);
+        let take = |key: Bytes, _: &Record| count += i64::from(slots::for_key(&key) == slot);
         each_key(service, scope, partition, b"", take).await.map(|()| count)
     });
-    let mut counts = std::pin::pin!(counts.buffered(AHEAD));
+    let mut counts = std::pin::pin!(counts.buffered(PARTITIONS_AHEAD));
     let mut all = 0;
     while let Some(count) = counts.next().await {
         match count {
@@ -260,7 +261,7 @@ pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Fa
         };
         each_key(service, scope, partition, b"", take).await.map(|()| counted)
     });
-    let mut counts = std::pin::pin!(counts.buffered(AHEAD));
+    let mut counts = std::pin::pin!(counts.buffered(PARTITIONS_AHEAD));
     let (mut seen, mut visited) = (Size::default(), 0);
     while let Some(counted) = counts.next().await {
         let counted = counted?;
@@ -288,7 +289,7 @@ async fn each_key(
     prefix: &[u8],
     take: impl FnMut(Bytes, &Record),
 ) -> Result<(), Box<Failure>> {
-    let listing = Listing { prefix, r: scope.r, ..Listing::of(scope.bucket()) };
+    let listing = Listing { prefix, r: scope.r, ..Listing::new(scope.bucket()) };
     listing.each(service, PartitionId(partition as u16), take).await
 }
 
@@ -301,7 +302,7 @@ const COUNT_MAX: usize = 16_384;
 /// How many partitions one call of SCAN reads.
 const PARTITIONS_MAX: usize = 64;
 /// How many partitions are read concurrently.
-const AHEAD: usize = 8;
+const PARTITIONS_AHEAD: usize = 8;
 /// The memory that a key takes in a reply, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
@@ -312,18 +313,18 @@ mod tests {
     #[test]
     fn a_partition_is_told_in_parts_each_key_once() {
         let all: BTreeSet<Bytes> = (0..1000).map(|i| Bytes::from(format!("key{i}"))).collect();
-        let (mut from, mut told) = (0, Vec::new());
+        let (mut from, mut returned) = (0, Vec::new());
         loop {
-            let mut next = Next { from, wanted: 64, ..Next::default() };
+            let mut next = NextKeys { from, limit: 64, ..NextKeys::default() };
             all.iter().for_each(|key| next.take(key.clone()));
             assert!(next.keys.len() <= 64);
-            told.extend(next.keys.into_iter().map(|(_, key)| key));
-            match next.cut {
-                Some(cut) => from = cut,
+            returned.extend(next.keys.into_iter().map(|(_, key)| key));
+            match next.cutoff {
+                Some(cutoff) => from = cutoff,
                 None => break,
             }
         }
-        assert_eq!(told.len(), all.len());
-        assert_eq!(told.into_iter().collect::<BTreeSet<_>>(), all);
+        assert_eq!(returned.len(), all.len());
+        assert_eq!(returned.into_iter().collect::<BTreeSet<_>>(), all);
     }
 }

@@ -1,7 +1,7 @@
 //! PUBLISH, SPUBLISH and PUBSUB, which span the subscribers of all nodes.
 
 use crate::doors::resp::RespShard;
-use crate::doors::resp::session::{unknown_subcommand, wrong_number};
+use crate::doors::resp::session::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use crate::peers::sentinel_events;
 use bytes::Bytes;
@@ -22,8 +22,8 @@ impl Publish {
                 "this channel is reserved for sentinel events, so nobody can publish there: choose another name",
             ));
         }
-        let is_of_slot = args[0].eq_ignore_ascii_case(b"spublish");
-        let subject = if is_of_slot { Subject::ShardChannel } else { Subject::Channel };
+        let is_sharded = args[0].eq_ignore_ascii_case(b"spublish");
+        let subject = if is_sharded { Subject::ShardChannel } else { Subject::Channel };
         Ok(Publish { subject, channel: args[1].clone(), message: args[2].clone() })
     }
 
@@ -36,9 +36,9 @@ impl Publish {
 /// `PUBSUB subcommand [argument...]`.
 pub(crate) async fn pubsub(shard: &RespShard, args: &[Bytes]) -> Reply {
     let relay = &shard.relay;
-    let question = &*word(&args[1]);
-    let subject = if question.starts_with("shard") { Subject::ShardChannel } else { Subject::Channel };
-    match (question, &args[2..]) {
+    let subcommand = &*word(&args[1]);
+    let subject = if subcommand.starts_with("shard") { Subject::ShardChannel } else { Subject::Channel };
+    match (subcommand, &args[2..]) {
         ("channels" | "shardchannels", pattern @ ([] | [_])) => {
             let pattern = pattern.first().cloned().unwrap_or(Bytes::from_static(b"*"));
             let names = relay.list(subject, pattern).await;
@@ -56,7 +56,7 @@ pub(crate) async fn pubsub(shard: &RespShard, args: &[Bytes]) -> Reply {
             let patterns = relay.list(Subject::Pattern, Bytes::from_static(b"*")).await;
             Reply::Integer(patterns.len() as i64)
         }
-        ("channels" | "shardchannels" | "numpat", _) => wrong_number(&format!("pubsub|{question}")),
+        ("channels" | "shardchannels" | "numpat", _) => wrong_arity(&format!("pubsub|{subcommand}")),
         _ => unknown_subcommand("PUBSUB", &args[1]),
     }
 }

@@ -4,7 +4,7 @@ mod queries;
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
-use crate::doors::resp::session::{Session, unknown_subcommand, wrong_number};
+use crate::doors::resp::session::{Session, unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use crate::os::script_timer;
 use crate::service::Service;
@@ -31,7 +31,7 @@ pub(crate) fn text_of(entry: &Entry, args: &[Bytes], service: &Service) -> Resul
 }
 
 /// Returns whether this is an EVALSHA of a script that this node does not have.
-pub(crate) fn is_lacking(service: &Service, args: &[Bytes]) -> bool {
+pub(crate) fn is_missing(service: &Service, args: &[Bytes]) -> bool {
     let is_evalsha = args[0].get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"evalsha"));
     is_evalsha && args.get(1).is_some_and(|name| service.cluster.scripts.find(&word(name)).is_none())
 }
@@ -39,21 +39,21 @@ pub(crate) fn is_lacking(service: &Service, args: &[Bytes]) -> bool {
 /// Fetches from other nodes those of the named scripts that this node does not have.
 pub(crate) async fn fetch(shard: &RespShard, names: &[Bytes]) {
     let service = &shard.service;
-    let lacking = |names: &[Bytes]| -> Vec<Bytes> {
+    let missing = |names: &[Bytes]| -> Vec<Bytes> {
         let names = names.iter().filter(|name| name.len() == NAME_BYTES).map(word);
         names.filter(|name| service.cluster.scripts.find(name).is_none()).map(Bytes::from).collect()
     };
     // A node that has just started may not have connected to the others yet.
     let deadline = Instant::now() + Duration::from_millis(REQUEST_MS);
-    while Instant::now() < deadline && shard.redis.waits_for(service).await.is_some() {
+    while Instant::now() < deadline && shard.redis.loading_reason(service).await.is_some() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    for names in names.chunks(NAMES_PER_QUESTION) {
-        let mut wanted = lacking(names);
+    for names in names.chunks(NAMES_PER_REQUEST) {
+        let mut wanted = missing(names);
         while !wanted.is_empty() {
             shard.relay.fetch_scripts(wanted.clone()).await;
             // A reply omits some scripts if their total size is large.
-            let before = std::mem::replace(&mut wanted, lacking(names)).len();
+            let before = std::mem::replace(&mut wanted, missing(names)).len();
             if wanted.len() >= before {
                 break;
             }
@@ -79,7 +79,7 @@ pub(crate) fn script<'a>(
             ("flush", [mode]) if matches!(&*word(mode), "sync" | "async") => flush(session, shard).await,
             ("flush", _) => Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option"),
             ("kill", []) => Reply::Error("NOTBUSY No scripts in execution right now.".into()),
-            (name @ ("load" | "exists" | "kill"), _) => wrong_number(&format!("script|{name}")),
+            (name @ ("load" | "exists" | "kill"), _) => wrong_arity(&format!("script|{name}")),
             _ => unknown_subcommand("SCRIPT", &args[1]),
         }
     })
@@ -98,7 +98,7 @@ async fn compile(shard: &RespShard, text: &Text) -> Result<(), Reply> {
     if let Some(result) = script::compile(text, script_timer::start(SHARD_SCRIPT_MS)) {
         return result;
     }
-    let (_turn, text) = (shard.redis.compiling.lock().await, text.clone());
+    let (_guard, text) = (shard.redis.compiling.lock().await, text.clone());
     let compiled =
         tokio::task::spawn_blocking(move || script::compile(&text, script_timer::start(SCRIPT_MS)));
     let too_slow = || Err(Reply::err(format_args!("the script takes more than {SCRIPT_MS} ms to compile")));
@@ -120,4 +120,4 @@ async fn flush(session: &Session, shard: &RespShard) -> Reply {
 
 /// The length of a SHA-1 in hexadecimal.
 const NAME_BYTES: usize = 40;
-const NAMES_PER_QUESTION: usize = 1000;
+const NAMES_PER_REQUEST: usize = 1000;

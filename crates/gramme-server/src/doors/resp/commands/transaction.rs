@@ -38,9 +38,9 @@ impl Queue {
     }
 
     /// Refuses a command. EXEC then runs none of the queued commands.
-    pub(crate) fn refuse(&mut self, answer: Reply) -> Reply {
+    pub(crate) fn refuse(&mut self, error: Reply) -> Reply {
         *self = Queue { is_refused: true, ..Queue::default() };
-        answer
+        error
     }
 
     /// Queues a command, or refuses it. `affordable_bytes` is what the node's memory limit allows for a transaction.
@@ -49,7 +49,7 @@ impl Queue {
         let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         // CLIENT REPLY would leave holes in the reply of EXEC.
         let mutes = entry.name == "client" && args[1].eq_ignore_ascii_case(b"reply");
-        let refusal = if entry.is_alone() || mutes {
+        let refusal = if entry.is_refused_in_multi() || mutes {
             Reply::err("Command not allowed inside a transaction")
         } else if let Some(unknown) = bad_subcommand(entry, args) {
             unknown
@@ -77,7 +77,7 @@ fn bad_subcommand(entry: &Entry, args: &[Bytes]) -> Option<Reply> {
 }
 
 /// Returns whether a command runs immediately between MULTI and EXEC, instead of being queued.
-pub(crate) fn is_about_transactions(entry: &Entry) -> bool {
+pub(crate) fn is_transaction_control(entry: &Entry) -> bool {
     matches!(entry.name, "multi" | "exec" | "discard" | "watch" | "reset" | "quit")
 }
 
@@ -103,8 +103,8 @@ impl Session {
         (self.queue, self.watched) = (None, Watched::new());
         match refusal {
             Reply::Error(text) => {
-                let why = text.strip_prefix("ERR ").unwrap_or(&text);
-                Reply::Error(format!("EXECABORT Transaction discarded because of: {why}"))
+                let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+                Reply::Error(format!("EXECABORT Transaction discarded because of: {reason}"))
             }
             other => other,
         }

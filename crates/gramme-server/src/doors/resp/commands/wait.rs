@@ -20,7 +20,7 @@ pub(crate) struct AwaitedCopies {
     wanted: u8,
     counted: Counted,
     /// The deadline, or `None` to wait forever.
-    end: Option<Instant>,
+    deadline: Option<Instant>,
     /// When to query the homes again, and the pause after that.
     next: Instant,
     pause: Duration,
@@ -50,7 +50,7 @@ impl AwaitedCopies {
         Ok(AwaitedCopies {
             wanted: copies.clamp(0, u8::MAX.into()) as u8,
             counted,
-            end: now.checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0),
+            deadline: now.checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0),
             next: now,
             pause: PAUSE_MIN,
             _blocked: shard.redis.blocked.clone(),
@@ -71,24 +71,24 @@ impl AwaitedCopies {
 
     /// Returns the reply if the client need not wait any longer.
     fn finished(&self, shard: &RespShard) -> Option<Reply> {
-        let is_over = self.end.is_some_and(|end| Instant::now() >= end);
+        let is_over = self.deadline.is_some_and(|end| Instant::now() >= end);
         (is_over || self.copies(shard) >= self.wanted).then(|| self.reply(shard))
     }
 
     pub(crate) async fn due(&self) {
-        tokio::time::sleep_until(self.end.map_or(self.next, |end| end.min(self.next))).await;
+        tokio::time::sleep_until(self.deadline.map_or(self.next, |end| end.min(self.next))).await;
     }
 
     /// Queries the homes about the writes that have too few copies. Returns `None` if the client must keep waiting.
-    pub(crate) async fn again(&mut self, shard: &RespShard) -> Option<Reply> {
+    pub(crate) async fn retry(&mut self, shard: &RespShard) -> Option<Reply> {
         let is_lacking =
             |receipt: &Receipt| self.count(receipt) < self.wanted.min(shard.node.layout().n() as u8);
         let lacking = shard.receipts.borrow().to_confirm().into_iter().filter(is_lacking).collect::<Vec<_>>();
-        let asking = stream::iter(lacking)
-            .for_each_concurrent(ASKED_TOGETHER, |receipt| shard.confirm(receipt, self.wanted));
+        let confirming = stream::iter(lacking)
+            .for_each_concurrent(CONCURRENT_QUERIES, |receipt| shard.confirm(receipt, self.wanted));
         let limit = Instant::now() + Duration::from_millis(REQUEST_MS);
         // On timeout, whatever has been confirmed so far counts.
-        let _ = tokio::time::timeout_at(self.end.map_or(limit, |end| end.min(limit)), asking).await;
+        let _ = tokio::time::timeout_at(self.deadline.map_or(limit, |end| end.min(limit)), confirming).await;
         (self.next, self.pause) = (Instant::now() + self.pause, (2 * self.pause).min(PAUSE_MAX));
         self.finished(shard)
     }
@@ -141,6 +141,6 @@ fn parse_waitaof(shard: &RespShard, args: &[Bytes]) -> Result<(Counted, i64), Re
     }
 }
 
-const ASKED_TOGETHER: usize = 64;
+const CONCURRENT_QUERIES: usize = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);

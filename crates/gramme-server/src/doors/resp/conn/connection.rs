@@ -7,7 +7,7 @@ use crate::net::sending::write_all;
 use crate::peers::Delivery;
 use bytes::{Buf, BufMut, BytesMut};
 use futures_util::FutureExt;
-use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_WANTED_MS};
+use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_CONTENDED_MS};
 use gramme_wire::Outgoing;
 use std::future::poll_fn;
 use std::io;
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 pub(crate) struct Connection {
     socket: ClientStream,
     /// The replies that have not been sent yet.
-    pub(crate) answers: Outgoing,
+    pub(crate) replies: Outgoing,
     /// Whether the last send was incomplete. A TLS connection may buffer data until it is flushed.
     is_sending: bool,
     /// The deliveries of popped elements among the replies. If they are dropped, the elements are put back.
@@ -38,7 +38,7 @@ enum Reader {
     HalfClosed,
 }
 
-pub(crate) enum Moved {
+pub(crate) enum Progress {
     /// Replies were sent.
     Sent,
     /// This many bytes were read; 0 if the client has stopped sending.
@@ -49,7 +49,7 @@ impl Connection {
     pub(crate) fn new(socket: ClientStream) -> Connection {
         Connection {
             socket,
-            answers: Outgoing::new(),
+            replies: Outgoing::new(),
             is_sending: false,
             deliveries: Vec::new(),
             reader: Reader::Connected,
@@ -83,12 +83,12 @@ impl Connection {
 
     /// Returns how many bytes of replies have not been sent yet.
     pub(crate) fn unread(&self) -> usize {
-        self.answers.remaining()
+        self.replies.remaining()
     }
 
     /// Returns whether any replies are still being sent.
     pub(crate) fn is_sending(&self) -> bool {
-        self.is_sending || self.answers.has_remaining()
+        self.is_sending || self.replies.has_remaining()
     }
 
     /// Sends as much as possible without blocking.
@@ -96,30 +96,30 @@ impl Connection {
         if !self.is_sending() {
             return Ok(());
         }
-        let sent = send(&mut self.socket, &mut self.answers).now_or_never();
+        let sent = send(&mut self.socket, &mut self.replies).now_or_never();
         self.is_sending = sent.is_none();
         sent.unwrap_or(Ok(()))
     }
 
     /// Sends replies, or reads up to `max_bytes` into `buf`, whichever is possible first.
-    pub(crate) async fn exchange(&mut self, buf: &mut BytesMut, most: usize) -> io::Result<Moved> {
+    pub(crate) async fn exchange(&mut self, buf: &mut BytesMut, max_bytes: usize) -> io::Result<Progress> {
         poll_fn(|cx| {
             if self.is_sending() {
-                let before = self.answers.remaining();
-                let sent = pin!(send(&mut self.socket, &mut self.answers)).poll(cx);
+                let before = self.replies.remaining();
+                let sent = pin!(send(&mut self.socket, &mut self.replies)).poll(cx);
                 self.is_sending = sent.is_pending();
                 if let Poll::Ready(sent) = sent {
-                    return Poll::Ready(sent.map(|()| Moved::Sent));
+                    return Poll::Ready(sent.map(|()| Progress::Sent));
                 }
-                if self.answers.remaining() < before {
-                    return Poll::Ready(Ok(Moved::Sent));
+                if self.replies.remaining() < before {
+                    return Poll::Ready(Ok(Progress::Sent));
                 }
             }
-            if most == 0 {
+            if max_bytes == 0 {
                 return Poll::Pending;
             }
-            let mut space = (&mut *buf).limit(most);
-            let read = pin!(self.socket.read_buf(&mut space)).poll(cx).map_ok(Moved::Read);
+            let mut space = (&mut *buf).limit(max_bytes);
+            let read = pin!(self.socket.read_buf(&mut space)).poll(cx).map_ok(Progress::Read);
             if read.is_pending() && buf.is_empty() {
                 emptied::note();
             }
@@ -135,24 +135,24 @@ impl Connection {
 
     /// Closes the connection once the client has its last replies. Meanwhile discards what the client still sends: closing a socket with
     /// unread input causes a reset, and the client might never see the replies.
-    pub(crate) async fn part(mut self) {
-        let mut unheard = BytesMut::with_capacity(DROPPED_AT_ONCE);
-        let (mut dropped, mut has_ended, mut has_told) = (0, false, false);
+    pub(crate) async fn close_gracefully(mut self) {
+        let mut discarded = BytesMut::with_capacity(DISCARD_CHUNK_BYTES);
+        let (mut dropped, mut has_ended, mut is_shut_down) = (0, false, false);
         while dropped < DROPPED_BYTES_MAX && self.confirm_deliveries().await.is_ok() {
-            if !self.is_sending() && !has_told {
-                has_told = true;
+            if !self.is_sending() && !is_shut_down {
+                is_shut_down = true;
                 // Ignores an error: the client may have disconnected. The next step notices it.
-                let _ = timeout(FAREWELL, self.socket.shutdown()).await;
+                let _ = timeout(CLOSE_TIMEOUT, self.socket.shutdown()).await;
             }
             if has_ended && !self.is_sending() {
                 return;
             }
-            unheard.clear();
-            let most = if has_ended { 0 } else { DROPPED_AT_ONCE };
-            match timeout(FAREWELL, self.exchange(&mut unheard, most)).await {
-                Ok(Ok(Moved::Sent)) => {}
-                Ok(Ok(Moved::Read(0))) => has_ended = true,
-                Ok(Ok(Moved::Read(read))) => dropped += read,
+            discarded.clear();
+            let max_bytes = if has_ended { 0 } else { DISCARD_CHUNK_BYTES };
+            match timeout(CLOSE_TIMEOUT, self.exchange(&mut discarded, max_bytes)).await {
+                Ok(Ok(Progress::Sent)) => {}
+                Ok(Ok(Progress::Read(0))) => has_ended = true,
+                Ok(Ok(Progress::Read(read))) => dropped += read,
                 Ok(Err(_)) | Err(_) => return,
             }
         }
@@ -160,13 +160,13 @@ impl Connection {
 }
 
 /// Sends all replies. Cancel-safe: the next call resumes where this one stopped.
-async fn send(socket: &mut ClientStream, answers: &mut Outgoing) -> io::Result<()> {
-    write_all(socket, answers).await?;
+async fn send(socket: &mut ClientStream, replies: &mut Outgoing) -> io::Result<()> {
+    write_all(socket, replies).await?;
     socket.flush().await
 }
 
 /// How long a graceful close waits for a client that neither reads nor writes.
-const FAREWELL: Duration = Duration::from_millis(SILENT_WANTED_MS);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(SILENT_CONTENDED_MS);
 /// How long to wait for the reset from a client that is gone. It must leave enough time to complete the delivery.
 const RESET_WAIT: Duration = Duration::from_millis(DELIVERY_MS / 6);
-const DROPPED_AT_ONCE: usize = 64 << 10;
+const DISCARD_CHUNK_BYTES: usize = 64 << 10;

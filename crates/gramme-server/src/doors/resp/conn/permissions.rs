@@ -7,8 +7,8 @@ use crate::doors::resp::{glob, word};
 use crate::keys::databases;
 use crate::peers::sentinel_events;
 use crate::service::Service;
-use crate::users::Who;
-use crate::users::refusals::Why;
+use crate::users::Principal;
+use crate::users::refusals::RefusalReason;
 use bytes::Bytes;
 use gramme_commands::table::{self, Entry, Needs};
 use gramme_commands::{script, sort_prefixes};
@@ -20,99 +20,111 @@ use std::net::SocketAddr;
 /// Returns the error for a command that the client may not run.
 pub(crate) fn check(
     service: &Service,
-    who: &Who,
+    who: &Principal,
     scope: Scope,
     entry: &Entry,
     args: &[Bytes],
     address: SocketAddr,
 ) -> Result<(), Reply> {
-    let Some(lacking) = lacking(service, who, scope, entry, args) else { return Ok(()) };
-    service.refusals.log(Why::Unentitled, who.name(), address, entry.name);
+    let Some(missing) = missing_permission(service, who, scope, entry, args) else { return Ok(()) };
+    service.refusals.log(RefusalReason::Forbidden, who.name(), address, entry.name);
     let name = who.name();
     Err(Reply::Error(format!(
-        "NOPERM this user has no permissions to run the '{}' command here: {name} lacks the right {lacking}",
+        "NOPERM this user has no permissions to run the '{}' command here: {name} lacks the right {missing}",
         entry.name
     )))
 }
 
 /// Returns the permission that the client lacks, in the syntax of `gramme user grant`.
-fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[Bytes]) -> Option<String> {
-    let with = |right: Right, bucket: &str, prefix: &[u8]| {
+fn missing_permission(
+    service: &Service,
+    who: &Principal,
+    scope: Scope,
+    entry: &Entry,
+    args: &[Bytes],
+) -> Option<String> {
+    let check_prefix = |right: Right, bucket: &str, prefix: &[u8]| {
         (!who.may_with(right, bucket, prefix)).then(|| format!("{}:{bucket}", right.as_str()))
     };
-    let all = |right: Right| (!who.may(right)).then(|| right.as_str().to_owned());
-    let of_keys = |rights: &[Right]| {
+    let check_global = |right: Right| (!who.may(right)).then(|| right.as_str().to_owned());
+    let check_keys = |permissions: &[Right]| {
         if let Some(Handler::Gramme(parse)) = handler(entry) {
             // If the arguments are invalid, let the command report its own error.
             let command = parse(args, scope.bucket(), service).ok()?;
             let key = command.key();
-            return rights.iter().find_map(|right| with(*right, key.bucket(), key.key()));
+            return permissions.iter().find_map(|right| check_prefix(*right, key.bucket(), key.key()));
         }
-        let each = |key: &Bytes| rights.iter().find_map(|right| with(*right, scope.bucket(), key));
+        let each =
+            |key: &Bytes| permissions.iter().find_map(|right| check_prefix(*right, scope.bucket(), key));
         entry.keys_among(args).find_map(each)
     };
     match entry.needs {
         Needs::Nothing => None,
-        Needs::Keys(rights) => of_keys(rights),
-        Needs::Database(right) => with(right, scope.bucket(), b""),
-        Needs::All(_) if entry.name == "config" && word(&args[1]) == "set" => all(Admin),
-        Needs::All(right) => all(right),
+        Needs::Keys(permissions) => check_keys(permissions),
+        Needs::Database(right) => check_prefix(right, scope.bucket(), b""),
+        Needs::All(_) if entry.name == "config" && word(&args[1]) == "set" => check_global(Admin),
+        Needs::All(right) => check_global(right),
         Needs::Arguments => match entry.name {
             "set" if args[3..].iter().any(|option| option.eq_ignore_ascii_case(b"get")) => {
-                of_keys(&[Read, Write])
+                check_keys(&[Read, Write])
             }
-            "set" => of_keys(&[Write]),
-            "keys" => with(Read, scope.bucket(), glob::prefix(&args[1])),
-            "scan" => with(Read, scope.bucket(), &prefix_in(&args[2..], <[u8]>::to_vec)),
+            "set" => check_keys(&[Write]),
+            "keys" => check_prefix(Read, scope.bucket(), glob::prefix(&args[1])),
+            "scan" => check_prefix(Read, scope.bucket(), &prefix_in(&args[2..], <[u8]>::to_vec)),
             "gramme.conflicts" => {
                 let named = option(&args[2..], "bucket").map(|name| String::from_utf8_lossy(name));
                 let bucket = named.as_deref().unwrap_or(scope.bucket());
-                with(Read, bucket, &prefix_in(&args[2..], glob::plain))
+                check_prefix(Read, bucket, &prefix_in(&args[2..], glob::escape_simple))
             }
             "gramme.explain" => {
                 let explained = args.get(1).and_then(|name| table::find(name))?;
-                let fits = explained.takes(args.len() - 1) && explained.name != entry.name;
-                fits.then(|| lacking(service, who, scope, explained, &args[1..])).flatten()
+                let fits = explained.accepts_arity(args.len() - 1) && explained.name != entry.name;
+                fits.then(|| missing_permission(service, who, scope, explained, &args[1..])).flatten()
             }
             "select" => {
                 let number = word(&args[1]).parse::<usize>().ok();
                 let bucket = databases::BUCKETS.get(number.filter(|&number| number > 0)?)?;
-                (!who.may_something_in(bucket)).then(|| format!("{}:{bucket}", Read.as_str()))
+                (!who.has_access_to(bucket)).then(|| format!("{}:{bucket}", Read.as_str()))
             }
             "eval" | "evalsha" | "eval_ro" | "evalsha_ro" => {
                 // If the arguments are invalid, let the command report its own error.
                 let keys = script::keys_among(args).unwrap_or_default();
-                let rights = if entry.writes() { &[Read, Write][..] } else { &[Read] };
-                keys.iter().find_map(|key| rights.iter().find_map(|right| with(*right, scope.bucket(), key)))
+                let permissions = if entry.writes() { &[Read, Write][..] } else { &[Read] };
+                keys.iter().find_map(|key| {
+                    permissions.iter().find_map(|right| check_prefix(*right, scope.bucket(), key))
+                })
             }
             "sort" | "sort_ro" => {
                 let mut keys = entry.keys_among(args);
-                let source = keys.next().and_then(|key| with(Read, scope.bucket(), key));
-                let stored = || keys.find_map(|key| with(Write, scope.bucket(), key));
-                let others = || sort_prefixes(args).iter().find_map(|key| with(Read, scope.bucket(), key));
+                let source = keys.next().and_then(|key| check_prefix(Read, scope.bucket(), key));
+                let stored = || keys.find_map(|key| check_prefix(Write, scope.bucket(), key));
+                let others =
+                    || sort_prefixes(args).iter().find_map(|key| check_prefix(Read, scope.bucket(), key));
                 source.or_else(stored).or_else(others)
             }
-            "publish" | "spublish" => with(Write, CHANNELS, &args[1]),
+            "publish" | "spublish" => check_prefix(Write, CHANNELS, &args[1]),
             "subscribe" | "psubscribe" | "ssubscribe" => {
                 let subject = subject_of(entry.name);
-                let is_closed = args[1..].iter().any(|name| !may_hear(who, subject, name));
+                let is_closed = args[1..].iter().any(|name| !may_subscribe(who, subject, name));
                 is_closed.then(|| format!("{}:{CHANNELS}", Read.as_str()))
             }
             "pubsub" if matches!(&*word(&args[1]), "numsub" | "shardnumsub" | "help") => {
-                args[2..].iter().find_map(|channel| with(Read, CHANNELS, channel))
+                args[2..].iter().find_map(|channel| check_prefix(Read, CHANNELS, channel))
             }
-            "pubsub" => with(Read, CHANNELS, args.get(2).map_or(b"", |pattern| glob::prefix(pattern))),
-            "cluster" if word(&args[1]) == "countkeysinslot" => with(Read, scope.bucket(), b""),
+            "pubsub" => {
+                check_prefix(Read, CHANNELS, args.get(2).map_or(b"", |pattern| glob::prefix(pattern)))
+            }
+            "cluster" if word(&args[1]) == "countkeysinslot" => check_prefix(Read, scope.bucket(), b""),
             "cluster" => None,
             "acl" if matches!(&*word(&args[1]), "whoami" | "cat" | "genpass" | "help") => None,
             "client" if !matches!(&*word(&args[1]), "list" | "kill" | "unblock") => None,
-            _ => all(Admin),
+            _ => check_global(Admin),
         },
     }
 }
 
 /// Returns whether a client may subscribe to a channel, or to all that match a pattern. Sentinel events are open to every user.
-pub(crate) fn may_hear(who: &Who, subject: Subject, name: &[u8]) -> bool {
+pub(crate) fn may_subscribe(who: &Principal, subject: Subject, name: &[u8]) -> bool {
     let prefix = if subject == Subject::Pattern { glob::prefix(name) } else { name };
     sentinel_events::is_public(subject, name) || who.may_with(Read, CHANNELS, prefix)
 }
@@ -121,8 +133,8 @@ pub(crate) fn may_hear(who: &Who, subject: Subject, name: &[u8]) -> bool {
 pub(crate) const CHANNELS: &str = "redis-channels";
 
 /// Returns the prefix shared by all keys that the MATCH option accepts. `to_pattern` converts the option's value into a pattern.
-fn prefix_in(options: &[Bytes], plain: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
-    let pattern = option(options, "match").map(|pattern| plain(pattern)).unwrap_or_default();
+fn prefix_in(options: &[Bytes], to_pattern: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    let pattern = option(options, "match").map(|pattern| to_pattern(pattern)).unwrap_or_default();
     glob::prefix(&pattern).to_vec()
 }
 

@@ -8,7 +8,7 @@ use crate::doors::resp::dispatch::waiting::Started;
 use crate::doors::resp::dispatch::{legacy, rounds};
 use crate::doors::resp::session::blocked::Awaited;
 use crate::doors::resp::session::{Dispatched, Session};
-use crate::doors::resp::state::slow_log::{Began, SLOW};
+use crate::doors::resp::state::slow_log::{RunningCommand, SLOW};
 use crate::doors::resp::table;
 use crate::net::Door;
 use crate::telemetry::metrics::Op;
@@ -43,12 +43,12 @@ pub(crate) async fn take_commands(
 ) -> Taken {
     let arrived = buf.len();
     loop {
-        let is_long = arrived - buf.len() > STRETCH_BYTES;
-        if session.is_over() || is_long || out.remaining() > UNREAD_PAUSE_BYTES {
+        let is_long = arrived - buf.len() > FLUSH_AFTER_BYTES;
+        if session.should_close() || is_long || out.remaining() > UNREAD_PAUSE_BYTES {
             batch.finish(shard, session, out).await;
             return Taken::Some;
         }
-        parser.set_stranger(!session.is_admitted());
+        parser.set_unauthenticated(!session.is_admitted());
         let args = match parser.next(buf) {
             Ok(Some(args)) => args,
             Ok(None) => {
@@ -71,21 +71,21 @@ pub(crate) async fn take_commands(
             return Taken::Some;
         }
         let started = Instant::now();
-        if script::is_lacking(&shard.service, &args) && session.is_admitted() {
+        if script::is_missing(&shard.service, &args) && session.is_admitted() {
             Box::pin(script::fetch(shard, &args[1..2])).await;
         }
         let dispatched = match session.open_database(shard, &args).await {
-            Some(refusal) => Dispatched::Answered(refusal),
+            Some(refusal) => Dispatched::Replied(refusal),
             None => session.dispatch(shard, &args),
         };
         match dispatched {
-            Dispatched::Data(command) if command.patience().is_some() => {
+            Dispatched::Data(command) if command.block_timeout().is_some() => {
                 batch.finish(shard, session, out).await;
-                let (op, began) = (command.op(), Began::new(args.clone(), started));
-                match Box::pin(waiting::start(shard, command, &args, &began)).await {
-                    Started::Served((answer, deliveries)) => {
+                let (op, running) = (command.op(), RunningCommand::new(args.clone(), started));
+                match Box::pin(waiting::start(shard, command, &args, &running)).await {
+                    Started::Served((result, deliveries)) => {
                         session.deliveries.extend(deliveries);
-                        reply(shard, session, out, op, &began, &answer);
+                        write_reply(shard, session, out, op, &running, &result);
                     }
                     Started::Blocked(waiting) => {
                         session.block(Awaited::Keys(waiting));
@@ -94,17 +94,22 @@ pub(crate) async fn take_commands(
                 }
             }
             Dispatched::Data(command) => {
-                if !batch.takes(&command) {
+                if !batch.accepts(&command) {
                     batch.finish(shard, session, out).await;
                 }
-                batch.add(command, Began::new(args, started));
+                batch.add(command, RunningCommand::new(args, started));
             }
             Dispatched::Session(entry) if matches!(entry.name, "wait" | "waitaof") => {
                 batch.finish(shard, session, out).await;
                 match Box::pin(wait::start(shard, &args)).await {
-                    Ok(answer) => {
-                        reply(shard, session, out, Op::Other, &Began::new(args, Instant::now()), &answer)
-                    }
+                    Ok(result) => write_reply(
+                        shard,
+                        session,
+                        out,
+                        Op::Other,
+                        &RunningCommand::new(args, Instant::now()),
+                        &result,
+                    ),
                     Err(awaited) => {
                         session.block(Awaited::Copies(awaited));
                         return Taken::Some;
@@ -113,14 +118,21 @@ pub(crate) async fn take_commands(
             }
             Dispatched::Session(entry) => {
                 batch.finish(shard, session, out).await;
-                let answer = session.execute(shard, entry, &args).await;
+                let result = session.execute(shard, entry, &args).await;
                 // The command may contain a password, which the slow log must not show.
                 let args = if entry.may_hold_password() { Vec::new() } else { args };
-                reply(shard, session, out, Op::Other, &Began::new(args, started), &answer);
+                write_reply(shard, session, out, Op::Other, &RunningCommand::new(args, started), &result);
             }
-            Dispatched::Answered(answer) => {
+            Dispatched::Replied(result) => {
                 batch.finish(shard, session, out).await;
-                reply(shard, session, out, Op::Other, &Began::new(Vec::new(), started), &answer);
+                write_reply(
+                    shard,
+                    session,
+                    out,
+                    Op::Other,
+                    &RunningCommand::new(Vec::new(), started),
+                    &result,
+                );
             }
         }
     }
@@ -128,7 +140,7 @@ pub(crate) async fn take_commands(
 
 /// Commands that run together.
 pub(crate) struct Batch {
-    commands: Vec<(Command, Began)>,
+    commands: Vec<(Command, RunningCommand)>,
     /// How many keys its commands read. There is no limit for the first command.
     reads: usize,
     /// How many keys may be read concurrently. It adapts to the size of recent values, since all their replies are in memory at once.
@@ -143,10 +155,11 @@ impl Default for Batch {
 
 impl Batch {
     /// Returns whether a command may run together with those in this batch.
-    fn takes(&self, command: &Command) -> bool {
+    fn accepts(&self, command: &Command) -> bool {
         let Some((first, _)) = self.commands.first() else { return true };
-        let has_room = self.commands.len() < BATCH_MAX && self.reads + reads_of(command) <= self.reads_max;
-        has_room
+        let has_capacity =
+            self.commands.len() < BATCH_MAX && self.reads + reads_of(command) <= self.reads_max;
+        has_capacity
             && match (first.for_round(), command.for_round()) {
                 (Some(_), Some(_)) => true,
                 (None, None) => {
@@ -156,9 +169,9 @@ impl Batch {
             }
     }
 
-    fn add(&mut self, command: Command, began: Began) {
+    fn add(&mut self, command: Command, running: RunningCommand) {
         self.reads += reads_of(&command);
-        self.commands.push((command, began));
+        self.commands.push((command, running));
     }
 
     /// Runs all commands of the batch, and replies in order.
@@ -174,30 +187,30 @@ impl Batch {
         let mut commands = self.commands.drain(..);
         match (commands.next(), commands.len()) {
             (None, _) => {}
-            (Some((command, began)), 0) => {
-                let answer = command.run(shard).await;
-                reply(shard, session, out, command.op(), &began, &answer);
+            (Some((command, running)), 0) => {
+                let result = command.run(shard).await;
+                write_reply(shard, session, out, command.op(), &running, &result);
             }
             (Some(first), _) if first.0.for_round().is_some() => {
-                let all: Vec<(Command, Began)> = std::iter::once(first).chain(commands).collect();
+                let all: Vec<(Command, RunningCommand)> = std::iter::once(first).chain(commands).collect();
                 Box::pin(run_in_rounds(shard, session, out, &all)).await;
             }
             (Some(first), _) => {
-                let all: Vec<(Command, Began)> = std::iter::once(first).chain(commands).collect();
+                let all: Vec<(Command, RunningCommand)> = std::iter::once(first).chain(commands).collect();
                 // All replies are in memory at once. A write's reply is never dropped: the client must learn its outcome.
                 let replied = Cell::new(0);
                 let run = async |command: &Command| {
-                    let answer = command.run(shard).await;
-                    let together = replied.get() + answer.size();
+                    let result = command.run(shard).await;
+                    let together = replied.get() + result.size();
                     if together > UNREAD_CLIENT_BYTES_MAX && !command.writes() {
                         return too_many_replies();
                     }
                     replied.set(together);
-                    answer
+                    result
                 };
-                let answers = join_all(all.iter().map(|(command, _)| run(command))).await;
-                for ((command, began), answer) in all.iter().zip(answers) {
-                    reply(shard, session, out, command.op(), began, &answer);
+                let results = join_all(all.iter().map(|(command, _)| run(command))).await;
+                for ((command, running), result) in all.iter().zip(results) {
+                    write_reply(shard, session, out, command.op(), running, &result);
                 }
             }
         }
@@ -209,11 +222,11 @@ async fn run_in_rounds(
     shard: &RespShard,
     session: &Session,
     out: &mut Outgoing,
-    mut left: &[(Command, Began)],
+    mut remaining: &[(Command, RunningCommand)],
 ) {
-    left.iter().for_each(|(command, _)| command.count_load(&shard.service));
-    while let Some((first, _)) = left.first() {
-        let commands = left.iter().filter_map(|(command, _)| command.for_round().cloned()).collect();
+    remaining.iter().for_each(|(command, _)| command.count_load(&shard.service));
+    while let Some((first, _)) = remaining.first() {
+        let commands = remaining.iter().filter_map(|(command, _)| command.for_round().cloned()).collect();
         let replies =
             match rounds::run(shard, first.scope, rounds::pipeline(shard, first.scope, commands), None).await
             {
@@ -225,22 +238,22 @@ async fn run_in_rounds(
                     let failed = |command| {
                         Reply::Failed(Box::new(Failure { outcome: outcome(command), ..(*failure).clone() }))
                     };
-                    left.iter().map(|(command, _)| failed(command)).collect()
+                    remaining.iter().map(|(command, _)| failed(command)).collect()
                 }
             };
-        for ((command, began), answer) in left.iter().zip(&replies) {
+        for ((command, running), result) in remaining.iter().zip(&replies) {
             // A write's reply is never dropped: the client must learn its outcome.
-            let is_too_much = !command.writes() && out.remaining() + answer.size() > UNREAD_CLIENT_BYTES_MAX;
-            reply(
+            let is_too_much = !command.writes() && out.remaining() + result.size() > UNREAD_CLIENT_BYTES_MAX;
+            write_reply(
                 shard,
                 session,
                 out,
                 command.op(),
-                began,
-                is_too_much.then(too_many_replies).as_ref().unwrap_or(answer),
+                running,
+                is_too_much.then(too_many_replies).as_ref().unwrap_or(result),
             );
         }
-        left = left.get(replies.len()..).unwrap_or_default();
+        remaining = remaining.get(replies.len()..).unwrap_or_default();
     }
 }
 
@@ -256,21 +269,21 @@ fn reads_of(command: &Command) -> usize {
 }
 
 /// Writes a command's reply, and records it in the metrics and the slow log.
-pub(crate) fn reply(
+pub(crate) fn write_reply(
     shard: &RespShard,
     session: &Session,
     out: &mut Outgoing,
     op: Op,
-    began: &Began,
-    answer: &Reply,
+    running: &RunningCommand,
+    result: &Reply,
 ) {
-    if session.takes_reply(answer) {
-        answer.write(&mut Replies::new(session.version(), out));
+    if session.takes_reply(result) {
+        result.write(&mut Replies::new(session.version(), out));
     }
-    let (service, took) = (&shard.service, began.at.elapsed());
-    shard.metrics.request(Door::Resp, op, answer.label(), took);
+    let (service, took) = (&shard.service, running.at.elapsed());
+    shard.metrics.request(Door::Resp, op, result.label(), took);
     if took >= SLOW {
-        shard.redis.slow.note(began, took, service.cluster.time_ms(), session.listed.client());
+        shard.redis.slow.note(running, took, service.cluster.time_ms(), session.client_entry.client());
     }
 }
 
@@ -279,7 +292,7 @@ pub(crate) fn reply(
 fn is_http(args: &[Bytes]) -> bool {
     let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
     let is_request = || {
-        let is_command = table::find(&args[0]).is_some_and(|entry| entry.takes(args.len()));
+        let is_command = table::find(&args[0]).is_some_and(|entry| entry.accepts_arity(args.len()));
         args.last().is_some_and(|last| last.starts_with(b"HTTP/")) && !is_command
     };
     is(b"post") || is(b"host:") || (args.len() == 3 && is_request())
@@ -290,4 +303,4 @@ const BATCH_MAX: usize = 128;
 /// How many keys are read concurrently before any value size is known.
 const READS_FIRST: usize = 8;
 /// After this many bytes of commands, the replies so far are sent.
-const STRETCH_BYTES: usize = 64 << 10;
+const FLUSH_AFTER_BYTES: usize = 64 << 10;

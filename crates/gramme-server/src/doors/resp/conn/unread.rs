@@ -13,13 +13,13 @@ pub(crate) fn note(shard: &RespShard, session: &mut Session, bytes: usize) {
         return;
     }
     session.has_unread = bytes > ARRIVING_SMALL_BYTES;
-    shard.keys.unread.note(&shard.metrics, session.listed.client().clone(), bytes);
+    shard.keys.unread.note(&shard.metrics, session.client_entry.client().clone(), bytes);
 }
 
 /// Counts and logs the disconnection of a subscriber that has not read its messages.
-pub(crate) fn is_behind(shard: &RespShard, session: &Session) {
+pub(crate) fn report_slow_subscriber(shard: &RespShard, session: &Session) {
     shard.metrics.event("messages_unread").inc();
-    let client = session.listed.client();
+    let client = session.client_entry.client();
     let state = client.state();
     tracing::warn!(
         client = %client.address, name = %String::from_utf8_lossy(&state.name), user = state.user, max = SUBSCRIBER_BYTES_MAX,
@@ -37,7 +37,7 @@ impl SlowReader for Client {
     }
 
     fn disconnect(&self, metrics: &ShardMetrics, bytes: usize, all_max: usize) {
-        self.send_away();
+        self.kill();
         metrics.event("answers_unread").inc();
         let state = self.state();
         tracing::warn!(

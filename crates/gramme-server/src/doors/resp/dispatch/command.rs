@@ -23,14 +23,14 @@ use gramme_wire::{Failure, Put, Reason, transact};
 use std::time::Duration;
 
 pub(crate) struct Command {
-    what: What,
+    kind: CommandKind,
     pub(crate) scope: Scope,
     explain: bool,
     /// The command in the form that is sent to an executor, or `None` if it runs at this door.
     for_round: Option<transact::Command>,
 }
 
-enum What {
+enum CommandKind {
     Keys(KeyCommand),
     Gramme(Box<gramme::Command>),
     Publish(Box<Publish>),
@@ -45,22 +45,25 @@ impl Command {
         scope: Scope,
     ) -> Option<Result<Command, Reply>> {
         let (bucket, mut text) = (scope.bucket(), None);
-        let what = match entry.run {
-            Run::Keys(_) | Run::Strings(_) => KeyCommand::parse(entry, bucket, args)?.map(What::Keys),
+        let kind = match entry.run {
+            Run::Keys(_) | Run::Strings(_) => KeyCommand::parse(entry, bucket, args)?.map(CommandKind::Keys),
             Run::Script => script::text_of(entry, args, &shard.service).and_then(|found| {
                 let found = text.insert(found).clone();
-                gramme_commands::script::parse(entry, args, found, bucket, scope.has_limits).map(What::Keys)
+                gramme_commands::script::parse(entry, args, found, bucket, scope.has_limits)
+                    .map(CommandKind::Keys)
             }),
             Run::Door => match handler(entry)? {
-                Handler::Gramme(parse) => parse(args, bucket, &shard.service).map(Box::new).map(What::Gramme),
-                Handler::Publish => Publish::parse(args).map(Box::new).map(What::Publish),
+                Handler::Gramme(parse) => {
+                    parse(args, bucket, &shard.service).map(Box::new).map(CommandKind::Gramme)
+                }
+                Handler::Publish => Publish::parse(args).map(Box::new).map(CommandKind::Publish),
                 _ => return None,
             },
         };
-        Some(what.map(|what| {
-            let has_round = matches!(what, What::Keys(_)) && shard.has_rounds(bucket);
+        Some(kind.map(|kind| {
+            let has_round = matches!(kind, CommandKind::Keys(_)) && shard.has_rounds(bucket);
             let for_round = has_round.then(|| rounds::command(entry, args, text, scope));
-            Command { what, scope, explain: false, for_round }
+            Command { kind, scope, explain: false, for_round }
         }))
     }
 
@@ -82,18 +85,18 @@ impl Command {
 
     /// Returns the command if it can run together with others of a transaction.
     pub(super) fn for_transaction(&self) -> Option<&KeyCommand> {
-        match &self.what {
-            What::Keys(command) if !self.explain => Some(command),
+        match &self.kind {
+            CommandKind::Keys(command) if !self.explain => Some(command),
             _ => None,
         }
     }
 
     /// Returns the keys, in the order of the arguments.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        let (several, one) = match &self.what {
-            What::Keys(command) => (Some(command.keys()), None),
-            What::Gramme(command) => (None, Some(command.key())),
-            What::Publish(_) => (None, None),
+        let (several, one) = match &self.kind {
+            CommandKind::Keys(command) => (Some(command.keys()), None),
+            CommandKind::Gramme(command) => (None, Some(command.key())),
+            CommandKind::Publish(_) => (None, None),
         };
         several.into_iter().flatten().chain(one)
     }
@@ -103,10 +106,10 @@ impl Command {
     }
 
     /// Returns how long the client blocks if the reply is null: `None` if the command never blocks, and `Some(None)` if it blocks forever.
-    pub(crate) fn patience(&self) -> Option<Option<Duration>> {
-        match &self.what {
-            What::Keys(KeyCommand { action: Action::Wait(patience, _), .. }) if !self.explain => {
-                Some(*patience)
+    pub(crate) fn block_timeout(&self) -> Option<Option<Duration>> {
+        match &self.kind {
+            CommandKind::Keys(KeyCommand { action: Action::Wait(timeout, _), .. }) if !self.explain => {
+                Some(*timeout)
             }
             _ => None,
         }
@@ -114,37 +117,37 @@ impl Command {
 
     /// Returns the command's operation label in the metrics.
     pub(crate) fn op(&self) -> Op {
-        match &self.what {
-            What::Keys(command) => match command.access() {
+        match &self.kind {
+            CommandKind::Keys(command) => match command.access() {
                 Access::Read => Op::Get,
                 Access::Write => Op::Put,
                 Access::Delete => Op::Delete,
             },
-            What::Gramme(command) => command.op(),
-            What::Publish(_) => Op::Other,
+            CommandKind::Gramme(command) => command.op(),
+            CommandKind::Publish(_) => Op::Other,
         }
     }
 
     /// Returns whether the command may use keys that its arguments do not name.
     pub(super) fn may_use_any_key(&self) -> bool {
-        matches!(&self.what, What::Keys(command) if command.may_use_any_key())
+        matches!(&self.kind, CommandKind::Keys(command) if command.may_use_any_key())
     }
 
     /// Returns whether the command publishes a message. Subscribers may then read keys that were written before it.
     pub(crate) fn publishes(&self) -> bool {
-        matches!(self.what, What::Publish(_))
+        matches!(self.kind, CommandKind::Publish(_))
     }
 
     pub(crate) async fn run(&self, shard: &RespShard) -> Reply {
         let client = self.scope.client(shard, self.explain);
-        let answer = self.answer(shard, &client).await;
+        let reply = self.execute(shard, &client).await;
         if !self.explain {
-            return answer;
+            return reply;
         }
-        let counts = answer.label();
+        let label = reply.label();
         let steps = Reply::texts(client.into_steps());
-        let pairs = vec![(Reply::Text("answer".into()), answer), (Reply::Text("steps".into()), steps)];
-        Reply::Counted(counts, Box::new(Reply::Map(pairs)))
+        let pairs = vec![(Reply::Text("answer".into()), reply), (Reply::Text("steps".into()), steps)];
+        Reply::Counted(label, Box::new(Reply::Map(pairs)))
     }
 
     /// Runs a blocking command. Also returns the deliveries of the elements that it popped.
@@ -154,19 +157,23 @@ impl Command {
             return rounds::run_blocking(shard, self.scope, command).await;
         }
         let client = self.scope.client(shard, false).waiting();
-        let What::Keys(command) = &self.what else { return (self.answer(shard, &client).await, Vec::new()) };
+        let CommandKind::Keys(command) = &self.kind else {
+            return (self.execute(shard, &client).await, Vec::new());
+        };
         (
             legacy::run_alone(shard, command, &client, self.scope).await.unwrap_or_else(failed),
             client.take_deliveries(),
         )
     }
 
-    async fn answer(&self, shard: &RespShard, client: &KeyClient<'_>) -> Reply {
-        let done = match (&self.what, &self.for_round) {
-            (What::Keys(command), Some(for_round)) => self.run_alone(shard, command, for_round, client).await,
-            (What::Keys(command), None) => legacy::run_alone(shard, command, client, self.scope).await,
-            (What::Gramme(command), _) => command.run(client).await,
-            (What::Publish(message), _) => Ok(message.run(shard).await),
+    async fn execute(&self, shard: &RespShard, client: &KeyClient<'_>) -> Reply {
+        let done = match (&self.kind, &self.for_round) {
+            (CommandKind::Keys(command), Some(for_round)) => {
+                self.run_alone(shard, command, for_round, client).await
+            }
+            (CommandKind::Keys(command), None) => legacy::run_alone(shard, command, client, self.scope).await,
+            (CommandKind::Gramme(command), _) => command.run(client).await,
+            (CommandKind::Publish(message), _) => Ok(message.run(shard).await),
         };
         done.unwrap_or_else(failed)
     }

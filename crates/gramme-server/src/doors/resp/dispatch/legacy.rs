@@ -7,7 +7,7 @@ use super::command::Command;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
-use crate::keys::{KeyClient, commit_one, current, needs_numbers};
+use crate::keys::{KeyClient, commit_one, current, require_format_2};
 use bytes::Bytes;
 use gramme_commands::{Action, Expiry, KeyCommand, get_reply};
 use gramme_core::limits::REQUEST_MS;
@@ -39,7 +39,7 @@ pub(super) async fn run_alone(
                 Expiry::At(_) => client.shard.service.cluster.time_ms(),
                 _ => 0,
             };
-            let content = expiry.begin(value.clone(), now_ms);
+            let content = expiry.content(value.clone(), now_ms);
             client.write_as(client.put_until(key, content, *expiry), REQUEST_MS).await?;
             Ok(Reply::Ok)
         }
@@ -58,14 +58,14 @@ pub(super) async fn run_alone(
 
 /// Sends an increment to the key's first home.
 async fn add(client: &KeyClient<'_>, key: &Key, by: i64) -> Result<Reply, Box<Failure>> {
-    needs_numbers(&client.shard.service).await?;
+    require_format_2(&client.shard.service).await?;
     let put = Put { op: gramme_wire::Op::add(by), ..client.put(key, Content::Value(Bytes::new())) };
     match client.write_as(put, REQUEST_MS).await {
         Ok(done) => Ok(Reply::Integer(done.number.unwrap_or_default())),
         Err(failure) => match failure.reason {
             Reason::WrongType => Ok(Reply::Error(gramme_commands::WRONG_TYPE.into())),
             Reason::NoSum(no_sum) => Ok(Reply::err(no_sum)),
-            Reason::Invalid(why) => Ok(Reply::err(why)),
+            Reason::Invalid(reason) => Ok(Reply::err(reason)),
             _ => Err(failure),
         },
     }

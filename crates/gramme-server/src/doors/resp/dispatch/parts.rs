@@ -4,22 +4,22 @@
 use super::command::Command;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::session::wrong_number;
-use crate::service::of_several;
+use crate::doors::resp::session::wrong_arity;
+use crate::service::multi_write_failure;
 use bytes::Bytes;
 use gramme_commands::table::Entry;
 use gramme_wire::resp::Reply;
 
 /// Returns whether to split a command. That is possible only if running it on a few keys at a time gives the same result.
 pub(crate) fn has_parts(entry: &Entry, args: &[Bytes]) -> bool {
-    args.len() > WHOLE_ARGS_MAX
+    args.len() > ATOMIC_ARGS_MAX
         && matches!(entry.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
 }
 
 /// Runs a command in parts, stopping at the first that fails.
 pub(crate) async fn run(shard: &RespShard, scope: Scope, entry: &Entry, args: &[Bytes]) -> Reply {
     if entry.name == "mset" && args.len().is_multiple_of(2) {
-        return wrong_number(entry.name);
+        return wrong_arity(entry.name);
     }
     let mut commands = Vec::new();
     for keys in args[1..].chunks(PART_ARGS) {
@@ -31,18 +31,18 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, entry: &Entry, args: &[
         }
         tokio::task::yield_now().await;
     }
-    let (mut whole, mut bytes) = (None, 0);
+    let (mut combined, mut bytes) = (None, 0);
     let bytes_max = shard.service.memory.budget.command_bytes();
     for command in commands {
-        let answer = command.run(shard).await;
-        bytes += bytes_of(&answer);
+        let reply = command.run(shard).await;
+        bytes += bytes_of(&reply);
         if bytes > bytes_max {
             return too_large(bytes_max);
         }
-        whole = Some(match (whole, answer) {
+        combined = Some(match (combined, reply) {
             (before, Reply::Failed(failure)) => {
                 let has_written = entry.writes() && before.is_some_and(|before| before != Reply::Integer(0));
-                return Reply::Failed(of_several(failure, has_written));
+                return Reply::Failed(multi_write_failure(failure, has_written));
             }
             (_, refusal @ Reply::Error(_)) => return refusal,
             (Some(Reply::Integer(before)), Reply::Integer(more)) => Reply::Integer(before + more),
@@ -50,15 +50,15 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, entry: &Entry, args: &[
                 values.extend(more);
                 Reply::Array(values)
             }
-            (_, answer) => answer,
+            (_, reply) => reply,
         });
         tokio::task::yield_now().await;
     }
-    whole.unwrap_or(Reply::Ok)
+    combined.unwrap_or(Reply::Ok)
 }
 
-fn bytes_of(answer: &Reply) -> usize {
-    match answer {
+fn bytes_of(reply: &Reply) -> usize {
+    match reply {
         Reply::Value(value) => value.len(),
         Reply::Array(values) => values.iter().map(bytes_of).sum(),
         _ => 0,
@@ -73,6 +73,6 @@ fn too_large(bytes_max: usize) -> Reply {
 }
 
 /// A command with more arguments is not atomic.
-const WHOLE_ARGS_MAX: usize = 64 << 10;
+const ATOMIC_ARGS_MAX: usize = 64 << 10;
 /// The number of arguments per part. It is even, since MSET takes pairs.
 const PART_ARGS: usize = 8 << 10;

@@ -4,9 +4,9 @@
 use super::command::Command;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::state::slow_log::Began;
+use crate::doors::resp::state::slow_log::RunningCommand;
 use crate::doors::resp::{table, word};
-use crate::keys::{AwaitedType, Place};
+use crate::keys::{AwaitedType, QueueEntry};
 use crate::peers::Delivery;
 use bytes::Bytes;
 use gramme_commands::group_among;
@@ -23,11 +23,11 @@ pub(crate) struct Waiting {
     pub(crate) command: Command,
     /// The command's arguments, to recheck its permissions.
     pub(crate) args: Vec<Bytes>,
-    pub(crate) began: Began,
+    pub(crate) running: RunningCommand,
     /// The deadline, or `None` to wait forever.
-    end: Option<tokio::time::Instant>,
+    deadline: Option<tokio::time::Instant>,
     awaited: AwaitedType,
-    place: Place,
+    queue_entry: QueueEntry,
     _blocked: Arc<()>,
 }
 
@@ -38,7 +38,12 @@ pub(crate) enum Started {
 }
 
 /// Runs a blocking command for the first time.
-pub(crate) async fn start(shard: &RespShard, command: Command, args: &[Bytes], began: &Began) -> Started {
+pub(crate) async fn start(
+    shard: &RespShard,
+    command: Command,
+    args: &[Bytes],
+    running: &RunningCommand,
+) -> Started {
     let (awaited, key_count) = match &*word(&args[0]) {
         "xread" => (AwaitedType::Stream, usize::MAX),
         "xreadgroup" => (AwaitedType::Group(group_among(args).cloned().unwrap_or_default()), usize::MAX),
@@ -47,8 +52,10 @@ pub(crate) async fn start(shard: &RespShard, command: Command, args: &[Bytes], b
         "blmove" | "brpoplpush" => (AwaitedType::List, 1),
         _ => (AwaitedType::List, usize::MAX),
     };
-    let end =
-        command.patience().flatten().and_then(|timeout| tokio::time::Instant::now().checked_add(timeout));
+    let deadline = command
+        .block_timeout()
+        .flatten()
+        .and_then(|timeout| tokio::time::Instant::now().checked_add(timeout));
     let keys: Vec<Key> = command.keys().take(key_count).cloned().collect();
     let command = match awaited {
         AwaitedType::Stream => match with_last_ids(shard, command.scope, args, &keys).await {
@@ -62,28 +69,28 @@ pub(crate) async fn start(shard: &RespShard, command: Command, args: &[Bytes], b
     if !is_nothing(&served.0) {
         return Started::Served(served);
     }
-    let (place, _blocked) =
+    let (queue_entry, _blocked) =
         (shard.keys.arrivals.join(shard, keys, awaited.clone()), shard.redis.blocked.clone());
-    let (args, began) = (args.to_vec(), began.clone());
-    Started::Blocked(Box::new(Waiting { command, args, began, end, awaited, place, _blocked }))
+    let (args, running) = (args.to_vec(), running.clone());
+    Started::Blocked(Box::new(Waiting { command, args, running, deadline, awaited, queue_entry, _blocked }))
 }
 
 impl Waiting {
     /// Resolves when the command should be retried, or has timed out. Cancel-safe.
     pub(crate) async fn due(&self) {
-        match self.end {
-            None => self.place.woken().await,
-            Some(end) => _ = tokio::time::timeout_at(end, self.place.woken()).await,
+        match self.deadline {
+            None => self.queue_entry.woken().await,
+            Some(deadline) => _ = tokio::time::timeout_at(deadline, self.queue_entry.woken()).await,
         }
     }
 
     /// Retries the command. Returns `None` if the client must keep waiting.
-    pub(crate) async fn again(&mut self, shard: &RespShard) -> Option<Served> {
-        self.began.at = Instant::now();
-        let served = self.place.attempt(self.attempt(shard)).await;
-        let is_over = self.end.is_some_and(|end| tokio::time::Instant::now() >= end);
+    pub(crate) async fn retry(&mut self, shard: &RespShard) -> Option<Served> {
+        self.running.at = Instant::now();
+        let served = self.queue_entry.attempt(self.attempt(shard)).await;
+        let has_timed_out = self.deadline.is_some_and(|deadline| tokio::time::Instant::now() >= deadline);
         // On timeout, Redis replies with a null array regardless of the command.
-        served.or_else(|| is_over.then_some((Reply::NoArray, Vec::new())))
+        served.or_else(|| has_timed_out.then_some((Reply::NoArray, Vec::new())))
     }
 
     /// As in Redis, a key of another type does not end the wait. WRONGTYPE is returned only once there is something to pop, for example
@@ -107,7 +114,7 @@ impl Waiting {
             // The group was deleted with its stream, so there is nothing left to wait for.
             AwaitedType::Group(_) => return true,
         };
-        for key in self.place.keys() {
+        for key in self.queue_entry.keys() {
             match run(shard, self.command.scope, count, key, &[]).await {
                 Reply::Integer(0) | Reply::Error(_) => {}
                 _ => return true,

@@ -5,7 +5,7 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::wait::AwaitedCopies;
 use crate::doors::resp::conn::pipeline;
 use crate::doors::resp::dispatch::waiting::Waiting;
-use crate::doors::resp::state::slow_log::Began;
+use crate::doors::resp::state::slow_log::RunningCommand;
 use crate::doors::resp::word;
 use crate::telemetry::metrics::Op;
 use bytes::Bytes;
@@ -48,7 +48,7 @@ impl Awaited {
 #[derive(Default)]
 pub(crate) struct Unblocking {
     request: Mutex<Option<Request>>,
-    bell: Notify,
+    wakeup: Notify,
 }
 
 struct Request {
@@ -66,7 +66,7 @@ impl Unblocking {
 impl Session {
     pub(in crate::doors::resp) fn block(&mut self, awaited: Awaited) {
         let unblocking = Arc::<Unblocking>::default();
-        self.listed.client().state().unblocking = Arc::downgrade(&unblocking);
+        self.client_entry.client().state().unblocking = Arc::downgrade(&unblocking);
         self.waiting = Some(Blocked { awaited, unblocking });
     }
 
@@ -76,7 +76,7 @@ impl Session {
         if unblocking.request().is_none() {
             tokio::select! {
                 () = awaited.due() => {}
-                () = unblocking.bell.notified() => {}
+                () = unblocking.wakeup.notified() => {}
             }
         }
     }
@@ -86,29 +86,31 @@ impl Session {
     pub(in crate::doors::resp) async fn try_again(&mut self, shard: &RespShard, out: &mut Outgoing) {
         let Some(Blocked { mut awaited, unblocking }) = self.waiting.take() else { return };
         let (request, started) = (unblocking.request().take(), Instant::now());
-        let answer = match (request, &mut awaited) {
+        let reply = match (request, &mut awaited) {
             (Some(Request { with_error, done }), awaited) => {
                 // The other client may have disconnected.
                 let _ = done.send(());
                 Some(if with_error { Reply::Error(UNBLOCKED.into()) } else { awaited.timed_out(shard) })
             }
             (None, Awaited::Keys(command)) => match self.permitted(&shard.service, &command.args) {
-                Ok(_) => command.again(shard).await.map(|(answer, deliveries)| {
+                Ok(_) => command.retry(shard).await.map(|(reply, deliveries)| {
                     self.deliveries.extend(deliveries);
-                    answer
+                    reply
                 }),
                 Err(refusal) => Some(refusal),
             },
-            (None, Awaited::Copies(command)) => command.again(shard).await,
+            (None, Awaited::Copies(command)) => command.retry(shard).await,
         };
-        match answer {
-            Some(answer) => {
+        match reply {
+            Some(reply) => {
                 // Time spent blocked does not count for the slow log.
-                let (op, began) = match awaited {
-                    Awaited::Keys(command) => (command.command.op(), Began::new(command.args, started)),
-                    Awaited::Copies(_) => (Op::Other, Began::new(Vec::new(), Instant::now())),
+                let (op, running) = match awaited {
+                    Awaited::Keys(command) => {
+                        (command.command.op(), RunningCommand::new(command.args, started))
+                    }
+                    Awaited::Copies(_) => (Op::Other, RunningCommand::new(Vec::new(), Instant::now())),
                 };
-                pipeline::reply(shard, self, out, op, &began, &answer);
+                pipeline::write_reply(shard, self, out, op, &running, &reply);
             }
             None => self.waiting = Some(Blocked { awaited, unblocking }),
         }
@@ -128,7 +130,7 @@ pub(super) async fn unblock(shard: &RespShard, id: &Bytes, reason: Option<&Bytes
     };
     let (done, is_done) = oneshot::channel();
     unblocking.request().get_or_insert(Request { with_error, done });
-    unblocking.bell.notify_one();
+    unblocking.wakeup.notify_one();
     drop(unblocking);
     Ok(Reply::Integer(is_done.await.is_ok().into()))
 }

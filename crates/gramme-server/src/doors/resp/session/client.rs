@@ -1,7 +1,7 @@
 //! CLIENT: lists, names, mutes and disconnects clients.
 
 use super::blocked::unblock;
-use super::{Session, unknown_subcommand, word, wrong_number};
+use super::{Session, unknown_subcommand, word, wrong_arity};
 use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::state::clients::Client;
@@ -48,7 +48,7 @@ impl Session {
     }
 
     fn client(&mut self, shard: &RespShard, args: &[Bytes]) -> Reply {
-        let client = self.listed.client();
+        let client = self.client_entry.client();
         match (&*word(&args[1]), &args[2..]) {
             ("id", []) => Reply::Integer(client.id),
             ("info", []) => Reply::Verbatim(format!("{client}\n")),
@@ -93,58 +93,58 @@ impl Session {
             // A node evicts neither clients nor keys to free memory, so these options have no effect.
             ("no-evict" | "no-touch", [switch]) if matches!(&*word(switch), "on" | "off") => Reply::Ok,
             ("no-evict" | "no-touch", [_]) => Reply::err("syntax error"),
-            (known, _) if SUBCOMMANDS.contains(&known) => wrong_number(&format!("client|{known}")),
+            (known, _) if SUBCOMMANDS.contains(&known) => wrong_arity(&format!("client|{known}")),
             _ => unknown_subcommand("CLIENT", &args[1]),
         }
     }
 
     /// `CLIENT KILL address` and `CLIENT KILL option value...`.
     fn kill(&mut self, clients: &[Arc<Client>], users: &Users, args: &[Bytes]) -> Reply {
-        let own = self.listed.client().id;
+        let own = self.client_entry.client().id;
         if let [address] = args {
-            return match clients.iter().find(|it| it.address.to_string().as_bytes() == &**address) {
+            return match clients.iter().find(|client| client.address.to_string().as_bytes() == &**address) {
                 Some(found) => {
-                    self.send_away(found);
+                    self.kill_client(found);
                     Reply::Ok
                 }
                 None => Reply::err("No such client"),
             };
         }
-        let (mut found, mut skip_own) = (clients.to_vec(), true);
+        let (mut matching, mut skip_own) = (clients.to_vec(), true);
         for pair in args.chunks(2) {
             let [option, value] = pair else { return Reply::err("syntax error") };
             match &*word(option) {
                 "id" => match integer(value) {
-                    Ok(id) if id > 0 => found.retain(|it| it.id == id),
+                    Ok(id) if id > 0 => matching.retain(|client| client.id == id),
                     _ => return Reply::err("client-id should be greater than 0"),
                 },
-                "addr" => found.retain(|it| it.address.to_string().as_bytes() == &**value),
-                "laddr" => found.retain(|it| it.door.to_string().as_bytes() == &**value),
+                "addr" => matching.retain(|client| client.address.to_string().as_bytes() == &**value),
+                "laddr" => matching.retain(|client| client.door.to_string().as_bytes() == &**value),
                 "type" => match kind(value) {
-                    Ok(listens) => found.retain(|it| listens == Some(it.state().listens())),
-                    Err(answer) => return answer,
+                    Ok(listens) => matching.retain(|client| listens == Some(client.state().is_subscribed())),
+                    Err(error) => return error,
                 },
                 "user" => {
                     let user = String::from_utf8_lossy(value);
                     if user != DEFAULT && users.get(&user).is_none() {
                         return Reply::err(format_args!("No such user '{user}'"));
                     }
-                    found.retain(|it| it.state().user == user);
+                    matching.retain(|client| client.state().user == user);
                 }
                 "skipme" if word(value) == "yes" => skip_own = true,
                 "skipme" if word(value) == "no" => skip_own = false,
                 _ => return Reply::err("syntax error"),
             }
         }
-        found.retain(|it| !skip_own || it.id != own);
-        found.iter().for_each(|it| self.send_away(it));
-        Reply::Integer(found.len() as i64)
+        matching.retain(|client| !skip_own || client.id != own);
+        matching.iter().for_each(|client| self.kill_client(client));
+        Reply::Integer(matching.len() as i64)
     }
 
-    fn send_away(&mut self, client: &Client) {
-        match client.id == self.listed.client().id {
+    fn kill_client(&mut self, client: &Client) {
+        match client.id == self.client_entry.client().id {
             true => self.end(),
-            false => client.send_away(),
+            false => client.kill(),
         }
     }
 }
@@ -156,7 +156,7 @@ fn list(clients: &[Arc<Client>], options: &[Bytes]) -> Reply {
         [] => {}
         [option, value] if word(option) == "type" => match kind(value) {
             Ok(wanted) => listens = Some(wanted),
-            Err(answer) => return answer,
+            Err(error) => return error,
         },
         [option, wanted @ ..] if word(option) == "id" && !wanted.is_empty() => {
             match wanted.iter().map(|id| integer(id)).collect::<Result<Vec<i64>, Reply>>() {
@@ -166,9 +166,9 @@ fn list(clients: &[Arc<Client>], options: &[Bytes]) -> Reply {
         }
         _ => return Reply::err("syntax error"),
     }
-    let is_wanted = |it: &&Arc<Client>| {
-        ids.as_ref().is_none_or(|ids| ids.contains(&it.id))
-            && listens.is_none_or(|listens| listens == Some(it.state().listens()))
+    let is_wanted = |client: &&Arc<Client>| {
+        ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
+            && listens.is_none_or(|listens| listens == Some(client.state().is_subscribed()))
     };
     Reply::Verbatim(clients.iter().filter(is_wanted).map(|client| format!("{client}\n")).collect())
 }

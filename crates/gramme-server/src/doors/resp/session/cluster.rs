@@ -1,8 +1,8 @@
 //! CLUSTER: tells cluster-mode clients where the nodes are, and which one to use for a key. Every node serves every key, so clients are
 //! never redirected. If a node fails, its slots move to the others.
 
-use super::sentinel::{others, parts, run_id};
-use super::{unknown_subcommand, word, wrong_number};
+use super::sentinel::{others, run_id, split_address};
+use super::{unknown_subcommand, word, wrong_arity};
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
@@ -21,36 +21,36 @@ use std::ops::Range;
 /// `CLUSTER subcommand [argument]`.
 pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
-    let question = &*word(&args[1]);
-    match (question, &args[2..]) {
+    let subcommand = &*word(&args[1]);
+    match (subcommand, &args[2..]) {
         ("myid" | "myshardid", []) => Reply::Text(run_id(service.node())),
-        ("keyslot", [key]) => Reply::Integer(slots::of(key).into()),
+        ("keyslot", [key]) => Reply::Integer(slots::for_key(key).into()),
         ("countkeysinslot", [slot]) => match integer(slot) {
             Ok(slot) => match u16::try_from(slot).ok().filter(|&slot| slot < SLOTS) {
                 Some(slot) => keyspace::count_in_slot(shard, scope, slot).await,
                 None => Reply::err("Invalid slot"),
             },
-            Err(answer) => answer,
+            Err(error) => error,
         },
         ("replicas" | "slaves", [_]) | ("links", []) => Reply::Array(Vec::new()),
-        ("info", []) => info(service, &readiness::look(service).await),
+        ("info", []) => info(service, &readiness::evaluate(service).await),
         ("slots" | "shards" | "nodes", []) => {
-            let seen = readiness::look(service).await;
+            let status = readiness::evaluate(service).await;
             // The client then tries the next node.
-            if let Some(lacking) = seen.lacking() {
+            if let Some(lacking) = status.unavailable_reason() {
                 return Reply::Error(format!("CLUSTERDOWN this node cannot serve: {lacking}"));
             }
-            let nodes = nodes(service, &seen);
-            match question {
-                "slots" => in_slots(&nodes),
+            let nodes = nodes(service, &status);
+            match subcommand {
+                "slots" => slots_reply(&nodes),
                 "shards" => Reply::Array(nodes.iter().map(shard_of).collect()),
                 _ => Reply::Verbatim(nodes.iter().map(|node| line(node, service.node())).collect()),
             }
         }
-        _ if QUESTIONS.contains(&question) => wrong_number(&format!("cluster|{question}")),
-        _ if CHANGES.contains(&question) => Reply::err(format_args!(
+        _ if SUBCOMMANDS.contains(&subcommand) => wrong_arity(&format!("cluster|{subcommand}")),
+        _ if CHANGES.contains(&subcommand) => Reply::err(format_args!(
             "CLUSTER {} is not there: nodes join and leave with gramme cluster join and leave, and share all keys by themselves",
-            question.to_ascii_uppercase()
+            subcommand.to_ascii_uppercase()
         )),
         _ => unknown_subcommand("CLUSTER", &args[1]),
     }
@@ -66,21 +66,21 @@ struct Node {
 }
 
 /// Returns the nodes whose Redis addresses are known, sorted by id so that all nodes assign the slots identically.
-fn nodes(service: &Service, seen: &Readiness) -> Vec<Node> {
+fn nodes(service: &Service, status: &Readiness) -> Vec<Node> {
     let mut known = others(service);
     known.push((service.node(), service.cluster.hello.resp.clone()));
     known.sort_unstable();
-    let is_up: Vec<bool> = known.iter().map(|(id, _)| !seen.away.contains(id)).collect();
-    let mut dealt = slots::deal(&is_up).into_iter();
+    let is_up: Vec<bool> = known.iter().map(|(id, _)| !status.unreachable.contains(id)).collect();
+    let mut assigned = slots::assign(&is_up).into_iter();
     let node = |((id, address), is_up): ((NodeId, String), bool)| {
-        let (host, port) = parts(&address);
-        Node { id, host, port, is_up, slots: dealt.next().unwrap_or_default() }
+        let (host, port) = split_address(&address);
+        Node { id, host, port, is_up, slots: assigned.next().unwrap_or_default() }
     };
     known.into_iter().zip(is_up).map(node).collect()
 }
 
-fn info(service: &Service, seen: &Readiness) -> Reply {
-    let state = if seen.lacking().is_none() { "ok" } else { "fail" };
+fn info(service: &Service, status: &Readiness) -> Reply {
+    let state = if status.unavailable_reason().is_none() { "ok" } else { "fail" };
     let epoch = service.layout().version();
     let lines = [
         ("cluster_state", state.to_owned()),
@@ -88,8 +88,8 @@ fn info(service: &Service, seen: &Readiness) -> Reply {
         ("cluster_slots_ok", SLOTS.to_string()),
         ("cluster_slots_pfail", "0".to_owned()),
         ("cluster_slots_fail", "0".to_owned()),
-        ("cluster_known_nodes", seen.members.to_string()),
-        ("cluster_size", seen.reachable.to_string()),
+        ("cluster_known_nodes", status.members.to_string()),
+        ("cluster_size", status.reachable.to_string()),
         ("cluster_current_epoch", epoch.to_string()),
         ("cluster_my_epoch", epoch.to_string()),
     ];
@@ -98,16 +98,16 @@ fn info(service: &Service, seen: &Readiness) -> Reply {
 
 /// Builds the CLUSTER SLOTS reply: each range with its node. A node has three elements, as before Redis 7, because go-redis 8 rejects a
 /// fourth and no client needs it.
-fn in_slots(nodes: &[Node]) -> Reply {
+fn slots_reply(nodes: &[Node]) -> Reply {
     let range = |node: &Node, range: &Range<u16>| {
-        let place = vec![
+        let endpoint = vec![
             Reply::Text(node.host.clone()),
             Reply::Integer(node.port.parse().unwrap_or(0)),
             Reply::Text(run_id(node.id)),
         ];
-        Reply::Array(vec![first(range), last(range), Reply::Array(place)])
+        Reply::Array(vec![first(range), last(range), Reply::Array(endpoint)])
     };
-    Reply::Array(nodes.iter().flat_map(|node| node.slots.iter().map(|it| range(node, it))).collect())
+    Reply::Array(nodes.iter().flat_map(|node| node.slots.iter().map(|slots| range(node, slots))).collect())
 }
 
 /// Describes a node for CLUSTER SHARDS. Each is a shard without replicas.
@@ -157,7 +157,7 @@ fn last(range: &Range<u16>) -> Reply {
     Reply::Integer(i64::from(range.end) - 1)
 }
 
-const QUESTIONS: [&str; 11] = [
+const SUBCOMMANDS: [&str; 11] = [
     "myid",
     "myshardid",
     "keyslot",

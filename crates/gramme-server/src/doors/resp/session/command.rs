@@ -1,6 +1,6 @@
 //! COMMAND: describes the commands of this door.
 
-use super::{unknown_subcommand, word, wrong_number};
+use super::{unknown_subcommand, word, wrong_arity};
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::script;
@@ -10,7 +10,7 @@ use gramme_wire::resp::Reply;
 /// `COMMAND [subcommand [argument...]]`.
 pub(in crate::doors::resp) fn command(args: &[Bytes]) -> Reply {
     let Some(subcommand) = args.get(1) else {
-        return Reply::Array(table::all().iter().map(|entry| entry.described()).collect());
+        return Reply::Array(table::all().iter().map(|entry| entry.info_reply()).collect());
     };
     let named = &args[2..];
     match &*word(subcommand) {
@@ -21,20 +21,20 @@ pub(in crate::doors::resp) fn command(args: &[Bytes]) -> Reply {
             Reply::err(format_args!("COMMAND {} takes at most {NAMES_MAX} names", known.to_ascii_uppercase()))
         }
         "info" if named.is_empty() => {
-            Reply::Array(table::all().iter().map(|entry| entry.described()).collect())
+            Reply::Array(table::all().iter().map(|entry| entry.info_reply()).collect())
         }
         "info" => {
-            let one = |name: &Bytes| table::find(name).map_or(Reply::Null, Entry::described);
+            let one = |name: &Bytes| table::find(name).map_or(Reply::Null, Entry::info_reply);
             Reply::Array(named.iter().map(one).collect())
         }
         "docs" if named.is_empty() => {
-            Reply::Map(table::all().iter().map(|entry| entry.documented()).collect())
+            Reply::Map(table::all().iter().map(|entry| entry.docs_reply()).collect())
         }
         "docs" => {
             let known = named.iter().filter_map(|name| table::find(name));
-            Reply::Map(known.map(Entry::documented).collect())
+            Reply::Map(known.map(Entry::docs_reply).collect())
         }
-        known @ ("count" | "getkeys") => wrong_number(&format!("command|{known}")),
+        known @ ("count" | "getkeys") => wrong_arity(&format!("command|{known}")),
         _ => unknown_subcommand("COMMAND", subcommand),
     }
 }
@@ -46,10 +46,10 @@ fn list(filter: &[Bytes]) -> Reply {
     };
     match filter {
         [] => names(&|_| true),
-        [by, how, what] if word(by) == "filterby" => match &*word(how) {
+        [by, how, value] if word(by) == "filterby" => match &*word(how) {
             "module" => names(&|_| false),
-            "aclcat" => names(&|entry| entry.is_of(&word(what))),
-            "pattern" => match Pattern::read(word(what).as_bytes()) {
+            "aclcat" => names(&|entry| entry.is_in_category(&word(value))),
+            "pattern" => match Pattern::parse(word(value).as_bytes()) {
                 Ok(pattern) => names(&|entry| pattern.matches(entry.name.as_bytes())),
                 Err(refusal) => refusal,
             },
@@ -63,7 +63,7 @@ fn list(filter: &[Bytes]) -> Reply {
 fn keys(args: &[Bytes]) -> Reply {
     match table::find(&args[0]) {
         None => Reply::err("Invalid command specified"),
-        Some(entry) if !entry.takes(args.len()) => {
+        Some(entry) if !entry.accepts_arity(args.len()) => {
             Reply::err("Invalid number of arguments specified for command")
         }
         Some(entry) if matches!(entry.run, Run::Script) => match script::keys_among(args) {

@@ -1,6 +1,6 @@
 //! CONFIG GET and CONFIG SET.
 
-use super::{unknown_subcommand, wrong_number};
+use super::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::RespShard;
 use crate::doors::resp::word;
 use crate::service::{Service, failure_of};
@@ -30,9 +30,9 @@ impl Default for Encodings {
 /// `CONFIG GET pattern...` and `CONFIG SET name value...`.
 pub(in crate::doors::resp) async fn config(shard: &RespShard, args: &[Bytes]) -> Reply {
     let result = match (&*word(&args[1]), &args[2..]) {
-        ("get", []) => Err(wrong_number("config|get")),
+        ("get", []) => Err(wrong_arity("config|get")),
         ("get", patterns) => get(shard, patterns),
-        ("set", [] | [_]) => Err(wrong_number("config|set")),
+        ("set", [] | [_]) => Err(wrong_arity("config|set")),
         ("set", pairs) => set(shard, pairs).await,
         _ => Err(unknown_subcommand("CONFIG", &args[1])),
     };
@@ -48,7 +48,7 @@ fn get(shard: &RespShard, patterns: &[Bytes]) -> Result<Reply, Reply> {
             "the patterns have more than {PATTERN_BYTES_MAX} bytes together: send fewer"
         )));
     }
-    let read = |pattern: &Bytes| Pattern::read(word(pattern).as_bytes());
+    let read = |pattern: &Bytes| Pattern::parse(word(pattern).as_bytes());
     let patterns = patterns.iter().map(read).collect::<Result<Vec<Pattern>, Reply>>()?;
     let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
     let wanted = parameters(shard).into_iter().filter(|(name, _)| is_wanted(name));
@@ -86,11 +86,12 @@ async fn set(shard: &RespShard, pairs: &[Bytes]) -> Result<Reply, Reply> {
     let (mut names, mut encodings, mut flags) = (BTreeSet::new(), Vec::new(), None);
     for pair in pairs.chunks_exact(2) {
         let (name, value) = (word(&pair[0]), &pair[1]);
-        let refuse = |why: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), why);
+        let refuse = |reason: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), reason);
         match (&*name, ENCODINGS.iter().position(|(names, ..)| names.contains(&&*name))) {
             _ if names.contains(&name) => return Err(refuse(&"duplicate parameter")),
             (_, Some(position)) => {
-                encodings.push((position, ENCODINGS[position].2.parse(value).map_err(|why| refuse(&why))?));
+                encodings
+                    .push((position, ENCODINGS[position].2.parse(value).map_err(|reason| refuse(&reason))?));
             }
             (NOTIFICATIONS, _) => {
                 let bad_letter = || refuse(&"Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
@@ -119,15 +120,15 @@ async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply>
     if flags != Flags::default() {
         service.reaches_level(GROUPS_FROM).await;
     }
-    match service.ask(REQUEST_MS, Request::SetNotifications(flags)).await {
+    match service.call(REQUEST_MS, Request::SetNotifications(flags)).await {
         Response::Published => Ok(()),
-        Response::Declined(why) => Err(failed(NOTIFICATIONS, &why)),
+        Response::Declined(reason) => Err(failed(NOTIFICATIONS, &reason)),
         other => Err(Reply::Failed(failure_of(other))),
     }
 }
 
-fn failed(name: &str, why: &dyn Display) -> Reply {
-    Reply::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+fn failed(name: &str, reason: &dyn Display) -> Reply {
+    Reply::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
 }
 
 /// The values that a parameter accepts.

@@ -7,8 +7,8 @@ pub(in crate::doors::resp) fn reply(command: &str) -> Option<Reply> {
     let (_, subcommands) = SUBCOMMANDS.iter().find(|(name, _)| *name == command)?;
     let name = command.to_ascii_uppercase();
     let mut lines = vec![format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:")];
-    for (usage, what) in subcommands.iter().chain([&("HELP", "Prints this help.")]) {
-        lines.extend([(*usage).to_owned(), format!("    {what}")]);
+    for (usage, description) in subcommands.iter().chain([&("HELP", "Prints this help.")]) {
+        lines.extend([(*usage).to_owned(), format!("    {description}")]);
     }
     Some(Reply::texts(lines))
 }

@@ -3,7 +3,7 @@
 
 pub(in crate::doors::resp) mod failover;
 
-use super::{Session, unknown_subcommand, word, wrong_number};
+use super::{Session, unknown_subcommand, word, wrong_arity};
 use crate::doors::resp::RespShard;
 use crate::service::Service;
 use bytes::Bytes;
@@ -13,15 +13,15 @@ use gramme_wire::resp::Reply;
 /// `SENTINEL subcommand [name]`.
 pub(in crate::doors::resp) async fn sentinel(shard: &RespShard, args: &[Bytes]) -> Reply {
     let service = &*shard.service;
-    let question = &*word(&args[1]);
+    let subcommand = &*word(&args[1]);
     let failover = &shard.redis.failover;
-    if let ("master" | "get-master-addr-by-name", [name]) = (question, &args[2..])
+    if let ("master" | "get-master-addr-by-name", [name]) = (subcommand, &args[2..])
         && let Err(refusal) = failover.remember(name)
     {
         return refusal;
     }
     let master = failover.master(service).await;
-    match (question, &args[2..], master) {
+    match (subcommand, &args[2..], master) {
         // Report no master until this node is ready, so that the client tries the next node.
         ("masters", [], None) => Reply::Array(Vec::new()),
         ("get-master-addr-by-name", [_], None) => Reply::NoArray,
@@ -33,14 +33,14 @@ pub(in crate::doors::resp) async fn sentinel(shard: &RespShard, args: &[Bytes]) 
         }
         ("master", [name], Some(master)) => describe_master(service, &String::from_utf8_lossy(name), &master),
         ("get-master-addr-by-name", [_], Some((_, address))) => {
-            let (host, port) = parts(&address);
+            let (host, port) = split_address(&address);
             Reply::texts([host, port])
         }
-        ("sentinels", [_], _) => Reply::Array(others(service).iter().map(other).collect()),
+        ("sentinels", [_], _) => Reply::Array(others(service).iter().map(describe_sentinel).collect()),
         ("replicas" | "slaves", [_], _) => Reply::Array(Vec::new()),
         ("ckquorum", [_], _) => Reply::Simple("OK A failover needs no quorum of Sentinels"),
         ("myid", [], _) => Reply::Text(run_id(service.node())),
-        _ if QUESTIONS.contains(&question) => wrong_number(&format!("sentinel|{question}")),
+        _ if SUBCOMMANDS.contains(&subcommand) => wrong_arity(&format!("sentinel|{subcommand}")),
         _ => unknown_subcommand("SENTINEL", &args[1]),
     }
 }
@@ -53,7 +53,7 @@ impl Session {
 }
 
 fn describe_master(service: &Service, name: &str, (node, address): &failover::Node) -> Reply {
-    let (host, port) = parts(address);
+    let (host, port) = split_address(address);
     let others = others(service).len().to_string();
     let fields = [
         ("name", name),
@@ -80,8 +80,8 @@ fn describe_master(service: &Service, name: &str, (node, address): &failover::No
     map(&fields)
 }
 
-fn other((node, address): &(NodeId, String)) -> Reply {
-    let (host, port) = parts(address);
+fn describe_sentinel((node, address): &(NodeId, String)) -> Reply {
+    let (host, port) = split_address(address);
     let id = run_id(*node);
     map(&[("name", &id), ("ip", &host), ("port", &port), ("runid", &id), ("flags", "sentinel")])
 }
@@ -100,7 +100,7 @@ pub(super) fn others(service: &Service) -> Vec<(NodeId, String)> {
 }
 
 /// Splits an address into host and port. An IPv6 host loses its brackets.
-pub(super) fn parts(address: &str) -> (String, String) {
+pub(super) fn split_address(address: &str) -> (String, String) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host.trim_matches(['[', ']']).to_owned(), port.to_owned())
 }
@@ -110,7 +110,7 @@ pub(super) fn run_id(node: NodeId) -> String {
     format!("{:0>40}", node.to_string())
 }
 
-const QUESTIONS: [&str; 8] =
+const SUBCOMMANDS: [&str; 8] =
     ["masters", "master", "get-master-addr-by-name", "sentinels", "replicas", "slaves", "ckquorum", "myid"];
 /// The master names that SENTINEL MASTERS lists.
 const NAMES: [&str; 2] = ["mymaster", "gramme"];

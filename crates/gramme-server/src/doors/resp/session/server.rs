@@ -2,7 +2,7 @@
 
 use super::sentinel::run_id;
 use crate::doors::resp::RespShard;
-use crate::doors::resp::state::stats::{Figures, Line};
+use crate::doors::resp::state::stats::{InfoStats, Line};
 use crate::doors::resp::word;
 use crate::keys::buckets;
 use crate::net::Door;
@@ -29,7 +29,7 @@ pub(in crate::doors::resp) async fn info(
     let is_wanted = |name: &str| all || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name));
     let mut sections = sections(shard, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
     if is_wanted("Keyspace") {
-        sections.push(("Keyspace", Figures::sizes(shard).await));
+        sections.push(("Keyspace", InfoStats::sizes(shard).await));
     }
     for (name, lines) in sections {
         if is_wanted(name) {
@@ -48,7 +48,7 @@ pub(in crate::doors::resp) async fn info(
 
 /// Up to some 5.0 release, redis-py refuses cluster mode unless a bare INFO says `cluster_enabled:1`. Before 5.0 it sends no library name.
 fn may_be_old_redis_py(session: &super::Session) -> bool {
-    let state = session.listed.client().state();
+    let state = session.client_entry.client().state();
     state.library.is_empty()
         || state.library.starts_with(b"redis-py") && state.library_version.starts_with(b"5.0.")
 }
@@ -57,10 +57,10 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
     let service = &*shard.service;
     let shards = service.statuses().await;
     let stats = service.store.stats();
-    let tally = RedisTally::of(&service.metrics.tallies());
+    let tally = RedisTally::sum(&service.metrics.tallies());
     let uptime = service.started.elapsed().as_secs();
     let port = service.addresses.resp.port();
-    let is_loading = shard.redis.waits_for(service).await.is_some();
+    let is_loading = shard.redis.loading_reason(service).await.is_some();
     let connected =
         shards.first().map_or(0, |shard| shard.peers.iter().filter(|peer| peer.connected).count());
     vec![
@@ -84,7 +84,7 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
             "Clients",
             vec![
                 ("connected_clients", service.clients(Door::Resp).to_string()),
-                ("maxclients", service.places.clients_max().to_string()),
+                ("maxclients", service.connection_limit.clients_max().to_string()),
                 ("blocked_clients", (Arc::strong_count(&shard.redis.blocked) - 1).to_string()),
             ],
         ),
@@ -100,13 +100,13 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
         (
             "Stats",
             vec![
-                ("total_connections_received", shard.redis.clients.ever().to_string()),
+                ("total_connections_received", shard.redis.clients.total_connections().to_string()),
                 ("total_commands_processed", tally.commands.to_string()),
-                ("instantaneous_ops_per_sec", shard.redis.figures.per_second().to_string()),
+                ("instantaneous_ops_per_sec", shard.redis.stats.per_second().to_string()),
                 ("keyspace_hits", tally.hits.to_string()),
                 ("keyspace_misses", tally.misses.to_string()),
                 ("evicted_keys", "0".into()),
-                ("rejected_connections", service.places.refused().to_string()),
+                ("rejected_connections", service.connection_limit.refused().to_string()),
                 ("store_batches", stats.batches.to_string()),
                 ("store_syncs", stats.syncs.to_string()),
                 ("store_bytes", stats.stored_bytes.to_string()),
@@ -134,14 +134,14 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
 fn memory_lines(service: &Service) -> Vec<Line> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let memory = service.memory.read();
-    let figures = [
+    let metrics = [
         ("used_memory", "used_memory_human", Some(memory.used_bytes)),
         ("used_memory_rss", "used_memory_rss_human", status_bytes(&status, "VmRSS:")),
         ("used_memory_peak", "used_memory_peak_human", Some(service.memory.peak_bytes())),
         ("maxmemory", "maxmemory_human", Some(memory.limits.limit_bytes)),
     ];
     let mut lines = Vec::new();
-    for (name, human_name, bytes) in figures {
+    for (name, human_name, bytes) in metrics {
         let Some(bytes) = bytes else { continue };
         let (unit, shift) = if bytes < 1 << 30 { ('M', 20) } else { ('G', 30) };
         lines.push((name, bytes.to_string()));

@@ -37,7 +37,7 @@ impl Subscriptions {
     }
 
     /// Returns the subscription count for a confirmation. Redis counts shard channels separately.
-    fn told(&self, subject: Subject) -> Reply {
+    fn count_reply(&self, subject: Subject) -> Reply {
         Reply::Integer(match subject {
             Subject::ShardChannel => self.count(subject) as i64,
             _ => (self.count(Subject::Channel) + self.count(Subject::Pattern)) as i64,
@@ -84,8 +84,8 @@ impl Session {
         let subject = subject_of(&kind);
         let confirm = |name: &Bytes| match self.subscriptions.add(subject, name) {
             Ok(()) => {
-                let told = self.subscriptions.told(subject);
-                Reply::Push(vec![Reply::Text(kind.clone()), Reply::Value(name.clone()), told])
+                let count = self.subscriptions.count_reply(subject);
+                Reply::Push(vec![Reply::Text(kind.clone()), Reply::Value(name.clone()), count])
             }
             Err(refusal) => refusal,
         };
@@ -102,28 +102,28 @@ impl Session {
             _ => args[1..].to_vec(),
         };
         // No message from a channel may follow its unsubscribe confirmation.
-        let mut answers: Vec<Reply> = std::iter::from_fn(|| self.next_message()).collect();
+        let mut replies: Vec<Reply> = std::iter::from_fn(|| self.next_message()).collect();
         if given.is_empty() {
-            let told = self.subscriptions.told(subject);
-            answers.push(Reply::Push(vec![Reply::Text(kind.clone()), Reply::Null, told]));
+            let count = self.subscriptions.count_reply(subject);
+            replies.push(Reply::Push(vec![Reply::Text(kind.clone()), Reply::Null, count]));
         }
         for name in given {
             self.subscriptions.remove(subject, &name);
-            let told = self.subscriptions.told(subject);
-            answers.push(Reply::Push(vec![Reply::Text(kind.clone()), Reply::Value(name), told]));
+            let count = self.subscriptions.count_reply(subject);
+            replies.push(Reply::Push(vec![Reply::Text(kind.clone()), Reply::Value(name), count]));
         }
-        Reply::Several(answers)
+        Reply::Several(replies)
     }
 
     /// Returns whether RESP2 restricts this connection to messages, because the client has subscribed to channels.
-    pub(super) fn listens(&self) -> bool {
+    pub(super) fn is_in_subscriber_mode(&self) -> bool {
         self.version == Version::Resp2 && !self.subscriptions.is_empty()
     }
 
     /// Returns the error for a command that is not allowed in subscriber mode, where the client could not tell its reply from a message.
-    pub(super) fn refuse_listener(&self, entry: &Entry) -> Option<Reply> {
-        let is_allowed = entry.name.ends_with("subscribe") || AMONG_MESSAGES.contains(&entry.name);
-        (self.listens() && !is_allowed).then(|| {
+    pub(super) fn subscriber_mode_error(&self, entry: &Entry) -> Option<Reply> {
+        let is_allowed = entry.name.ends_with("subscribe") || SUBSCRIBER_MODE_COMMANDS.contains(&entry.name);
+        (self.is_in_subscriber_mode() && !is_allowed).then(|| {
             Reply::err(format_args!(
                 "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                 entry.name
@@ -132,23 +132,23 @@ impl Session {
     }
 
     /// Returns whether the client has subscribed to anything.
-    pub(in crate::doors::resp) fn hears(&self) -> bool {
+    pub(in crate::doors::resp) fn has_subscriptions(&self) -> bool {
         !self.subscriptions.is_empty()
     }
 
     /// Returns whether the client still has permission for its subscriptions. Rechecks only if the users have changed.
-    pub(in crate::doors::resp) fn may_hear_on(&mut self, service: &Service) -> bool {
+    pub(in crate::doors::resp) fn may_keep_subscriptions(&mut self, service: &Service) -> bool {
         let revision = service.cluster.users.revision();
-        if !self.hears() || revision == self.subscriptions.revision {
+        if !self.has_subscriptions() || revision == self.subscriptions.revision {
             return true;
         }
         self.subscriptions.revision = revision;
-        self.look_again(service);
+        self.refresh_permissions(service);
         let Some(who) = &self.who else { return false };
         SUBJECTS.into_iter().all(|subject| {
             self.subscriptions.names[subject as usize]
                 .iter()
-                .all(|name| permissions::may_hear(who, subject, name))
+                .all(|name| permissions::may_subscribe(who, subject, name))
         })
     }
 
@@ -164,7 +164,7 @@ impl Session {
     /// Moves pending messages into the output buffer, as long as the client keeps reading. Returns `false` if too many have piled up and
     /// the client must be disconnected.
     pub(in crate::doors::resp) fn take_messages(&self, out: &mut Outgoing) -> bool {
-        if !self.hears() {
+        if !self.has_subscriptions() {
             return true;
         }
         let subscriber = &self.subscriptions.subscriber;
@@ -188,6 +188,6 @@ pub(in crate::doors::resp) fn subject_of(command: &str) -> Subject {
 
 pub(super) const SUBJECTS: [Subject; 3] = [Subject::Channel, Subject::Pattern, Subject::ShardChannel];
 /// The other commands that a subscriber may send with RESP2.
-const AMONG_MESSAGES: [&str; 4] = ["ping", "quit", "reset", "hello"];
+const SUBSCRIBER_MODE_COMMANDS: [&str; 4] = ["ping", "quit", "reset", "hello"];
 /// How many bytes of messages may be buffered ahead of the client's reading.
 const AHEAD_BYTES: usize = 64 << 10;

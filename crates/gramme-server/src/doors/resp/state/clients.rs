@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 /// All connected clients, in order of connection.
 #[derive(Default)]
 pub(crate) struct Clients {
-    here: Mutex<BTreeMap<i64, Arc<Client>>>,
+    connected: Mutex<BTreeMap<i64, Arc<Client>>>,
     last: AtomicI64,
 }
 
@@ -30,12 +30,12 @@ impl Clients {
     }
 
     /// Returns how many clients have connected since the start.
-    pub(crate) fn ever(&self) -> i64 {
+    pub(crate) fn total_connections(&self) -> i64 {
         self.last.load(Ordering::Relaxed)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, Arc<Client>>> {
-        self.here.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Client {
     pub(crate) door: SocketAddr,
     since: Instant,
     state: Mutex<State>,
-    leave: Notify,
+    disconnected: Notify,
     is_leaving: AtomicBool,
 }
 
@@ -66,14 +66,14 @@ pub(crate) struct State {
     pub(crate) watched: usize,
     /// The client's last command, and when it arrived.
     pub(crate) command: &'static str,
-    pub(crate) heard: Instant,
+    pub(crate) last_command_at: Instant,
     /// Alive while the client is blocked.
     pub(crate) unblocking: Weak<Unblocking>,
 }
 
 impl State {
     /// Returns whether the client has subscribed to anything.
-    pub(crate) fn listens(&self) -> bool {
+    pub(crate) fn is_subscribed(&self) -> bool {
         self.subscriptions.iter().any(|&count| count > 0)
     }
 }
@@ -89,9 +89,9 @@ impl Client {
     }
 
     /// Closes the client's connection, after the replies that are being written.
-    pub(crate) fn send_away(&self) {
+    pub(crate) fn kill(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);
-        self.leave.notify_one();
+        self.disconnected.notify_one();
     }
 }
 
@@ -100,17 +100,22 @@ impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.state();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let flags = match (state.listens(), state.unblocking.strong_count() > 0) {
+        let flags = match (state.is_subscribed(), state.unblocking.strong_count() > 0) {
             (true, true) => "Pb",
             (true, false) => "P",
             (false, true) => "b",
             (false, false) => "N",
         };
         write!(f, "id={} addr={} laddr={} name={} ", self.id, self.address, self.door, text(&state.name))?;
-        write!(f, "age={} idle={} ", self.since.elapsed().as_secs(), state.heard.elapsed().as_secs())?;
+        write!(
+            f,
+            "age={} idle={} ",
+            self.since.elapsed().as_secs(),
+            state.last_command_at.elapsed().as_secs()
+        )?;
         write!(f, "flags={flags} db={} ", state.database)?;
-        let [channels, patterns, of_slots] = state.subscriptions;
-        write!(f, "sub={channels} psub={patterns} ssub={of_slots} ")?;
+        let [channels, patterns, shard_channels] = state.subscriptions;
+        write!(f, "sub={channels} psub={patterns} ssub={shard_channels} ")?;
         let queued = state.queued.map_or(-1, |queued| queued as i64);
         write!(f, "multi={queued} watch={} cmd={} ", state.watched, state.command)?;
         write!(f, "user={} ", state.user)?;
@@ -120,15 +125,15 @@ impl fmt::Display for Client {
 }
 
 /// A client's entry in the list, which is removed on drop.
-pub(crate) struct Listed {
+pub(crate) struct ClientEntry {
     redis: Arc<super::Shared>,
     keys: Arc<keys::Shared>,
     client: Arc<Client>,
 }
 
-impl Listed {
+impl ClientEntry {
     /// Adds a client that has just connected to the list.
-    pub(crate) fn new(shard: &RespShard, address: SocketAddr, door: SocketAddr) -> Listed {
+    pub(crate) fn new(shard: &RespShard, address: SocketAddr, door: SocketAddr) -> ClientEntry {
         let clients = &shard.redis.clients;
         let now = Instant::now();
         let state = State {
@@ -142,14 +147,14 @@ impl Listed {
             queued: None,
             watched: 0,
             command: "NULL",
-            heard: now,
+            last_command_at: now,
             unblocking: Weak::new(),
         };
         let id = clients.last.fetch_add(1, Ordering::Relaxed) + 1;
-        let (state, leave, is_leaving) = (Mutex::new(state), Notify::new(), AtomicBool::new(false));
-        let client = Arc::new(Client { id, address, door, since: now, state, leave, is_leaving });
+        let (state, disconnected, is_leaving) = (Mutex::new(state), Notify::new(), AtomicBool::new(false));
+        let client = Arc::new(Client { id, address, door, since: now, state, disconnected, is_leaving });
         clients.lock().insert(id, client.clone());
-        Listed { redis: shard.redis.clone(), keys: shard.keys.clone(), client }
+        ClientEntry { redis: shard.redis.clone(), keys: shard.keys.clone(), client }
     }
 
     pub(crate) fn client(&self) -> &Arc<Client> {
@@ -157,7 +162,7 @@ impl Listed {
     }
 }
 
-impl Drop for Listed {
+impl Drop for ClientEntry {
     fn drop(&mut self) {
         self.keys.unread.forget(&*self.client);
         self.redis.clients.lock().remove(&self.client.id);
@@ -165,6 +170,6 @@ impl Drop for Listed {
 }
 
 /// Resolves when this client is killed.
-pub(crate) async fn sent_away(client: Arc<Client>) {
-    client.leave.notified().await;
+pub(crate) async fn wait_for_kill(client: Arc<Client>) {
+    client.disconnected.notified().await;
 }

@@ -1,7 +1,7 @@
 //! Keeps the latest slow commands, for SLOWLOG and LATENCY.
 
 use super::clients::Client;
-use crate::doors::resp::session::{unknown_subcommand, wrong_number};
+use crate::doors::resp::session::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
@@ -35,13 +35,13 @@ struct SlowCommand {
 
 impl SlowLog {
     /// Adds a slow command.
-    pub(crate) fn note(&self, began: &Began, took: Duration, at_ms: u64, client: &Client) {
+    pub(crate) fn note(&self, running: &RunningCommand, took: Duration, at_ms: u64, client: &Client) {
         let mut slow = self.lock();
         let id = slow.next;
         slow.next += 1;
         slow.commands.truncate(SLOW_COMMANDS_MAX - 1);
         let (address, name) = (client.address.to_string(), client.state().name.clone());
-        slow.commands.push_front(SlowCommand { id, at_ms, took, args: began.shortened(), address, name });
+        slow.commands.push_front(SlowCommand { id, at_ms, took, args: running.shortened(), address, name });
     }
 
     fn lock(&self) -> MutexGuard<'_, Slow> {
@@ -57,14 +57,14 @@ impl SlowLog {
                     return Reply::err("count should be greater than or equal to -1");
                 };
                 let count = usize::try_from(count).unwrap_or(usize::MAX);
-                Reply::Array(self.lock().commands.iter().take(count).map(SlowCommand::told).collect())
+                Reply::Array(self.lock().commands.iter().take(count).map(SlowCommand::to_reply).collect())
             }
             ("len", []) => Reply::Integer(self.lock().commands.len() as i64),
             ("reset", []) => {
                 self.lock().commands.clear();
                 Reply::Ok
             }
-            (known @ ("get" | "len" | "reset"), _) => wrong_number(&format!("slowlog|{known}")),
+            (known @ ("get" | "len" | "reset"), _) => wrong_arity(&format!("slowlog|{known}")),
             _ => unknown_subcommand("SLOWLOG", &args[1]),
         }
     }
@@ -73,37 +73,37 @@ impl SlowLog {
     pub(crate) fn latency(&self, args: &[Bytes]) -> Reply {
         let mut slow = self.lock();
         let first = slow.first;
-        let known = slow.commands.iter().filter(|it| it.id >= first);
-        let at = |it: &SlowCommand| Reply::Integer((it.at_ms / 1000) as i64);
+        let known = slow.commands.iter().filter(|command| command.id >= first);
+        let at = |command: &SlowCommand| Reply::Integer((command.at_ms / 1000) as i64);
         let ms = |took: Duration| Reply::Integer(took.as_millis() as i64);
         match (&*word(&args[1]), &args[2..]) {
-            ("latest", []) => match (known.clone().next(), known.map(|it| it.took).max()) {
+            ("latest", []) => match (known.clone().next(), known.map(|command| command.took).max()) {
                 (Some(last), Some(longest)) => {
                     let event = vec![Reply::Text(EVENT.into()), at(last), ms(last.took), ms(longest)];
                     Reply::Array(vec![Reply::Array(event)])
                 }
                 _ => Reply::Array(Vec::new()),
             },
-            ("history", [event]) if word(event) == EVENT => {
-                Reply::Array(known.rev().map(|it| Reply::Array(vec![at(it), ms(it.took)])).collect())
-            }
+            ("history", [event]) if word(event) == EVENT => Reply::Array(
+                known.rev().map(|command| Reply::Array(vec![at(command), ms(command.took)])).collect(),
+            ),
             ("history", [_]) => Reply::Array(Vec::new()),
             ("reset", events) => {
-                let is_meant = events.is_empty() || events.iter().any(|event| word(event) == EVENT);
-                let were_there = is_meant && known.count() > 0;
-                if is_meant {
+                let is_selected = events.is_empty() || events.iter().any(|event| word(event) == EVENT);
+                let had_events = is_selected && known.count() > 0;
+                if is_selected {
                     slow.first = slow.next;
                 }
-                Reply::Integer(were_there.into())
+                Reply::Integer(had_events.into())
             }
-            (known @ ("latest" | "history"), _) => wrong_number(&format!("latency|{known}")),
+            (known @ ("latest" | "history"), _) => wrong_arity(&format!("latency|{known}")),
             _ => unknown_subcommand("LATENCY", &args[1]),
         }
     }
 }
 
 impl SlowCommand {
-    fn told(&self) -> Reply {
+    fn to_reply(&self) -> Reply {
         Reply::Array(vec![
             Reply::Integer(self.id),
             Reply::Integer((self.at_ms / 1000) as i64),
@@ -117,18 +117,18 @@ impl SlowCommand {
 
 /// A command that has started and has no reply yet.
 #[derive(Clone)]
-pub(crate) struct Began {
+pub(crate) struct RunningCommand {
     pub(crate) at: Instant,
     /// The command's first arguments. `count` is the total number.
     args: Vec<Bytes>,
     count: usize,
 }
 
-impl Began {
+impl RunningCommand {
     /// Records a command that started at `at`.
-    pub(crate) fn new(args: Vec<Bytes>, at: Instant) -> Began {
+    pub(crate) fn new(args: Vec<Bytes>, at: Instant) -> RunningCommand {
         let count = args.len();
-        Began { at, args: if count > ARGS_MAX { args[..ARGS_MAX].to_vec() } else { args }, count }
+        RunningCommand { at, args: if count > ARGS_MAX { args[..ARGS_MAX].to_vec() } else { args }, count }
     }
 
     /// Returns the arguments, shortened as Redis does, to keep the log small.
@@ -163,9 +163,9 @@ mod tests {
     #[test]
     fn long_commands_are_remembered_by_their_beginning() {
         let long = Bytes::from(vec![b'x'; ARG_BYTES_MAX + 5]);
-        let short = Began::new(vec![Bytes::from_static(b"SET"), long], Instant::now()).shortened();
+        let short = RunningCommand::new(vec![Bytes::from_static(b"SET"), long], Instant::now()).shortened();
         assert!(short[0] == "SET" && short[1].ends_with(b"x... (5 more bytes)"));
-        let many = Began::new(vec![Bytes::from_static(b"k"); 40], Instant::now()).shortened();
+        let many = RunningCommand::new(vec![Bytes::from_static(b"k"); 40], Instant::now()).shortened();
         assert_eq!((many.len(), &*many[31]), (ARGS_MAX, &b"... (9 more arguments)"[..]));
     }
 }

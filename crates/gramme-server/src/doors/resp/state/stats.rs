@@ -16,11 +16,11 @@ use tokio::time::timeout;
 
 /// The state that INFO keeps between calls.
 #[derive(Default)]
-pub(crate) struct Figures {
+pub(crate) struct InfoStats {
     /// The database sizes from the last count.
     sizes: Mutex<Vec<Line>>,
     /// The earliest time of the next count. Locked while counting.
-    rests_until: tokio::sync::Mutex<Option<Instant>>,
+    next_count_at: tokio::sync::Mutex<Option<Instant>>,
     /// The command total at the last sample, and the number of commands in the second before it.
     commands: AtomicU64,
     per_second: AtomicU64,
@@ -29,7 +29,7 @@ pub(crate) struct Figures {
 /// A field of INFO: its name and value.
 pub(crate) type Line = (&'static str, String);
 
-impl Figures {
+impl InfoStats {
     /// Samples the number of commands in the last second. Called once a second.
     pub(super) fn sample(&self, tally: &RedisTally) {
         let before = self.commands.swap(tally.commands, Relaxed);
@@ -46,26 +46,26 @@ impl Figures {
     pub(crate) async fn sizes(shard: &RespShard) -> Vec<Line> {
         let counting = spawn_local({
             let shard = shard.clone();
-            async move { shard.redis.figures.count_again(&shard.service).await }
+            async move { shard.redis.stats.recount(&shard.service).await }
         });
         // On timeout, the count continues in the background for later callers.
         let _ = timeout(Duration::from_millis(REQUEST_MS), counting).await;
-        shard.redis.figures.sizes_known().clone()
+        shard.redis.stats.cached_sizes().clone()
     }
 
-    async fn count_again(&self, service: &Service) {
-        let mut rests_until = self.rests_until.lock().await;
+    async fn recount(&self, service: &Service) {
+        let mut next_count_at = self.next_count_at.lock().await;
         let began = Instant::now();
-        if rests_until.is_some_and(|until| began < until) {
+        if next_count_at.is_some_and(|until| began < until) {
             return;
         }
         if let Ok(lines) = count(service).await {
-            *self.sizes_known() = lines;
+            *self.cached_sizes() = lines;
         }
-        *rests_until = Some(Instant::now() + began.elapsed() * REST);
+        *next_count_at = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
     }
 
-    fn sizes_known(&self) -> MutexGuard<'_, Vec<Line>> {
+    fn cached_sizes(&self) -> MutexGuard<'_, Vec<Line>> {
         self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -90,4 +90,4 @@ const NAMES: [&str; DATABASES] = [
     "db14", "db15",
 ];
 /// The pause between counts, as a multiple of the last count's duration.
-const REST: u32 = 50;
+const PAUSE_FACTOR: u32 = 50;

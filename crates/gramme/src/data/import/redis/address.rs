@@ -17,7 +17,7 @@ pub(crate) struct Address {
 
 impl Address {
     /// Returns whether this is a Redis URL rather than a file name.
-    pub(crate) fn is_meant(text: &str) -> bool {
+    pub(crate) fn is_redis_url(text: &str) -> bool {
         text.split_once("://").is_some_and(|(scheme, _)| uses_tls(scheme).is_some())
     }
 
@@ -26,45 +26,45 @@ impl Address {
         text.rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
     }
 
-    pub(crate) fn read(text: &str) -> Result<Address, Failure> {
-        let bad = |why: &str| {
+    pub(crate) fn parse(text: &str) -> Result<Address, Failure> {
+        let invalid = |problem: &str| {
             // The address may contain a password, so the message does not repeat it.
             Failure::usage(format!(
-                "the address of the server has {why}: write redis://HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE"
+                "the address of the server has {problem}: write redis://HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE"
             ))
         };
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| bad("no scheme"))?;
-        let is_tls = uses_tls(scheme).ok_or_else(|| bad("an unknown scheme"))?;
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| invalid("no scheme"))?;
+        let is_tls = uses_tls(scheme).ok_or_else(|| invalid("an unknown scheme"))?;
         // Split off the login first, since a password may contain any character.
         let (logins, rest) =
             rest.rsplit_once('@').map_or((Vec::new(), rest), |(login, rest)| (logins(login), rest));
-        let (place, database) = match rest.split_once('/').unwrap_or((rest, "")) {
-            (place, "") => (place, None),
-            (place, number) => {
-                (place, Some(number.parse().map_err(|_| bad("a database that is not a number"))?))
+        let (authority, database) = match rest.split_once('/').unwrap_or((rest, "")) {
+            (authority, "") => (authority, None),
+            (authority, number) => {
+                (authority, Some(number.parse().map_err(|_| invalid("a database that is not a number"))?))
             }
         };
-        let (host, port) = match place.rsplit_once(':') {
+        let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
-                (host, port.parse().map_err(|_| bad("a port that is not a number"))?)
+                (host, port.parse().map_err(|_| invalid("a port that is not a number"))?)
             }
-            _ => (place, PORT),
+            _ => (authority, PORT),
         };
-        let host = plain_host(host);
+        let host = normalize_host(host);
         if host.is_empty() {
-            return Err(bad("no host"));
+            return Err(invalid("no host"));
         }
         Ok(Address { is_tls, host, port, logins, database })
     }
 
     /// Returns the address of another node of the same Redis Cluster. An empty host means the same machine.
-    pub(super) fn at(&self, host: &str, port: u16) -> Address {
-        let host = if host.is_empty() { self.host.clone() } else { plain_host(host) };
+    pub(super) fn with_node(&self, host: &str, port: u16) -> Address {
+        let host = if host.is_empty() { self.host.clone() } else { normalize_host(host) };
         Address { host, port, ..self.clone() }
     }
 
     /// Returns HOST:PORT without the login, for messages and to identify the server.
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn host_port(&self) -> String {
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
         format!("{host}:{}", self.port)
     }
@@ -78,7 +78,7 @@ fn uses_tls(scheme: &str) -> Option<bool> {
     }
 }
 
-fn plain_host(host: &str) -> String {
+fn normalize_host(host: &str) -> String {
     host.trim_matches(['[', ']']).to_ascii_lowercase()
 }
 
@@ -100,18 +100,18 @@ mod tests {
 
     #[test]
     fn addresses_are_taken_as_people_write_them() {
-        let read = |text: &str| Address::read(text).unwrap();
-        assert_eq!(read("redis://Cache.local").shown(), "cache.local:6379");
-        assert_eq!(read("valkey://[::1]:7000/").shown(), "[::1]:7000");
-        assert_eq!(read("redis://[::1]").shown(), "[::1]:6379");
+        let read = |text: &str| Address::parse(text).unwrap();
+        assert_eq!(read("redis://Cache.local").host_port(), "cache.local:6379");
+        assert_eq!(read("valkey://[::1]:7000/").host_port(), "[::1]:7000");
+        assert_eq!(read("redis://[::1]").host_port(), "[::1]:6379");
         let all = read("rediss://ann:p%40ss:w/rd@h:1/3");
         assert_eq!((all.is_tls, all.database), (true, Some(3)));
         assert_eq!(all.logins, [["ann", "p@ss:w/rd"]]);
         assert_eq!(read("redis://:secret@h").logins, [["secret"]]);
         assert_eq!(read("redis://secret@h").logins, [&["secret"][..], &["secret", ""]]);
         for bad in ["redis://", "redis://h:x", "redis://h/x", "redis://secret@", "http://secret@h"] {
-            let why = Address::read(bad).unwrap_err();
-            assert!(!why.sentence().contains("secret"), "{}", why.sentence());
+            let error = Address::parse(bad).unwrap_err();
+            assert!(!error.message().contains("secret"), "{}", error.message());
         }
     }
 }

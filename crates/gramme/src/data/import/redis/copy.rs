@@ -1,13 +1,13 @@
 //! Converts a Redis value into a record that a Gramme cluster can restore.
 
 use super::report::Difference;
-use super::source::Answer;
+use super::source::RespReply;
 use crate::data::keys::readable;
 use crate::support::clock::now_ms;
 use bytes::Bytes;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
-use gramme_core::collection::{Edit, Elements, Kind, To, items};
+use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use gramme_core::limits::VALUE_BYTES_MAX;
 use gramme_core::record::{Content, Sibling, checksum};
 use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, Record, RequestId, Stamp};
@@ -26,11 +26,11 @@ pub(super) struct Value {
 pub(super) const TOO_LARGE: &str = "it is larger than a key of Gramme can be";
 
 pub(super) fn check_type(kind: &[u8]) -> Result<(), String> {
-    reads(kind, b"").map(drop).ok_or_else(|| format!("Gramme has no type {}", readable(kind)))
+    read_command(kind, b"").map(drop).ok_or_else(|| format!("Gramme has no type {}", readable(kind)))
 }
 
 /// Returns the command that reads a whole key of this type, or `None` if Gramme lacks the type.
-pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
+pub(super) fn read_command<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
     Some(match kind {
         b"string" => vec![b"GET", key],
         b"hash" => vec![b"HGETALL", key],
@@ -44,29 +44,29 @@ pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
 
 /// Builds a key's content from the source's reply. Returns `Ok(None)` if the key no longer exists, or an error that says why it cannot be
 /// imported. For a stream, `info` is the reply to XINFO.
-pub(super) fn content(kind: &[u8], answer: Answer, info: &Answer) -> Result<Option<Content>, String> {
+pub(super) fn content(kind: &[u8], reply: RespReply, info: &RespReply) -> Result<Option<Content>, String> {
     let malformed = || "the server's reply for it is malformed".to_owned();
     let (kind, edits) = match kind {
         b"string" => {
-            return match answer {
-                Answer::Nothing => Ok(None),
-                Answer::Text(value) if value.len() > VALUE_BYTES_MAX => {
+            return match reply {
+                RespReply::Null => Ok(None),
+                RespReply::Text(value) if value.len() > VALUE_BYTES_MAX => {
                     Err(format!("it has {} bytes, and a value may have {VALUE_BYTES_MAX}", value.len()))
                 }
-                Answer::Text(value) => Ok(Some(Content::Value(value))),
+                RespReply::Text(value) => Ok(Some(Content::Value(value))),
                 _ => Err(malformed()),
             };
         }
-        b"stream" => (Kind::Stream, super::stream::edits(info, answer).ok_or_else(malformed)?),
+        b"stream" => (Kind::Stream, super::stream::edits(info, reply).ok_or_else(malformed)?),
         other => {
-            let texts = answer.texts().ok_or_else(malformed)?;
+            let texts = reply.texts().ok_or_else(malformed)?;
             let (kind, pairs) = match other {
                 b"hash" => (Kind::Hash, in_pairs(texts)),
-                b"zset" => (Kind::Sorted, in_pairs(texts).into_iter().map(scored).collect()),
+                b"zset" => (Kind::Sorted, in_pairs(texts).into_iter().map(normalize_score).collect()),
                 b"set" => (Kind::Set, texts.into_iter().map(|member| (member, Bytes::new())).collect()),
                 _ => (Kind::List, list(texts)),
             };
-            (kind, pairs.into_iter().map(|(name, value)| Edit { name, to: To::Value(value) }).collect())
+            (kind, pairs.into_iter().map(|(name, value)| Edit { name, to: EditOp::Value(value) }).collect())
         }
     };
     let mut elements = Elements::new(kind);
@@ -82,7 +82,7 @@ fn in_pairs(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
 }
 
 /// Servers and dumps format the same score differently. Use the shortest form, so that an unchanged set compares equal.
-fn scored((member, score): (Bytes, Bytes)) -> (Bytes, Bytes) {
+fn normalize_score((member, score): (Bytes, Bytes)) -> (Bytes, Bytes) {
     let number = std::str::from_utf8(&score).ok().and_then(|text| text.parse::<f64>().ok());
     (member, number.map_or(score, |number| format!("{number:?}").trim_end_matches(".0").to_owned().into()))
 }

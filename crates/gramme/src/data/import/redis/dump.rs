@@ -5,9 +5,9 @@
 
 use super::copy::{self, Value};
 use super::report::{Difference, KeyName};
-use super::source::{Answer, Source};
-use super::{Options, Run};
-use crate::data::import::LONG_BYTES;
+use super::source::{RespReply, Source};
+use super::{Options, RedisImport};
+use crate::data::import::LARGE_FILE_BYTES;
 use crate::support::clock::now_ms;
 use crate::support::failure::Failure;
 use crate::support::output::counted;
@@ -25,14 +25,15 @@ use std::process::Stdio;
 use tokio::process::{Child, Command};
 
 /// Returns whether a file looks like a dump, judging by its name or its first bytes.
-pub(crate) fn is_meant(file: &Path) -> bool {
+pub(crate) fn is_dump(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    name.split('.').skip(1).any(|end| end.eq_ignore_ascii_case("rdb"))
+    name.split('.').skip(1).any(|extension| extension.eq_ignore_ascii_case("rdb"))
         || file.is_file()
-            && head_of(file).is_ok_and(|head| head.starts_with(REDIS) || head.starts_with(VALKEY))
+            && read_head(file)
+                .is_ok_and(|head| head.starts_with(REDIS_MAGIC) || head.starts_with(VALKEY_MAGIC))
 }
 
-fn head_of(file: &Path) -> io::Result<Vec<u8>> {
+fn read_head(file: &Path) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     File::open(file)?.take(16).read_to_end(&mut head)?;
     Ok(head)
@@ -50,66 +51,68 @@ pub(crate) async fn import(
     }
     let mut owners = options.earlier_addresses()?;
     owners.push(ANY_DUMP.to_owned());
-    let databases = look_through(file, is_json).await?;
-    let mut run = Run::begin(client, &owners, is_json)?;
+    let databases = prescan(file, is_json).await?;
+    let mut import = RedisImport::begin(client, &owners, is_json)?;
     for database in databases.range(..DATABASES) {
-        run.open(*database).await?;
+        import.open(*database).await?;
     }
     let (mut dump, mut expired) = (Dump::open(file)?, 0);
-    let changed =
-        |why| Failure::failed(format!("{} has changed meanwhile ({why}): import it again", file.display()));
+    let changed = |reason| {
+        Failure::failed(format!("{} has changed meanwhile ({reason}): import it again", file.display()))
+    };
     while let Some(dumped) = dump.next().await.map_err(changed)? {
         let name = dumped.name.clone();
         if let Some(value) = dumped.value(now_ms()).transpose() {
-            run.store(name, value).await?;
+            import.store(name, value).await?;
         } else {
             expired += 1;
-            run.count_key();
+            import.count_key();
             // An earlier dump may have imported the key with a longer TTL.
-            run.delete(name).await?;
+            import.delete(name).await?;
         }
     }
-    dump.remarks.into_iter().for_each(|remark| run.report.remark(remark));
+    dump.remarks.into_iter().for_each(|remark| import.report.remark(remark));
     if expired > 0 {
-        run.report
+        import
+            .report
             .remark(format!("{} expired since the dump was made", counted(expired, "key has", "keys have")));
     }
-    run.end(&format!("in {}", file.display()), options, is_json).await
+    import.end(&format!("in {}", file.display()), options, is_json).await
 }
 
 /// Parses the whole dump, and returns the databases in it.
-async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Failure> {
-    let refused = |why: &str| Failure::failed(format!("{} {why}; nothing was stored", file.display()));
+async fn prescan(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Failure> {
+    let refused = |reason: &str| Failure::failed(format!("{} {reason}; nothing was stored", file.display()));
     let unreadable = |e| Failure::io("cannot read", file, &e);
-    let about = file.metadata().map_err(unreadable)?;
-    if !about.is_file() {
+    let metadata = file.metadata().map_err(unreadable)?;
+    if !metadata.is_file() {
         return Err(refused("is no file that can be read twice: name the dump itself"));
     }
-    match head_of(file).map_err(unreadable)? {
-        head if head.starts_with(REDIS) => {}
-        head if head.starts_with(VALKEY) => {
-            return Err(refused(&format!("is in the format of Valkey 9 or later: {BY_SERVER}")));
+    match read_head(file).map_err(unreadable)? {
+        head if head.starts_with(REDIS_MAGIC) => {}
+        head if head.starts_with(VALKEY_MAGIC) => {
+            return Err(refused(&format!("is in the format of Valkey 9 or later: {USE_SERVER_ADVICE}")));
         }
         _ => return Err(refused("does not begin as a dump of Redis does: if it is compressed, unpack it")),
     }
     let mut progress = Progress::begin(None, is_json);
-    if !is_json && about.len() > LONG_BYTES {
+    if !is_json && metadata.len() > LARGE_FILE_BYTES {
         progress.remark("reading the dump to its end before anything is stored");
     }
     let (mut dump, mut databases, mut keys) = (Dump::open(file)?, BTreeSet::new(), 0);
-    let whole = loop {
+    let result = loop {
         match dump.next().await {
             Ok(Some(key)) => databases.insert(key.name.database),
             Ok(None) => break Ok(databases),
-            Err(why) => break Err(why),
+            Err(reason) => break Err(reason),
         };
         keys += 1;
         progress.at(keys, 0);
     };
     progress.end();
     let keys = counted(keys, "key", "keys");
-    whole.map_err(|why| {
-        refused(&format!("cannot be read after {keys} ({why}): copy it again, or {BY_SERVER}"))
+    result.map_err(|reason| {
+        refused(&format!("cannot be read after {keys} ({reason}): copy it again, or {USE_SERVER_ADVICE}"))
     })
 }
 
@@ -121,13 +124,13 @@ struct Dump {
 }
 
 /// A key of a dump.
-struct Dumped {
+struct DumpedKey {
     name: KeyName,
     kind: Bytes,
     expires_ms: Option<u64>,
     has_field_ttls: bool,
-    stream: Answer,
-    content: Answer,
+    stream: RespReply,
+    content: RespReply,
 }
 
 impl Dump {
@@ -138,26 +141,28 @@ impl Dump {
             let mut parser = Command::new(std::env::current_exe()?);
             parser.args(["import", "--parse-dump", "--"]).arg(file).kill_on_drop(true);
             parser.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
-            let messages =
-                Source::over(Box::new(tokio::net::UnixStream::from_std(ours)?), file.display().to_string());
+            let messages = Source::from_stream(
+                Box::new(tokio::net::UnixStream::from_std(ours)?),
+                file.display().to_string(),
+            );
             Ok(Dump { messages, remarks: BTreeSet::new(), _parser: parser.spawn()? })
         };
         open().map_err(|e| Failure::io("cannot start the parser for", file, &e))
     }
 
     /// Returns the next key, or `None` at the end of an intact dump.
-    async fn next(&mut self) -> Result<Option<Dumped>, String> {
+    async fn next(&mut self) -> Result<Option<DumpedKey>, String> {
         loop {
             match self.messages.read_reply().await {
-                Ok(Answer::Nothing) => return Ok(None),
-                Ok(Answer::Text(remark)) => {
+                Ok(RespReply::Null) => return Ok(None),
+                Ok(RespReply::Text(remark)) => {
                     self.remarks.insert(String::from_utf8_lossy(&remark).into_owned())
                 }
-                Ok(Answer::Refused(why)) => return Err(why),
+                Ok(RespReply::Error(reason)) => return Err(reason),
                 other => {
                     return other
                         .ok()
-                        .and_then(Dumped::parse)
+                        .and_then(DumpedKey::parse)
                         .map(Some)
                         .ok_or_else(|| "it is damaged".to_owned());
                 }
@@ -166,11 +171,11 @@ impl Dump {
     }
 }
 
-impl Dumped {
-    fn parse(message: Answer) -> Option<Dumped> {
+impl DumpedKey {
+    fn parse(message: RespReply) -> Option<DumpedKey> {
         let [database, key, kind, expires_ms, has_field_ttls, stream, content] =
-            <[Answer; 7]>::try_from(message.list()?).ok()?;
-        Some(Dumped {
+            <[RespReply; 7]>::try_from(message.list()?).ok()?;
+        Some(DumpedKey {
             name: KeyName { database: database.number()?.try_into().ok()?, key: key.text()? },
             kind: kind.text()?,
             expires_ms: expires_ms.number().map(|at| at.max(0) as u64),
@@ -187,8 +192,8 @@ impl Dumped {
             return Ok(None);
         }
         copy::check_type(&self.kind)?;
-        if let Answer::Refused(why) = self.content {
-            return Err(why);
+        if let RespReply::Error(reason) = self.content {
+            return Err(reason);
         }
         let losses = Vec::from_iter(self.has_field_ttls.then_some(Difference::FieldTtls));
         let content = copy::content(&self.kind, self.content, &self.stream)?;
@@ -197,8 +202,8 @@ impl Dumped {
 }
 
 /// The magic bytes at the start of a dump.
-const REDIS: &[u8] = b"REDIS00";
-const VALKEY: &[u8] = b"VALKEY0";
+const REDIS_MAGIC: &[u8] = b"REDIS00";
+const VALKEY_MAGIC: &[u8] = b"VALKEY0";
 /// The owner of keys from a dump when `--from` is not given. It cannot collide with an address.
 const ANY_DUMP: &str = "a dump";
-const BY_SERVER: &str = "let its server load it, and import redis://HOST:PORT";
+const USE_SERVER_ADVICE: &str = "let its server load it, and import redis://HOST:PORT";

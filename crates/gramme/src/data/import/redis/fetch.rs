@@ -3,7 +3,7 @@
 use super::copy::{self, Value};
 use super::keyspace::FieldTtls;
 use super::report::Difference;
-use super::source::{Answer, Command, Source};
+use super::source::{Command, RespReply, Source};
 use super::stream;
 use super::topology::Redirect;
 use crate::support::clock::now_ms;
@@ -19,27 +19,27 @@ pub(super) enum Missing {
 }
 
 impl Missing {
-    fn unexpected(reply: &Answer, command: &[u8]) -> Missing {
-        match reply.refusal().and_then(Redirect::parse) {
+    fn unexpected(reply: &RespReply, command: &[u8]) -> Missing {
+        match reply.error().and_then(Redirect::parse) {
             Some(redirect) => Missing::Redirected(redirect),
-            None => Missing::Failed(reply.complaint(&String::from_utf8_lossy(command))),
+            None => Missing::Failed(reply.describe_unexpected(&String::from_utf8_lossy(command))),
         }
     }
 }
 
 /// A key whose type is known, and supported by Gramme.
-pub(super) struct Typed {
+pub(super) struct TypedKey {
     pub(super) key: Bytes,
     kind: Bytes,
     /// The key's memory usage on the server, or why it is unknown.
     pub(super) size: Result<i64, String>,
 }
 
-impl Typed {
+impl TypedKey {
     /// Reads the content and the TTL in one transaction, since the key may change in between.
     fn transaction(&self) -> Vec<Command<'_>> {
         let mut commands = vec![vec![&b"MULTI"[..]], vec![b"PTTL", &self.key]];
-        commands.extend(copy::reads(&self.kind, &self.key));
+        commands.extend(copy::read_command(&self.kind, &self.key));
         if self.kind == "stream" {
             commands.push(vec![b"XINFO", b"STREAM", &self.key]);
         }
@@ -48,14 +48,14 @@ impl Typed {
     }
 
     /// Interprets the reply to EXEC.
-    fn value(&self, exec: Answer, read_ms: u64) -> Result<Value, Missing> {
+    fn value(&self, exec: RespReply, read_ms: u64) -> Result<Value, Missing> {
         let replies = match exec {
-            Answer::List(replies) => replies,
-            Answer::TooLarge => return Err(Missing::Failed(copy::TOO_LARGE.to_owned())),
+            RespReply::List(replies) => replies,
+            RespReply::TooLarge => return Err(Missing::Failed(copy::TOO_LARGE.to_owned())),
             other => return Err(Missing::unexpected(&other, b"EXEC")),
         };
         let mut replies = replies.into_iter();
-        let mut next = || replies.next().unwrap_or(Answer::Nothing);
+        let mut next = || replies.next().unwrap_or(RespReply::Null);
         let (ttl, content, info) = (next(), next(), next());
         let ttl_ms = match ttl.number() {
             Some(-1) => None,
@@ -64,8 +64,8 @@ impl Typed {
             Some(0 | -2) => return Err(Missing::Gone),
             _ => return Err(Missing::unexpected(&ttl, b"PTTL")),
         };
-        match content.refusal() {
-            Some(why) if why.starts_with("WRONGTYPE") => {
+        match content.error() {
+            Some(error) if error.starts_with("WRONGTYPE") => {
                 return Err(Missing::Failed("its type changed during the import: import again".to_owned()));
             }
             Some(_) => return Err(Missing::unexpected(&content, b"to read it")),
@@ -90,43 +90,46 @@ pub(super) struct Fetcher<'s> {
 
 impl Fetcher<'_> {
     /// Returns the type and size of each key, in order.
-    pub(super) async fn inspect(&mut self, keys: &[Bytes]) -> Result<Vec<Result<Typed, Missing>>, Failure> {
-        let questions = |key| [vec![vec![&b"TYPE"[..], key]], vec![vec![b"MEMORY", b"USAGE", key]]];
-        let groups: Vec<_> = keys.iter().flat_map(|key| questions(&key[..])).collect();
-        let replies = self.ask_groups(&groups).await?.concat();
-        let typed = |(key, replies): (&Bytes, &[Answer])| {
+    pub(super) async fn inspect(
+        &mut self,
+        keys: &[Bytes],
+    ) -> Result<Vec<Result<TypedKey, Missing>>, Failure> {
+        let queries = |key| [vec![vec![&b"TYPE"[..], key]], vec![vec![b"MEMORY", b"USAGE", key]]];
+        let groups: Vec<_> = keys.iter().flat_map(|key| queries(&key[..])).collect();
+        let replies = self.send_groups(&groups).await?.concat();
+        let typed = |(key, replies): (&Bytes, &[RespReply])| {
             let kind = match &replies[0] {
-                Answer::Text(kind) if kind == "none" => return Err(Missing::Gone),
-                Answer::Text(kind) => kind.clone(),
+                RespReply::Text(kind) if kind == "none" => return Err(Missing::Gone),
+                RespReply::Text(kind) => kind.clone(),
                 other => return Err(Missing::unexpected(other, b"TYPE")),
             };
             copy::check_type(&kind).map_err(Missing::Failed)?;
             let size = match &replies[1] {
-                Answer::Number(bytes) if *bytes > KEY_MEMORY_MAX => {
+                RespReply::Number(bytes) if *bytes > KEY_MEMORY_MAX => {
                     return Err(Missing::Failed(copy::TOO_LARGE.to_owned()));
                 }
-                Answer::Number(bytes) => Ok(*bytes),
+                RespReply::Number(bytes) => Ok(*bytes),
                 // The key was deleted or moved after TYPE. The transaction will report that too.
-                Answer::Nothing => Ok(0),
-                other if other.refusal().and_then(Redirect::parse).is_some() => Ok(0),
-                other => Err(other.complaint("MEMORY USAGE")),
+                RespReply::Null => Ok(0),
+                other if other.error().and_then(Redirect::parse).is_some() => Ok(0),
+                other => Err(other.describe_unexpected("MEMORY USAGE")),
             };
-            Ok(Typed { key: key.clone(), kind, size })
+            Ok(TypedKey { key: key.clone(), kind, size })
         };
         Ok(keys.iter().zip(replies.chunks_exact(2)).map(typed).collect())
     }
 
     /// Returns the value of each key, in order.
-    pub(super) async fn read(&mut self, keys: &[Typed]) -> Result<Vec<Result<Value, Missing>>, Failure> {
-        let transactions: Vec<_> = keys.iter().map(Typed::transaction).collect();
+    pub(super) async fn read(&mut self, keys: &[TypedKey]) -> Result<Vec<Result<Value, Missing>>, Failure> {
+        let transactions: Vec<_> = keys.iter().map(TypedKey::transaction).collect();
         let read_ms = now_ms();
-        let all_replies = self.ask_groups(&transactions).await?;
+        let all_replies = self.send_groups(&transactions).await?;
         let mut values = Vec::with_capacity(keys.len());
         for ((key, commands), mut replies) in keys.iter().zip(&transactions).zip(all_replies) {
-            let exec = replies.pop().unwrap_or(Answer::Nothing);
-            values.push(match replies.iter().position(|reply| reply.refusal().is_some()) {
-                Some(0) => return Err(self.source.cannot_go_on(&replies[0], "MULTI")),
-                Some(at) => Err(Missing::unexpected(&replies[at], commands[at][0])),
+            let exec = replies.pop().unwrap_or(RespReply::Null);
+            values.push(match replies.iter().position(|reply| reply.error().is_some()) {
+                Some(0) => return Err(self.source.fatal_reply(&replies[0], "MULTI")),
+                Some(index) => Err(Missing::unexpected(&replies[index], commands[index][0])),
                 None => key.value(exec, read_ms),
             });
         }
@@ -141,7 +144,7 @@ impl Fetcher<'_> {
     /// imported without its groups if the server lacks that command, or if the total is too large.
     async fn add_groups(
         &mut self,
-        keys: &[Typed],
+        keys: &[TypedKey],
         values: &mut [Result<Value, Missing>],
     ) -> Result<(), Failure> {
         for (key, value) in keys.iter().zip(values) {
@@ -149,8 +152,8 @@ impl Fetcher<'_> {
                 continue;
             };
             let command: Command<'_> = vec![b"XINFO", b"STREAM", &key.key, b"FULL", b"COUNT", b"0"];
-            for info in self.ask_groups(&[vec![command]]).await?.into_iter().flatten() {
-                let entries = info.field("entries").cloned().unwrap_or(Answer::Nothing);
+            for info in self.send_groups(&[vec![command]]).await?.into_iter().flatten() {
+                let entries = info.field("entries").cloned().unwrap_or(RespReply::Null);
                 if let Ok(Some(content)) = copy::content(&key.kind, entries, &info) {
                     (value.content, value.losses) = (content, Vec::new());
                 }
@@ -162,31 +165,33 @@ impl Fetcher<'_> {
     /// Marks the hashes that have fields with a TTL.
     async fn find_field_ttls(
         &mut self,
-        keys: &[Typed],
+        keys: &[TypedKey],
         values: &mut [Result<Value, Missing>],
     ) -> Result<(), Failure> {
         // For each HPTTL: the index of its hash, the field count as text, and the fields.
-        let mut questions: Vec<(usize, String, Vec<Bytes>)> = Vec::new();
-        for (at, value) in values.iter().enumerate().filter(|(at, _)| keys[*at].kind == "hash") {
+        let mut queries: Vec<(usize, String, Vec<Bytes>)> = Vec::new();
+        for (index, value) in values.iter().enumerate().filter(|(index, _)| keys[*index].kind == "hash") {
             if let Ok(Value { content: Content::Elements(hash), .. }) = value {
                 let fields: Vec<Bytes> = hash.names().cloned().collect();
-                questions.extend(
-                    fields.chunks(FIELDS_PER_COMMAND).map(|some| (at, some.len().to_string(), some.to_vec())),
+                queries.extend(
+                    fields
+                        .chunks(FIELDS_PER_COMMAND)
+                        .map(|chunk| (index, chunk.len().to_string(), chunk.to_vec())),
                 );
             }
         }
         let mut groups = Vec::new();
-        for (at, count, fields) in &questions {
-            let mut command: Command<'_> = vec![b"HPTTL", &keys[*at].key, b"FIELDS", count.as_bytes()];
+        for (index, count, fields) in &queries {
+            let mut command: Command<'_> = vec![b"HPTTL", &keys[*index].key, b"FIELDS", count.as_bytes()];
             command.extend(fields.iter().map(|field| &field[..]));
             groups.push(vec![command]);
         }
-        let replies = self.ask_groups(&groups).await?.into_iter().flatten();
-        for ((at, ..), reply) in questions.iter().zip(replies) {
-            match (&reply, &mut values[*at]) {
-                (Answer::List(ttls), Ok(value)) => {
+        let replies = self.send_groups(&groups).await?.into_iter().flatten();
+        for ((index, ..), reply) in queries.iter().zip(replies) {
+            match (&reply, &mut values[*index]) {
+                (RespReply::List(ttls), Ok(value)) => {
                     // -1 means no TTL. A field that no longer exists (-2) may have had one.
-                    let is_expiring = |ttl: &Answer| match ttl.number() {
+                    let is_expiring = |ttl: &RespReply| match ttl.number() {
                         Some(-1) => false,
                         Some(-2) => self.field_ttls == FieldTtls::Present,
                         _ => true,
@@ -195,8 +200,8 @@ impl Fetcher<'_> {
                         value.losses = vec![Difference::FieldTtls];
                     }
                 }
-                (Answer::Refused(why), _)
-                    if self.field_ttls == FieldTtls::Unknown && why.contains("unknown command") =>
+                (RespReply::Error(error), _)
+                    if self.field_ttls == FieldTtls::Unknown && error.contains("unknown command") =>
                 {
                     // The server predates field TTLs.
                     self.field_ttls = FieldTtls::Absent;
@@ -211,16 +216,16 @@ impl Fetcher<'_> {
 
     /// Sends groups of commands in one pipeline, and returns each group's replies. A group is one command or one transaction, which is the
     /// scope of an ASKING.
-    async fn ask_groups(&mut self, groups: &[Vec<Command<'_>>]) -> Result<Vec<Vec<Answer>>, Failure> {
+    async fn send_groups(&mut self, groups: &[Vec<Command<'_>>]) -> Result<Vec<Vec<RespReply>>, Failure> {
         let asking = self.is_asking.then(|| vec![&b"ASKING"[..]]);
         let commands: Vec<_> = groups.iter().flat_map(|group| asking.iter().chain(group).cloned()).collect();
-        let mut replies = self.source.ask_all(&commands).await?.into_iter();
+        let mut replies = self.source.pipeline(&commands).await?.into_iter();
         let mut grouped = Vec::with_capacity(groups.len());
         for group in groups {
             if self.is_asking
-                && let Some(refused @ Answer::Refused(_)) = replies.next()
+                && let Some(refused @ RespReply::Error(_)) = replies.next()
             {
-                return Err(self.source.cannot_go_on(&refused, "ASKING"));
+                return Err(self.source.fatal_reply(&refused, "ASKING"));
             }
             grouped.push(replies.by_ref().take(group.len()).collect());
         }

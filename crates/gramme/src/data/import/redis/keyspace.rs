@@ -1,7 +1,7 @@
 //! Uses INFO to find out which of a server's databases have keys, and whether it is a Redis Cluster node. If the server refuses INFO, as it
 //! does for users without `@dangerous`, the databases are probed one by one.
 
-use super::source::{Answer, Source};
+use super::source::{RespReply, Source};
 use crate::support::failure::Failure;
 use gramme_core::limits::DATABASES;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(super) enum FieldTtls {
 impl Keyspace {
     /// Queries the server about all its databases, or `only` one.
     pub(super) async fn discover(source: &mut Source, only: Option<usize>) -> Result<Keyspace, Failure> {
-        let info = source.ask(&[b"INFO"]).await?.text();
+        let info = source.request(&[b"INFO"]).await?.text();
         let mut keyspace = match info.and_then(|info| Keyspace::parse(&String::from_utf8_lossy(&info))) {
             Some(keyspace) => keyspace,
             None => Keyspace::probe(source, only).await?,
@@ -39,9 +39,9 @@ impl Keyspace {
     fn parse(info: &str) -> Option<Keyspace> {
         let has = |wanted: &str| info.lines().any(|line| line == wanted);
         let database = |line: &str| {
-            let (number, figures) = line.strip_prefix("db")?.split_once(':')?;
-            let mut figures = figures.split(',').filter_map(|figure| figure.split_once('='));
-            let field_ttls = match figures.find(|(name, _)| FIELD_TTL_FIGURES.contains(name)) {
+            let (number, stats) = line.strip_prefix("db")?.split_once(':')?;
+            let mut stats = stats.split(',').filter_map(|stat| stat.split_once('='));
+            let field_ttls = match stats.find(|(name, _)| FIELD_TTL_STATS.contains(name)) {
                 Some((_, "0")) => FieldTtls::Absent,
                 Some(_) => FieldTtls::Present,
                 None => FieldTtls::Unknown,
@@ -57,9 +57,9 @@ impl Keyspace {
 
     async fn probe(source: &mut Source, only: Option<usize>) -> Result<Keyspace, Failure> {
         // HELLO needs no permission. Servers that predate HELLO have no ACLs either.
-        let is_cluster = match source.ask(&[b"HELLO", b"2"]).await?.field("mode") {
-            Some(mode) => *mode == Answer::Text("cluster".into()),
-            None => source.ask(&[b"CLUSTER", b"NODES"]).await?.text().is_some(),
+        let is_cluster = match source.request(&[b"HELLO", b"2"]).await?.field("mode") {
+            Some(mode) => *mode == RespReply::Text("cluster".into()),
+            None => source.request(&[b"CLUSTER", b"NODES"]).await?.text().is_some(),
         };
         let mut keyspace = Keyspace { is_cluster, ..Keyspace::default() };
         for database in only.map_or(0..=PROBED_MAX, |only| only..=only) {
@@ -75,12 +75,12 @@ impl Keyspace {
 }
 
 async fn has_keys(source: &mut Source) -> Result<bool, Failure> {
-    let size = source.ask(&[b"DBSIZE"]).await?;
-    size.number().map(|keys| keys > 0).ok_or_else(|| source.cannot_go_on(&size, "DBSIZE"))
+    let size = source.request(&[b"DBSIZE"]).await?;
+    size.number().map(|keys| keys > 0).ok_or_else(|| source.fatal_reply(&size, "DBSIZE"))
 }
 
 /// Redis's and Valkey's names for the number of hashes with field TTLs.
-const FIELD_TTL_FIGURES: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
+const FIELD_TTL_STATS: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
 /// The last database to probe. It ends the search on a proxy that accepts every SELECT.
 const PROBED_MAX: usize = 65_535;
 

@@ -6,10 +6,10 @@ use super::fetch::{Fetcher, Missing};
 use super::keyspace::FieldTtls;
 use super::report::{Difference, KeyName, Report};
 use super::servers::{Database, Servers};
-use super::source::Answer;
+use super::source::RespReply;
 use super::topology::Redirect;
-use super::{Address, Options, Run};
-use crate::data::import::Seen;
+use super::{Address, Options, RedisImport};
+use crate::data::import::KeySet;
 use crate::support::failure::Failure;
 use bytes::Bytes;
 use gramme_client::{Client, Listing};
@@ -31,14 +31,19 @@ pub(crate) async fn import(
     let (mut servers, mut report) = (Servers::new(seed), Report::default());
     let mut databases = servers.survey(&mut report).await?;
     owners.extend(servers.names());
-    let mut run = Run { report, ..Run::begin(client, &owners, is_json)? };
+    let mut run = RedisImport { report, ..RedisImport::begin(client, &owners, is_json)? };
     for database in databases.split_off(&DATABASES).into_keys() {
         run.report.fail(no_such_database(database));
     }
     for number in seed.database.map_or(0..DATABASES, |only| only..only + 1) {
         let Database { masters, field_ttls } = databases.remove(&number).unwrap_or(Database::EMPTY);
-        let mut sync =
-            DatabaseSync { run: &mut run, servers: &mut servers, number, field_ttls, seen: Seen::default() };
+        let mut sync = DatabaseSync {
+            run: &mut run,
+            servers: &mut servers,
+            number,
+            field_ttls,
+            seen: KeySet::default(),
+        };
         let keys_before = sync.run.report.keys;
         for master in &masters {
             sync.scan(master).await?;
@@ -49,7 +54,7 @@ pub(crate) async fn import(
         sync.check_unseen(may_delete).await?;
     }
     servers.check_slots(&mut run.report).await?;
-    run.end(&format!("at {}", seed.shown()), options, is_json).await
+    run.end(&format!("at {}", seed.host_port()), options, is_json).await
 }
 
 fn no_such_database(database: usize) -> String {
@@ -58,12 +63,12 @@ fn no_such_database(database: usize) -> String {
 
 /// The import of one database.
 struct DatabaseSync<'r, 'c> {
-    run: &'r mut Run<'c>,
+    run: &'r mut RedisImport<'c>,
     servers: &'r mut Servers,
     number: usize,
     field_ttls: FieldTtls,
     /// The keys that were stored, or reported as skipped.
-    seen: Seen,
+    seen: KeySet,
 }
 
 impl DatabaseSync<'_, '_> {
@@ -72,11 +77,12 @@ impl DatabaseSync<'_, '_> {
         loop {
             let source = self.servers.connection(master).await.map_err(Failure::failed)?;
             if !source.select(self.number).await? {
-                let why = format!("{} lists database {}, and refuses to select it", source.name, self.number);
-                return Err(Failure::failed(why));
+                let message =
+                    format!("{} lists database {}, and refuses to select it", source.name, self.number);
+                return Err(Failure::failed(message));
             }
-            let reply = source.ask(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
-            let (next, mut keys) = scan_page(&reply).ok_or_else(|| source.cannot_go_on(&reply, "SCAN"))?;
+            let reply = source.request(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
+            let (next, mut keys) = scan_page(&reply).ok_or_else(|| source.fatal_reply(&reply, "SCAN"))?;
             keys.sort_unstable();
             keys.dedup();
             keys.retain(|key| !self.seen.contains(key));
@@ -119,17 +125,23 @@ impl DatabaseSync<'_, '_> {
     /// Copies keys from a server, following redirects. Returns the keys that do not exist.
     async fn copy(&mut self, server: &Address, keys: Vec<Bytes>) -> Result<Vec<Bytes>, Failure> {
         let first = Redirect { host: server.host.clone(), port: server.port, is_ask: false };
-        let mut rest = Rest { gone: Vec::new(), redirected: BTreeMap::from([(first, keys)]) };
+        let mut unresolved = Unresolved { gone: Vec::new(), redirected: BTreeMap::from([(first, keys)]) };
         for _ in 0..=REDIRECTS_MAX {
-            for (target, keys) in std::mem::take(&mut rest.redirected) {
-                self.copy_from(&server.at(&target.host, target.port), target.is_ask, keys, &mut rest).await?;
+            for (target, keys) in std::mem::take(&mut unresolved.redirected) {
+                self.copy_from(
+                    &server.with_node(&target.host, target.port),
+                    target.is_ask,
+                    keys,
+                    &mut unresolved,
+                )
+                .await?;
             }
         }
-        for key in std::mem::take(&mut rest.redirected).into_values().flatten() {
-            let why = "the masters disagree on which of them has it: import again".to_owned();
-            self.settle(key, Err(Missing::Failed(why)), &mut rest).await?;
+        for key in std::mem::take(&mut unresolved.redirected).into_values().flatten() {
+            let reason = "the masters disagree on which of them has it: import again".to_owned();
+            self.handle_result(key, Err(Missing::Failed(reason)), &mut unresolved).await?;
         }
-        Ok(rest.gone)
+        Ok(unresolved.gone)
     }
 
     async fn copy_from(
@@ -137,7 +149,7 @@ impl DatabaseSync<'_, '_> {
         server: &Address,
         is_asking: bool,
         keys: Vec<Bytes>,
-        rest: &mut Rest,
+        unresolved: &mut Unresolved,
     ) -> Result<(), Failure> {
         let field_ttls = self.field_ttls;
         let inspected = match self.servers.connection(server).await {
@@ -145,19 +157,19 @@ impl DatabaseSync<'_, '_> {
                 true => Fetcher { source, is_asking, field_ttls }.inspect(&keys).await?,
                 false => keys.iter().map(|_| Err(Missing::Gone)).collect(),
             },
-            Err(why) => keys.iter().map(|_| Err(Missing::Failed(why.clone()))).collect(),
+            Err(reason) => keys.iter().map(|_| Err(Missing::Failed(reason.clone()))).collect(),
         };
         let (mut batches, mut bytes) = (Vec::<Vec<_>>::new(), 0);
         for (key, typed) in keys.into_iter().zip(inspected) {
             let typed = match typed {
                 Ok(typed) => typed,
                 Err(missing) => {
-                    self.settle(key, Err(missing), rest).await?;
+                    self.handle_result(key, Err(missing), unresolved).await?;
                     continue;
                 }
             };
-            let size = typed.size.clone().unwrap_or_else(|why| {
-                self.run.report.remark_once("size", format!("{why}, so fewer keys were read at a time"));
+            let size = typed.size.clone().unwrap_or_else(|reason| {
+                self.run.report.remark_once("size", format!("{reason}, so fewer keys were read at a time"));
                 ASSUMED_KEY_BYTES
             });
             bytes += size;
@@ -175,27 +187,27 @@ impl DatabaseSync<'_, '_> {
             let values = fetcher.read(&batch).await?;
             self.field_ttls = fetcher.field_ttls;
             for (typed, value) in batch.into_iter().zip(values) {
-                self.settle(typed.key, value, rest).await?;
+                self.handle_result(typed.key, value, unresolved).await?;
             }
         }
         Ok(())
     }
 
-    async fn settle(
+    async fn handle_result(
         &mut self,
         key: Bytes,
         outcome: Result<Value, Missing>,
-        rest: &mut Rest,
+        unresolved: &mut Unresolved,
     ) -> Result<(), Failure> {
         let value = match outcome {
             Ok(value) => Ok(value),
-            Err(Missing::Failed(why)) => Err(why),
+            Err(Missing::Failed(reason)) => Err(reason),
             Err(Missing::Gone) => {
-                rest.gone.push(key);
+                unresolved.gone.push(key);
                 return Ok(());
             }
             Err(Missing::Redirected(target)) => {
-                rest.redirected.entry(target).or_default().push(key);
+                unresolved.redirected.entry(target).or_default().push(key);
                 return Ok(());
             }
         };
@@ -205,14 +217,14 @@ impl DatabaseSync<'_, '_> {
 }
 
 /// The keys of a batch that were neither stored nor reported.
-struct Rest {
+struct Unresolved {
     gone: Vec<Bytes>,
     redirected: BTreeMap<Redirect, Vec<Bytes>>,
 }
 
 /// Parses a SCAN reply into the next cursor and the keys.
-fn scan_page(reply: &Answer) -> Option<(Bytes, Vec<Bytes>)> {
-    let [cursor, keys] = <[Answer; 2]>::try_from(reply.clone().list()?).ok()?;
+fn scan_page(reply: &RespReply) -> Option<(Bytes, Vec<Bytes>)> {
+    let [cursor, keys] = <[RespReply; 2]>::try_from(reply.clone().list()?).ok()?;
     Some((cursor.text()?, keys.texts()?))
 }
 

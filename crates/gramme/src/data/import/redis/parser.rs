@@ -27,12 +27,12 @@ use stream::StreamInfo;
 
 pub(crate) fn parse(dump: &Path) -> std::result::Result<(), Failure> {
     let parent = BufWriter::new(File::from(io::stdin().as_fd().try_clone_to_owned()?));
-    let keys = Keys { parent, database: 0, key: ParsedKey::default() };
-    let mut parser = Parser::new(keys).map_err(|e| Failure::failed(e.to_string()))?;
+    let handler = KeyHandler { parent, database: 0, key: ParsedKey::default() };
+    let mut parser = Parser::new(handler).map_err(|e| Failure::failed(e.to_string()))?;
     let parsed = parser.parse_file(dump);
     let mut parent = parser.into_handler().parent;
     match parsed {
-        Ok(()) => parent.write_all(NOTHING)?,
+        Ok(()) => parent.write_all(NULL)?,
         Err(error) => write!(parent, "-{}\r\n", cause(&error.to_string()))?,
     }
     Ok(parent.flush()?)
@@ -41,11 +41,11 @@ pub(crate) fn parse(dump: &Path) -> std::result::Result<(), Failure> {
 /// Strips the error codes and function names from the start of a parser error.
 fn cause(error: &str) -> &str {
     let line = error.lines().next().unwrap_or_default();
-    let words = line.rsplit("] ").next().unwrap_or(line);
-    words.rsplit("): ").next().unwrap_or(words)
+    let message = line.rsplit("] ").next().unwrap_or(line);
+    message.rsplit("): ").next().unwrap_or(message)
 }
 
-struct Keys {
+struct KeyHandler {
     parent: BufWriter<File>,
     database: i32,
     key: ParsedKey,
@@ -57,21 +57,21 @@ struct ParsedKey {
     name: Vec<u8>,
     kind: Vec<u8>,
     expires_ms: Option<i64>,
-    parts: Parts,
+    parts: RespArray,
     /// The fields of the current stream entry so far.
-    entry: Parts,
+    entry: RespArray,
     has_expiring_fields: bool,
     stream: StreamInfo,
 }
 
 /// The encoded elements of a RESP array.
 #[derive(Default)]
-struct Parts {
+struct RespArray {
     encoded: Vec<u8>,
     count: usize,
 }
 
-impl Parts {
+impl RespArray {
     /// Adds a bulk string, unless the size limit has been reached.
     fn text(&mut self, text: &[u8]) {
         if !self.is_too_large() {
@@ -81,7 +81,7 @@ impl Parts {
     }
 
     /// Adds the name of a field. The caller adds its value.
-    fn name(&mut self, name: &str) -> &mut Parts {
+    fn name(&mut self, name: &str) -> &mut RespArray {
         self.text(name.as_bytes());
         self
     }
@@ -97,7 +97,7 @@ impl Parts {
         }
     }
 
-    fn list(&mut self, list: &Parts) {
+    fn list(&mut self, list: &RespArray) {
         if !self.is_too_large() {
             self.encoded.extend(format!("*{}\r\n", list.count).as_bytes());
             self.encoded.extend(&list.encoded);
@@ -110,7 +110,7 @@ impl Parts {
     }
 }
 
-impl Keys {
+impl KeyHandler {
     fn add(&mut self, texts: &[&[u8]]) -> Result<()> {
         texts.iter().for_each(|text| self.key.parts.text(text));
         Ok(())
@@ -123,14 +123,14 @@ impl Keys {
     fn send_key(&mut self) -> io::Result<()> {
         let ParsedKey { name, kind, expires_ms, parts, has_expiring_fields, stream, .. } =
             std::mem::take(&mut self.key);
-        let (parent, mut names) = (&mut self.parent, Parts::default());
+        let (parent, mut names) = (&mut self.parent, RespArray::default());
         names.text(&name);
         names.text(&kind);
         write!(parent, "*7\r\n:{}\r\n", self.database)?;
         parent.write_all(&names.encoded)?;
         match expires_ms {
             Some(at) => write!(parent, ":{at}\r\n")?,
-            None => parent.write_all(NOTHING)?,
+            None => parent.write_all(NULL)?,
         }
         write!(parent, ":{}\r\n", u8::from(has_expiring_fields))?;
         let (is_string, info) = (kind == b"string", stream.finish());
@@ -149,7 +149,7 @@ impl Keys {
     }
 }
 
-impl RdbHandlers for Keys {
+impl RdbHandlers for KeyHandler {
     fn handle_new_db(&mut self, number: i32) -> Result<()> {
         self.database = number;
         Ok(())
@@ -203,11 +203,17 @@ impl RdbHandlers for Keys {
         self.add(&[member, format!("{score:?}").as_bytes()])
     }
 
-    fn handle_stream_item(&mut self, id: &StreamId, field: &[u8], value: &[u8], left: i64) -> Result<()> {
+    fn handle_stream_item(
+        &mut self,
+        id: &StreamId,
+        field: &[u8],
+        value: &[u8],
+        remaining: i64,
+    ) -> Result<()> {
         self.key.entry.text(field);
         self.key.entry.text(value);
-        if left == 0 {
-            let mut entry = Parts::default();
+        if remaining == 0 {
+            let mut entry = RespArray::default();
             entry.id(id);
             entry.list(&std::mem::take(&mut self.key.entry));
             self.key.parts.list(&entry);
@@ -250,6 +256,6 @@ impl RdbHandlers for Keys {
     }
 }
 
-const NOTHING: &[u8] = b"$-1\r\n";
+const NULL: &[u8] = b"$-1\r\n";
 /// A key whose RESP encoding exceeds this cannot fit in a collection, so the rest of it is not buffered.
 const ENCODED_BYTES_MAX: usize = 2 * COLLECTION_BYTES_MAX as usize;

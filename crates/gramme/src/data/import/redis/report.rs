@@ -120,8 +120,8 @@ impl<T: fmt::Display> Sample<T> {
     fn print(&self) {
         self.first.iter().take(PRINTED_MAX).for_each(|item| remark(&format!("  {item}")));
         if self.count > PRINTED_MAX as u64 {
-            let (more, most) = (grouped(self.count - PRINTED_MAX as u64), grouped(LISTED_MAX as u64));
-            remark(&format!("  ... and {more} more; --json lists up to {most}"));
+            let (more, limit) = (grouped(self.count - PRINTED_MAX as u64), grouped(LISTED_MAX as u64));
+            remark(&format!("  ... and {more} more; --json lists up to {limit}"));
         }
     }
 }
@@ -129,8 +129,8 @@ impl<T: fmt::Display> Sample<T> {
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) keys: u64,
-    pub(super) brought: u64,
-    pub(super) same: u64,
+    pub(super) imported: u64,
+    pub(super) unchanged: u64,
     pub(super) deleted: u64,
     /// Why keys, databases or masters were skipped.
     failures: Sample<String>,
@@ -167,7 +167,7 @@ impl Report {
     /// Prints the report. Fails if anything was skipped, or if there is a difference that is not `accepted`.
     pub(super) fn print(
         &self,
-        place: &str,
+        source: &str,
         seconds: f64,
         accepted: &[Difference],
         is_json: bool,
@@ -175,29 +175,31 @@ impl Report {
         if is_json {
             print_json(&self.json(seconds))?;
         } else {
-            self.print_text(place, seconds, accepted)?;
+            self.print_text(source, seconds, accepted)?;
         }
-        let open = self.by_difference().filter(|(kind, keys)| keys.count > 0 && !accepted.contains(kind));
-        let (mut problems, words): (Vec<String>, Vec<&str>) =
-            open.map(|(kind, keys)| (kind.describe(keys.count), kind.names()[0])).unzip();
+        let unaccepted =
+            self.by_difference().filter(|(kind, keys)| keys.count > 0 && !accepted.contains(kind));
+        let (mut problems, kinds): (Vec<String>, Vec<&str>) =
+            unaccepted.map(|(kind, keys)| (kind.describe(keys.count), kind.names()[0])).unzip();
         if self.failures.count > 0 {
             problems.insert(0, format!("{} left out", grouped(self.failures.count)));
         }
         if problems.is_empty() {
             return Ok(());
         }
-        let flag = match &words[..] {
+        let flag = match &kinds[..] {
             [] => String::new(),
-            words => format!("; to leave it so, add --accept {}", words.join(",")),
+            kinds => format!("; to leave it so, add --accept {}", kinds.join(",")),
         };
         Err(Failure::failed(format!("the two sides are not equal: {}{flag}", problems.join(", "))))
     }
 
-    fn print_text(&self, place: &str, seconds: f64, accepted: &[Difference]) -> Result<(), Failure> {
+    fn print_text(&self, source: &str, seconds: f64, accepted: &[Difference]) -> Result<(), Failure> {
         let keys = counted(self.keys, "key", "keys");
-        let (brought, same, deleted) = (grouped(self.brought), grouped(self.same), grouped(self.deleted));
+        let (imported, unchanged, deleted) =
+            (grouped(self.imported), grouped(self.unchanged), grouped(self.deleted));
         print_line(&format!(
-            "{keys} {place}: {brought} brought, {same} the same as before, {deleted} deleted here, in {seconds:.1} s"
+            "{keys} {source}: {imported} brought, {unchanged} the same as before, {deleted} deleted here, in {seconds:.1} s"
         ))?;
         if self.failures.count > 0 {
             remark("left out (remove the cause, or delete such keys at the source, and import again):");
@@ -216,8 +218,8 @@ impl Report {
         let mut report = json!({
             "equal": self.failures.count == 0 && self.differences.iter().all(|keys| keys.count == 0),
             "keys": self.keys,
-            "brought": self.brought,
-            "same": self.same,
+            "brought": self.imported,
+            "same": self.unchanged,
             "deleted": self.deleted,
             "failed": self.failures.count,
             "reasons": self.failures.first,

@@ -3,7 +3,7 @@
 use super::Address;
 use super::keyspace::{FieldTtls, Keyspace};
 use super::report::Report;
-use super::source::{Answer, PERMISSIONS, Source};
+use super::source::{PERMISSIONS, RespReply, Source};
 use super::topology::Topology;
 use crate::support::failure::Failure;
 use std::collections::BTreeMap;
@@ -34,12 +34,12 @@ impl Servers {
 
     /// Returns the connection to a server, or why it cannot be opened. Each server is dialled once.
     pub(super) async fn connection(&mut self, address: &Address) -> Result<&mut Source, String> {
-        let name = address.shown();
+        let name = address.host_port();
         let connection = match self.connections.remove(&name) {
-            Some(known) => known,
-            None => Source::connect(address).await.map_err(|failure| failure.sentence().to_owned()),
+            Some(existing) => existing,
+            None => Source::connect(address).await.map_err(|failure| failure.message().to_owned()),
         };
-        self.connections.entry(name).or_insert(connection).as_mut().map_err(|why| why.clone())
+        self.connections.entry(name).or_insert(connection).as_mut().map_err(|reason| reason.clone())
     }
 
     /// Returns the databases that may have keys. Masters that cannot be queried are added to the report.
@@ -51,8 +51,8 @@ impl Servers {
         if keyspace.is_cluster {
             match topology(source, &seed).await? {
                 Ok(topology) => masters.clone_from(&self.topology.insert(topology).masters),
-                Err(why) => report.fail(format!(
-                    "only this node of the Redis Cluster was scanned: {why}; its user needs {PERMISSIONS}"
+                Err(reason) => report.fail(format!(
+                    "only this node of the Redis Cluster was scanned: {reason}; its user needs {PERMISSIONS}"
                 )),
             }
         } else if keyspace.is_stale {
@@ -60,15 +60,15 @@ impl Servers {
         }
         let mut databases = BTreeMap::new();
         for master in masters {
-            let found = match self.connection(&master).await {
+            let on_master = match self.connection(&master).await {
                 Ok(_) if master == seed => keyspace.databases.clone(),
                 Ok(source) => Keyspace::discover(source, seed.database).await?.databases,
-                Err(why) => {
-                    report.fail(format!("the keys of a master are missing: {why}"));
+                Err(reason) => {
+                    report.fail(format!("the keys of a master are missing: {reason}"));
                     continue;
                 }
             };
-            for (number, field_ttls) in found {
+            for (number, field_ttls) in on_master {
                 let database = databases.entry(number).or_insert(Database::EMPTY);
                 database.masters.push(master.clone());
                 database.field_ttls = database.field_ttls.max(field_ttls);
@@ -80,7 +80,7 @@ impl Servers {
     /// Returns HOST:PORT of the seed and of all other nodes of its Redis Cluster.
     pub(super) fn names(&self) -> Vec<String> {
         let others = self.topology.iter().flat_map(|topology| topology.names.iter().cloned());
-        [self.seed.shown()].into_iter().chain(others).collect()
+        [self.seed.host_port()].into_iter().chain(others).collect()
     }
 
     /// Reports a failure if slots moved during the import: a key may have moved from a master that had not been scanned yet to one that
@@ -91,12 +91,12 @@ impl Servers {
         for master in &before.masters {
             // A master that cannot be reached is in the report already.
             let Ok(source) = self.connection(master).await else { continue };
-            let why = match topology(source, &seed).await? {
+            let reason = match topology(source, &seed).await? {
                 Ok(now) if now.is_settled_since(&before) => continue,
                 Ok(_) => "slots of the Redis Cluster were moving during the import".to_owned(),
-                Err(why) => why,
+                Err(reason) => reason,
             };
-            report.fail(format!("{why}, so keys may be missing: import again when the slots are settled"));
+            report.fail(format!("{reason}, so keys may be missing: import again when the slots are settled"));
             break;
         }
         Ok(())
@@ -104,10 +104,10 @@ impl Servers {
 }
 
 async fn topology(source: &mut Source, seed: &Address) -> Result<Result<Topology, String>, Failure> {
-    let reply = source.ask(&[b"CLUSTER", b"NODES"]).await?;
+    let reply = source.request(&[b"CLUSTER", b"NODES"]).await?;
     let parsed = match &reply {
-        Answer::Text(nodes) => Topology::parse(&String::from_utf8_lossy(nodes), seed),
+        RespReply::Text(nodes) => Topology::parse(&String::from_utf8_lossy(nodes), seed),
         _ => None,
     };
-    Ok(parsed.ok_or_else(|| reply.complaint("CLUSTER NODES")))
+    Ok(parsed.ok_or_else(|| reply.describe_unexpected("CLUSTER NODES")))
 }

@@ -2,7 +2,7 @@
 
 use super::Address;
 use crate::support::failure::Failure;
-pub(super) use crate::support::resp_client::{Answer, Command};
+pub(super) use crate::support::resp_client::{Command, RespReply};
 use crate::support::resp_client::{Connection, Stream};
 use rustls::pki_types::ServerName;
 use std::io;
@@ -19,15 +19,15 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn over(stream: Box<dyn Stream>, name: String) -> Source {
-        Source { connection: Connection::over(stream), name, database: 0 }
+    pub(super) fn from_stream(stream: Box<dyn Stream>, name: String) -> Source {
+        Source { connection: Connection::new(stream), name, database: 0 }
     }
 
     pub(super) async fn connect(address: &Address) -> Result<Source, Failure> {
-        let mut source = Source::over(dial(address).await?, address.shown());
+        let mut source = Source::from_stream(dial(address).await?, address.host_port());
         source.log_in(&address.logins).await?;
-        match source.ask(&[b"PING"]).await? {
-            Answer::Refused(why) => Err(Failure::failed(format!("{} answers: {why}", source.name))),
+        match source.request(&[b"PING"]).await? {
+            RespReply::Error(error) => Err(Failure::failed(format!("{} answers: {error}", source.name))),
             _ => Ok(source),
         }
     }
@@ -37,55 +37,58 @@ impl Source {
         for login in logins {
             let auth: Command<'_> =
                 [&b"AUTH"[..]].into_iter().chain(login.iter().map(String::as_bytes)).collect();
-            let Answer::Refused(why) = self.ask(&auth).await? else { return Ok(()) };
-            first_refusal.get_or_insert(why);
+            let RespReply::Error(error) = self.request(&auth).await? else { return Ok(()) };
+            first_refusal.get_or_insert(error);
         }
         first_refusal
-            .map_or(Ok(()), |why| Err(Failure::failed(format!("{} refused the login: {why}", self.name))))
+            .map_or(Ok(()), |error| Err(Failure::failed(format!("{} refused the login: {error}", self.name))))
     }
 
     /// Switches to a database. Returns false if the server has none with this number.
     pub(super) async fn select(&mut self, database: usize) -> Result<bool, Failure> {
         if database != self.database {
-            let reply = self.ask(&[b"SELECT", database.to_string().as_bytes()]).await?;
-            match reply.refusal() {
+            let reply = self.request(&[b"SELECT", database.to_string().as_bytes()]).await?;
+            match reply.error() {
                 None => self.database = database,
-                Some(why) if NO_SUCH_DATABASE.iter().any(|words| why.contains(words)) => return Ok(false),
-                Some(_) => return Err(self.cannot_go_on(&reply, &format!("SELECT {database}"))),
+                Some(error) if NO_SUCH_DATABASE.iter().any(|phrase| error.contains(phrase)) => {
+                    return Ok(false);
+                }
+                Some(_) => return Err(self.fatal_reply(&reply, &format!("SELECT {database}"))),
             }
         }
         Ok(true)
     }
 
     /// Returns the failure for an unexpected reply to a command that the import cannot do without.
-    pub(super) fn cannot_go_on(&self, reply: &Answer, command: &str) -> Failure {
-        let advice = if reply.refusal().is_some_and(|why| why.contains("NOPERM")) {
+    pub(super) fn fatal_reply(&self, reply: &RespReply, command: &str) -> Failure {
+        let advice = if reply.error().is_some_and(|error| error.contains("NOPERM")) {
             format!("give its user the permissions {PERMISSIONS}")
         } else {
             "import again if this is temporary, or import a dump".to_owned()
         };
-        Failure::failed(format!("{}: {}: {advice}", self.name, reply.complaint(command)))
+        Failure::failed(format!("{}: {}: {advice}", self.name, reply.describe_unexpected(command)))
     }
 
     /// Sends one command and returns its reply.
-    pub(super) async fn ask(&mut self, command: &[&[u8]]) -> Result<Answer, Failure> {
-        let mut replies = self.ask_all(&[command.to_vec()]).await?;
-        Ok(replies.pop().unwrap_or(Answer::Nothing))
+    pub(super) async fn request(&mut self, command: &[&[u8]]) -> Result<RespReply, Failure> {
+        let mut replies = self.pipeline(&[command.to_vec()]).await?;
+        Ok(replies.pop().unwrap_or(RespReply::Null))
     }
 
     /// Sends a pipeline. Returns one reply for each command.
-    pub(super) async fn ask_all(&mut self, commands: &[Command<'_>]) -> Result<Vec<Answer>, Failure> {
+    pub(super) async fn pipeline(&mut self, commands: &[Command<'_>]) -> Result<Vec<RespReply>, Failure> {
         let replies = self.connection.exchange(commands).await;
         replies.map_err(|e| Failure::failed(format!("{} broke off: {e}; import again to go on", self.name)))
     }
 
-    pub(super) async fn read_reply(&mut self) -> io::Result<Answer> {
+    pub(super) async fn read_reply(&mut self) -> io::Result<RespReply> {
         self.connection.read_reply().await
     }
 }
 
 async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
-    let unreachable = |why: String| Failure::failed(format!("{} cannot be reached: {why}", address.shown()));
+    let unreachable =
+        |reason: String| Failure::failed(format!("{} cannot be reached: {reason}", address.host_port()));
     let dialled = timeout(DIAL_TIMEOUT, TcpStream::connect((&*address.host, address.port))).await;
     let socket = dialled.map_err(|_| unreachable("it does not answer".into()))?;
     let socket = socket.map_err(|e| unreachable(e.to_string()))?;
@@ -94,7 +97,7 @@ async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
         return Ok(Box::new(socket));
     }
     let host = ServerName::try_from(address.host.clone()).map_err(|e| unreachable(e.to_string()))?;
-    let tls = TlsConnector::from(Arc::new(crate::support::tls::trusting(None)?));
+    let tls = TlsConnector::from(Arc::new(crate::support::tls::client_config(None)?));
     let connected = timeout(DIAL_TIMEOUT, tls.connect(host, socket)).await;
     let connected = connected.map_err(|_| unreachable("it does not speak TLS: write redis://".into()))?;
     Ok(Box::new(connected.map_err(|e| unreachable(format!("{e}; SSL_CERT_FILE names other authorities")))?))

@@ -27,9 +27,11 @@ impl Topology {
             let mut parts = endpoint.split(',');
             let (ip, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
             let port = port.parse().ok()?;
-            let by_ip = seed.at(ip, port);
-            let by_name = parts.next().filter(|name| !name.is_empty()).map(|name| seed.at(name, port));
-            topology.names.extend([Some(&by_ip), by_name.as_ref()].into_iter().flatten().map(Address::shown));
+            let by_ip = seed.with_node(ip, port);
+            let by_name = parts.next().filter(|name| !name.is_empty()).map(|name| seed.with_node(name, port));
+            topology
+                .names
+                .extend([Some(&by_ip), by_name.as_ref()].into_iter().flatten().map(Address::host_port));
             if slots.is_empty() {
                 continue;
             }
@@ -78,12 +80,12 @@ mod tests {
         c ::1:7001@17001,,shard-id=1 slave,fail b 0 0 2 disconnected\n";
 
     fn parse(nodes: &str, seed: &str) -> Topology {
-        Topology::parse(nodes, &Address::read(seed).unwrap()).unwrap()
+        Topology::parse(nodes, &Address::parse(seed).unwrap()).unwrap()
     }
 
     #[test]
     fn masters_are_copied_and_all_nodes_are_remembered() {
-        let masters = |seed| parse(NODES, seed).masters.iter().map(Address::shown).collect::<Vec<_>>();
+        let masters = |seed| parse(NODES, seed).masters.iter().map(Address::host_port).collect::<Vec<_>>();
         assert_eq!(masters("redis://tunnel:1"), ["tunnel:1", "10.0.0.2:7000"]);
         assert_eq!(masters("rediss://tunnel:1"), ["tunnel:1", "two.example:7000"]);
         let names = parse(NODES, "redis://one").names;

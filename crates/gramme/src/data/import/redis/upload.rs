@@ -4,7 +4,7 @@
 use super::copy::{Value, encode_row};
 use super::report::{Difference, KeyName, Report};
 use crate::backup::retryable;
-use crate::data::import::store::Waits;
+use crate::data::import::store::Backoff;
 use crate::support::failure::Failure;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -101,7 +101,7 @@ impl Upload {
     async fn wait_until(&mut self, batches: usize, report: &mut Report) -> Result<(), Failure> {
         while self.in_flight.len() > batches {
             let Some(outcome) = self.in_flight.join_next().await else { break };
-            outcome.map_err(stopped)??.add_to(report);
+            outcome.map_err(interrupted)??.add_to(report);
         }
         Ok(())
     }
@@ -113,8 +113,8 @@ impl Outcome {
             report.deleted += self.changed;
             Difference::Extra
         } else {
-            report.brought += self.changed;
-            report.same +=
+            report.imported += self.changed;
+            report.unchanged +=
                 self.rows.saturating_sub(self.changed + (self.kept.len() + self.failed.len()) as u64);
             Difference::Kept
         };
@@ -132,9 +132,9 @@ async fn send_batch(
     let mut outcome = Outcome { is_delete, rows: rows.len() as u64, ..Outcome::default() };
     for owner in owners.iter() {
         let body = rows.iter().map(|(_, row)| &row[..]).collect::<Vec<_>>().concat();
-        let reply = send_with_retries(&client, owner, body.into(), &mut outcome.changed).await?;
-        let kept = named_keys(&reply, "kept", "kept_keys")?;
-        for (name, entry) in named_keys(&reply, "failures", "failed")? {
+        let response = send_with_retries(&client, owner, body.into(), &mut outcome.changed).await?;
+        let kept = listed_keys(&response, "kept", "kept_keys")?;
+        for (name, entry) in listed_keys(&response, "failures", "failed")? {
             outcome
                 .failed
                 .push(format!("{name}: {}", entry["problem"]["detail"].as_str().unwrap_or_default()));
@@ -154,32 +154,32 @@ async fn send_with_retries(
     body: Bytes,
     changed: &mut u64,
 ) -> Result<Json, Failure> {
-    let mut waits = Waits::new();
+    let mut backoff = Backoff::new();
     loop {
-        let reply = client.give_back(body.clone(), owner).await;
+        let response = client.give_back(body.clone(), owner).await;
         // Count this attempt's changes now: a retry would find those keys unchanged.
-        *changed += reply.as_ref().ok().and_then(|reply| reply["changed"].as_u64()).unwrap_or(0);
+        *changed += response.as_ref().ok().and_then(|response| response["changed"].as_u64()).unwrap_or(0);
         let is_transient =
-            reply.as_ref().map_or_else(Error::is_retryable, |reply| retryable(reply).is_some());
-        if !is_transient || !waits.pause().await {
-            return reply.map_err(stopped);
+            response.as_ref().map_or_else(Error::is_retryable, |response| retryable(response).is_some());
+        if !is_transient || !backoff.pause().await {
+            return response.map_err(interrupted);
         }
     }
 }
 
 /// Returns the keys in the response's `list` field, each with its entry. Fails unless their number matches the `count` field.
-fn named_keys<'j>(reply: &'j Json, count: &str, list: &str) -> Result<Vec<(KeyName, &'j Json)>, Failure> {
-    let named = |entry: &'j Json| {
+fn listed_keys<'j>(response: &'j Json, count: &str, list: &str) -> Result<Vec<(KeyName, &'j Json)>, Failure> {
+    let parse_entry = |entry: &'j Json| {
         let database = BUCKETS_OF_DATABASES.iter().position(|bucket| entry["bucket"] == *bucket)?;
         let text = entry["key"].as_str().map(|key| key.as_bytes().to_vec());
         let key = text.or_else(|| STANDARD.decode(entry["key_base64"].as_str()?).ok())?;
         Some((KeyName { database, key: key.into() }, entry))
     };
-    let keys: Vec<_> = reply[list].as_array().into_iter().flatten().filter_map(named).collect();
-    if reply[count] == keys.len() {
+    let keys: Vec<_> = response[list].as_array().into_iter().flatten().filter_map(parse_entry).collect();
+    if response[count] == keys.len() {
         Ok(keys)
     } else {
-        Err(stopped("a node did not say which keys it left out"))
+        Err(interrupted("a node did not say which keys it left out"))
     }
 }
 
@@ -188,8 +188,8 @@ fn owner_id(name: &str) -> u64 {
     gramme_core::backup::file_checksum(format!("redis://{name}").as_bytes())
 }
 
-fn stopped(why: impl std::fmt::Display) -> Failure {
-    Failure::failed(format!("{why}; import again to go on"))
+fn interrupted(reason: impl std::fmt::Display) -> Failure {
+    Failure::failed(format!("{reason}; import again to go on"))
 }
 
 /// A node lists at most this many skipped keys in a response.
@@ -210,9 +210,9 @@ mod tests {
     #[test]
     fn a_reply_that_names_fewer_keys_than_it_counts_is_an_error() {
         let failed = json!([{ "bucket": "redis-db-3", "key_base64": "/w==" }]);
-        let reply = json!({ "failures": 1, "failed": failed, "kept": 1, "kept_keys": [] });
-        let keys = named_keys(&reply, "failures", "failed").unwrap();
+        let response = json!({ "failures": 1, "failed": failed, "kept": 1, "kept_keys": [] });
+        let keys = listed_keys(&response, "failures", "failed").unwrap();
         assert_eq!(keys[0].0.to_string(), "%FF (database 3)");
-        assert!(named_keys(&reply, "kept", "kept_keys").is_err());
+        assert!(listed_keys(&response, "kept", "kept_keys").is_err());
     }
 }

@@ -10,7 +10,7 @@ fn has_rows(input: &[u8], format: Format, options: &Options) -> bool {
     while let Ok(Some(row)) = reader.next() {
         match row {
             Ok(_) => rows += 1,
-            Err(bad) => assert!(!bad.why.is_empty() && bad.line > 0),
+            Err(bad) => assert!(!bad.reason.is_empty() && bad.line > 0),
         }
     }
     _ = reader.remarks();
@@ -46,7 +46,7 @@ fn damaged_tables() {
     valid.push(
         [0xff, 0xfe].into_iter().chain("id,b\n1,ä\n".encode_utf16().flat_map(u16::to_le_bytes)).collect(),
     );
-    let samples = Samples { words: &words, ..Samples::of(&valid) };
+    let samples = Samples { words: &words, ..Samples::new(&valid) };
     samples.damage(|input| has_rows(input, Format::Csv, &Options::default()));
     let backslashes = Options { backslashes: true, separator: Some(b','), ..Options::default() };
     Samples { valid: &valid[..1], ..samples }.damage(|input| has_rows(input, Format::Csv, &backslashes));
@@ -76,7 +76,7 @@ fn damaged_objects_and_entries() {
         "{\"id\":\"1\",\"b\":[1,2.50,{\"c\":null}]}\n{\"id\":\"2\"}\n",
         "[\n{\"id\": \"1\",\n \"t\": \"a\\n\\\"b\"},\n{\"id\":\"2\"}]\n",
     ]);
-    let samples = Samples { words: &words, ..Samples::of(&objects) };
+    let samples = Samples { words: &words, ..Samples::new(&objects) };
     samples.damage(|input| has_rows(input, Format::Jsonl, &Options::default()));
     let entries = texts(&[
         "{\"key\":\"a\",\"siblings\":1,\"context\":\"AZ\",\"values\":[{\"text\":\"x\",\"content_type\":\"a/b\",\"meta\":{\"a\":\"b\"},\"expires\":\"2026-11-22T17:48:05.123Z\"}]}\n",

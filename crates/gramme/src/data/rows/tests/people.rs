@@ -5,7 +5,7 @@ use super::*;
 const ANN: &str = r#"{"id":"1","name":"Ann, x"}"#;
 
 fn one(format: Format, text: impl AsRef<[u8]>) -> String {
-    let (rows, remarks) = whole(format, text.as_ref(), Options::default()).unwrap();
+    let (rows, remarks) = read_all(format, text.as_ref(), Options::default()).unwrap();
     let text = String::from_utf8_lossy(text.as_ref());
     assert!(rows.len() == 1 && remarks.is_empty(), "{text:?}: {rows:?}, {remarks:?}");
     rows[0].clone().unwrap().1
@@ -71,13 +71,13 @@ fn utf_16_is_known_by_its_look_and_code_pages_by_their_name() {
         (2, "it is not UTF-8: name the file's encoding, such as --encoding windows-1252".into())
     );
     let options = Options { encoding: Some(encoding("Latin1").unwrap()), ..Options::default() };
-    let (rows, _) = whole(Format::Csv, saved, options).unwrap();
+    let (rows, _) = read_all(Format::Csv, saved, options).unwrap();
     assert_eq!(rows[0].as_ref().unwrap().1, r#"{"id":"1","name":"Köln"}"#);
     assert!(encoding("windows-1525").is_err());
 
-    let mut cut = in_utf16("\u{feff}id\n1\n", u16::to_le_bytes);
-    cut.extend([0x00, 0xd8, b'x', 0]);
-    let broken = whole(Format::Csv, cut, Options::default()).unwrap_err();
+    let mut invalid = in_utf16("\u{feff}id\n1\n", u16::to_le_bytes);
+    invalid.extend([0x00, 0xd8, b'x', 0]);
+    let broken = read_all(Format::Csv, invalid, Options::default()).unwrap_err();
     assert!(broken.contains("line 3 is not UTF-16LE"), "{broken}");
 }
 
@@ -94,13 +94,13 @@ fn a_long_text_in_an_old_code_page_is_decoded_in_parts() {
 
 #[test]
 fn what_is_no_text_is_said_to_be_so() {
-    for (bytes, why) in [
+    for (bytes, expected) in [
         (&b"PK\x03\x04..."[..], "the file is a workbook or a ZIP archive: save its table as CSV"),
         (b"\x1f\x8b\x08...", "the file is compressed: unpack it first"),
         (b"\xff\xfe\0\0i\0\0\0", "the file is UTF-32 text: save it as UTF-8"),
     ] {
-        let refused = whole(Format::Jsonl, bytes, Options::default()).unwrap_err();
-        assert!(refused.starts_with(why), "{refused}");
+        let refused = read_all(Format::Jsonl, bytes, Options::default()).unwrap_err();
+        assert!(refused.starts_with(expected), "{refused}");
     }
 }
 
@@ -109,16 +109,16 @@ fn the_key_column_may_be_named_in_another_case_and_names_stay_as_they_are() {
     assert_eq!(one(Format::Csv, "Id ,NAME\n1,x\n"), r#"{"Id":"1","NAME":"x"}"#);
     let both = read(Format::Csv, "ID,id\n1,2\n");
     assert_eq!(both[0].as_ref().unwrap().0, "2", "the exact name wins");
-    assert!(whole(Format::Csv, "ID,Id\n1,2\n", Options::default()).is_err());
+    assert!(read_all(Format::Csv, "ID,Id\n1,2\n", Options::default()).is_err());
 }
 
 #[test]
 fn titles_above_the_header_are_left_out_and_told() {
     let titled = "Report of May,,\n# made 2020-04-17\n\nid,name,b\n1,x,y\n";
-    let (rows, remarks) = whole(Format::Csv, titled, Options::default()).unwrap();
+    let (rows, remarks) = read_all(Format::Csv, titled, Options::default()).unwrap();
     assert_eq!(rows, [Ok(("1".into(), r#"{"id":"1","name":"x","b":"y"}"#.into()))]);
     assert_eq!(remarks, ["line 4: the header is here; the lines above it are no rows"]);
-    let headless = whole(Format::Csv, "1,Ann\n2,Bob\nid,name\n", Options::default()).unwrap_err();
+    let headless = read_all(Format::Csv, "1,Ann\n2,Bob\nid,name\n", Options::default()).unwrap_err();
     assert_eq!(
         headless, "there is no column \"id\" to take keys from: the file has 1, Ann",
         "rows are no titles"
@@ -131,14 +131,15 @@ fn files_that_were_joined_are_one() {
     let keys: Vec<String> = read(Format::Csv, with_marks).into_iter().map(|row| row.unwrap().0).collect();
     assert_eq!(keys, ["1", "2", "3"]);
     // Without a byte-order mark this may be a row, so it stays, and a remark names it.
-    let (rows, remarks) = whole(Format::Tsv, "id\tname\n1\tx\nid\tname\n2\ty\n", Options::default()).unwrap();
+    let (rows, remarks) =
+        read_all(Format::Tsv, "id\tname\n1\tx\nid\tname\n2\ty\n", Options::default()).unwrap();
     assert_eq!(rows.len(), 3);
     assert!(remarks[0].starts_with("line 3: it says the same as the header"), "{remarks:?}");
 }
 
 #[test]
 fn quotes_that_can_be_read_in_two_ways_end_the_reading_at_their_line() {
-    for (text, why) in [
+    for (text, expected) in [
         ("id,b\n1,\"5 inch\n2,x\n3,y\n", "line 2: the quote that begins field 2 is never closed"),
         (
             "id,b\n1,\"5 inch\n2,x\n3,\"y\"\n",
@@ -153,7 +154,7 @@ fn quotes_that_can_be_read_in_two_ways_end_the_reading_at_their_line() {
             "line 2: field 2 has a backslash before a quote: write the quote twice, or add --backslashes if the whole file is written so",
         ),
     ] {
-        assert_eq!(whole(Format::Csv, text, Options::default()), Err(why.to_string()));
+        assert_eq!(read_all(Format::Csv, text, Options::default()), Err(expected.to_string()));
     }
     assert_eq!(
         one(Format::Csv, "id,b\n1,5\" disk\n"),
@@ -165,7 +166,7 @@ fn quotes_that_can_be_read_in_two_ways_end_the_reading_at_their_line() {
 #[test]
 fn a_closing_quote_that_is_missing_on_two_lines_is_remarked() {
     let text = "id,b\n1,\"5 inch\n2,7 inch\"\n";
-    let (rows, remarks) = whole(Format::Csv, text, Options::default()).unwrap();
+    let (rows, remarks) = read_all(Format::Csv, text, Options::default()).unwrap();
     assert_eq!(rows.len(), 1);
     assert!(
         remarks[0].starts_with("line 2: a quoted field goes on over lines that look like rows"),
@@ -177,7 +178,7 @@ fn a_closing_quote_that_is_missing_on_two_lines_is_remarked() {
 fn backslashes_are_read_where_the_user_says_so() {
     let options = Options { backslashes: true, ..Options::default() };
     let text = "id,b\n1,\"say \\\"hi\\\" \\\\ \\n\\\nnow\"\n2,a\\,b\n";
-    let (rows, _) = whole(Format::Csv, text, options).unwrap();
+    let (rows, _) = read_all(Format::Csv, text, options).unwrap();
     let values: Vec<String> = rows.into_iter().map(|row| row.unwrap().1).collect();
     assert_eq!(values, [r#"{"id":"1","b":"say \"hi\" \\ \\n\nnow"}"#, r#"{"id":"2","b":"a,b"}"#]);
 }
@@ -185,14 +186,14 @@ fn backslashes_are_read_where_the_user_says_so() {
 #[test]
 fn a_separator_that_is_named_is_the_only_one() {
     let options = Options { separator: Some(b':'), ..Options::default() };
-    let (rows, _) = whole(Format::Csv, "id:b\n1:x,y\n", options.clone()).unwrap();
+    let (rows, _) = read_all(Format::Csv, "id:b\n1:x,y\n", options.clone()).unwrap();
     assert_eq!(rows[0].as_ref().unwrap().1, r#"{"id":"1","b":"x,y"}"#);
-    assert!(whole(Format::Csv, "id,b\n1,2\n", options).is_err());
+    assert!(read_all(Format::Csv, "id,b\n1,2\n", options).is_err());
 }
 
 #[test]
 fn quotes_in_tsv_stay_and_are_remarked_if_a_spreadsheet_may_have_put_them_there() {
-    for (field, odd) in [
+    for (field, is_remarked) in [
         ("\"pens, ink\"", true),
         ("\"a \"\"big\"\" box\"", true),
         ("\"first line", true),
@@ -200,19 +201,20 @@ fn quotes_in_tsv_stay_and_are_remarked_if_a_spreadsheet_may_have_put_them_there(
         ("h1 align=\"center\">", false),
         ("5\" disk", false),
     ] {
-        let (rows, remarks) = whole(Format::Tsv, format!("id\tb\n1\t{field}\n"), Options::default()).unwrap();
+        let (rows, remarks) =
+            read_all(Format::Tsv, format!("id\tb\n1\t{field}\n"), Options::default()).unwrap();
         assert_eq!(rows[0].as_ref().unwrap().1, serde_json::json!({ "id": "1", "b": field }).to_string());
-        assert_eq!(remarks.len(), usize::from(odd), "{field}: {remarks:?}");
+        assert_eq!(remarks.len(), usize::from(is_remarked), "{field}: {remarks:?}");
     }
     assert_eq!(one(Format::Csv, "id\tname\n1\t\"Ann, x\"\n"), ANN, "as the remark says");
 }
 
 #[test]
 fn spaces_that_are_kept_are_remarked() {
-    let (rows, remarks) = whole(Format::Tsv, "id \t name\n1\tx\n", Options::default()).unwrap();
+    let (rows, remarks) = read_all(Format::Tsv, "id \t name\n1\tx\n", Options::default()).unwrap();
     assert_eq!(rows, [Ok(("1".into(), r#"{"id ":"1"," name":"x"}"#.into()))]);
     assert_eq!(remarks, ["line 1: spaces around the names of columns are part of them in TSV"]);
-    let (rows, remarks) = whole(Format::Csv, "id,name\n1 ,x\n\"2 \",y\n", Options::default()).unwrap();
+    let (rows, remarks) = read_all(Format::Csv, "id,name\n1 ,x\n\"2 \",y\n", Options::default()).unwrap();
     assert_eq!(rows[0].as_ref().unwrap().0, "1 ");
     assert_eq!(remarks, ["line 2: spaces around the key are part of it: nobody finds it without them"]);
 }
@@ -220,7 +222,7 @@ fn spaces_that_are_kept_are_remarked() {
 #[test]
 fn what_other_programs_mean_as_something_else_is_kept_and_remarked() {
     let text = "id|name\n---|----\n1|\\N\n2|\\N\n";
-    let (rows, remarks) = whole(Format::Csv, text, Options::default()).unwrap();
+    let (rows, remarks) = read_all(Format::Csv, text, Options::default()).unwrap();
     assert_eq!(rows[1], Ok(("1".into(), r#"{"id":"1","name":"\\N"}"#.into())));
     assert_eq!(
         remarks,
@@ -250,7 +252,7 @@ fn json_objects_may_stand_in_an_array_or_over_several_lines() {
         let row = Ok(("12345678901234567890123".to_string(), big.to_string()));
         assert_eq!(read(Format::Jsonl, &text), [row.clone(), row], "{text}");
     }
-    let refused = |text: &str| whole(Format::Jsonl, text, Options::default()).unwrap_err();
+    let refused = |text: &str| read_all(Format::Jsonl, text, Options::default()).unwrap_err();
     assert_eq!(
         refused("[\n{\"id\":1},\n"),
         "line 1: the array that begins here never ends: is the file whole?"
@@ -268,7 +270,7 @@ fn rows_inside_an_object_are_pointed_out_and_read_by_name() {
     let api =
         "{\n \"took\" : 3,\n \"hits\" : {\"more\":null, \"hits\": [\n{\"id\":\"a\"},\n{\"id\":7}\n]}\n}\n";
     let with_rows = |member: &str, text: &str| {
-        whole(Format::Jsonl, text, Options { rows: Some(member.to_string()), ..Options::default() })
+        read_all(Format::Jsonl, text, Options { rows: Some(member.to_string()), ..Options::default() })
     };
     for (text, member) in [(geo, "features"), (api, "hits.hits")] {
         let (_, refusal) = read(Format::Jsonl, text).remove(0).unwrap_err();

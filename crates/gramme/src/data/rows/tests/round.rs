@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
 /// Reads a text and writes its rows again.
-fn there_and_back(format: Format, key: &str, text: &str) -> String {
+fn round_trip(format: Format, key: &str, text: &str) -> String {
     let mut reader = open(format, key, text.as_bytes(), Options::default()).unwrap();
     let rows = std::iter::from_fn(|| reader.next().unwrap());
     let values: Vec<String> =
@@ -29,7 +29,7 @@ fn what_was_read_is_written_back_byte_for_byte() {
         (Format::Csv, "id", "\"id\",\" spaced \",\"\"\n\"1\",x,y\n".replace("\"1\"", "1").as_str()),
         (Format::Jsonl, "id", "{\"id\":1.0,\"nested\":{\"a\":[1,2]}}\n{ \"id\" : \"x\" }\n"),
     ] {
-        assert_eq!(there_and_back(format, key, text), text, "{format:?}");
+        assert_eq!(round_trip(format, key, text), text, "{format:?}");
     }
 }
 
@@ -53,12 +53,12 @@ fn rows() -> impl Strategy<Value = (String, Vec<IndexMap<String, String>>)> {
         let (columns, width) = (names.clone(), names.len());
         let row = prop::collection::vec(text(), width..=width);
         let rows = prop::collection::vec(row, 0..5);
-        (0..width, rows).prop_map(move |(key_at, rows)| {
+        (0..width, rows).prop_map(move |(key_index, rows)| {
             let named = |(at, mut fields): (usize, Vec<String>)| {
-                fields[key_at].push_str(&format!("k{at}"));
+                fields[key_index].push_str(&format!("k{at}"));
                 columns.iter().cloned().zip(fields).collect()
             };
-            (names[key_at].clone(), rows.into_iter().enumerate().map(named).collect())
+            (names[key_index].clone(), rows.into_iter().enumerate().map(named).collect())
         })
     })
 }
@@ -70,42 +70,47 @@ fn any_rows_that_a_format_can_hold_come_back_equal() {
         TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]),
     );
     let formats = prop::sample::select(vec![Format::Csv, Format::Tsv, Format::Jsonl]);
-    let all = runner.run(&(formats, rows()), |(format, (key, rows))| {
+    let result = runner.run(&(formats, rows()), |(format, (key, rows))| {
         // TSV has no quoting, so an unnamed last column looks like a trailing separator.
         let has_last_name =
             |row: &IndexMap<String, String>| row.last().is_some_and(|(name, _)| !name.is_empty());
         prop_assume!(format != Format::Tsv || rows.iter().all(has_last_name));
         let values: Vec<String> = rows.iter().map(|row| serde_json::to_string(row).unwrap()).collect();
         let mut writer = Writer::new(Vec::new(), format, Vec::new());
-        let held: Vec<&String> =
+        let accepted: Vec<&String> =
             values.iter().filter(|value| writer.row(value.as_bytes()).unwrap().is_ok()).collect();
-        prop_assert!(format == Format::Tsv || held.len() == values.len());
+        prop_assert!(format == Format::Tsv || accepted.len() == values.len());
         let (file, _) = writer.finish().unwrap();
-        if held.is_empty() {
+        if accepted.is_empty() {
             return Ok(());
         }
         let mut reader = open(format, &key, &file, Options::default()).map_err(TestCaseError::fail)?;
-        let mut back = Vec::new();
+        let mut read_back = Vec::new();
         while let Some(row) = reader.next().map_err(TestCaseError::fail)? {
             let row = row.map_err(|bad| TestCaseError::fail(format!("{bad:?}")))?;
-            back.push(String::from_utf8(row.values[0].bytes.clone()).unwrap());
+            read_back.push(String::from_utf8(row.values[0].bytes.clone()).unwrap());
         }
-        prop_assert_eq!(back.iter().collect::<Vec<_>>(), held, "{:?}", String::from_utf8_lossy(&file));
+        prop_assert_eq!(
+            read_back.iter().collect::<Vec<_>>(),
+            accepted,
+            "{:?}",
+            String::from_utf8_lossy(&file)
+        );
         Ok(())
     });
-    all.unwrap_or_else(|wrong| panic!("{wrong}"));
+    result.unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
 fn an_entry_comes_in_as_what_it_was() {
     let line = r#"{"key_base64":"AP8=","siblings":2,"time":"2026-11-22T17:48:05.123Z","context":"AQ","values":[{"id":"a.1","content_type":"text/plain","text":"pen","meta":{"by":"ann"},"time":"2026-11-22T17:48:05.123Z","expires":"2026-11-22T17:48:05.123Z","node":"a1","deleted":false},{"id":"a.2","content_type":"","base64":"/w==","meta":{},"deleted":false}]}"#;
-    let spread = line.replace("{", "{\n  ").replace("}", "\n}");
+    let multiline = line.replace("{", "{\n  ").replace("}", "\n}");
     for (format, text) in [
         (Format::Entries, line.to_string()),
         (Format::Jsonl, line.to_string()),
         (Format::Jsonl, format!("[{line}]")),
-        (Format::Jsonl, spread.clone()),
-        (Format::Entries, spread),
+        (Format::Jsonl, multiline.clone()),
+        (Format::Entries, multiline),
     ] {
         let mut reader = Reader::new(text.as_bytes(), format, &Options::default(), None).unwrap();
         assert!(reader.has_keys());
@@ -114,18 +119,18 @@ fn an_entry_comes_in_as_what_it_was() {
             row.values.iter_mut().all(|value| value.exact.take().is_some_and(|exact| !exact.is_required))
         );
         assert_eq!((row.key, row.values.len()), (b"\0\xff".to_vec(), 2));
-        let pen = Stored {
+        let pen = RowValue {
             bytes: b"pen".to_vec(),
             content_type: Some("text/plain".to_string()),
             meta: [("by".to_string(), "ann".to_string())].into(),
-            life: Life::Until(1_795_369_685_123),
+            expiry: Expiry::At(1_795_369_685_123),
             exact: None,
         };
-        let plain = Stored {
+        let plain = RowValue {
             bytes: vec![0xff],
             content_type: None,
             meta: BTreeMap::new(),
-            life: Life::Forever,
+            expiry: Expiry::Never,
             exact: None,
         };
         assert_eq!(row.values, [pen, plain]);

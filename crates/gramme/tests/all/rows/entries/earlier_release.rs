@@ -2,7 +2,7 @@
 
 use super::redis::Redis;
 use super::{GOLDEN, IMPORT, import};
-use crate::local::{Local, gramme, told};
+use crate::local::{Local, gramme, output_text};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
@@ -15,7 +15,7 @@ fn its_files_import_and_do_not_turn_live_collections_into_strings() {
     let mut redis = Redis::connect(&cluster, 0, 0);
     redis.text("HSET cart ink 1");
     let output = import(&cluster, "default", FILE);
-    let printed = told(&output);
+    let printed = output_text(&output);
     assert_eq!(output.status.code(), Some(1), "{printed}");
     assert!(
         printed.contains("6 rows stored") && printed.contains("(cart): the key holds a hash"),
@@ -42,16 +42,16 @@ fn its_nodes_export_and_import_strings_and_collections_fail_by_name() {
         gramme(arguments).args(["--node", &node]).stdin(input).output().unwrap()
     };
     let entries = run(&["export", "default", "--format", "entries"], "");
-    let printed = told(&entries);
+    let printed = output_text(&entries);
     assert_eq!((entries.status.code(), entries.stdout.lines().count()), (Some(1), 5), "{printed}");
     assert!(printed.contains("cart: it is a hash") && printed.contains("board: it is a zset"), "{printed}");
     assert!(printed.contains("2 of 7 keys could not be exported"), "{printed}");
 
-    let rows = told(&run(&["export", "default"], ""));
+    let rows = output_text(&run(&["export", "default"], ""));
     assert!(rows.contains(r#"{"pen":"2"}"#) && rows.contains("board: it is a zset"), "{rows}");
 
     let imported = run(&[&IMPORT[..], &["default"]].concat(), GOLDEN);
-    let printed = told(&imported);
+    let printed = output_text(&imported);
     assert!(!imported.status.success() && printed.contains("1 row stored"), "{printed}");
     assert!(printed.contains("(cart): its node runs an earlier release"), "{printed}");
 }
@@ -61,12 +61,12 @@ fn start_earlier_node() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
-        listener.incoming().for_each(|socket| drop(std::thread::spawn(move || answer(socket?))));
+        listener.incoming().for_each(|socket| drop(std::thread::spawn(move || respond(socket?))));
     });
     url
 }
 
-fn answer(socket: TcpStream) -> std::io::Result<()> {
+fn respond(socket: TcpStream) -> std::io::Result<()> {
     let mut socket = BufReader::new(socket);
     let mut head = String::new();
     while socket.read_line(&mut head)? > "\r\n".len() {}

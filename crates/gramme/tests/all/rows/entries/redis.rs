@@ -1,6 +1,6 @@
 //! A Redis client that keeps every byte of a reply.
 
-use crate::local::{FROZEN, FROZEN_TIMES_MAX, Local};
+use crate::local::{FROZEN, FROZEN_RETRIES_MAX, Local};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
@@ -25,7 +25,7 @@ impl Redis {
         for argument in arguments {
             request.extend([format!("${}\r\n", argument.len()).as_bytes(), argument, b"\r\n"].concat());
         }
-        for _ in 0..FROZEN_TIMES_MAX {
+        for _ in 0..FROZEN_RETRIES_MAX {
             self.0.get_mut().write_all(&request).unwrap();
             match self.reply() {
                 Ok(reply) => return reply,

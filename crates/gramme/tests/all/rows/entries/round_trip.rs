@@ -98,20 +98,20 @@ fn call(redis: &mut Redis, key: &[u8], (name, arguments): &Command) -> String {
 fn read_all(cluster: &Local, node: u16, database: u8, keys: &Keys) -> Vec<[String; 3]> {
     let mut redis = Redis::connect(cluster, node, database);
     let read = |key: &Vec<u8>| {
-        let mut ask = |name, arguments: &[&str]| {
+        let mut query = |name, arguments: &[&str]| {
             call(&mut redis, key, &(name, arguments.iter().copied().map(Vec::from).collect()))
         };
-        let kind = ask("TYPE", &[]);
+        let kind = query("TYPE", &[]);
         let content = match kind.as_str() {
-            "+string" => ask("GET", &[]),
-            "+hash" => ask("HGETALL", &[]),
-            "+set" => ask("SMEMBERS", &[]),
-            "+zset" => ask("ZRANGE", &["0", "-1", "WITHSCORES"]),
-            "+list" => ask("LRANGE", &["0", "-1"]),
-            "+stream" => ask("XINFO STREAM", &["FULL"]),
+            "+string" => query("GET", &[]),
+            "+hash" => query("HGETALL", &[]),
+            "+set" => query("SMEMBERS", &[]),
+            "+zset" => query("ZRANGE", &["0", "-1", "WITHSCORES"]),
+            "+list" => query("LRANGE", &["0", "-1"]),
+            "+stream" => query("XINFO STREAM", &["FULL"]),
             other => panic!("{} has the type {other}", key.escape_ascii()),
         };
-        [kind, ask("PEXPIRETIME", &[]), content]
+        [kind, query("PEXPIRETIME", &[]), content]
     };
     keys.keys().map(read).collect()
 }
@@ -162,7 +162,7 @@ fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
     }
     assert!(siblings.iter().any(|key| key.contains("meta_base64") && key.contains("content_type_base64")));
 
-    let path = |name: &str| source.place.path().join(name).to_str().unwrap().to_string();
+    let path = |name: &str| source.dir.path().join(name).to_str().unwrap().to_string();
     source.ok(2, &["export", "default", "--format", "entries", "--out", &path("default.jsonl")], b"");
     source.ok(2, &["export", "carts", "--format", "entries", "--out", &path("carts.jsonl")], b"");
     source.ok(1, &["backup", "create", &path("backups")], b"");
@@ -182,9 +182,9 @@ fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
 
     let target = target.restart();
     for (database, bucket, with_siblings) in [(3, "redis-db-3", "imported"), (0, "default", "carts")] {
-        let found = read_all(&target, 2, database, &keys);
-        for (key, (found, expected)) in keys.keys().zip(found.iter().zip(&expected)) {
-            assert_eq!(found, expected, "{bucket}/{}", key.escape_ascii());
+        let actual = read_all(&target, 2, database, &keys);
+        for (key, (actual, expected)) in keys.keys().zip(actual.iter().zip(&expected)) {
+            assert_eq!(actual, expected, "{bucket}/{}", key.escape_ascii());
         }
         assert_eq!(exported(&target, bucket), values, "{bucket}");
         assert_eq!(exported(&target, with_siblings), siblings, "{with_siblings}");

@@ -1,42 +1,47 @@
 //! Parses the bodies of ring change requests. A field that does not apply to the change is rejected, never ignored.
 
 use crate::doors::http::problem::{Problem, unknown};
-use gramme_node::request::{Request, Wanted};
+use gramme_node::request::{ChangeRequest, Request};
 use serde_json::{Map, Value};
 
 /// Parses the body of a change, such as `{"change": "join", "node": "n4"}`.
-pub(super) fn change(object: Map<String, Value>) -> Result<Wanted, Problem> {
+pub(super) fn change(object: Map<String, Value>) -> Result<ChangeRequest, Problem> {
     let mut fields = Fields(object);
-    let change = fields.word("change")?.unwrap_or_default();
+    let change = fields.string("change")?.unwrap_or_default();
     let Some((_, known)) = CHANGES.iter().find(|(name, _)| *name == change) else {
         return Err(unknown("change", &change, &CHANGES.map(|(name, _)| name)));
     };
-    fields.only(&format!("a {change}"), known)?;
+    fields.reject_unknown(&format!("a {change}"), known)?;
     Ok(match &*change {
-        "join" => Wanted::Join {
-            node: fields.needed(&change, "node")?,
+        "join" => ChangeRequest::Join {
+            node: fields.required(&change, "node")?,
             weight: fields.weight()?,
-            zone: fields.word("zone")?,
+            zone: fields.string("zone")?,
         },
-        "leave" => Wanted::Leave { node: fields.needed(&change, "node")?, lost: fields.flag("lost")? },
-        "replace" => Wanted::Replace {
-            old: fields.needed(&change, "node")?,
-            new: fields.needed(&change, "new")?,
+        "leave" => {
+            ChangeRequest::Leave { node: fields.required(&change, "node")?, lost: fields.flag("lost")? }
+        }
+        "replace" => ChangeRequest::Replace {
+            old: fields.required(&change, "node")?,
+            new: fields.required(&change, "new")?,
             force: fields.flag("force")?,
         },
-        "weight" => Wanted::Weight {
-            node: fields.needed(&change, "node")?,
+        "weight" => ChangeRequest::Weight {
+            node: fields.required(&change, "node")?,
             weight: fields.weight()?.ok_or_else(|| missing(&change, "weight"))?,
         },
-        _ => Wanted::Zone { node: fields.needed(&change, "node")?, zone: fields.needed(&change, "zone")? },
+        _ => ChangeRequest::Zone {
+            node: fields.required(&change, "node")?,
+            zone: fields.required(&change, "zone")?,
+        },
     })
 }
 
 /// Parses the body of a commit, such as `{"hash": "..."}`.
 pub(super) fn commit(object: Map<String, Value>) -> Result<Request, Problem> {
     let mut fields = Fields(object);
-    fields.only("a commit", &["hash", "force"])?;
-    let text = fields.needed("commit", "hash")?;
+    fields.reject_unknown("a commit", &["hash", "force"])?;
+    let text = fields.required("commit", "hash")?;
     let hash = text.parse().map_err(|_| {
         Problem::bad_request(format!(
             "hash is {text:?}: use the 32 hexadecimal digits that /v1/cluster/plan gives"
@@ -49,19 +54,19 @@ pub(super) fn commit(object: Map<String, Value>) -> Result<Request, Problem> {
 struct Fields(Map<String, Value>);
 
 impl Fields {
-    fn only(&self, whose: &str, known: &[&str]) -> Result<(), Problem> {
+    fn reject_unknown(&self, kind: &str, known: &[&str]) -> Result<(), Problem> {
         match self.0.keys().find(|name| !known.contains(&name.as_str())) {
-            Some(name) => Err(unknown(&format!("field of {whose}"), name, known)),
+            Some(name) => Err(unknown(&format!("field of {kind}"), name, known)),
             None => Ok(()),
         }
     }
 
-    fn needed(&mut self, whose: &str, name: &str) -> Result<String, Problem> {
-        self.word(name)?.filter(|word| !word.is_empty()).ok_or_else(|| missing(whose, name))
+    fn required(&mut self, kind: &str, name: &str) -> Result<String, Problem> {
+        self.string(name)?.filter(|word| !word.is_empty()).ok_or_else(|| missing(kind, name))
     }
 
     /// Returns a text field. Here and below, `null` means the same as a missing field.
-    fn word(&mut self, name: &str) -> Result<Option<String>, Problem> {
+    fn string(&mut self, name: &str) -> Result<Option<String>, Problem> {
         match self.0.remove(name) {
             None | Some(Value::Null) => Ok(None),
             Some(Value::String(word)) => Ok(Some(word)),
@@ -88,8 +93,8 @@ impl Fields {
     }
 }
 
-fn missing(whose: &str, name: &str) -> Problem {
-    Problem::bad_request(format!("a {whose} needs the field {name}"))
+fn missing(kind: &str, name: &str) -> Problem {
+    Problem::bad_request(format!("a {kind} needs the field {name}"))
 }
 
 /// The kinds of changes, and the fields that each takes.
@@ -125,28 +130,28 @@ mod tests {
         let cases = [
             (
                 json!({"change": "join", "node": "n4"}),
-                Wanted::Join { node: node(), weight: None, zone: None },
+                ChangeRequest::Join { node: node(), weight: None, zone: None },
             ),
             (
                 json!({"change": "join", "node": "n4", "weight": 2, "zone": "b"}),
-                Wanted::Join { node: node(), weight: Some(2), zone: Some("b".to_owned()) },
+                ChangeRequest::Join { node: node(), weight: Some(2), zone: Some("b".to_owned()) },
             ),
-            (json!({"change": "leave", "node": "n4"}), Wanted::Leave { node: node(), lost: false }),
+            (json!({"change": "leave", "node": "n4"}), ChangeRequest::Leave { node: node(), lost: false }),
             (
                 json!({"change": "leave", "node": "n4", "lost": true}),
-                Wanted::Leave { node: node(), lost: true },
+                ChangeRequest::Leave { node: node(), lost: true },
             ),
             (
                 json!({"change": "replace", "node": "n1", "new": "n4", "force": true}),
-                Wanted::Replace { old: "n1".to_owned(), new: node(), force: true },
+                ChangeRequest::Replace { old: "n1".to_owned(), new: node(), force: true },
             ),
             (
                 json!({"change": "weight", "node": "n4", "weight": 3}),
-                Wanted::Weight { node: node(), weight: 3 },
+                ChangeRequest::Weight { node: node(), weight: 3 },
             ),
             (
                 json!({"change": "zone", "node": "n4", "zone": "b"}),
-                Wanted::Zone { node: node(), zone: "b".to_owned() },
+                ChangeRequest::Zone { node: node(), zone: "b".to_owned() },
             ),
         ];
         for (body, wanted) in cases {

@@ -14,7 +14,7 @@ pub(super) fn ring_json(node: NodeId, name: &str, status: &RingStatus, mut names
             names.add(item.node, &item.name, "");
         }
     }
-    for asking in &status.asking {
+    for asking in &status.joining {
         names.add(asking.node, &asking.fact.name, &asking.fact.http);
     }
     json!({
@@ -25,11 +25,11 @@ pub(super) fn ring_json(node: NodeId, name: &str, status: &RingStatus, mut names
         "head": settled_json(status.head),
         "waiting": status.waiting,
         "changing": is_changing(status),
-        "step": step_word(status.step),
+        "step": step_name(status.step),
         "awaited": names.all(&status.awaited),
-        "progress": status.progress.iter().map(|(node, said)| progress_json(&names, *node, *said)).collect::<Vec<_>>(),
+        "progress": status.progress.iter().map(|(node, progress)| progress_json(&names, *node, *progress)).collect::<Vec<_>>(),
         "staged": status.staged.iter().map(staged_json).collect::<Vec<_>>(),
-        "asking": status.asking.iter().map(asking_json).collect::<Vec<_>>(),
+        "asking": status.joining.iter().map(asking_json).collect::<Vec<_>>(),
         "leaving": status.leaving.iter().map(|node| located_json(&names, *node)).collect::<Vec<_>>(),
         "is_member": status.is_member,
         "is_gone": status.is_decommissioned,
@@ -66,12 +66,12 @@ fn located_json(names: &Names, node: NodeId) -> Value {
     object
 }
 
-fn progress_json(names: &Names, node: NodeId, said: Progress) -> Value {
+fn progress_json(names: &Names, node: NodeId, progress: Progress) -> Value {
     let mut object = located_json(names, node);
-    object["adopted"] = decree_json(said.adopted);
-    object["filled"] = decree_json(said.filled);
-    object["reads"] = decree_json(said.reads);
-    object["emptied"] = decree_json(said.emptied);
+    object["adopted"] = decree_json(progress.adopted);
+    object["filled"] = decree_json(progress.filled);
+    object["reads"] = decree_json(progress.reads);
+    object["emptied"] = decree_json(progress.emptied);
     object
 }
 
@@ -79,7 +79,7 @@ fn staged_json(item: &StagedItem) -> Value {
     json!({
         "node": item.node.to_string(),
         "name": item.name,
-        "what": item.what,
+        "what": item.description,
         "at": crate::text::time::iso(item.at_ms),
         "by": item.by,
     })
@@ -103,19 +103,19 @@ fn item_json(item: &HistoryItem) -> Value {
         "lineage": item.decree.lineage,
         "hash": item.hash.to_string(),
         "members": item.members,
-        "came": item.came,
-        "went": item.went,
+        "came": item.added,
+        "went": item.removed,
         "moved": item.moved,
         "back_to": Some(item.back_to).filter(|version| *version > 0),
     })
 }
 
-fn step_word(step: Step) -> &'static str {
+fn step_name(step: Step) -> &'static str {
     match step {
         Step::Adopt => "adopt",
         Step::Fill => "fill",
         Step::Read => "read",
-        Step::Rest => "rest",
+        Step::Idle => "rest",
     }
 }
 
@@ -139,7 +139,7 @@ mod tests {
             release: "0.1.0".to_owned(),
             features: 0,
         };
-        let said = Progress { adopted: decree(5), ..Progress::at(decree(4)) };
+        let progress = Progress { adopted: decree(5), ..Progress::at(decree(4)) };
         RingStatus {
             reads: (decree(4), LayoutHash(0xa4)),
             target: (decree(5), LayoutHash(0xa5)),
@@ -147,15 +147,15 @@ mod tests {
             waiting: 0,
             step: Step::Fill,
             awaited: BTreeSet::from([NodeId(3)]),
-            progress: vec![(NodeId(1), said)],
+            progress: vec![(NodeId(1), progress)],
             staged: vec![StagedItem {
                 node: NodeId(3),
                 name: "n3".to_owned(),
-                what: "leaves".to_owned(),
+                description: "leaves".to_owned(),
                 at_ms: 1000,
                 by: "n1".to_owned(),
             }],
-            asking: vec![NodeKnown { node: NodeId(4), fact, age: Duration::from_secs(2) }],
+            joining: vec![NodeKnown { node: NodeId(4), fact, age: Duration::from_secs(2) }],
             leaving: vec![NodeId(9)],
             is_member: true,
             is_decommissioned: false,
@@ -164,8 +164,8 @@ mod tests {
                 decree: decree(4),
                 hash: LayoutHash(0xa4),
                 members: 3,
-                came: vec!["n3".to_owned()],
-                went: Vec::new(),
+                added: vec!["n3".to_owned()],
+                removed: Vec::new(),
                 moved: 85,
                 back_to: 0,
             }],
@@ -176,20 +176,20 @@ mod tests {
     fn a_ring_that_changes_tells_how_far_everyone_is_and_who_is_awaited() {
         let mut names = Names::default();
         names.add(NodeId(1), "n1", "h1:0");
-        let told = ring_json(NodeId(1), "n1", &status(), names);
-        assert_eq!(told["changing"], true);
-        assert_eq!(told["step"], "fill");
+        let body = ring_json(NodeId(1), "n1", &status(), names);
+        assert_eq!(body["changing"], true);
+        assert_eq!(body["step"], "fill");
         assert_eq!(
-            told["reads"],
+            body["reads"],
             json!({ "version": 4, "lineage": 0, "hash": "000000000000000000000000000000a4" })
         );
-        assert_eq!(told["awaited"], json!([{ "node": "0000000000000003", "name": "n3" }]));
+        assert_eq!(body["awaited"], json!([{ "node": "0000000000000003", "name": "n3" }]));
         assert_eq!(
-            told["leaving"],
+            body["leaving"],
             json!([{ "node": "0000000000000009", "name": "0000000000000009", "http": null }])
         );
         assert_eq!(
-            told["progress"],
+            body["progress"],
             json!([{
                 "node": "0000000000000001", "name": "n1", "http": "h1:0",
                 "adopted": { "version": 5, "lineage": 0 }, "filled": { "version": 4, "lineage": 0 },
@@ -197,25 +197,25 @@ mod tests {
             }])
         );
         assert_eq!(
-            told["staged"],
+            body["staged"],
             json!([{ "node": "0000000000000003", "name": "n3", "what": "leaves", "at": "1970-01-01T00:00:01.000Z", "by": "n1" }])
         );
         assert_eq!(
-            told["asking"],
+            body["asking"],
             json!([{
                 "node": "0000000000000004", "name": "n4", "peer": "h4:2", "http": "h4:0", "zone": "b",
                 "release": "0.1.0", "said_ms_ago": 2000,
             }])
         );
-        assert_eq!(told["contradiction"], Value::Null);
+        assert_eq!(body["contradiction"], Value::Null);
     }
 
     #[test]
     fn a_ring_at_rest_says_so() {
         let (at, awaited) = ((decree(4), LayoutHash(0xa4)), BTreeSet::new());
-        let rest = RingStatus { reads: at, target: at, head: at, awaited, step: Step::Rest, ..status() };
-        let told = ring_json(NodeId(1), "n1", &rest, Names::default());
-        assert_eq!((&told["changing"], &told["step"]), (&json!(false), &json!("rest")));
+        let rest = RingStatus { reads: at, target: at, head: at, awaited, step: Step::Idle, ..status() };
+        let body = ring_json(NodeId(1), "n1", &rest, Names::default());
+        assert_eq!((&body["changing"], &body["step"]), (&json!(false), &json!("rest")));
     }
 
     #[test]

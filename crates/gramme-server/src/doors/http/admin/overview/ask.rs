@@ -19,11 +19,11 @@ use tokio::net::TcpStream;
 /// The request carries a proof of cluster membership. It also carries the token, which the other node accepts even if their clocks
 /// disagree.
 pub(super) async fn get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
-    let answer = tokio::time::timeout(PATIENCE, unhurried(service, id, address, path)).await;
-    answer.map_err(|_| "it does not answer in time".to_owned())?
+    let result = tokio::time::timeout(TIMEOUT, connect_and_get(service, id, address, path)).await;
+    result.map_err(|_| "it does not answer in time".to_owned())?
 }
 
-async fn unhurried(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
+async fn connect_and_get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
     let connect = || async { TcpStream::connect(address).await.map_err(|e| e.to_string()) };
     if let Some(tls) = &service.cluster.tls {
         // A node's certificate is issued for the host of its peer address.
@@ -31,15 +31,15 @@ async fn unhurried(service: &Service, id: &str, address: &str, path: &str) -> Re
         let peer = ring.peers.iter().find(|(node, _)| node.to_string() == id);
         let named = peer.map_or(address, |(_, peer)| &peer.address);
         match tls.connect(named, connect().await?).await {
-            Ok(secured) => return ask(secured, service, address, path).await,
+            Ok(secured) => return send_get(secured, service, address, path).await,
             Err(e) if tls.is_required() => return Err(format!("TLS with its HTTP door fails: {e}")),
             Err(_) => {}
         }
     }
-    ask(connect().await?, service, address, path).await
+    send_get(connect().await?, service, address, path).await
 }
 
-async fn ask(
+async fn send_get(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     service: &Service,
     address: &str,
@@ -59,24 +59,24 @@ async fn ask(
         proof.set_sensitive(true);
         request.headers_mut().insert(node_auth::HEADER, proof);
     }
-    let answer = async {
+    let reading = async {
         let response = sender.send_request(request).await.map_err(|e| e.to_string())?;
         let status = response.status();
         if status != StatusCode::OK {
             return Err(format!("it answers with status {}", status.as_u16()));
         }
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         serde_json::from_slice(&body.map_err(|e| e.to_string())?.to_bytes()).map_err(|e| e.to_string())
     };
     // Poll the connection too, since it makes no progress otherwise. It may close before the whole response has been read.
-    let mut answer = std::pin::pin!(answer);
+    let mut result = std::pin::pin!(reading);
     tokio::select! {
-        answer = answer.as_mut() => answer,
-        _ = connection => answer.await,
+        result = result.as_mut() => result,
+        _ = connection => result.await,
     }
 }
 
 /// How long a node may take to respond.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const TIMEOUT: Duration = Duration::from_millis(1500);
 /// The size limit of a response. A status has a few hundred bytes per member, and as much per partition that is behind or being received.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;

@@ -12,40 +12,40 @@ use std::collections::BTreeMap;
 /// Returns `layout`, `transfers`, `plan` and `history` as described in docs/http-ring.md, or `error` on failure.
 pub(super) async fn gather(service: &Service) -> Value {
     match changes::with_history(service).await {
-        Ok((layout, history)) => whole(service, layout, history).await,
-        Err(why) => refused(&why),
+        Ok((layout, history)) => describe_change(service, layout, history).await,
+        Err(problem) => error_json(&problem),
     }
 }
 
-async fn whole(service: &Service, layout: Value, history: Value) -> Value {
-    let nodes = if is_of_interest(&layout) { nodes_of(&layout) } else { BTreeMap::new() };
-    let told = nodes.iter().map(|(id, node)| transfers_of(service, id, node));
+async fn describe_change(service: &Service, layout: Value, history: Value) -> Value {
+    let nodes = if has_transfers(&layout) { nodes_of(&layout) } else { BTreeMap::new() };
+    let reports = nodes.iter().map(|(id, node)| transfers_of(service, id, node));
     let plan = async {
-        match is_any(&layout["staged"]) {
-            true => plan::told(service).await.unwrap_or_else(|why| refused(&why)),
+        match is_non_empty(&layout["staged"]) {
+            true => plan::report(service).await.unwrap_or_else(|problem| error_json(&problem)),
             false => Value::Null,
         }
     };
-    let (transfers, plan) = tokio::join!(futures_util::future::join_all(told), plan);
+    let (transfers, plan) = tokio::join!(futures_util::future::join_all(reports), plan);
     let history = history["layouts"].as_array().map_or(&[][..], Vec::as_slice);
     let latest = &history[history.len().saturating_sub(HISTORY_MAX)..];
     json!({ "layout": layout, "transfers": transfers, "plan": plan, "history": latest })
 }
 
-fn refused(why: &Problem) -> Value {
-    json!({ "error": why.json()["detail"] })
+fn error_json(problem: &Problem) -> Value {
+    json!({ "error": problem.json()["detail"] })
 }
 
 /// Returns whether nodes transfer data because the ring changes, or soon will.
-fn is_of_interest(layout: &Value) -> bool {
-    let keeps = |node: &Value| node["emptied"] != node["reads"];
+fn has_transfers(layout: &Value) -> bool {
+    let has_old_data = |node: &Value| node["emptied"] != node["reads"];
     layout["changing"] == true
-        || is_any(&layout["staged"])
-        || is_any(&layout["leaving"])
-        || layout["progress"].as_array().into_iter().flatten().any(keeps)
+        || is_non_empty(&layout["staged"])
+        || is_non_empty(&layout["leaving"])
+        || layout["progress"].as_array().into_iter().flatten().any(has_old_data)
 }
 
-fn is_any(list: &Value) -> bool {
+fn is_non_empty(list: &Value) -> bool {
     list.as_array().is_some_and(|list| !list.is_empty())
 }
 
@@ -58,33 +58,33 @@ fn nodes_of(layout: &Value) -> BTreeMap<&str, &Value> {
 
 /// Returns a summary of a node's transfers.
 async fn transfers_of(service: &Service, id: &str, node: &Value) -> Value {
-    let told = match node["http"].as_str() {
+    let result = match node["http"].as_str() {
         _ if id == service.node().to_string() => {
-            transfers::own(service).await.map_err(|why| why.json()["detail"].to_string())
+            transfers::own(service).await.map_err(|problem| problem.json()["detail"].to_string())
         }
         Some(http) => ask::get(service, id, http, "/v1/cluster/transfers").await,
         None => Err("where it is reached is not known".to_owned()),
     };
-    match told {
-        Ok(told) if told["node"] == id => shortened(told),
-        Ok(_) => silent(node, "another node answers there"),
-        Err(why) => silent(node, &why),
+    match result {
+        Ok(report) if report["node"] == id => shortened(report),
+        Ok(_) => node_error(node, "another node answers there"),
+        Err(error) => node_error(node, &error),
     }
 }
 
-fn silent(node: &Value, why: &str) -> Value {
-    json!({ "node": node["node"], "name": node["name"], "error": why })
+fn node_error(node: &Value, error: &str) -> Value {
+    json!({ "node": node["node"], "name": node["name"], "error": error })
 }
 
 /// Replaces the partition lists with their lengths.
-fn shortened(mut told: Value) -> Value {
+fn shortened(mut report: Value) -> Value {
     for (list, count) in [("incoming", "coming"), ("outgoing", "handing_over")] {
-        told[count] = told[list].as_array().map_or(0, Vec::len).into();
-        if let Some(object) = told.as_object_mut() {
+        report[count] = report[list].as_array().map_or(0, Vec::len).into();
+        if let Some(object) = report.as_object_mut() {
             object.remove(list);
         }
     }
-    told
+    report
 }
 
 /// The overview has only the latest layouts; `/v1/cluster/history` has all of them.
@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn a_ring_at_rest_is_nothing_to_ask_others_about() {
-        assert!(!is_of_interest(&layout(5)));
-        assert!(is_of_interest(&layout(4)), "somebody still keeps what is others'");
+        assert!(!has_transfers(&layout(5)));
+        assert!(has_transfers(&layout(4)), "somebody still keeps what is others'");
         for (field, value) in [
             ("changing", json!(true)),
             ("staged", json!([{ "node": "04" }])),
@@ -110,7 +110,7 @@ mod tests {
         ] {
             let mut layout = layout(5);
             layout[field] = value;
-            assert!(is_of_interest(&layout), "{field}");
+            assert!(has_transfers(&layout), "{field}");
         }
     }
 
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn lists_of_partitions_are_counted() {
-        let told = json!({ "node": "04", "arrived": 3, "incoming": [{}, {}], "outgoing": [] });
-        assert_eq!(shortened(told), json!({ "node": "04", "arrived": 3, "coming": 2, "handing_over": 0 }));
+        let report = json!({ "node": "04", "arrived": 3, "incoming": [{}, {}], "outgoing": [] });
+        assert_eq!(shortened(report), json!({ "node": "04", "arrived": 3, "coming": 2, "handing_over": 0 }));
     }
 }

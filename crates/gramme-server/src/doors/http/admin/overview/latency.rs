@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// `GET /v1/cluster/latency`.
-pub(in crate::doors::http) async fn of_node(
+pub(in crate::doors::http) async fn for_node(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Json<Value>, Problem> {
@@ -28,7 +28,7 @@ pub(in crate::doors::http) async fn of_node(
 }
 
 /// `GET /v1/cluster/overview/latency`. Members that do not respond are omitted.
-pub(in crate::doors::http) async fn of_all(
+pub(in crate::doors::http) async fn for_cluster(
     State(service): State<Arc<Service>>,
     State(cached): State<Arc<super::Overview>>,
     parts: Parts,
@@ -36,22 +36,22 @@ pub(in crate::doors::http) async fn of_all(
     input::query(&parts.uri, &[])?;
     let gather = async {
         let members = service.cluster.members();
-        let told = join_all(members.iter().map(|member| of_member(&service, member))).await;
-        json!({ "nodes": told.into_iter().flatten().collect::<Vec<_>>() })
+        let reports = join_all(members.iter().map(|member| for_member(&service, member))).await;
+        json!({ "nodes": reports.into_iter().flatten().collect::<Vec<_>>() })
     };
-    Ok(cached.latency.or(gather).await)
+    Ok(cached.latency.get_or_refresh(gather).await)
 }
 
 fn own(service: &Service) -> Value {
-    let present = tally::latency_json(&service.metrics.tallies());
-    let looks = service.metrics.past.all_json(Instant::now(), present);
-    json!({ "id": service.node().to_string(), "name": service.name, "looks": looks })
+    let current = tally::latency_json(&service.metrics.tallies());
+    let samples = service.metrics.latency_history.all_json(Instant::now(), current);
+    json!({ "id": service.node().to_string(), "name": service.name, "looks": samples })
 }
 
-async fn of_member(service: &Service, member: &Member) -> Option<Value> {
+async fn for_member(service: &Service, member: &Member) -> Option<Value> {
     if member.id == service.node() {
         return Some(own(service));
     }
     let (id, (address, _)) = (member.id.to_string(), cluster::doors_of(service, member));
-    ask::get(service, &id, &address, "/v1/cluster/latency").await.ok().filter(|told| told["id"] == id)
+    ask::get(service, &id, &address, "/v1/cluster/latency").await.ok().filter(|report| report["id"] == id)
 }

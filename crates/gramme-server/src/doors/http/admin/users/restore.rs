@@ -4,7 +4,7 @@
 //! client that is an administrator in the backup; anyone else would be locked out partway through.
 
 use super::grants;
-use crate::doors::http::admit::who_of;
+use crate::doors::http::admit::authenticate_among;
 use crate::doors::http::{Problem, input};
 use crate::service::Service;
 use crate::service::user_changes;
@@ -22,13 +22,13 @@ use std::sync::Arc;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Body {
-    users: Vec<Saved>,
+    users: Vec<SavedUser>,
 }
 
 /// A user as [`to_json`] writes it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Saved {
+struct SavedUser {
     user: String,
     off: bool,
     rights: Vec<String>,
@@ -52,16 +52,20 @@ pub(in crate::doors::http) async fn post(
 ) -> Result<Json<Value>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
-    let (body, _room) = input::value(&service, &parts.headers, body).await?;
+    let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let body: Body = serde_json::from_slice(&body)
         .map_err(|e| Problem::bad_request(format!("the body is no list of users of a backup: {e}")))?;
-    let mut users =
-        body.users.iter().map(Saved::read).collect::<Result<Vec<_>, _>>().map_err(Problem::bad_request)?;
-    if service.cluster.users.stranger(service.token.as_ref()).is_some() {
-        check_stays(&users, &parts.headers)?;
+    let mut users = body
+        .users
+        .iter()
+        .map(SavedUser::parse)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(Problem::bad_request)?;
+    if service.cluster.users.anonymous(service.token.as_ref()).is_some() {
+        check_no_lockout(&users, &parts.headers)?;
     }
     // An open cluster's first user must be an administrator.
-    users.sort_by_key(|(_, user)| !can_enter(user));
+    users.sort_by_key(|(_, user)| !is_usable_admin(user));
     let (mut added, mut kept) = (Vec::new(), Vec::new());
     for (name, user) in users {
         let was_removed = service.cluster.users.was_removed(&name);
@@ -75,8 +79,8 @@ pub(in crate::doors::http) async fn post(
     Ok(Json(json!({ "added": added, "kept": kept })))
 }
 
-impl Saved {
-    fn read(&self) -> Result<(String, User), String> {
+impl SavedUser {
+    fn parse(&self) -> Result<(String, User), String> {
         let name = &self.user;
         if !is_user_name(name) {
             return Err(format!("{name:?} is no name for a user"));
@@ -98,18 +102,22 @@ impl Saved {
 }
 
 /// Fails unless the client is an administrator among `users`.
-fn check_stays(users: &[(String, User)], headers: &HeaderMap) -> Result<(), Problem> {
+fn check_no_lockout(users: &[(String, User)], headers: &HeaderMap) -> Result<(), Problem> {
     if users.is_empty() {
         return Ok(());
     }
-    let then = Users::default();
+    let restored = Users::default();
     let known = users.iter().map(|(name, user)| (name.clone(), Arc::new(user.clone()))).collect();
-    then.set(Accounts { users: known, ..Accounts::default() });
-    if who_of(&then, None, headers).is_some_and(|who| who.is_admin()) {
+    restored.set(Accounts { users: known, ..Accounts::default() });
+    if authenticate_among(&restored, None, headers).is_some_and(|user| user.is_admin()) {
         return Ok(());
     }
-    let admins: Vec<&str> =
-        users.iter().filter(|(_, user)| can_enter(user)).map(|(name, _)| &**name).take(NAMES_MAX).collect();
+    let admins: Vec<&str> = users
+        .iter()
+        .filter(|(_, user)| is_usable_admin(user))
+        .map(|(name, _)| &**name)
+        .take(NAMES_MAX)
+        .collect();
     let theirs = match admins.is_empty() {
         true => String::new(),
         false => format!("give the token of an administrator of the backup ({}), or ", admins.join(", ")),
@@ -123,7 +131,7 @@ fn check_stays(users: &[(String, User)], headers: &HeaderMap) -> Result<(), Prob
     ))
 }
 
-fn can_enter(user: &User) -> bool {
+fn is_usable_admin(user: &User) -> bool {
     user.is_admin() && !user.tokens.is_empty()
 }
 
@@ -145,7 +153,7 @@ mod tests {
         let words: [&[u8]; 8] = [b"null", b"\"", b"[", b"{", b",", b"true", b"%", b"\\u0000"];
         let read = |body: &[u8]| -> Option<Vec<(String, User)>> {
             let body: Body = serde_json::from_slice(body).ok()?;
-            body.users.iter().map(|saved| saved.read().ok()).collect()
+            body.users.iter().map(|saved| saved.parse().ok()).collect()
         };
         samples(&valid.map(String::into_bytes), &words).damage(|input| {
             let Some(users) = read(input) else { return false };

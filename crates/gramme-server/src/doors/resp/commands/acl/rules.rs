@@ -26,7 +26,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn of(user: &User) -> Rules {
+    pub(super) fn from_user(user: &User) -> Rules {
         let mut rules = Rules::default();
         for Grant { right, scope } in &user.grants {
             match right {
@@ -56,7 +56,7 @@ impl Rules {
     /// Returns the permissions that these rules grant, or a sentence that explains why they cannot be stored.
     fn grants(&self) -> Result<BTreeSet<Grant>, String> {
         let everything = || Scope::Everything;
-        let mut keys = self.keys.iter().filter(|(scope, ..)| !self.all || !is_of_channels(scope));
+        let mut keys = self.keys.iter().filter(|(scope, ..)| !self.all || !is_channel_scope(scope));
         let is_limited = keys.any(|(scope, read, write)| *scope != everything() || !read || !write);
         if self.all {
             return match self.keys.is_empty() || is_limited {
@@ -118,13 +118,13 @@ fn pattern(scope: &Scope) -> String {
     {
         return plain.to_owned();
     }
-    let right = grants::text(&Grant { right: Right::Read, scope: scope.clone() });
-    right.split_once(':').map(|(_, keys)| format!("({keys})")).unwrap_or_default()
+    let permission = grants::text(&Grant { right: Right::Read, scope: scope.clone() });
+    permission.split_once(':').map(|(_, keys)| format!("({keys})")).unwrap_or_default()
 }
 
 /// Renders a user's passwords and permissions as rules.
 pub(super) fn text(user: &User) -> String {
-    let rules = Rules::of(user);
+    let rules = Rules::from_user(user);
     let tokens = user.tokens.iter().map(|hash| format!("#{}", tokens::hex(hash)));
     let all = tokens.chain([rules.keys(), rules.commands()]);
     all.filter(|rule| !rule.is_empty()).collect::<Vec<_>>().join(" ")
@@ -147,7 +147,7 @@ pub(super) fn without_secrets(given: &[Bytes]) -> String {
 
 /// Applies rules to a user, in their order. The error is one sentence.
 pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
-    let mut rules = Rules::of(&user);
+    let mut rules = Rules::from_user(&user);
     let before = rules.clone();
     for rule in given {
         match &*String::from_utf8_lossy(rule).to_ascii_lowercase() {
@@ -171,7 +171,7 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
             "-@write" if !rules.all => rules.write = false,
             "-@metrics" if !rules.all => rules.metrics = false,
             "allchannels" => rules.add_keys(channels(b"*")?, true, true),
-            "resetchannels" => rules.keys.retain(|(scope, ..)| !is_of_channels(scope)),
+            "resetchannels" => rules.keys.retain(|(scope, ..)| !is_channel_scope(scope)),
             _ => match &rule[..] {
                 [b'>', password @ ..] if password.len() < PASSWORD_BYTES_MIN => {
                     return Err(format!(
@@ -222,7 +222,7 @@ fn channels(pattern: &[u8]) -> Result<Scope, String> {
     }
 }
 
-fn is_of_channels(scope: &Scope) -> bool {
+fn is_channel_scope(scope: &Scope) -> bool {
     matches!(scope, Scope::Bucket(bucket) | Scope::Keys(bucket, _) if bucket == CHANNELS)
 }
 
@@ -230,8 +230,8 @@ fn keys(pattern: &[u8]) -> Result<Scope, String> {
     match pattern {
         b"*" => Ok(Scope::Everything),
         [b'(', named @ .., b')', b'*'] => {
-            let right = format!("{}:{}", Right::Read.as_str(), String::from_utf8_lossy(named));
-            grants::parse(&right).map(|grant| grant.scope)
+            let permission = format!("{}:{}", Right::Read.as_str(), String::from_utf8_lossy(named));
+            grants::parse(&permission).map(|grant| grant.scope)
         }
         [b'(', ..] => Err(format!(
             "a pattern that begins with a parenthesis names a bucket, and {} does not: write it as (BUCKET)* or (BUCKET/PREFIX)*",
@@ -287,7 +287,7 @@ mod tests {
         apply(before.clone(), &rules)
     }
 
-    fn rights(user: &User) -> Vec<String> {
+    fn permissions(user: &User) -> Vec<String> {
         user.grants.iter().map(crate::users::grants::text).collect()
     }
 
@@ -309,7 +309,7 @@ mod tests {
             ("~* &* +@all", &["admin"], "~* +@all"),
         ] {
             let user = set(&User::default(), &format!("on {PASSWORD} {rules}")).expect(rules);
-            assert_eq!(rights(&user), expected, "{rules}");
+            assert_eq!(permissions(&user), expected, "{rules}");
             assert!(text(&user).ends_with(shown), "{}", text(&user));
             let again = set(&user, rules).expect("the same once more");
             assert_eq!(again, user, "{rules}");
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn rules_that_were_shown_give_another_user_the_same_rights() {
-        for rights in [
+        for granted in [
             &["read:carts"][..],
             &["read:carts/u4", "write:carts/u4", "write:logs", "metrics"],
             &["read:default", "write:default/app:"],
@@ -328,7 +328,7 @@ mod tests {
             &["admin"],
             &[],
         ] {
-            let grants = rights.iter().map(|right| grants::parse(right).expect(right)).collect();
+            let grants = granted.iter().map(|right| grants::parse(right).expect(right)).collect();
             let user = User { grants, tokens: [tokens::hash(b"x")].into(), ..User::default() };
             let shown = text(&user);
             assert_eq!(set(&User::default(), &shown).as_ref(), Ok(&user), "{shown}");
@@ -350,7 +350,7 @@ mod tests {
     #[test]
     fn what_cannot_be_kept_exactly_is_refused_in_one_sentence() {
         let reader = set(&User::default(), "~a* +@read").expect("a reader");
-        for (before, rules, why) in [
+        for (before, rules, expected) in [
             (&User::default(), "nopass", "let anybody in"),
             (&User::default(), ">short", "ACL GENPASS"),
             (&User::default(), "~app:*", "without a command"),
@@ -362,7 +362,7 @@ mod tests {
             (&reader, "<never-had-this-password", "no such password"),
         ] {
             let refusal = set(before, rules).expect_err(rules);
-            assert!(refusal.contains(why), "{rules}: {refusal}");
+            assert!(refusal.contains(expected), "{rules}: {refusal}");
         }
     }
 

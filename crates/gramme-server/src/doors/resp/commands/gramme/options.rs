@@ -61,10 +61,13 @@ impl Options {
             if !known.contains(&&*name) {
                 return Err(Reply::err(options::unknown(&format!("option of {command}"), &name, known)));
             }
-            let slot =
-                SAME.iter().find(|same| same.contains(&&*name)).map_or(&*name, |same| same[0]).to_owned();
+            let slot = EXCLUSIVE
+                .iter()
+                .find(|same| same.contains(&&*name))
+                .map_or(&*name, |same| same[0])
+                .to_owned();
             if name != "META" && given.contains(&slot) {
-                let others = SAME.iter().find(|same| same.contains(&&*name));
+                let others = EXCLUSIVE.iter().find(|same| same.contains(&&*name));
                 return Err(Reply::err(match others {
                     Some(same) => format!("{command} takes one of {}", same.join(", ")),
                     None => format!("the option {name} of {command} is given twice"),
@@ -90,10 +93,11 @@ impl Options {
             "XX" => self.expect = Some(Expect::Present),
             "RETRY" => self.retry = true,
             _ => {
-                let lacks = || Reply::err(format_args!("the option {name} of {command} lacks its value"));
-                let value = rest.next().ok_or_else(lacks)?;
+                let missing_value =
+                    || Reply::err(format_args!("the option {name} of {command} lacks its value"));
+                let value = rest.next().ok_or_else(missing_value)?;
                 if name == "META" {
-                    let text = rest.next().ok_or_else(lacks)?;
+                    let text = rest.next().ok_or_else(missing_value)?;
                     self.meta.push((meta_name(value)?, printable(name, text)?));
                     return Ok(());
                 }
@@ -237,4 +241,4 @@ pub(super) const DEL_OPTIONS: [&str; 12] = [
     "TIMEOUT",
 ];
 /// Groups of mutually exclusive options.
-const SAME: [&[&str]; 2] = [&["EX", "PX"], &["NX", "XX", "IFMATCH", "IFNONEMATCH"]];
+const EXCLUSIVE: [&[&str]; 2] = [&["EX", "PX"], &["NX", "XX", "IFMATCH", "IFNONEMATCH"]];

@@ -19,18 +19,18 @@ pub(in crate::doors::resp) async fn answer(
     shard: &RespShard,
     scope: Scope,
     encoded: Bytes,
-    answers: &mut Vec<(Bytes, Reply)>,
+    replies: &mut Vec<(Bytes, Reply)>,
 ) {
     let Some(mut query) = Query::decode(encoded.clone()) else {
-        return answers.push((encoded, unknown()));
+        return replies.push((encoded, unknown()));
     };
     // A script that loops over SCAN gets larger pages, and as many prefetched as it has already read, so it reruns only a few times.
-    let pages = answers.iter().filter(|(earlier, _)| query.is_same_scan(earlier)).count();
+    let pages = replies.iter().filter(|(earlier, _)| query.is_same_scan(earlier)).count();
     for _ in 0..pages.max(1) {
         let words = if pages > 0 { with_large_pages(&query.words) } else { query.words.clone() };
         let (encoded, mut reply) =
             (query.encode(), Box::pin(run(shard, scope, query.database.into(), &words)).await);
-        let earlier: usize = answers.iter().map(|(query, reply)| query.len() + reply.size()).sum();
+        let earlier: usize = replies.iter().map(|(query, reply)| query.len() + reply.size()).sum();
         if earlier + encoded.len() + reply.size() > SCRIPT_MEMORY_BYTES_MAX {
             let mib = SCRIPT_MEMORY_BYTES_MAX >> 20;
             reply = Reply::Unsupported(format!(
@@ -39,7 +39,7 @@ pub(in crate::doors::resp) async fn answer(
         }
         let next =
             scan_page(&reply).filter(|(cursor, _)| *cursor != "0").map(|(cursor, _)| cursor.to_owned());
-        answers.push((encoded, reply));
+        replies.push((encoded, reply));
         let (Some(next), Some(cursor)) = (next, query.words.get_mut(1)) else { return };
         *cursor = next.into();
     }
@@ -61,8 +61,8 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
             );
         }
         if !shard.has_rounds(scope.bucket()) {
-            let why = "a script can use other databases only when all nodes are upgraded, and its own has the mode lww";
-            return Reply::Unsupported(why.into());
+            let reason = "a script can use other databases only when all nodes are upgraded, and its own has the mode lww";
+            return Reply::Unsupported(reason.into());
         }
     }
     let scope = Scope { database, ..scope };
@@ -99,7 +99,7 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
 async fn open_database(shard: &RespShard, scope: Scope) -> Reply {
     let opened = async {
         databases::open(shard, scope.database).await?;
-        shard.service.settings_of(scope.bucket()).await.map_err(Closed::Failed)
+        shard.service.bucket_settings(scope.bucket()).await.map_err(Closed::Failed)
     };
     match opened.await {
         Ok(settings) if settings.mode == Mode::Lww => Reply::Integer(settings.ttl_ms as i64),

@@ -6,7 +6,7 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::dispatch::rounds;
 use crate::doors::resp::session::{Dispatched, Session};
-use crate::keys::Turn;
+use crate::keys::TimeSlice;
 use bytes::Bytes;
 use gramme_commands::table::{self, Entry};
 use gramme_commands::{Budget, Exceeded};
@@ -25,9 +25,9 @@ pub(super) async fn run(
     let replied = commands.len() * RESERVED_BYTES;
     let (pending, replies) = (Vec::new(), Vec::with_capacity(commands.len()));
     let mut exec = Exec { session, shard, watched, pending, replies, replied, has_written: false };
-    let mut turn = Turn::begin();
+    let mut time_slice = TimeSlice::begin();
     for args in &commands {
-        turn.step().await;
+        time_slice.step().await;
         exec.add(args).await?;
     }
     exec.commit().await?;
@@ -57,7 +57,7 @@ impl<'e> Exec<'e> {
     async fn add(&mut self, args: &'e [Bytes]) -> Result<(), Reply> {
         let (shard, scope) = (self.shard, self.session.scope);
         let dispatched = match self.session.open_database(shard, args).await {
-            Some(refusal) => Dispatched::Answered(refusal),
+            Some(refusal) => Dispatched::Replied(refusal),
             None => self.session.dispatch(shard, args),
         };
         let pending = match dispatched {
@@ -67,11 +67,11 @@ impl<'e> Exec<'e> {
             }
             // The later commands depend on these, and no other client notices them.
             Dispatched::Session(entry) if matches!(entry.name, "select" | "script") => Pending::Later(
-                Dispatched::Answered(self.session.execute(shard, entry, args).await),
+                Dispatched::Replied(self.session.execute(shard, entry, args).await),
                 args,
                 scope,
             ),
-            dispatched if divides(&dispatched) => {
+            dispatched if splits_transaction(&dispatched) => {
                 self.commit().await?;
                 self.run_here(dispatched, args).await;
                 return Ok(());
@@ -94,9 +94,9 @@ impl<'e> Exec<'e> {
             Err(failure) if !self.has_written => return Err(Reply::Failed(failure)),
             Err(failure) => Err(failure),
         };
-        let (last_scope, mut turn) = (self.session.scope, Turn::begin());
+        let (last_scope, mut time_slice) = (self.session.scope, TimeSlice::begin());
         for command in pending {
-            turn.step().await;
+            time_slice.step().await;
             match (command, &mut replies) {
                 (Pending::InRound(_, writes), Ok(replies)) => {
                     self.has_written |= writes;
@@ -134,12 +134,12 @@ impl<'e> Exec<'e> {
         self.has_written |= match &dispatched {
             Dispatched::Data(command) => writes || command.publishes(),
             Dispatched::Session(_) => writes,
-            Dispatched::Answered(_) => false,
+            Dispatched::Replied(_) => false,
         };
         let reply = match dispatched {
             Dispatched::Data(command) => command.run(self.shard).await,
             Dispatched::Session(entry) => self.session.execute(self.shard, entry, args).await,
-            Dispatched::Answered(reply) => reply,
+            Dispatched::Replied(reply) => reply,
         };
         let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
         // A write's reply is never dropped: the client must learn its outcome.
@@ -154,7 +154,7 @@ impl<'e> Exec<'e> {
 }
 
 /// Whether a command splits the transaction: it must run after the earlier commands have committed, and before the later ones.
-fn divides(dispatched: &Dispatched) -> bool {
+fn splits_transaction(dispatched: &Dispatched) -> bool {
     match dispatched {
         Dispatched::Data(command) => !command.publishes(),
         Dispatched::Session(entry) => {
@@ -162,6 +162,6 @@ fn divides(dispatched: &Dispatched) -> bool {
                 || entry.writes()
                 || matches!(entry.name, "auth" | "hello" | "acl" | "info")
         }
-        Dispatched::Answered(_) => false,
+        Dispatched::Replied(_) => false,
     }
 }

@@ -4,7 +4,7 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::transaction::RESERVED_BYTES;
 use crate::doors::resp::dispatch::command::{Command, failed};
 use crate::doors::resp::session::{Dispatched, Session};
-use crate::keys::{Committed, Found, KeyClient, Refusal, TOGETHER, Turn, commit, current};
+use crate::keys::{CONCURRENT_KEYS, Committed, KeyClient, KeyReads, Refusal, TimeSlice, commit, current};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::table::{self, Entry};
@@ -20,18 +20,18 @@ pub(in crate::doors::resp) async fn watch(
     client: &KeyClient<'_>,
     keys: &[Key],
 ) -> Result<Vec<Watched>, Box<Failure>> {
-    Ok(look(client, keys).await?.iter().map(|(key, got)| seen(key, got)).collect())
+    Ok(read_keys(client, keys).await?.iter().map(|(key, got)| watched_state(key, got)).collect())
 }
 
-fn seen(key: &Key, got: &Got) -> Watched {
+fn watched_state(key: &Key, got: &Got) -> Watched {
     let tag = (!got.record.siblings().is_empty()).then(|| got.record.tag());
     Watched { key: key.clone(), has_value: current(got).sibling().is_some(), tag }
 }
 
-async fn look(client: &KeyClient<'_>, keys: &[Key]) -> Result<Found, Box<Failure>> {
-    let mut found = Found::new();
-    for some in keys.chunks(TOGETHER) {
-        for (key, got) in some.iter().zip(join_all(some.iter().map(|key| client.read(key))).await) {
+async fn read_keys(client: &KeyClient<'_>, keys: &[Key]) -> Result<KeyReads, Box<Failure>> {
+    let mut found = KeyReads::new();
+    for chunk in keys.chunks(CONCURRENT_KEYS) {
+        for (key, got) in chunk.iter().zip(join_all(chunk.iter().map(|key| client.read(key))).await) {
             found.insert(key.clone(), got?);
         }
     }
@@ -46,14 +46,14 @@ pub(in crate::doors::resp) async fn exec(
     watched: Vec<Watched>,
 ) -> Result<Vec<Reply>, Reply> {
     let keys: Vec<Key> = watched.iter().map(|watched| watched.key.clone()).collect();
-    let found = look(&session.scope.client(shard, false), &keys).await.map_err(Reply::Failed)?;
-    if watched.iter().any(|before| before.differs_from(&seen(&before.key, &found[&before.key]))) {
+    let found = read_keys(&session.scope.client(shard, false), &keys).await.map_err(Reply::Failed)?;
+    if watched.iter().any(|before| before.differs_from(&watched_state(&before.key, &found[&before.key]))) {
         return Err(Reply::NoArray);
     }
     let replied = commands.len() * RESERVED_BYTES;
-    let mut run = Run { shard, found, waiting: Vec::new(), answers: Vec::new(), replied, has_written: false };
-    match run.all(session, commands).await {
-        Ok(()) => Ok(run.answers),
+    let mut run = Run { shard, found, waiting: Vec::new(), replies: Vec::new(), replied, has_written: false };
+    match run.run_all(session, commands).await {
+        Ok(()) => Ok(run.replies),
         Err(Refusal::Changed) => Err(Reply::NoArray),
         Err(Refusal::Failed(failure)) => Err(failed(failure)),
     }
@@ -62,10 +62,10 @@ pub(in crate::doors::resp) async fn exec(
 struct Run<'c> {
     shard: &'c RespShard,
     /// The contents of the watched keys. A key is removed once the transaction may have changed it.
-    found: Found,
+    found: KeyReads,
     /// Key commands that will run together.
     waiting: Vec<Command>,
-    answers: Vec<Reply>,
+    replies: Vec<Reply>,
     /// The size of the replies so far, plus the bytes reserved for the remaining commands.
     replied: usize,
     has_written: bool,
@@ -73,13 +73,13 @@ struct Run<'c> {
 
 impl Run<'_> {
     /// Runs the commands in order. Consecutive key commands run together, and all others one by one.
-    async fn all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
+    async fn run_all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
         let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
-        let mut turn = Turn::begin();
+        let mut time_slice = TimeSlice::begin();
         for args in &commands {
-            turn.step().await;
+            time_slice.step().await;
             let dispatched = match session.open_database(self.shard, args).await {
-                Some(refusal) => Dispatched::Answered(refusal),
+                Some(refusal) => Dispatched::Replied(refusal),
                 None => session.dispatch(self.shard, args),
             };
             let dispatched = match dispatched {
@@ -89,9 +89,9 @@ impl Run<'_> {
                 }
                 other => other,
             };
-            self.as_one(session).await?;
+            self.run_waiting(session).await?;
             let writes = table::find(&args[0]).is_some_and(Entry::writes);
-            let mut answer = match dispatched {
+            let mut reply = match dispatched {
                 Dispatched::Data(command) => {
                     self.has_written |= writes;
                     command.keys().filter(|_| writes).for_each(|key| _ = self.found.remove(key));
@@ -102,25 +102,25 @@ impl Run<'_> {
                     self.found.retain(|_, _| !writes);
                     session.execute(self.shard, entry, args).await
                 }
-                Dispatched::Answered(answer) => answer,
+                Dispatched::Replied(reply) => reply,
             };
             // A write's reply is never dropped: the client must learn its outcome.
-            if !writes && answer.size() > RESERVED_BYTES && self.replied + answer.size() > max {
-                answer = Exceeded::ReplyBytes(max).into();
+            if !writes && reply.size() > RESERVED_BYTES && self.replied + reply.size() > max {
+                reply = Exceeded::ReplyBytes(max).into();
             }
-            self.add_answer(answer);
+            self.add_reply(reply);
         }
-        self.as_one(session).await
+        self.run_waiting(session).await
     }
 
-    fn add_answer(&mut self, answer: Reply) {
-        self.replied = self.replied - RESERVED_BYTES + answer.size();
-        self.answers.push(answer);
+    fn add_reply(&mut self, reply: Reply) {
+        self.replied = self.replied - RESERVED_BYTES + reply.size();
+        self.replies.push(reply);
     }
 
     /// Runs the commands in `waiting` together. If that fails before the transaction has written anything, the whole transaction fails.
     /// Otherwise each of these commands gets the error as its reply.
-    async fn as_one(&mut self, session: &Session) -> Result<(), Refusal> {
+    async fn run_waiting(&mut self, session: &Session) -> Result<(), Refusal> {
         let waiting = std::mem::take(&mut self.waiting);
         let commands: Vec<&KeyCommand> = waiting.iter().filter_map(Command::for_transaction).collect();
         if commands.is_empty() {
@@ -131,18 +131,18 @@ impl Run<'_> {
         let is_watched = |key: &Key| self.found.contains_key(key);
         let replied = self.replied - commands.len() * RESERVED_BYTES;
         match commit(&client, &commands, found, &is_watched, replied, None).await {
-            Ok(Committed { answers, changed, .. }) => {
-                answers.into_iter().for_each(|answer| self.add_answer(answer.unwrap_or_else(failed)));
+            Ok(Committed { replies: answers, changed, .. }) => {
+                answers.into_iter().for_each(|reply| self.add_reply(reply.unwrap_or_else(failed)));
                 self.has_written |= !changed.is_empty();
                 changed.iter().for_each(|key| _ = self.found.remove(key));
             }
             Err(refusal) if !self.has_written => return Err(refusal),
             Err(Refusal::Changed) => {
                 let changed = Failure::not_applied(Reason::Unexpected);
-                commands.iter().for_each(|_| self.add_answer(Reply::Failed(Box::new(changed.clone()))));
+                commands.iter().for_each(|_| self.add_reply(Reply::Failed(Box::new(changed.clone()))));
             }
             Err(Refusal::Failed(failure)) => {
-                commands.iter().for_each(|_| self.add_answer(Reply::Failed(failure.clone())));
+                commands.iter().for_each(|_| self.add_reply(Reply::Failed(failure.clone())));
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! Invariant: a node publishes the change whenever it starts reporting a new master, so a client that asks once and then waits for
 //! `+switch-master` never misses one.
 
-use super::{NAMES, others, parts};
+use super::{NAMES, others, split_address};
 use crate::peers::sentinel_events::{SDOWN, SWITCH_MASTER};
 use crate::service::Service;
 use crate::service::readiness;
@@ -59,9 +59,9 @@ impl Failover {
     /// Returns the master, or `None` if this node cannot serve. Publishes what has changed since the last call.
     pub(super) async fn master(&self, service: &Service) -> Option<Node> {
         let began = Instant::now();
-        let readiness = readiness::look(service).await;
+        let readiness = readiness::evaluate(service).await;
         let mut up = members(service);
-        up.retain(|(id, _)| readiness.lacking().is_none() && !readiness.away.contains(id));
+        up.retain(|(id, _)| readiness.unavailable_reason().is_none() && !readiness.unreachable.contains(id));
         let view = View(up);
 
         let mut state = self.lock();
@@ -121,18 +121,20 @@ fn members(service: &Service) -> Vec<Node> {
 /// becomes ready again.
 fn events(before: &View, now: &View, own_address: &str) -> Vec<(&'static str, String)> {
     let words = |address: &str| {
-        let (host, port) = parts(address);
+        let (host, port) = split_address(address);
         format!("{host} {port}")
     };
     let Some(master) = now.0.first() else { return Vec::new() };
     let gone: Vec<&Node> = before.0.iter().filter(|node| !now.0.contains(node)).collect();
     let mut events: Vec<_> = gone.iter().map(|(_, address)| (SDOWN, words(address))).collect();
-    let left = match before.0.first() {
+    let previous = match before.0.first() {
         None => Some(own_address),
         Some(former) if former != master => Some(former.1.as_str()),
         Some(_) => gone.first().map(|(_, address)| address.as_str()),
     };
-    events.extend(left.map(|left| (SWITCH_MASTER, format!("{} {}", words(left), words(&master.1)))));
+    events.extend(
+        previous.map(|previous| (SWITCH_MASTER, format!("{} {}", words(previous), words(&master.1)))),
+    );
     events
 }
 

@@ -1,22 +1,22 @@
 //! Collects a stream's metadata and consumer groups from a dump, and encodes them like the reply to XINFO STREAM FULL.
 
-use super::Parts;
+use super::RespArray;
 use librdb::{StreamConsumerMeta, StreamGroupMeta, StreamId, StreamMeta, StreamPendingEntry};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct StreamInfo {
-    fields: Parts,
-    groups: Parts,
+    fields: RespArray,
+    groups: RespArray,
     /// The group that is being parsed. A dump lists its pending entries first, and then each consumer with the ids that it owns.
     group: Option<Group>,
 }
 
 #[derive(Default)]
 struct Group {
-    fields: Parts,
-    consumers: Parts,
-    pending: Parts,
+    fields: RespArray,
+    consumers: RespArray,
+    pending: RespArray,
     unowned: BTreeMap<(u64, u64), StreamPendingEntry>,
     consumer: Vec<u8>,
 }
@@ -44,7 +44,7 @@ impl StreamInfo {
 
     pub(super) fn begin_consumer(&mut self, name: &[u8], meta: &StreamConsumerMeta) {
         let Some(group) = &mut self.group else { return };
-        let mut fields = Parts::default();
+        let mut fields = RespArray::default();
         fields.name("name").text(name);
         fields.name("seen-time").number(meta.seen_time);
         fields.name("active-time").number(meta.active_time);
@@ -72,15 +72,15 @@ impl StreamInfo {
         self.groups.list(&fields);
     }
 
-    pub(super) fn finish(mut self) -> Parts {
+    pub(super) fn finish(mut self) -> RespArray {
         self.end_group();
         self.fields.name("groups").list(&self.groups);
         self.fields
     }
 }
 
-fn row(entry: &StreamPendingEntry, consumer: &[u8]) -> Parts {
-    let mut row = Parts::default();
+fn row(entry: &StreamPendingEntry, consumer: &[u8]) -> RespArray {
+    let mut row = RespArray::default();
     row.id(&entry.id);
     row.text(consumer);
     row.number(entry.delivery_time as i64);
