@@ -185,9 +185,8 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             return Err(stop);
         }
         self.output_bytes += self.draft.budget.replied() + self.draft.pending_bytes();
-        // The next command on a collection copies the edits so far, for its undo. Counting them bounds that quadratic work.
-        let edits = self.draft.changed_since_checkpoint().flat_map(|(_, change)| &change.edits);
-        self.output_bytes += edits.map(|(edits, _)| edits.list.len() * COPIED_EDIT_BYTES).sum::<usize>();
+        // A command such as EXPIRE copies the edits of a collection so far, for its undo. Counting them bounds that quadratic work.
+        self.output_bytes += self.draft.take_copied_edits() * COPIED_EDIT_BYTES;
         let written = self.draft.changed_since_checkpoint().count();
         let declared = || program.steps[positions.clone()].iter().flat_map(Step::keys);
         let changed = || self.draft.changed_since_checkpoint().map(|(key, _)| key);
@@ -297,7 +296,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     }
 }
 
-/// How much each collection edit adds to a round's output size, for each later command.
+/// What each copied edit of a collection counts for in a round's output.
 const COPIED_EDIT_BYTES: usize = 16;
 
 #[cfg(test)]

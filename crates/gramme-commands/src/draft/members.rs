@@ -50,7 +50,7 @@ impl Draft<'_> {
             changed.edit(edit, Dot::default(), Stamp::default(), None).map_err(EditError::NoSum)?;
         }
         let existing = self.current(at).sibling().cloned();
-        let before = self.take_change(at);
+        let before = self.take_change_to_append(at, kind);
         let required = match read_set {
             _ if self.is_script => Precondition::Unchanged,
             ReadSet::Nothing => Precondition::Anything,

@@ -2,15 +2,27 @@
 
 use super::{Budget, Change, Draft, Pending};
 use gramme_core::Key;
+use gramme_core::collection::{Edit, Kind};
 use std::collections::BTreeMap;
 
 /// A state to which a draft can roll back.
 pub(super) struct Checkpoint {
     /// For each key that has changed since, its change before that.
-    before: BTreeMap<Key, Option<Change>>,
+    before: BTreeMap<Key, Saved>,
     pending: Pending,
     messages: usize,
     events: usize,
+}
+
+struct Saved {
+    change: Option<Change>,
+    /// Set while commands have only appended to the change's edits. The saved edits are then the first so many of the current ones,
+    /// and `change` has no copy of them: a copy for each command would take quadratic time.
+    shared_edits: Option<usize>,
+}
+
+fn edit_list(change: Option<&mut Change>) -> &mut Vec<Edit> {
+    &mut change.and_then(|change| change.edits.as_mut()).expect("only a change with edits shares them").0.list
 }
 
 impl Draft<'_> {
@@ -41,11 +53,14 @@ impl Draft<'_> {
         self.pending = checkpoint.pending;
         self.messages.truncate(checkpoint.messages);
         self.events.list.truncate(checkpoint.events);
-        for (key, before) in checkpoint.before {
-            match before {
-                Some(change) => self.changes.insert(key, change),
-                None => self.changes.remove(&key),
-            };
+        for (key, Saved { mut change, shared_edits }) in checkpoint.before {
+            let mut undone = self.changes.remove(&key);
+            if let Some(count) = shared_edits {
+                let list = edit_list(undone.as_mut());
+                list.truncate(count);
+                std::mem::swap(list, edit_list(change.as_mut()));
+            }
+            self.changes.extend(change.map(|change| (key, change)));
         }
     }
 
@@ -60,10 +75,47 @@ impl Draft<'_> {
 
     /// Called before each change of a key.
     pub(super) fn save_for_undo(&mut self, key: &Key) {
+        let current = self.changes.get(key);
+        let edits = current.and_then(|change| Some(&change.edits.as_ref()?.0));
+        // The edits may be replaced now, so the checkpoints that share them need their own.
+        if let Some(edits) = edits {
+            for saved in self.checkpoints.iter_mut().filter_map(|checkpoint| checkpoint.before.get_mut(key)) {
+                if let Some(count) = saved.shared_edits.take() {
+                    *edit_list(saved.change.as_mut()) = edits.list[..count].to_vec();
+                    self.copied_edits += count;
+                }
+            }
+        }
         if let Some(checkpoint) = self.checkpoints.last_mut()
             && !checkpoint.before.contains_key(key)
         {
-            checkpoint.before.insert(key.clone(), self.changes.get(key).cloned());
+            self.copied_edits += edits.map_or(0, |edits| edits.list.len());
+            checkpoint.before.insert(key.clone(), Saved { change: current.cloned(), shared_edits: None });
         }
+    }
+
+    /// Like [`Draft::take_change`], for a caller that puts the change back with more edits of this kind, if it has any.
+    pub(super) fn take_change_to_append(&mut self, at: usize, kind: Kind) -> Option<Change> {
+        let key = self.keys[at].clone()?;
+        let has_edits = |change: &Change| change.edits.as_ref().is_some_and(|(edits, _)| edits.kind == kind);
+        if !self.changes.get(&key).is_some_and(has_edits) {
+            return self.take_change(at);
+        }
+        let mut change = self.changes.remove(&key);
+        if let Some(checkpoint) = self.checkpoints.last_mut() {
+            checkpoint.before.entry(key).or_insert_with(|| {
+                let list = std::mem::take(edit_list(change.as_mut()));
+                let saved = Saved { change: change.clone(), shared_edits: Some(list.len()) };
+                *edit_list(change.as_mut()) = list;
+                saved
+            });
+        }
+        self.charge_replacement(change.as_ref(), 0);
+        change
+    }
+
+    /// Returns how many edits have been copied for checkpoints since the last call.
+    pub(crate) fn take_copied_edits(&mut self) -> usize {
+        std::mem::take(&mut self.copied_edits)
     }
 }
