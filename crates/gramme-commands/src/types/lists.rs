@@ -10,6 +10,7 @@ use crate::{Draft, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use gramme_wire::resp::Reply;
+use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -114,11 +115,16 @@ fn iter_from_end(list: &Elements, end: End) -> Box<dyn Iterator<Item = (usize, B
         |from: usize| (from..).zip(list.iter_from(from)).map(|(at, (name, item))| (at, name.clone(), item));
     match end {
         End::Left => Box::new(part(0)),
-        End::Right => Box::new((0..list.len()).step_by(CHUNK_ITEMS).rev().flat_map(move |from| {
-            let mut chunk: Vec<_> = part(from).take(CHUNK_ITEMS).collect();
-            chunk.reverse();
-            chunk
-        })),
+        End::Right => {
+            // Most callers need only the last item, so the chunks begin small.
+            let before = |end: usize, length: usize| (end > 0).then(|| end.saturating_sub(length)..end);
+            let chunks = successors(before(list.len(), 1), move |chunk| {
+                before(chunk.start, CHUNK_ITEMS.min(2 * chunk.len()))
+            });
+            Box::new(chunks.flat_map(move |chunk| {
+                part(chunk.start).take(chunk.len()).collect::<Vec<_>>().into_iter().rev()
+            }))
+        }
     }
 }
 
