@@ -13,7 +13,7 @@
 //! of the next one.
 #![allow(unsafe_code, reason = "see the crate's documentation")]
 
-mod kept;
+mod cache;
 mod system;
 mod usage;
 
@@ -43,10 +43,10 @@ unsafe impl GlobalAlloc for Mimalloc {
         let (size, align) = (layout.size(), layout.align());
         // SAFETY: any size is allowed, and `align` is a power of two.
         let block = unsafe {
-            match kept::class_of(size, align) {
-                Some(class) => match kept::take(class) {
+            match cache::class_of(size, align) {
+                Some(class) => match cache::take(class) {
                     Some(block) => return block,
-                    None => mi::mi_malloc(kept::size_of(class)),
+                    None => mi::mi_malloc(cache::size_of(class)),
                 },
                 None if is_naturally_aligned(size, align) => mi::mi_malloc(size),
                 None => mi::mi_malloc_aligned(size, align),
@@ -60,8 +60,8 @@ unsafe impl GlobalAlloc for Mimalloc {
         let (size, align) = (layout.size(), layout.align());
         // SAFETY: as in `alloc`.
         let block = unsafe {
-            match kept::class_of(size, align) {
-                Some(class) => mi::mi_zalloc(kept::size_of(class)),
+            match cache::class_of(size, align) {
+                Some(class) => mi::mi_zalloc(cache::size_of(class)),
                 None if is_naturally_aligned(size, align) => mi::mi_zalloc(size),
                 None => mi::mi_zalloc_aligned(size, align),
             }
@@ -73,8 +73,8 @@ unsafe impl GlobalAlloc for Mimalloc {
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller got the block from this allocator and does not use it any more.
         unsafe {
-            match kept::class_of(layout.size(), layout.align()) {
-                Some(class) => kept::keep(class, block),
+            match cache::class_of(layout.size(), layout.align()) {
+                Some(class) => cache::keep(class, block),
                 None => free(block, layout.size()),
             }
         }
@@ -83,14 +83,14 @@ unsafe impl GlobalAlloc for Mimalloc {
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let align = layout.align();
-        let class = kept::class_of(size, align);
-        if class.is_some() && class == kept::class_of(layout.size(), align) {
+        let class = cache::class_of(size, align);
+        if class.is_some() && class == cache::class_of(layout.size(), align) {
             return block;
         }
         // SAFETY: the caller got the block from this allocator; the rest is as in `alloc`.
         let moved = unsafe {
             match class {
-                Some(class) => mi::mi_realloc(block.cast(), kept::size_of(class)),
+                Some(class) => mi::mi_realloc(block.cast(), cache::size_of(class)),
                 None if is_naturally_aligned(size, align) => mi::mi_realloc(block.cast(), size),
                 None => mi::mi_realloc_aligned(block.cast(), size, align),
             }

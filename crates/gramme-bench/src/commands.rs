@@ -9,8 +9,8 @@ pub use workloads::CommandWorkload;
 
 use crate::cpu::{used, with_descendants};
 use crate::link::Link;
+use crate::protocol::{Reply, command};
 use crate::run::Load;
-use crate::speech::{Reply, command};
 use crate::tally::{Latency, empty_histogram, latency};
 use fastrand::Rng;
 use rustix::event::{PollFd, Timespec, poll};

@@ -19,8 +19,8 @@ mod link;
 mod mix;
 mod pace;
 pub mod plot;
+mod protocol;
 mod run;
-mod speech;
 mod tally;
 
 pub use check::Checked;
@@ -30,6 +30,6 @@ pub use keys::Spread;
 pub use link::Tls;
 pub use mix::{Mix, Workload};
 pub use pace::Pace;
+pub use protocol::Door;
 pub use run::{CHECKED_SIZE_MIN, Load, Stage};
-pub use speech::Door;
 pub use tally::{Latency, Report, Second};

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use crate::keys::Spread;
     use crate::mix::{Kind, Mix, Workload};
-    use crate::speech::Door;
+    use crate::protocol::Door;
     use crate::tally::Tally;
     use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use crate::cpu::{used, with_descendants};
 use crate::link::Tls;
 use crate::mix::{Generator, Kind, Operation, Workload};
 use crate::pace::Pace;
-use crate::speech::{Door, Protocol};
+use crate::protocol::{Door, Protocol};
 use crate::tally::{Report, Second, Tally};
 use fleet::{Done, Fleet, Next, Work, name_of, number_in};
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 
 use crate::check::Checked;
 use crate::mix::{Kind, Workload};
-use crate::speech::Door;
+use crate::protocol::Door;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! The client, with its key operations and cluster administration calls.
 
-use crate::answer::NodeResponse;
 use crate::builder::Builder;
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::list::{List, Listing};
 use crate::problem::refusal;
 use crate::request::{NodeRequest, Read, SIBLINGS_JSON, Write, key_path};
+use crate::response::NodeResponse;
 use crate::session::Session;
 use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of, parse_read};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The client's errors, classified by what the caller can do about them. Every error says whether the write may have been applied anyway,
 //! so that a program can decide whether to resend it.
 
-use crate::again::FailedWrite;
+use crate::resend::FailedWrite;
 use crate::value::Siblings;
 use gramme_core::Outcome;
 use hyper::StatusCode;

@@ -12,14 +12,14 @@
 //! `maybe_applied` if any of its attempts may have been applied.
 
 use crate::address::{self, Scheme};
-use crate::answer::{NodeResponse, StreamingResponse, read_body, root_cause};
 use crate::error::{Error, Kind};
 use crate::nodes::Nodes;
-use crate::patience::{attempt_timeout, hedge_delay};
 use crate::problem::{Problem, is_transient};
 use crate::request::{NODE, NodeRequest, RETRY};
+use crate::response::{NodeResponse, StreamingResponse, read_body, root_cause};
 use crate::ring::Ring;
 use crate::settings::Settings;
+use crate::timeouts::{attempt_timeout, hedge_delay};
 use crate::value::text;
 use bytes::Bytes;
 use gramme_core::Outcome;

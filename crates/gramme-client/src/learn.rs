@@ -1,11 +1,11 @@
 //! Fetches the ring in the background; see `ring.rs`.
 
 use crate::address::is_usable;
-use crate::answer::NodeResponse;
 use crate::exchange::{AttemptResult, Exchange};
-use crate::patience::attempt_timeout;
 use crate::problem::is_transient;
 use crate::request::{NODE, NodeRequest};
+use crate::response::NodeResponse;
+use crate::timeouts::attempt_timeout;
 use crate::value::text;
 use hyper::header::{ETAG, IF_NONE_MATCH};
 use hyper::{Method, StatusCode};

@@ -37,12 +37,11 @@
 #![forbid(unsafe_code)]
 
 mod address;
-mod again;
-mod answer;
 mod backup;
 mod buckets;
 mod builder;
 mod client;
+mod contexts;
 mod error;
 mod exact;
 mod exchange;
@@ -50,13 +49,14 @@ mod follow;
 mod learn;
 mod list;
 mod nodes;
-mod patience;
 mod problem;
 mod request;
+mod resend;
+mod response;
 mod ring;
-mod seen;
 mod session;
 mod settings;
+mod timeouts;
 mod trust;
 mod typed;
 mod users;

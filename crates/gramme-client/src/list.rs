@@ -3,12 +3,12 @@
 //!
 //! Invariant: a list has each key once. A list that cannot be finished ends with an error, never silently.
 
-use crate::answer::{StreamingResponse, root_cause};
 use crate::error::{Error, Kind};
 use crate::exact::{EXACT, LARGE_READ_MS, refuses_exact};
 use crate::exchange::Exchange;
 use crate::problem::Problem;
 use crate::request::{NodeRequest, bucket_path, encoded};
+use crate::response::{StreamingResponse, root_cause};
 use crate::value::{ContextToken, Sibling, key_in, sibling};
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_core::Outcome;

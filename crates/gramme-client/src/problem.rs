@@ -1,7 +1,7 @@
 //! Parses a node's error responses.
 
-use crate::answer::NodeResponse;
 use crate::error::{Error, Kind};
+use crate::response::NodeResponse;
 use gramme_core::Outcome;
 use hyper::StatusCode;
 use serde_json::Value as Json;

@@ -1,11 +1,11 @@
 //! Sends key requests through the client's session, if it has one. A session's reads require a state that includes what the user has seen.
 
-use crate::answer::NodeResponse;
 use crate::client::Client;
+use crate::contexts::RecentContexts;
 use crate::error::Error;
 use crate::problem::{Problem, refusal};
 use crate::request::{CONTEXT, KV, MIN, NodeRequest};
-use crate::seen::RecentContexts;
+use crate::response::NodeResponse;
 use crate::value::text;
 use hyper::{Method, StatusCode};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,9 +1,9 @@
 //! The values that calls return.
 
-use crate::answer::NodeResponse;
 use crate::error::Error;
 use crate::problem::refusal;
 use crate::request::{ACKS, CONTEXT, EXPLAIN, NODE, REQUEST_ID};
+use crate::response::NodeResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

@@ -1,8 +1,6 @@
 //! The key commands, one file per data type. Each function parses the arguments other than keys, and returns an [`Action`](crate::Action)
 //! that works on the keys in a draft.
 
-#[cfg(test)]
-mod answers;
 pub(crate) mod bitmaps;
 pub(crate) mod blocking;
 pub(crate) mod collections;
@@ -12,6 +10,8 @@ pub(crate) mod hashes;
 pub(crate) mod hyperloglogs;
 pub(crate) mod lcs;
 pub(crate) mod lists;
+#[cfg(test)]
+mod regressions;
 pub(crate) mod sets;
 pub(crate) mod sort;
 pub(crate) mod sorted_sets;

@@ -4,9 +4,9 @@
 //! Decoders are safe with any input: they return [`BadBytes`], allocate no more than the input could fill, and never
 //! panic.
 
-mod glance;
+pub use peek::{Mark, RecordPeek, mark_of, peek_verified};
 
-pub use glance::{Mark, RecordPeek, mark_of, peek_verified};
+mod peek;
 
 use crate::clock::{Clock, Interval};
 use crate::collection::Elements;

@@ -15,9 +15,9 @@ pub mod entries;
 mod expected;
 pub mod fetch;
 pub mod groups;
+mod history;
 pub mod items;
 pub mod rows;
-mod seen;
 mod sorted;
 
 pub use changes::Changes;
@@ -33,7 +33,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use groups::RaceGuard;
-use seen::{History, NAME};
+use history::{History, NAME};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

@@ -7,7 +7,7 @@
 //! status  reports the state of the shard to administrators
 //! ```
 
-mod heard;
+mod events;
 mod serve;
 mod status;
 
@@ -65,7 +65,7 @@ impl Node {
         self.0.env.spawn("layouts", install::run_loop(self.clone()));
         self.0.env.spawn("hand over", leave::run_loop(self.clone()));
         self.0.env.spawn("mend", mend::run_loop(self.clone()));
-        self.0.env.spawn("name what is damaged", mend::names::run_loop(self.clone()));
+        self.0.env.spawn("name what is damaged", mend::locate::run_loop(self.clone()));
         if self.0.options.exchange {
             self.0.env.spawn("exchange", exchange::run_loop(self.clone()));
         }
@@ -265,7 +265,7 @@ impl Node {
     ) -> Result<Done, Failure> {
         {
             let _counted = self.track_in_flight();
-            if let Some(result) = coordinate::plain_put(self, partition, &mut put, arrival, deadline).await {
+            if let Some(result) = coordinate::fast_put(self, partition, &mut put, arrival, deadline).await {
                 return result;
             }
         }

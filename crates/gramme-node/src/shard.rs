@@ -16,12 +16,12 @@
 //! Invariant: a partition's records change only on the shard that owns it, one row at a time. A write is durable
 //! before this node acknowledges it, unless it is buffered.
 
+mod accessors;
 pub(crate) mod fetch;
 pub(crate) mod former;
-mod known;
-mod listen;
 pub(crate) mod load;
 pub(crate) mod local;
+mod monitor;
 mod open;
 mod options;
 mod primary;

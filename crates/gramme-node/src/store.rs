@@ -16,8 +16,9 @@
 //! After a batch has failed, the store refuses every append, and every read of a row in a failed batch. Until the process restarts with new
 //! incarnations, it is unknown whether the disk has the row's old or new state.
 
-mod at_hand;
 mod cache;
+mod cached;
+mod capacity;
 mod commit;
 mod conflicts;
 mod damage;
@@ -26,7 +27,6 @@ pub(crate) mod large;
 pub(crate) mod loss;
 mod pages;
 mod recent;
-mod room;
 pub mod rows;
 mod stored_record;
 mod watched;

@@ -24,7 +24,7 @@ mod delivery;
 mod legacy;
 mod pages;
 mod receipts;
-mod turn;
+mod time_slice;
 mod unread;
 
 pub(crate) use arrivals::{AwaitedType, QueueEntry};
@@ -35,7 +35,7 @@ pub(crate) use cursor::Cursor;
 pub(crate) use delivery::put_back_loop;
 pub(crate) use legacy::{CONCURRENT_KEYS, Committed, KeyReads, Refusal, commit, commit_one};
 pub(crate) use pages::Listing;
-pub(crate) use turn::TimeSlice;
+pub(crate) use time_slice::TimeSlice;
 pub(crate) use unread::SlowReader;
 
 use crate::telemetry::memory::Budget;

@@ -45,4 +45,4 @@ mod users;
 
 pub use config::{cluster_file, identity, settings};
 pub use telemetry::{load, logs};
-pub use text::{escapes, figures, time};
+pub use text::{escapes, numbers as figures, time};

@@ -13,8 +13,8 @@ mod cluster_state;
 mod connection;
 mod deliveries;
 mod dial;
+mod handshake;
 mod links;
-mod meet;
 mod presence;
 mod relay;
 mod scripts;
@@ -36,7 +36,7 @@ use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_node::Fact;
 use gramme_wire::hello::Hello;
-use meet::{Established, PeerError};
+use handshake::{Established, PeerError};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -136,7 +136,7 @@ impl Peers {
         prepare(&socket);
         check_tls_matches(&socket, self.cluster.tls.is_some()).await?;
         let Some(tls) = &self.cluster.tls else {
-            let met = timeout(HANDSHAKE_TIMEOUT, meet::accept(self, &mut socket)).await;
+            let met = timeout(HANDSHAKE_TIMEOUT, handshake::accept(self, &mut socket)).await;
             let met = met.map_err(|_| PeerError::Timeout)??;
             self.wake_dialer(met.peer.node);
             if self.owns_connection(&met.peer) {
@@ -149,7 +149,7 @@ impl Peers {
         };
         let met = timeout(HANDSHAKE_TIMEOUT, async {
             let mut socket = tls.accept(socket).await?;
-            let met = meet::accept(self, &mut socket).await?;
+            let met = handshake::accept(self, &mut socket).await?;
             Ok::<_, PeerError>((socket, met))
         });
         let (mut secured, met) = met.await.map_err(|_| PeerError::Timeout)??;

@@ -1,7 +1,7 @@
 //! Parses and formats human-readable text.
 
 pub mod escapes;
-pub mod figures;
+pub mod numbers;
 pub(crate) mod options;
 pub mod time;
 

@@ -1,6 +1,7 @@
 //! The checkers, one rule per file. Each reads only the evidence, which may come from simulated nodes or from real
 //! processes.
 
+pub mod client_view;
 pub mod conditions;
 pub mod convergence;
 pub mod counter;
@@ -20,7 +21,6 @@ pub mod ring;
 pub mod sessions;
 pub mod siblings;
 pub mod strict;
-pub mod told;
 pub mod watches;
 
 use crate::check::evidence::{Evidence, Violation};
@@ -43,7 +43,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         frozen::check,
         lists::check,
         expiry::check,
-        told::check,
+        client_view::check,
         fields::check,
         counter::check,
         conditions::check,

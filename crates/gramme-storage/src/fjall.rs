@@ -8,10 +8,10 @@
 //! full. While only the reserve is left, callers should make only writes that free space ([`Engine::is_low_on_space`]). After a failed sync
 //! the engine refuses every write.
 
+mod compaction;
 mod damage;
 pub(crate) mod journal;
 mod manifest;
-mod merging;
 mod rows;
 mod space;
 mod stored_options;
@@ -23,10 +23,10 @@ use crate::committer::{Bounds, Committer};
 use crate::directory::{Directory, Kind, sync_directories, sync_directory};
 pub use crate::directory::{FORMAT_VERSION, OpenError};
 use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats};
+pub use crate::fjall::compaction::COMPACTION_DEFERRED;
+use crate::fjall::compaction::{COMPACTION_THREAD, Compaction, Compactor};
 pub use crate::fjall::journal::JournalCheck;
 use crate::fjall::journal::{check, remove_clean_mark, write_clean_mark};
-pub use crate::fjall::merging::COMPACTION_DEFERRED;
-use crate::fjall::merging::{COMPACTION_THREAD, Compaction, Compactor};
 use crate::fjall::rows::open_rows;
 use crate::fjall::space::Space;
 use crate::fjall::suspicion::{clear_suspicion, is_suspect, mark_suspect};

@@ -22,12 +22,13 @@
 
 #[cfg(any(test, feature = "brittle"))]
 mod brittle;
-mod clean;
+mod compact;
 #[cfg(test)]
 mod damaged;
 mod disk;
 mod find;
 mod format;
+mod group_reader;
 mod hint;
 mod index;
 mod key;
@@ -38,7 +39,6 @@ mod recover;
 mod salvage;
 mod sectors;
 mod segments;
-mod walk;
 mod writer;
 
 use crate::committer::{Bounds, Committer, Fault};

@@ -2,7 +2,7 @@
 
 use crate::link::{Link, Tls};
 use crate::mix::{Kind, Operation};
-use crate::speech::{Door, Protocol, Reply, Response, Slots, command};
+use crate::protocol::{Door, Protocol, Reply, Response, Slots, command};
 use rustix::event::{Timespec, poll};
 use std::collections::VecDeque;
 use std::net::SocketAddr;

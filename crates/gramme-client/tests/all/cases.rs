@@ -1,6 +1,6 @@
 //! Runs the cases in `clients/cases`, which keep the clients of all languages consistent. The README there describes the format.
 
-use crate::script::{Node, RecordedRequest, Reply, dead_addresses};
+use crate::mock::{Node, RecordedRequest, Reply, dead_addresses};
 use gramme_client::{Bucket, Client, Error, Outcome, RequestId, Write};
 use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Tests of which home a client chooses for a request.
 
-use crate::script::{Node, RecordedRequest, Reply};
+use crate::mock::{Node, RecordedRequest, Reply};
 use gramme_client::{Client, Expected, Got, Write};
 use serde_json::json;
 use std::sync::{Arc, OnceLock};

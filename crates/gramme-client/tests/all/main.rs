@@ -4,11 +4,11 @@
 
 mod cases;
 mod homes;
-mod script;
+mod mock;
 
 use gramme_client::{Client, ContextToken, Got, Kind, Listing, Options, Read, Write};
 use gramme_core::Outcome;
-use script::{Node, Reply, dead_addresses};
+use mock::{Node, Reply, dead_addresses};
 use std::time::Duration;
 
 fn stored() -> Reply {

@@ -14,7 +14,6 @@ mod contexts;
 mod counters;
 mod damaged;
 mod exhaustive;
-mod glance;
 mod golden;
 mod gossip;
 mod hyperloglogs;
@@ -23,6 +22,7 @@ mod large_collections;
 mod layout;
 mod names;
 mod paxos;
+mod peek;
 mod plans;
 #[cfg(planted)]
 mod planted;

@@ -5,9 +5,9 @@
 //! disk (`docs/protocol.md#refill`). A read with a `min` context also needs a home's reply, because a fallback may still have what all
 //! homes have removed. A read without `min` may be served by fallbacks alone, and then returns only what is in their hints.
 
-mod answers;
-mod behind;
+mod background;
 mod large;
+mod replies;
 
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;

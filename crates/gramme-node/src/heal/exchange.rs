@@ -15,14 +15,14 @@
 //!
 //! Seen clocks cannot reveal a record that a disk has silently lost. Merkle trees find those ([`crate::heal::trees`]).
 
-mod ask;
 mod compare;
-mod give;
+mod receive;
 pub(crate) mod refill;
+mod send;
 
-pub(crate) use ask::pull;
 pub(crate) use compare::{on_digests, on_reply};
-pub(crate) use give::{begin, more};
+pub(crate) use receive::pull;
+pub(crate) use send::{begin, more};
 
 use crate::replica::Replica;
 use crate::request::{Lag, Refilling};

@@ -11,7 +11,7 @@
 //! If no other node has a replica, the row is not repaired, because an empty row would wrongly imply that the key does not exist. Reads
 //! fail with an error that reports the damage, and the next write of the key replaces the row.
 
-pub(crate) mod names;
+pub(crate) mod locate;
 
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;

@@ -8,7 +8,7 @@
 mod busy;
 mod element_rows;
 mod latest;
-mod passing;
+mod transient;
 
 pub(crate) use element_rows::{changed_elements, may_have_elements};
 
@@ -23,12 +23,12 @@ use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::REQUEST_MS;
 use latest::Latest;
-use passing::Transient;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
+use transient::Transient;
 
 /// The states of large collections that a shard has in memory.
 pub(super) struct Large {

@@ -2,12 +2,12 @@
 //! peers. Tasks run only when woken, so a lost wake-up shows as a hang.
 
 mod disk;
+mod messages;
 mod runtime;
-mod said;
 
 pub use disk::*;
+pub use messages::*;
 use runtime::ScriptEnv;
-pub use said::*;
 
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::NodeFact;

@@ -4,7 +4,7 @@
 //! An unknown key is an error that names the key, its location and the closest known key. A door that other machines can reach must have a
 //! token (HTTP, RESP) or TLS (peers), unless `insecure = true` is set. `docs/settings.md` describes every key, which a test enforces.
 
-mod birth;
+mod assign_id;
 mod keys;
 pub(crate) mod log_filter;
 mod read;
@@ -209,7 +209,7 @@ impl Settings {
         let id = NodeId(crate::os::random::word());
         draft.set_id(id);
         let settings = finish(draft, problems)?;
-        birth::write_id(file, id).map_err(|error| SettingsError(vec![error]))?;
+        assign_id::write_id(file, id).map_err(|error| SettingsError(vec![error]))?;
         Ok((settings, Some(id)))
     }
 

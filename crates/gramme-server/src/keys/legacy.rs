@@ -9,7 +9,7 @@ mod write;
 
 use super::client::KeyClient;
 use super::current::current;
-use super::turn::TimeSlice;
+use super::time_slice::TimeSlice;
 use crate::os::script_timer;
 use crate::service::multi_write_failure;
 pub(crate) use busy::BusyKeys;

@@ -1,6 +1,6 @@
 //! Lists the keys of a bucket, partition by partition and page by page.
 
-use super::turn::TimeSlice;
+use super::time_slice::TimeSlice;
 use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use gramme_core::bucket::Level;

@@ -2,7 +2,7 @@
 //! task runs, are sent in one write.
 
 use super::Peers;
-use super::meet::PeerError;
+use super::handshake::PeerError;
 use crate::net::sending::write_all;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;

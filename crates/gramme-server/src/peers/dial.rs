@@ -4,7 +4,8 @@
 //!
 //! Only shard 0 dials seeds, since they serve only to discover the peers and their addresses.
 
-use super::meet::{self, PeerError};
+use super::handshake;
+use super::handshake::PeerError;
 use super::{Absence, HANDSHAKE_TIMEOUT, Peers, prepare};
 use gramme_core::NodeId;
 use gramme_node::{Event, Fact, Ring};
@@ -142,7 +143,7 @@ impl Peers {
         match &self.cluster.tls {
             None => {
                 let mut socket = socket;
-                let met = timeout(HANDSHAKE_TIMEOUT, meet::dial(self, &mut socket, expected)).await;
+                let met = timeout(HANDSHAKE_TIMEOUT, handshake::dial(self, &mut socket, expected)).await;
                 let met = met.map_err(|_| PeerError::Timeout)??;
                 if !self.still_wants(expected, address, met.peer.node) {
                     return Ok(());
@@ -153,7 +154,7 @@ impl Peers {
             Some(tls) => {
                 let met = timeout(HANDSHAKE_TIMEOUT, async {
                     let mut socket = tls.connect(address, socket).await?;
-                    let met = meet::dial(self, &mut socket, expected).await?;
+                    let met = handshake::dial(self, &mut socket, expected).await?;
                     Ok::<_, PeerError>((socket, met))
                 });
                 let (socket, met) = met.await.map_err(|_| PeerError::Timeout)??;

@@ -9,7 +9,7 @@ pub(crate) use allowance::status_bytes;
 pub(crate) use budget::Budget;
 
 use crate::config::settings::Settings;
-use crate::text::figures::bytes;
+use crate::text::numbers::bytes;
 use gramme_node::{Memory, Pressure};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -9,11 +9,11 @@
 mod events;
 mod families;
 mod labels;
-mod standing;
+mod node;
 mod text;
 
 pub(crate) use labels::{Op, RequestResult};
-pub(crate) use standing::Sample;
+pub(crate) use node::Sample;
 pub(crate) use text::Format;
 
 use crate::net::Door;
@@ -26,12 +26,12 @@ use labels::{
     CoordinatedLabels, DurationLabels, EventLabels, LabelValue, RequestLabels, ShardLabel, VersionsLabels,
     WorkLabels,
 };
+use node::NodeMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use standing::NodeMetrics;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

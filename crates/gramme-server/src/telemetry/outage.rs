@@ -2,7 +2,7 @@
 //!
 //! Connections can drop briefly, so an outage is logged only if two consecutive checks find it.
 
-use crate::text::figures::{counted, span};
+use crate::text::numbers::{counted, span};
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::time::Instant;
 

@@ -2,37 +2,37 @@
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod alarm;
-mod answers;
-mod begin;
-mod between;
-mod board;
 mod buckets;
 mod client_commands;
 mod cluster;
 mod databases;
 mod exact;
+mod grafana;
 mod guarantees;
 mod http;
+mod http_responses;
 mod join;
 mod large_collections;
 mod layers;
-mod life;
+mod lifecycle;
 mod lists;
-mod messages;
+mod partial_start;
 mod peers;
 mod pressure;
+mod proxies;
+mod pubsub;
 mod queues;
+mod readiness;
 mod redis_clients;
 mod resp;
 mod ring;
 mod scripts;
 mod sentinels;
-mod silent;
 #[path = "../../../gramme/tests/all/skip.rs"]
 mod skip;
 mod sort;
 mod sorted_sets;
-mod standing;
+mod stalled_clients;
 mod streams;
 mod tls;
 mod tls_clients;

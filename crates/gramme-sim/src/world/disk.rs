@@ -14,7 +14,7 @@
 //! The disk has no clock: [`crate::world::engine`] and [`crate::world`] decide when a sync completes.
 
 mod crash;
-mod harm;
+mod damage;
 
 use crate::world::net::FaultCounts;
 use crate::world::rng::Rng;

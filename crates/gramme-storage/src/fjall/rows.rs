@@ -3,8 +3,8 @@
 use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
 use crate::fjall::FjallOptions;
+use crate::fjall::compaction::{Compaction, DATABASE_L0_THRESHOLD, Guard};
 use crate::fjall::damage::first_readable;
-use crate::fjall::merging::{Compaction, DATABASE_L0_THRESHOLD, Guard};
 use crate::fjall::stored_options::set_l0_threshold;
 use crate::read_pool::Tables;
 use ::fjall::compaction::Leveled;

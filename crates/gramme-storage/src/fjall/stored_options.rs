@@ -2,7 +2,7 @@
 //! its builder offers no way to change them.
 //!
 //! The option is the number of level 0 tables at which the database compacts by itself. In stores of the first release it is 4, so the
-//! database would compete with [`crate::fjall::merging`], on the one thread that it needs for flushes. The first release can still open a
+//! database would compete with [`crate::fjall::compaction`], on the one thread that it needs for flushes. The first release can still open a
 //! store with the new number; it then compacts less often.
 //!
 //! ```text

@@ -2,7 +2,7 @@
 //!
 //! This module uses hidden parts of fjall's API, so Cargo.toml pins fjall's version.
 
-use crate::fjall::merging::{L0_THRESHOLD, TABLE_BYTES};
+use crate::fjall::compaction::{L0_THRESHOLD, TABLE_BYTES};
 use crate::fjall::rows::Rows;
 use ::fjall::compaction::Leveled;
 use ::fjall::{AbstractTree, LsmError};

@@ -3,7 +3,7 @@
 use crate::committer::{Fault, Log, NotAppended};
 use crate::engine::{Batch, Change};
 use crate::fjall::FjallOptions;
-use crate::fjall::merging::{Compaction, L0_TABLES_MAX};
+use crate::fjall::compaction::{Compaction, L0_TABLES_MAX};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
 use std::sync::Arc;

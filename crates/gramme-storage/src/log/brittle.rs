@@ -2,7 +2,7 @@
 //! threads: the caller decides when the log is synced and when compaction takes a step.
 
 use super::Shared;
-use super::clean::SPARES;
+use super::compact::SPARES;
 use super::disk::{Disk, DiskFile};
 use super::format::RECORD_BYTES;
 use super::index::Place;

@@ -4,11 +4,11 @@
 
 use super::disk::{Disk, DiskFile, NEW};
 use super::format::{HEADER_BYTES, Header};
+use super::group_reader::GroupReader;
 use super::hint;
 use super::recover::Refusal;
 use super::sectors::is_unreadable;
 use super::segments::{Segment, Spare, write_header};
-use super::walk::GroupReader;
 
 pub(super) struct Files<F> {
     /// Oldest first.

@@ -6,8 +6,8 @@
 use super::Shared;
 use super::disk::{Disk, DiskFile};
 use super::format::{GROUP_BYTES, RECORD_BYTES};
+use super::group_reader::GroupReader;
 use super::segments::{End, FIRST_GROUP_AT, Segment};
-use super::walk::GroupReader;
 use std::io;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
 //! Appends the committer's batches, and the records that compaction moves, to the last segment.
 
 use super::Shared;
-use super::clean::SPARES;
+use super::compact::SPARES;
 use super::disk::{Disk, DiskFile};
 use super::format::{GROUP_BYTES, Header, begin_group, end_group, size_of, write_record};
 use super::index::{Locked, Place};

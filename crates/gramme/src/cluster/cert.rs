@@ -3,7 +3,7 @@
 
 mod authority;
 mod files;
-mod shown;
+mod info;
 
 pub(crate) use authority::{Authority, CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY};
 pub(crate) use files::{Secrecy, write_new};
@@ -14,8 +14,8 @@ use authority::{DAY, now};
 use clap::{Args, Subcommand};
 use gramme_server::figures::span;
 use gramme_server::time::iso;
+use info::CertInfo;
 use serde_json::json;
-use shown::CertInfo;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]

@@ -3,12 +3,12 @@
 //! If a file cannot be parsed to the end, nothing is stored. Each row is written with the context of its key's current value, which it
 //! therefore replaces, so importing a file twice leaves one sibling. Rows with the same key are stored sequentially, in file order.
 
-mod count;
 mod input;
 mod reasons;
 mod redis;
 mod store;
 mod target;
+mod totals;
 
 use crate::data::rows;
 use crate::data::rows::{Format, Options, Reader, RowValue};
@@ -17,7 +17,6 @@ use crate::support::nodes::Nodes;
 use crate::support::paths;
 use crate::support::progress::Progress;
 use clap::Args;
-use count::Totals;
 use encoding_rs::Encoding;
 use gramme_client::Client;
 use gramme_core::limits::IMPORT_BYTES_MAX;
@@ -30,6 +29,7 @@ use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use store::{RowResult, store};
 use tokio::task::JoinSet;
+use totals::Totals;
 
 #[derive(Args)]
 #[command(

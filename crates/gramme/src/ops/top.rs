@@ -2,13 +2,13 @@
 //! line of JSON per poll.
 //!
 //! Each poll requests `/v1/cluster/overview` from one node, and every few seconds also `/v1/cluster/load` from every node. This module
-//! decides which node to query, and when. [`view`], [`going`] and [`mod@screen`] interpret the responses.
+//! decides which node to query, and when. [`view`], [`activity`] and [`mod@screen`] interpret the responses.
 //!
 //! Invariant: the command does not exit when a node stops responding. It tries another node, and if none responds, it keeps showing the
 //! last response and its age.
 
+mod activity;
 mod busy;
-mod going;
 mod json;
 pub(crate) mod latency;
 mod ring;

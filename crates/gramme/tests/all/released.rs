@@ -5,5 +5,5 @@ mod client;
 mod command;
 mod data;
 mod http;
+mod raw_http;
 mod redis;
-mod speak;

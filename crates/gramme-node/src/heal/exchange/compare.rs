@@ -7,7 +7,7 @@
 //! the previous round. On a new connection it pulls immediately.
 
 use crate::heal::closing;
-use crate::heal::exchange::{ask, refill};
+use crate::heal::exchange::{receive, refill};
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::{Node, now_or_later};
@@ -146,7 +146,7 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
     if has_lost {
         refill::continue_all(node);
     }
-    ask::next(node);
+    receive::next(node);
 }
 
 /// Asks a peer which incarnations are closed, because the peer's set of them differs from this node's.

@@ -3,7 +3,7 @@
 //!
 //! Two homes that have both lost data also pull from each other, so each recovers what the other still has.
 
-use crate::heal::exchange::ask;
+use crate::heal::exchange::receive;
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::Node;
@@ -31,7 +31,7 @@ pub(crate) fn continue_all(node: &Node) {
             }
         }
     }
-    ask::next(node);
+    receive::next(node);
 }
 
 /// Ends the refills of replicas that have no other home to pull from, because N = 1 or all others were declared lost. Data that only this

@@ -5,7 +5,7 @@
 //! signature last. So the node finds the expiry by verifying the certificate at a time after the year 9999.
 
 use crate::config::settings::{ClientFiles, TlsFiles};
-use crate::text::figures::span;
+use crate::text::numbers::span;
 use crate::text::time;
 use gramme_core::limits::TLS_FILE_BYTES_MAX;
 use gramme_wire::hello::OWN_AUTHORITY;

@@ -1,7 +1,7 @@
 //! Finds what blocks a ring change, and suggests remedies.
 
 use super::problems::{Problem, problem};
-use crate::text::figures::counted;
+use crate::text::numbers::counted;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Finds problems in a node's memory report. Earlier releases send no such report.
 
 use super::problems::{Problem, problem};
-use crate::text::figures::bytes;
+use crate::text::numbers::bytes;
 use serde_json::Value as Json;
 
 /// Whether a node refuses writes for lack of memory.

@@ -1,7 +1,7 @@
 //! Finds a node's problems, each with a remedy for the administrator. If a problem resolves itself, the text says so.
 
 use super::{Member, State, is_filling, memory};
-use crate::text::figures::{bytes, counted, span};
+use crate::text::numbers::{bytes, counted, span};
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::CLOCKS_AGREE_MS;
 use serde_json::{Value as Json, json};

@@ -6,7 +6,7 @@
 
 use super::outages::Outage;
 use super::{Member, State};
-use crate::text::figures::counted;
+use crate::text::numbers::counted;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 

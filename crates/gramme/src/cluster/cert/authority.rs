@@ -2,7 +2,7 @@
 //! stays with the operator.
 
 use super::files::{Secrecy, write_new};
-use super::shown::CertInfo;
+use super::info::CertInfo;
 use super::{merge_hosts, normalize_host};
 use crate::support::failure::Failure;
 use rcgen::{

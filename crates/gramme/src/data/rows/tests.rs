@@ -1,8 +1,8 @@
 //! Tests of reading and writing rows.
 
 mod damaged;
-mod people;
-mod round;
+mod real_world;
+mod round_trip;
 
 use super::*;
 

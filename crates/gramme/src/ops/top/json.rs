@@ -1,6 +1,6 @@
 //! Formats each poll of `gramme top` as a line of JSON, for scripts.
 
-use super::going::Activity;
+use super::activity::Activity;
 use super::ring;
 use super::view::{Rate, View};
 use crate::ops::status::load::Load;

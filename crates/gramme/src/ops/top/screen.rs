@@ -2,8 +2,8 @@
 //!
 //! Invariant: the screen never exceeds the given size. Nodes with problems take priority over all others.
 
+use super::activity::{Activity, load_sentence};
 use super::busy;
-use super::going::{Activity, load_sentence};
 use super::ring;
 use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};

@@ -3,8 +3,8 @@
 //!
 //! Invariant: the members are queried at most once per [`CACHE_TTL`], however many clients call this.
 
-mod ask;
 mod change;
+mod fetch;
 pub(crate) mod latency;
 
 use super::cluster;
@@ -81,7 +81,7 @@ async fn member_status(service: &Service, own_status: &Value, member: &Value) ->
     }
     let address = member["http"].as_str().unwrap_or_default();
     let id = member["id"].as_str().unwrap_or_default();
-    let status = ask::get(service, id, address, "/v1/cluster/status").await?;
+    let status = fetch::get(service, id, address, "/v1/cluster/status").await?;
     if status["node"]["id"] != member["id"] || status["cluster"] != own_status["cluster"] {
         return Err("another node answers there".into());
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: other nodes are queried only if changes are staged, the ring is changing, or a node is still handing over data.
 
-use super::ask;
+use super::fetch;
 use crate::doors::http::admin::{changes, plan, transfers};
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
@@ -62,7 +62,7 @@ async fn transfers_of(service: &Service, id: &str, node: &Value) -> Value {
         _ if id == service.node().to_string() => {
             transfers::own(service).await.map_err(|problem| problem.json()["detail"].to_string())
         }
-        Some(http) => ask::get(service, id, http, "/v1/cluster/transfers").await,
+        Some(http) => fetch::get(service, id, http, "/v1/cluster/transfers").await,
         None => Err("where it is reached is not known".to_owned()),
     };
     match result {

@@ -1,7 +1,7 @@
 //! Reports the latency history of the past five minutes, for this node or for all. It is too large to include in every status, so the
 //! dashboard fetches it when it opens.
 
-use super::ask;
+use super::fetch;
 use crate::doors::http::admin::cluster;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
@@ -53,5 +53,5 @@ async fn for_member(service: &Service, member: &Member) -> Option<Value> {
         return Some(own(service));
     }
     let (id, (address, _)) = (member.id.to_string(), cluster::doors_of(service, member));
-    ask::get(service, &id, &address, "/v1/cluster/latency").await.ok().filter(|report| report["id"] == id)
+    fetch::get(service, &id, &address, "/v1/cluster/latency").await.ok().filter(|report| report["id"] == id)
 }

@@ -1,6 +1,6 @@
 //! Reads a node's HTTP response.
 
-use crate::patience::{RESPONSE_SLACK_MS, transfer_time};
+use crate::timeouts::{RESPONSE_SLACK_MS, transfer_time};
 use crate::trust;
 use bytes::{Bytes, BytesMut};
 use gramme_core::limits::VALUE_BYTES_MAX;

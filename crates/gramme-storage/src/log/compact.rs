@@ -10,12 +10,12 @@
 use super::Shared;
 use super::disk::Disk;
 use super::format::{value_in, write_lost, write_record};
+use super::group_reader::GroupReader;
 use super::hint;
 use super::index::Place;
 use super::moves::Move;
 use super::sectors::read_around;
 use super::segments::{FIRST_GROUP_AT, Segment};
-use super::walk::GroupReader;
 use crate::engine::Change;
 use bytes::Bytes;
 use std::io;
