@@ -55,6 +55,11 @@ impl SeenRow {
         after > 0 && n <= self.ranges[after - 1].1
     }
 
+    /// Whether this row has every number from `first` to `last`, both included.
+    pub fn has_all(&self, first: u64, last: u64) -> bool {
+        self.ranges.iter().any(|&(lo, hi)| lo < first && last <= hi)
+    }
+
     /// Whether this row has everything that `other` has.
     pub fn contains(&self, other: &SeenRow) -> bool {
         other.ranges.iter().all(|&(lo, hi)| {
@@ -264,6 +269,14 @@ mod tests {
             seen.set_row(Incarnation(incarnation), SeenRow::from_ranges(ranges.iter().copied()));
         }
         seen
+    }
+
+    /// WAIT once counted a home that had missed a write but received the next one.
+    #[test]
+    fn the_number_just_below_a_range_is_missing() {
+        let row = SeenRow::from_ranges([(0, 4), (5, 9)]);
+        assert!(row.has_all(1, 4) && row.has_all(6, 9));
+        assert!(!row.has_all(5, 5) && !row.has_all(5, 6) && !row.has_all(4, 6) && !row.has_all(9, 10));
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use crate::env::Mono;
 use crate::peers::{PeerOutcome, Step};
 use crate::shard::{Node, now_or_later};
-use gramme_core::seen::SeenRow;
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{PeerReply, PeerRequest};
@@ -40,8 +39,7 @@ pub(crate) async fn confirm_here(
 ) -> PeerReply {
     let (first, last) = writes.into_inner();
     let has_all = node.home(partition).is_some_and(|home| {
-        let covers = |row: &SeenRow| row.ranges().iter().any(|&(low, high)| low <= first && last <= high);
-        first == 0 || home.seen().row(incarnation).is_some_and(covers)
+        first == 0 || home.seen().row(incarnation).is_some_and(|row| row.has_all(first, last))
     });
     PeerReply::Confirmed { is_durable: has_all && node.0.store.wait_all().await.is_ok() }
 }
