@@ -130,17 +130,17 @@ pub fn plant_what_is_asked_for() -> Result<(), String> {
 /// Plants a fault, and runs seeds from `first` on until one fails.
 pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
     let seeds = Seeds { first, count: planted.budget, threads, until_failure: true };
-    let scenario = planted.scenario.and_then(Scenario::of);
-    let plan = |seed| scenario.map_or_else(|| Plan::of(seed), |scenario| scenario.plan(seed));
-    let also = scenario.map_or(batch::DRAWN.also, |scenario| scenario.also);
-    let kind = Kind { plan: &plan, also };
+    let scenario = planted.scenario.and_then(Scenario::find);
+    let plan = |seed| scenario.map_or_else(|| Plan::from_seed(seed), |scenario| scenario.plan(seed));
+    let extra_check = scenario.map_or(batch::RANDOM.extra_check, |scenario| scenario.extra_check);
+    let kind = Kind { plan: &plan, extra_check };
     // Some faults only raise the rate of an event that the scenario allows at a low rate.
     let too_frequent = OnceLock::new();
     let count = |totals: &Outcome| {
         if let Some((event, _)) =
-            scenario.and_then(|scenario| scenario.too_frequent(planted.budget, &so_far.counts))
+            scenario.and_then(|scenario| scenario.too_frequent(planted.budget, &totals.counts))
         {
-            too_frequent.get_or_init(|| (so_far.runs, event));
+            too_frequent.get_or_init(|| (totals.runs, event));
         }
     };
     let outcome =
