@@ -335,6 +335,24 @@ fn the_change_of_a_collection_names_only_the_elements_that_differ() {
 }
 
 #[test]
+fn an_aborted_script_takes_back_its_edits_and_leaves_those_of_earlier_commands() {
+    let mut executor = Executor::after(&["HSET k a 1"]);
+    executor.conditions.are_limits_final = true;
+    let expected = executor.put(&["HSET k b 2", "HSET k c 3"]);
+    let (append, delete, expire) = (
+        r#"redis.call("hset", "k", "x", 9)"#,
+        r#"redis.call("del", "k")"#,
+        r#"redis.call("expire", "k", 5)"#,
+    );
+    for calls in
+        [&[append][..], &[append, append], &[append, delete], &[append, expire, append], &[delete, append]]
+    {
+        let script = format!("EVAL '{} while true do end' 1 k", calls.join(" "));
+        assert_eq!(executor.put(&["HSET k b 2", &script, "HSET k c 3"]), expected, "{script}");
+    }
+}
+
+#[test]
 fn a_list_that_is_emptied_and_becomes_a_set_loses_its_items_and_its_expiry() {
     let put = Executor::after(&["RPUSH k item", "PEXPIRE k 9000"]).put(&["LPOP k", "SADD k member"]);
     assert_eq!((put.ttl_ms, put.expires_ms), (Some(0), None));
