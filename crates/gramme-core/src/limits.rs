@@ -258,9 +258,9 @@ pub const FACT_BYTES_MAX: usize = 1536;
 /// Bytes of the entries in one message of gossip. A single entry may be larger.
 pub const GOSSIP_BYTES_MAX: usize = 256 << 10;
 /// Gossip entries that a node can know: layouts, staged changes, two entries for each node that is, was or wants to be
-/// a member (its facts and its progress), levels, and users.
+/// a member (its facts and its progress), levels, users, and the setting of notifications.
 pub const GOSSIP_ENTRIES_MAX: usize =
-    CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + LEVELS_MAX as usize + 2 * USERS_MAX;
+    CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + LEVELS_MAX as usize + 2 * USERS_MAX + 1;
 /// The highest format level that gossip can carry.
 pub const LEVELS_MAX: u32 = 255;
 /// Users of a cluster, including removed ones: nodes remember their names, so that a node that was away does not bring

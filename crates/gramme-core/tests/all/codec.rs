@@ -114,7 +114,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(body in vec(any::<u8>(), 0..200)) {
         let _ = decode_record(&Bytes::from(body.clone()));
-        let versioned = [vec![1], body].concat();
+        let versioned = [vec![encode_record(&Record::new())[0]], body].concat();
         if let Ok(record) = decode_record(&sealed(versioned)) {
             prop_assert!(record.siblings().iter().all(|s| record.clock.covers(s.dot)));
         }
