@@ -113,7 +113,7 @@ impl fmt::Display for LevelTooHigh {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} answers were asked for, but this cluster keeps N={} copies: use 1 to {}",
+            "{} replies were requested, but this cluster keeps N={} copies: use 1 to {}",
             self.asked, self.n, self.n
         )
     }

@@ -168,7 +168,7 @@ impl fmt::Display for BadLink {
         match self {
             BadLink::NoParent => write!(f, "the layout that it follows is not known here yet"),
             BadLink::Unproven(bad) => write!(f, "{bad}"),
-            BadLink::Contradiction(decree) => write!(f, "two layouts bear the number of {decree}"),
+            BadLink::Contradiction(decree) => write!(f, "two layouts exist for {decree}"),
         }
     }
 }

@@ -33,10 +33,10 @@ pub enum BadBytes {
 impl fmt::Display for BadBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BadBytes::Malformed => write!(f, "the bytes do not have the form they should"),
+            BadBytes::Malformed => write!(f, "the bytes are malformed"),
             BadBytes::Checksum => write!(f, "the bytes fail their checksum"),
             BadBytes::Version(found) => {
-                write!(f, "the bytes have format version {found}, which this release does not know")
+                write!(f, "the bytes have format version {found}, which this release does not support")
             }
         }
     }

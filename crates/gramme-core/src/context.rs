@@ -113,10 +113,10 @@ impl fmt::Display for BadContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             BadContext::Garbled => {
-                "the context is garbled or was made by another cluster: read the key again and use the context of that answer"
+                "the context is corrupt or was issued by another cluster: read the key again and use the context that it returns"
             }
             BadContext::Version => {
-                "the context has a format that this release does not know: read the key again and use the context of that answer"
+                "the context has a format that this release does not support: read the key again and use the context that it returns"
             }
             BadContext::OtherKey => {
                 "the context belongs to another key: use the one that came with this key's last read or write"

@@ -54,10 +54,10 @@ impl fmt::Display for IncrementError {
             IncrementError::NotAnInteger => "value is not an integer or out of range",
             IncrementError::Overflow => "increment or decrement would overflow",
             IncrementError::Full => {
-                "too many nodes have added to this number: wait until all its homes are up, or SET it"
+                "too many nodes have incremented this counter: wait until all its homes are up, or SET it"
             }
             IncrementError::TooManyNames => {
-                "this number remembers 200 additions by name, each for half an hour: wait, or add without a name"
+                "this counter already remembers the request ids of 200 increments, each for 30 minutes: wait, or increment without a request id"
             }
         })
     }

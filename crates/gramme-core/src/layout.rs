@@ -108,12 +108,12 @@ impl fmt::Display for BadLayout {
             BadLayout::TooManyRemoved => {
                 write!(
                     f,
-                    "{REMOVED_MAX} nodes have been removed, as many as are remembered: move to a new cluster"
+                    "{REMOVED_MAX} nodes have been removed, which is the maximum: move to a new cluster"
                 )
             }
             BadLayout::TooLarge(bytes) => write!(
                 f,
-                "the layout would take {bytes} bytes, and {LAYOUT_BYTES_MAX} are allowed: use shorter names, addresses and zones"
+                "the layout would take {bytes} bytes, but at most {LAYOUT_BYTES_MAX} are allowed: use shorter names, addresses and zones"
             ),
         }
     }

@@ -381,7 +381,7 @@ fn check_clock(record: &Record) -> Result<(), Reason> {
         return Ok(());
     }
     Err(Reason::Invalid(format!(
-        "the key's clock would have {intervals} intervals, and {CLOCK_INTERVALS_MAX} are the most that can be stored"
+        "the key's clock would have {intervals} intervals, but at most {CLOCK_INTERVALS_MAX} can be stored"
     )))
 }
 

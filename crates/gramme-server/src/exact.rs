@@ -109,7 +109,8 @@ impl<'j> ExactValue<'j> {
         options::check_content_type("content type", &content_type)?;
         check_header_value("content type", &content_type)?;
         let read_time = |text: &String| {
-            time::parse_iso(text).ok_or_else(|| format!("{text:?} is no time such as {}", time::iso(0)))
+            time::parse_iso(text)
+                .ok_or_else(|| format!("{text:?} is not a timestamp such as {}", time::iso(0)))
         };
         let expires_ms = self.expires.as_ref().map(read_time).transpose()?;
         let meta = self.metadata()?;
@@ -152,7 +153,7 @@ impl<'j> ExactValue<'j> {
             let shown = String::from_utf8_lossy(name);
             if !name.is_empty() && HeaderName::from_bytes(name).is_err() {
                 return Err(format!(
-                    "{shown:?} cannot name metadata: use the characters of HTTP header names"
+                    "{shown:?} is not a valid metadata name: use the characters of HTTP header names"
                 ));
             }
             check_header_value(&format!("metadata {shown}"), value)?;

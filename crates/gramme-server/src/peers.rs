@@ -110,7 +110,7 @@ impl Peers {
         tokio::task::spawn_local(async move {
             let peer = connection.peer.node;
             if let Err(e) = peers.run_adopted(connection).await {
-                tracing::debug!(%peer, "a peer's connection cannot change hands: {e}");
+                tracing::debug!(%peer, "a peer's connection cannot be moved to another thread: {e}");
             }
         });
     }
@@ -278,7 +278,7 @@ fn prepare(socket: &TcpStream) {
         .and_then(|()| options.set_tcp_keepalive(&keepalive))
         .and_then(|()| options.set_tcp_user_timeout(Some(SILENCE_MAX)));
     if let Err(e) = set {
-        tracing::debug!("a peer's socket does not take its options: {e}");
+        tracing::debug!("cannot set the options of a peer's socket: {e}");
     }
 }
 

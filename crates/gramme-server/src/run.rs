@@ -83,7 +83,7 @@ pub fn run(
             signals.stop().await;
             tokio::select! {
                 () = server.give_notice(notice) => {}
-                () = signals.stop() => tracing::info!("a second signal came: the node waits no longer"),
+                () = signals.stop() => tracing::info!("received a second signal: the node stops waiting"),
             }
         };
         tokio::select! {
@@ -97,7 +97,7 @@ pub fn run(
             Ok(())
         }
         Some(fault) => {
-            tracing::error!(directory = %directory.display(), fault, "the store has failed: the node takes no more writes and ends");
+            tracing::error!(directory = %directory.display(), fault, "the store has failed: the node stops accepting writes and exits");
             force_exit_soon(RunError::StoreFailed(directory.clone(), fault.clone()));
             server.abort();
             Err(RunError::StoreFailed(directory, fault))
@@ -196,7 +196,7 @@ impl Server {
         tracing::info!(
             node = %settings.node_id, name, cluster = %file.cluster, layout = %file.layout.hash(),
             members = file.layout.members().len(), member = member.is_some(), n = file.layout.n(), shards = settings.shards,
-            trust = identity.trust(), "the node starts"
+            trust = identity.trust(), "the node is starting"
         );
         let first = Arc::new(file.layout);
         let cluster =
@@ -245,7 +245,7 @@ impl Server {
         });
         match opened {
             Ok(()) => {
-                tracing::info!(http = %addresses.http, resp = %addresses.resp, peer = %addresses.peer, "the doors are open");
+                tracing::info!(http = %addresses.http, resp = %addresses.resp, peer = %addresses.peer, "accepting client connections");
                 Ok(server)
             }
             Err(e) => {
@@ -267,7 +267,7 @@ impl Server {
             return;
         }
         tracing::info!(
-            "the node was asked to stop: /readyz answers 503, and the node still serves for {} s; a second signal ends that time",
+            "the node was asked to stop: /readyz returns 503, and the node keeps serving for {} s; a second signal skips the wait",
             notice.as_secs()
         );
         self.presence.leave();
@@ -279,10 +279,10 @@ impl Server {
     /// Drains and stops the server: accepts no new clients, finishes the calls in flight, makes everything durable and closes the store.
     /// Blocks until that is done.
     pub fn stop(mut self) {
-        tracing::info!("the node shuts down: what is in flight is finished first");
+        tracing::info!("the node is shutting down: requests in flight finish first");
         if !self.drain(DRAIN_TIME) {
             tracing::warn!(
-                "some calls were still in flight after {DRAIN_TIME:?}; their outcome is unknown to their clients"
+                "some requests were still in flight after {DRAIN_TIME:?}; their outcome is unknown to their clients"
             );
         }
         self.end();
@@ -330,7 +330,7 @@ impl Server {
         }
         for is_open in waiting {
             let opened =
-                is_open.blocking_recv().unwrap_or_else(|_| Err("a shard ended while it was opened".into()));
+                is_open.blocking_recv().unwrap_or_else(|_| Err("a shard exited during startup".into()));
             opened.map_err(RunError::Start)?;
         }
         Ok(())
@@ -377,7 +377,7 @@ impl Drop for Server {
 
 fn runtime() -> Result<tokio::runtime::Runtime, RunError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|e| RunError::Start(format!("an event loop cannot be made: {e}")))
+    runtime.map_err(|e| RunError::Start(format!("an event loop cannot be created: {e}")))
 }
 
 /// The exit code of a process whose store has failed. A supervisor may start it again (docs/cli.md).

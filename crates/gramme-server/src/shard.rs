@@ -272,7 +272,7 @@ async fn mark_refilled(service: &Service, index: usize) {
         Ok(Some(state)) => shards.broadcast(&Fact::Directory(state), None),
         Ok(None) => {}
         Err(e) => {
-            tracing::warn!("this node could not record that it is refilled, and tries again: {e}")
+            tracing::warn!("this node could not record that it is refilled, and will retry: {e}")
         }
     }
 }

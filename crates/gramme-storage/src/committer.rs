@@ -329,7 +329,7 @@ struct PoisonOnPanic<'a>(&'a Committer);
 impl Drop for PoisonOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.poison(&Fault("the engine panicked while it wrote".to_owned()));
+            self.0.poison(&Fault("the engine panicked during a write".to_owned()));
         }
     }
 }

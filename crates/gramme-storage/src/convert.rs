@@ -35,9 +35,9 @@ impl fmt::Display for ConvertError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConvertError::Missing => write!(f, "there is no store"),
-            ConvertError::Same(kind) => write!(f, "the engine of this store is {kind} already"),
+            ConvertError::Same(kind) => write!(f, "this store already uses the {kind} engine"),
             ConvertError::Open(cause) => cause.fmt(f),
-            ConvertError::Rows(cause) => write!(f, "{cause}; the store is as it was"),
+            ConvertError::Rows(cause) => write!(f, "{cause}; the store is unchanged"),
         }
     }
 }
@@ -167,9 +167,7 @@ async fn copy(
 /// Returns the rows of a partition that cannot be read, with the value [`LOST`].
 async fn damaged_rows(from: &OpenStore, partition: u16) -> Result<Batch, EngineError> {
     let OpenStore::Log(log) = from else {
-        return Err(EngineError::Corrupt(format!(
-            "rows of partition {partition}, and nobody knows their keys"
-        )));
+        return Err(EngineError::Corrupt(format!("rows of partition {partition}, whose keys are unknown")));
     };
     let mut batch = Batch::new();
     for key in log.keys(&partition.to_be_bytes()) {

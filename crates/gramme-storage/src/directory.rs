@@ -99,7 +99,7 @@ impl fmt::Display for OpenError {
             ),
             OpenError::Newer { path, found } => write!(
                 f,
-                "the store in {} has format version {found}, and this program knows versions up to {FORMAT_VERSION}; start the newer program on it",
+                "the store in {} has format version {found}, and this program supports versions up to {FORMAT_VERSION}; start the newer program on it",
                 path.display()
             ),
             OpenError::Garbled { path, cause } => write!(
@@ -169,7 +169,7 @@ impl Directory {
                 Ok(found) if found > FORMAT_VERSION => {
                     Err(OpenError::Newer { path: self.path.clone(), found })
                 }
-                Ok(1..) => Err(OpenError::Garbled { path, cause: "is of a store of another engine" }),
+                Ok(1..) => Err(OpenError::Garbled { path, cause: "belongs to a store of another engine" }),
                 Ok(_) => Err(OpenError::Garbled { path, cause: "names a version that never existed" }),
                 Err(cause) => Err(OpenError::Garbled { path, cause }),
             },

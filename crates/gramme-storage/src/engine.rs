@@ -151,10 +151,10 @@ impl fmt::Display for EngineError {
             EngineError::Io(cause) => write!(f, "the disk refused a read: {cause}"),
             // These texts reach clients, whose write may have reached other nodes, so they do not say whether it was applied.
             EngineError::Full => {
-                write!(f, "this node's disk has no space left: delete what you can spare, or make room on it")
+                write!(f, "this node's disk has no space left: delete keys, or free up disk space")
             }
             EngineError::OutOfMemory(message) => f.write_str(message),
-            EngineError::Busy => write!(f, "too many operations wait for the disk: try again later"),
+            EngineError::Busy => write!(f, "too many operations are waiting for the disk: try again later"),
             EngineError::Refused(cause) => write!(f, "the store cannot hold this row: {cause}"),
             EngineError::Poisoned(cause) => {
                 write!(f, "a write to the disk failed, so this store is closed to writes: {cause}")

@@ -137,7 +137,7 @@ impl<D: Disk> Shared<D> {
 
     /// The compaction thread: creates spare files, writes hint files and compacts, until the store is closed.
     fn compaction_loop(&self) -> Result<(), Fault> {
-        let fault = |e: std::io::Error| Fault(format!("the log could not be cleaned: {e}"));
+        let fault = |e: std::io::Error| Fault(format!("the log could not be compacted: {e}"));
         let mut polls = 0;
         loop {
             self.create_spares();

@@ -115,7 +115,7 @@ impl ReadPool {
 
 fn guarded<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     catch_unwind(AssertUnwindSafe(read))
-        .unwrap_or_else(|_| Err(EngineError::Corrupt("the database panicked on what it read".to_owned())))
+        .unwrap_or_else(|_| Err(EngineError::Corrupt("the database panicked during a read".to_owned())))
 }
 
 #[cfg(test)]

@@ -298,7 +298,7 @@ fn after_a_clean_close_damage_to_the_very_last_group_is_refused() {
         let end = journal_end(dir.path());
         change_journal(dir.path(), |bytes| bytes[end - at_from_end] ^= 1);
         let cause = damage_of(dir.path());
-        assert!(cause.contains("should be whole"), "{cause}");
+        assert!(cause.contains("should be intact"), "{cause}");
     }
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());

@@ -84,25 +84,25 @@ impl fmt::Display for WireError {
             WireError::Version(found) => {
                 write!(
                     f,
-                    "the frame has format version {found}, which this release does not know: upgrade this node"
+                    "the frame has format version {found}, which this release does not support: upgrade this node"
                 )
             }
             WireError::BadHeader => {
-                write!(f, "the frame's header fails its checksum: the bytes were altered on the way")
+                write!(f, "the frame's header fails its checksum: the bytes were corrupted in transit")
             }
             WireError::Critical(bits) => write!(
                 f,
-                "the frame has critical flags {bits:#04x}, which this release does not know: upgrade this node"
+                "the frame has critical flags {bits:#04x}, which this release does not support: upgrade this node"
             ),
             WireError::TooLarge(bytes) => {
-                write!(f, "a frame of {bytes} bytes is larger than may be sent here")
+                write!(f, "a frame of {bytes} bytes exceeds the size limit")
             }
             WireError::Checksum => {
-                write!(f, "the frame's body fails its checksum: the bytes were altered on the way")
+                write!(f, "the frame's body fails its checksum: the bytes were corrupted in transit")
             }
-            WireError::Unexpected(kind) => write!(f, "a frame of kind {kind:?} does not belong here"),
+            WireError::Unexpected(kind) => write!(f, "a frame of kind {kind:?} is not expected here"),
             WireError::UnknownMessage(tag) => {
-                write!(f, "the message has number {tag}, which this release does not know")
+                write!(f, "the message has type {tag}, which this release does not support")
             }
             WireError::Malformed => write!(f, "the frame's body is malformed"),
             WireError::Key(bad) => write!(f, "the message's key is invalid: {bad}"),

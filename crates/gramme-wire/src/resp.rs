@@ -52,7 +52,7 @@ impl fmt::Display for ProtocolError {
         if let ProtocolError::BulkTooLarge(len) = self {
             return write!(
                 f,
-                "ERR the command has an argument of {len} bytes, and a value may have {VALUE_BYTES_MAX} at most: nothing was written"
+                "ERR the command has an argument of {len} bytes, but a value may have at most {VALUE_BYTES_MAX}: nothing was written"
             );
         }
         if let ProtocolError::Unaffordable(max) = self {

@@ -147,7 +147,7 @@ impl fmt::Display for Exceeded {
             }
             Exceeded::ReplyBytes(max) => write!(
                 f,
-                "the reply would have more than {} MiB, counting {REPLY_ELEMENT_BYTES} bytes more for each element: ask for less at once",
+                "the reply would exceed {} MiB, counting {REPLY_ELEMENT_BYTES} bytes of overhead for each element: ask for less at once",
                 max >> 20
             ),
             Exceeded::ResultElements(max) => {
@@ -155,7 +155,7 @@ impl fmt::Display for Exceeded {
             }
             Exceeded::Writes(max) => write!(
                 f,
-                "the writes would have more than {} MiB or {DRAFT_ELEMENTS_MAX} elements together: write less at once",
+                "the writes would exceed {} MiB or {DRAFT_ELEMENTS_MAX} elements in total: write less at once",
                 max >> 20
             ),
         }

@@ -160,7 +160,7 @@ impl<'r> Calls<'r> {
             return Ok(Reply::err(READS_ONLY));
         }
         if !draft.may_publish {
-            return Err(failed(name, "the user needs the permission to publish on all channels"));
+            return Err(failed(name, "the user needs permission to publish on all channels"));
         }
         let subject = if name == "publish" { Subject::Channel } else { Subject::ShardChannel };
         let subscribers = draft.publish(subject, channel, message);

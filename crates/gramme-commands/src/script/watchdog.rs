@@ -43,16 +43,16 @@ impl Abort {
     pub(super) fn reply(&self, time_ms: u64) -> Reply {
         match self {
             Abort::Time => Reply::err(format_args!(
-                "the script took more than {time_ms} ms of processor time, so it was ended and changed nothing"
+                "the script took more than {time_ms} ms of CPU time, so it was aborted and changed nothing"
             )),
             Abort::Memory => Reply::err(format_args!(
-                "the script needs more than {} MiB of memory, so it was ended and changed nothing",
+                "the script needs more than {} MiB of memory, so it was aborted and changed nothing",
                 SCRIPT_MEMORY_BYTES_MAX >> 20
             )),
             Abort::UndeclaredKey => Reply::Error(
-                "NOPERM a user with permissions on only some keys must declare a script's keys in KEYS, so it was ended and changed nothing".into(),
+                "NOPERM a user with permissions on only some keys must declare a script's keys in KEYS, so it was aborted and changed nothing".into(),
             ),
-            Abort::Unsupported(reason) => Reply::err(format_args!("the script was ended and changed nothing: {reason}")),
+            Abort::Unsupported(reason) => Reply::err(format_args!("the script was aborted and changed nothing: {reason}")),
         }
     }
 
@@ -60,7 +60,9 @@ impl Abort {
     pub(super) fn caused_by(error: &mlua::Error) -> Abort {
         match error {
             mlua::Error::MemoryError(_) => Abort::Memory,
-            mlua::Error::StackError => Abort::Unsupported("a call may have about 7,950 arguments".into()),
+            mlua::Error::StackError => {
+                Abort::Unsupported("a call may have at most about 7,950 arguments".into())
+            }
             mlua::Error::CallbackError { cause, .. } => Abort::caused_by(cause),
             other => Abort::Unsupported(other.to_string().lines().next().unwrap_or_default().to_owned()),
         }

@@ -149,7 +149,7 @@ impl Stream {
         };
         if is_full && exist_in(&self.0) && !trim.is_some_and(frees_space) {
             return Err(Reply::Unsupported(format!(
-                "a stream with consumer groups takes entries up to {} MiB or {GROUPED_STREAM_ELEMENTS_MAX} elements: acknowledge and trim some",
+                "a stream with consumer groups can hold at most {} MiB or {GROUPED_STREAM_ELEMENTS_MAX} elements: acknowledge and trim some",
                 GROUPED_STREAM_BYTES_MAX >> 20
             )));
         }

@@ -139,10 +139,10 @@ impl Elements {
     pub fn check_size(&self) -> Result<(), String> {
         match (self.len(), self.bytes) {
             (len, _) if len > COLLECTION_ELEMENTS_MAX => {
-                Err(format!("a collection may have {COLLECTION_ELEMENTS_MAX} elements, not {len}"))
+                Err(format!("a collection may have at most {COLLECTION_ELEMENTS_MAX} elements, not {len}"))
             }
             (_, bytes) if bytes > COLLECTION_BYTES_MAX => Err(format!(
-                "a collection may have {COLLECTION_BYTES_MAX} bytes, names and values together, not {bytes}"
+                "a collection may have at most {COLLECTION_BYTES_MAX} bytes of names and values, not {bytes}"
             )),
             _ => Ok(()),
         }

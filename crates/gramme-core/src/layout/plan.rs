@@ -85,10 +85,13 @@ impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Warning::FewZones { zones: 1, n } => {
-                write!(f, "all members are in one zone: what takes that zone down takes all {n} copies")
+                write!(f, "all members are in one zone: an outage of that zone takes down all {n} copies")
             }
             Warning::FewZones { zones, n } => {
-                write!(f, "the members are in {zones} zones, so the {n} copies of a partition share some")
+                write!(
+                    f,
+                    "the members are in {zones} zones, so some of the {n} copies of a partition share a zone"
+                )
             }
             Warning::ZoneMajority { zone, partitions } => write!(
                 f,
@@ -96,10 +99,10 @@ impl fmt::Display for Warning {
             ),
             Warning::Uneven { members, name, slots, earned } => write!(
                 f,
-                "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of {members} members that get more or less, {name} is furthest off, with {slots} slots where its weight would earn it {earned}"
+                "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of {members} members that get more or less, {name} is furthest off, with {slots} slots instead of the {earned} that its weight calls for"
             ),
             Warning::NoFallback => {
-                write!(f, "there are as many members as copies: nobody can stand in for one that fails")
+                write!(f, "there are as many members as copies: there is no fallback for a member that fails")
             }
         }
     }
@@ -120,7 +123,7 @@ pub enum BadPlan {
 impl fmt::Display for BadPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BadPlan::Nothing => write!(f, "nothing is staged, and every share is as it should be"),
+            BadPlan::Nothing => write!(f, "nothing is staged, and the ring is balanced"),
             BadPlan::Change(bad) => write!(f, "{bad}"),
             BadPlan::Intermediate(bad) => {
                 write!(

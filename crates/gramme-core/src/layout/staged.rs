@@ -110,21 +110,21 @@ impl fmt::Display for BadChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BadChange::Unknown(node) => {
-                write!(f, "node {node} is no member of this cluster and none is staged to join with this id")
+                write!(f, "node {node} is not a member of this cluster, and is not staged to join")
             }
             BadChange::Removed(node) => write!(
                 f,
                 "node {node} was removed from this cluster and cannot come back: give it an empty data directory and a new node.id, and start it with --join again"
             ),
             BadChange::AlreadyMember { node, name } => {
-                write!(f, "node {node} is a member of this cluster already, as {name}")
+                write!(f, "node {node} is already a member of this cluster, as {name}")
             }
             BadChange::ReplacesItself(node) => {
                 write!(f, "node {node} cannot replace itself: name the new node by its own id")
             }
             BadChange::TooFew { members, n } => write!(
                 f,
-                "this would leave {members} members, and each partition has {n} copies on distinct ones: stage a join first, or replace the node"
+                "this would leave {members} members, but each partition needs {n} copies on distinct members: stage a join first, or replace the node"
             ),
             BadChange::JoinsTwice { name } => write!(
                 f,
@@ -142,10 +142,10 @@ impl fmt::Display for BadChange {
             BadChange::OtherId(node) => write!(f, "a join of node {node} must name that node's own id"),
             BadChange::Late(node) => write!(
                 f,
-                "a later change of node {node} is staged already: this node's clock is behind, set it and try again"
+                "a later change of node {node} is already staged: this node's clock is behind, correct it and try again"
             ),
             BadChange::Full => {
-                write!(f, "{STAGED_MAX} changes are staged, as many as can be: commit or clear them first")
+                write!(f, "{STAGED_MAX} changes are staged, which is the maximum: commit or clear them first")
             }
             BadChange::Layout(bad) => write!(f, "{bad}"),
         }

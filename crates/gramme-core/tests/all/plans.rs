@@ -130,11 +130,14 @@ fn what_cannot_be_had_is_said() {
     let layout = even(1..=4, 3, 64);
     let heavy = planned(&layout, [(1, Change::Weight(1000)), (2, Change::Zone("other".into()))]);
     let messages: Vec<String> = heavy.warnings().iter().map(ToString::to_string).collect();
-    assert_eq!(messages[0], "the members are in 2 zones, so the 3 copies of a partition share some");
+    assert_eq!(
+        messages[0],
+        "the members are in 2 zones, so some of the 3 copies of a partition share a zone"
+    );
     assert_eq!(messages[1], "zone z holds most copies of 64 partitions: without it, these have no majority");
     assert_eq!(
         messages[2],
-        "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of 4 members that get more or less, node1 is furthest off, with 64 slots where its weight would earn it 191"
+        "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of 4 members that get more or less, node1 is furthest off, with 64 slots instead of the 191" that its weight calls for
     );
 }
 
@@ -148,31 +151,31 @@ fn every_refusal_is_one_sentence_and_changes_nothing() {
             &layout,
             9,
             Change::Leave,
-            "node 0000000000000009 is no member of this cluster and none is staged to join with this id",
+            "node 0000000000000009 is not a member of this cluster, and is not staged to join",
         ),
         (
             &layout,
             9,
             Change::Weight(2),
-            "node 0000000000000009 is no member of this cluster and none is staged to join with this id",
+            "node 0000000000000009 is not a member of this cluster, and is not staged to join",
         ),
         (
             &layout,
             9,
             Change::Replace(member(10, "z", 1)),
-            "node 0000000000000009 is no member of this cluster and none is staged to join with this id",
+            "node 0000000000000009 is not a member of this cluster, and is not staged to join",
         ),
         (
             &layout,
             2,
             Change::Join(member(2, "z", 1)),
-            "node 0000000000000002 is a member of this cluster already, as node2",
+            "node 0000000000000002 is already a member of this cluster, as node2",
         ),
         (
             &layout,
             1,
             Change::Replace(member(2, "z", 1)),
-            "node 0000000000000002 is a member of this cluster already, as node2",
+            "node 0000000000000002 is already a member of this cluster, as node2",
         ),
         (
             &layout,
@@ -202,7 +205,7 @@ fn every_refusal_is_one_sentence_and_changes_nothing() {
             &without_4,
             1,
             Change::Leave,
-            "this would leave 2 members, and each partition has 3 copies on distinct ones: stage a join first, or replace the node",
+            "this would leave 2 members, but each partition needs 3 copies on distinct members: stage a join first, or replace the node",
         ),
         (
             &layout,

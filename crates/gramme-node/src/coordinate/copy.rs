@@ -24,6 +24,6 @@ pub(crate) async fn copy(node: &Node, page: CopyPage, deadline: Mono) -> Result<
         .into_iter()
         .map(|(key, record)| Key::from_joined(key).map(|key| (key, record)))
         .collect::<Result<_, _>>()
-        .map_err(|bad| Failure::invalid(format!("a home sent a key that is none: {bad}")))?;
+        .map_err(|bad| Failure::invalid(format!("a home sent an invalid key: {bad}")))?;
     Ok(Copied { entries, next_after, seen })
 }

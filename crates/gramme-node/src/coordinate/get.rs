@@ -213,7 +213,7 @@ impl Reading {
                 self.primary.map(Primary::node),
                 self.gather.deadline(),
             )?;
-            self.explain.line(|| "the elements of a large collection did not come: read again".to_string());
+            self.explain.line(|| "the elements of a large collection did not arrive: read again".to_string());
         }
         Err(self.failure())
     }

@@ -271,7 +271,7 @@ pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
     let meta_bytes: usize = put.meta.iter().map(|(name, value)| name.len() + value.len()).sum();
     if put.meta.len() > META_ENTRIES_MAX || meta_bytes > META_BYTES_MAX {
         return Err(Reason::Invalid(format!(
-            "the metadata has {} entries of {meta_bytes} bytes: at most {META_ENTRIES_MAX} of {META_BYTES_MAX} together are allowed",
+            "the metadata has {} entries of {meta_bytes} bytes: at most {META_ENTRIES_MAX} of {META_BYTES_MAX} bytes in total are allowed",
             put.meta.len()
         )));
     }

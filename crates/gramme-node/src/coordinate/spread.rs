@@ -106,7 +106,7 @@ impl Spread {
         {
             self.node.0.env.probe(Probe::FallbackCoordinated);
             self.seats.ask_fallback(home, me, Mono(u64::MAX));
-            self.explain.line(|| "no home was within reach: this fallback coordinates".to_string());
+            self.explain.line(|| "no home was reachable: this fallback coordinates".to_string());
         }
     }
 
@@ -225,7 +225,7 @@ impl Spread {
         }
         if self.is_stale(from, &reply) {
             self.explain
-                .line(|| format!("{} goes by another layout", describe(&self.node, self.partition, from)));
+                .line(|| format!("{} uses a different layout", describe(&self.node, self.partition, from)));
             self.node.0.env.probe(Probe::WriteFenced);
             self.stale.push(from);
             self.retry_at = self.node.0.env.now() + FENCE_PAUSE;

@@ -61,7 +61,7 @@ pub(crate) async fn set_bucket(
     settings.check(node.layout().n()).map_err(Failure::invalid)?;
     if !node.0.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(
-            "{BUCKETS_MAX} buckets have settings already, which is the most allowed"
+            "{BUCKETS_MAX} buckets already have settings, which is the maximum"
         )));
     }
     // The node that last set this bucket may have had a clock far ahead. Without a later stamp, its settings would win forever.

@@ -34,7 +34,7 @@ pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, S
             Err(reason) if layouts.is_empty() => return Err(reason),
             Err(reason) => {
                 return Err(format!(
-                    "{} of the plan's {} layouts were committed and are being applied; then {reason}; what is left is in the next `gramme cluster plan`",
+                    "{} of the plan's {} layouts were committed and are being applied; then {reason}; the remaining changes are in the next `gramme cluster plan`",
                     layouts.len(),
                     planned.plan.chain().len()
                 ));
@@ -53,14 +53,14 @@ pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, St
     let reachable = 1 + heads_of(node, &members).await.len();
     if reachable >= majority(head.members().len()) {
         return Err(format!(
-            "{reachable} of {} members answer and may vote, which is a majority: use `gramme cluster commit`",
+            "{reachable} of {} members are reachable and can vote, which is a majority: use `gramme cluster commit`",
             head.members().len()
         ));
     }
     let lost: usize = planned.plan.last().removed().len().saturating_sub(head.removed().len());
     if head.members().len().saturating_sub(lost) > 2 * reachable {
         return Err(
-            "the plan keeps members that do not answer: stage the leave of each with --lost first, or they would continue with the old lineage".to_string(),
+            "the plan keeps members that are unreachable: stage the leave of each with --lost first, or they would continue with the old lineage".to_string(),
         );
     }
     let mut layouts = Vec::new();
@@ -82,13 +82,13 @@ pub(crate) async fn abort(node: &Node) -> Result<(), String> {
         let (decree, head) = chain.head();
         let reads = node.live().reads_decree();
         let base = chain.layout(reads).filter(|_| reads != decree).ok_or(
-            "nothing is under way that could be called off: every node reads by the last layout, or will at once",
+            "nothing is under way, so there is no ring change to abort: every node already reads from the latest layout, or is about to",
         )?;
         // The other nodes have continued without the lost member, so it may not come back with its old data.
         let later = chain.line().filter(|(decree, _)| *decree > reads).flat_map(|(_, layout)| layout.lost());
         if let Some(lost) = later.copied().find_map(|lost| base.member(lost)) {
             return Err(format!(
-                "what is under way says that {} is lost for good, and that cannot be taken back: let it end, then change the ring anew",
+                "the ring change in progress declares {} permanently lost, which cannot be undone: let it finish, then change the ring again",
                 lost.name
             ));
         }
@@ -112,7 +112,7 @@ struct CommitGuard(Node);
 impl CommitGuard {
     fn take(node: &Node) -> Result<CommitGuard, String> {
         if node.0.ring_change.committing.replace(true) {
-            return Err("this node is committing already: wait for its answer".to_string());
+            return Err("this node is already committing a plan: wait for the result".to_string());
         }
         Ok(CommitGuard(node.clone()))
     }
@@ -126,19 +126,19 @@ impl Drop for CommitGuard {
 
 fn checked_plan(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned, String> {
     if let Some(decree) = committed_as(node, hash) {
-        return Err(format!("that plan was committed already, as {decree}: see `gramme cluster history`"));
+        return Err(format!("that plan was already committed, as {decree}: see `gramme cluster history`"));
     }
     let planned = stage::planned(node)?;
     if planned.plan.hash() != hash {
         return Err(
-            "what is staged, or the layout that it follows, has changed since that plan: nothing was committed; check again with `gramme cluster plan`".to_string(),
+            "the staged changes or the current layout have changed since that plan: nothing was committed; check again with `gramme cluster plan`".to_string(),
         );
     }
     let chain = node.0.ring_change.chain.borrow();
     let waiting = chain.line().filter(|(decree, _)| *decree > node.live().newest_decree()).count();
     if waiting + planned.plan.chain().len() > WAITING_MAX {
         return Err(format!(
-            "{waiting} layouts are committed already and wait to be applied, and the limit is {WAITING_MAX}: wait, or cancel them with `gramme cluster abort`"
+            "{waiting} layouts are already committed and waiting to be applied, and the limit is {WAITING_MAX}: wait, or cancel them with `gramme cluster abort`"
         ));
     }
     Ok(planned)
@@ -159,7 +159,7 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
     }
     let own = Proposal { hash: layout.hash(), bytes: layout.encode().into() };
     let proposer = Proposer::new(settled, &members, own, node.id(), node.0.env.random())
-        .ok_or("there are no numbers left for layouts")?;
+        .ok_or("layout numbers are exhausted")?;
     let decree = proposer.decree();
     match propose(node, proposer).await {
         Outcome::Chosen(certificate) => {
@@ -170,7 +170,7 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
         Outcome::AnotherWasChosen { proposal, certificate } => {
             let layout = Layout::decode(&proposal.bytes).map_err(|_| {
                 format!(
-                    "what was chosen for {decree} is not a valid layout: an administrator must investigate"
+                    "the value chosen for {decree} is not a valid layout: an administrator must investigate"
                 )
             })?;
             publish(node, &Link { decree, layout, cause: Cause::Chosen(certificate) }).await?;
@@ -183,7 +183,7 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
             other.decree
         )),
         Outcome::OtherParent(from, other) => Err(format!(
-            "{} knows another layout under the number of {}, which must never happen: nothing was committed; investigate with `gramme cluster history` at both",
+            "{} has a different layout for {}, which must never happen: nothing was committed; investigate with `gramme cluster history` on both nodes",
             node.name_of(from),
             other.decree
         )),
@@ -193,7 +193,7 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
                 false => "nothing was committed",
             };
             Err(format!(
-                "only {answered} of {} members have answered, and a ring change needs {needed}: {consequence}; reads and writes do not depend on it",
+                "only {answered} of {} members have responded, and a ring change needs {needed}: {consequence}; reads and writes do not depend on it",
                 members.len()
             ))
         }
@@ -282,7 +282,7 @@ async fn publish(node: &Node, link: &Link) -> Result<(), String> {
     let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
     node.wait_until(until, &change.news, is_known).await.ok_or_else(|| {
         format!(
-            "{} is committed, and could not be made durable here in time: look at this node's disk, and at `gramme cluster history` of another",
+            "{} is committed, but could not be made durable here in time: check this node's disk, and run `gramme cluster history` on another node",
             link.decree
         )
     })
@@ -291,7 +291,7 @@ async fn publish(node: &Node, link: &Link) -> Result<(), String> {
 /// Handles a Paxos request as an acceptor. Local and remote requests go to the same acceptor.
 pub(crate) async fn vote(node: &Node, request: &Request) -> PeerReply {
     if node.0.options.shard != 0 || !is_proposable(request) {
-        return refused(Reason::Invalid("this is no layout that could be committed".to_string()));
+        return refused(Reason::Invalid("this layout cannot be committed".to_string()));
     }
     // A member that has not met all others may have lost its disk and not know it yet, so it does not vote.
     if node.0.directory.get() != DataState::Complete {

@@ -40,7 +40,7 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
     let (after, head) = head(node);
     let plan = plan::plan(&head, &staged(node, &head)).map_err(|error| match error {
         BadPlan::Nothing => {
-            "nothing is staged, and every share is as it should be: stage a change first, such as `gramme cluster join NODE`".to_string()
+            "nothing is staged, and the ring is balanced: stage a change first, such as `gramme cluster join NODE`".to_string()
         }
         error => error.to_string(),
     })?;
@@ -84,7 +84,7 @@ pub(crate) fn may_change(node: &Node) -> Result<(), String> {
         return Err("this node was removed from the cluster: ask a member".to_string());
     }
     if head.member(node.id()).is_none() {
-        return Err("this node is no member yet, it only asks to join: ask a member".to_string());
+        return Err("this node is not a member yet, it has only asked to join: ask a member".to_string());
     }
     Ok(())
 }
@@ -107,11 +107,11 @@ fn removed_and_lost(node: &Node, head: &Layout, request: &ChangeRequest) -> Resu
     }
     let change = &node.0.ring_change;
     if change.decommissioned.borrow().contains(&id) || change.chain.borrow().lost_nodes().contains(&id) {
-        return Err(format!("{name} was removed from this cluster already, and no node waits for it"));
+        return Err(format!("{name} was already removed from this cluster, and no node waits for it"));
     }
     if is_up(node, id) {
         return Err(format!(
-            "{name} was removed, and is up: it hands over what it has by itself, and may be stopped when `gramme status` names it no more"
+            "{name} was removed but is still up: it hands over its data automatically, and can be stopped once `gramme status` no longer lists it"
         ));
     }
     Ok(Some(id))
@@ -127,7 +127,7 @@ fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(Nod
             let id = find_member(node, head, name)?;
             if *lost && is_up(node, id) {
                 return Err(format!(
-                    "{name} is up, so it is not lost: stage its leave without --lost, and it hands over what it has"
+                    "{name} is up, so it is not lost: stage its leave without --lost, and it hands over its data"
                 ));
             }
             (id, if *lost { Change::Lost } else { Change::Leave })
@@ -137,7 +137,7 @@ fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(Nod
             let up = is_up(node, id);
             if up && !force {
                 return Err(format!(
-                    "{old} is up, and a node that is up need not be replaced: stage its leave and a join instead, or add --force to have {new} take its place and {old} hand over what it has"
+                    "{old} is up, and a node that is up need not be replaced: stage its leave and a join instead, or add --force to have {new} take its place and {old} hand over its data"
                 ));
             }
             let weight = head.member(id).map_or(1, |member| member.weight);
@@ -169,7 +169,7 @@ fn newcomer(
 ) -> Result<Member, String> {
     let id = find_node(node, head, name)?;
     if let Some(member) = head.member(id) {
-        return Err(format!("{} is a member of this cluster already", member.name));
+        return Err(format!("{} is already a member of this cluster", member.name));
     }
     let fact = fact_of(node, id).ok_or_else(|| unknown_node_error(node, head, name))?;
     Ok(Member {
@@ -192,9 +192,9 @@ fn find_member(node: &Node, head: &Layout, name: &str) -> Result<NodeId, String>
     match head.member(id) {
         Some(_) => Ok(id),
         None if head.removed().contains(&id) => Err(format!(
-            "{name} was removed from this cluster already, and others have its share: `gramme cluster join NODE` adds a node, and `gramme cluster leave {name} --lost` says that {name} never comes back"
+            "{name} was already removed from this cluster, and other nodes have taken over its data: `gramme cluster join NODE` adds a node, and `gramme cluster leave {name} --lost` declares {name} permanently lost"
         )),
-        None => Err(format!("{name} is no member of this cluster: it only asks to join")),
+        None => Err(format!("{name} is not a member of this cluster: it has only asked to join")),
     }
 }
 
@@ -226,7 +226,7 @@ fn unknown_node_error(node: &Node, head: &Layout, name: &str) -> String {
     let joining: Vec<String> =
         super::status::joining(node, head).into_iter().map(|known| known.fact.name).collect();
     let joining = match joining.is_empty() {
-        true => "none asks to join: start one with `gramme server --join SEED`".to_string(),
+        true => "no node is asking to join: start one with `gramme server --join SEED`".to_string(),
         false => format!("asking to join: {}", joining.join(", ")),
     };
     format!("no node is called {name}: members are {}; {joining}", members.join(", "))

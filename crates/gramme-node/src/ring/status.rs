@@ -59,10 +59,10 @@ fn staged_items(node: &Node, head: &Layout) -> Vec<StagedItem> {
                 (new.name.clone(), format!("joins, weight {}, zone {}", new.weight, new.zone))
             }
             Change::Leave => (node.name_of(id), "leaves".to_string()),
-            Change::Lost => (node.name_of(id), "is lost for good, and leaves".to_string()),
+            Change::Lost => (node.name_of(id), "is permanently lost, and leaves".to_string()),
             Change::Replace(new) => (node.name_of(id), format!("is replaced by {}", new.name)),
             Change::ReplaceLost(new) => {
-                (node.name_of(id), format!("is lost for good, and replaced by {}", new.name))
+                (node.name_of(id), format!("is permanently lost, and replaced by {}", new.name))
             }
             Change::Weight(weight) => (node.name_of(id), format!("weight {weight}")),
             Change::Zone(zone) => (node.name_of(id), format!("zone {zone}")),

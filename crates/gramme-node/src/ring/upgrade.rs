@@ -66,7 +66,7 @@ fn obstacles(node: &Node) -> Vec<String> {
             _ => head.member(id).map_or_else(|| node.name_of(id), |member| member.name.clone()),
         };
         match fact {
-            None => Some(format!("{name} has never been heard of")),
+            None => Some(format!("{name} has never been heard from")),
             Some(_) if node.health(id) == Health::Down => Some(format!("{name} is down")),
             Some(fact) if features_of(LEVEL) & !fact.features != 0 => {
                 Some(format!("{name} runs an older release ({})", fact.release))

@@ -16,7 +16,7 @@ pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<
     }
     if !is_user_name(name) {
         return Err(format!(
-            "{name:?} is no name for a user: use 1 to {USER_NAME_BYTES_MAX} letters, digits and the characters - _ . @"
+            "{name:?} is not a valid user name: use 1 to {USER_NAME_BYTES_MAX} letters, digits and the characters - _ . @"
         ));
     }
     let entry = {
@@ -29,7 +29,7 @@ pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<
         let count = known.entries().filter(|(name, _)| matches!(name, Name::User(_))).count();
         if before.is_none() && count >= USERS_MAX {
             return Err(format!(
-                "this cluster has had {USERS_MAX} users, which is the most allowed: give a user that exists, or the name of a removed one"
+                "this cluster has had {USERS_MAX} users, which is the maximum: reuse an existing user, or the name of a removed one"
             ));
         }
         let stamp = node.stamp_after(before.map(|before| before.stamp).unwrap_or_default());
@@ -43,13 +43,11 @@ pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<
 fn check(name: &str, user: Option<&User>, entry: &Entry) -> Result<(), String> {
     let Some(user) = user else { return Ok(()) };
     if user.tokens.len() > USER_TOKENS_MAX {
-        return Err(format!(
-            "{name} has {USER_TOKENS_MAX} tokens, which is the most allowed: remove one first"
-        ));
+        return Err(format!("{name} has {USER_TOKENS_MAX} tokens, which is the maximum: remove one first"));
     }
     if user.grants.len() > USER_GRANTS_MAX || entry.bytes.len() > USER_BYTES_MAX {
         return Err(format!(
-            "{name} would have too many permissions: at most {USER_GRANTS_MAX}, with {USER_BYTES_MAX} bytes together"
+            "{name} would have too many permissions: at most {USER_GRANTS_MAX}, with {USER_BYTES_MAX} bytes in total"
         ));
     }
     Ok(())

@@ -262,8 +262,7 @@ impl Round {
             }
             None => {
                 let max = lock::value_bytes_max(job.program.run());
-                let message =
-                    format!("the values have more than {max} bytes together: take fewer keys at once");
+                let message = format!("the values exceed {max} bytes in total: use fewer keys at once");
                 queue::refuse(&self.node, job, Reason::Invalid(message));
             }
         }

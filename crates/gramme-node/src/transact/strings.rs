@@ -154,7 +154,7 @@ fn single_command_run(
     args: impl IntoIterator<Item = Bytes>,
 ) -> Result<Run, Failure> {
     let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
-    let database = database.ok_or_else(|| Failure::invalid("the bucket is no database of Redis clients"))?;
+    let database = database.ok_or_else(|| Failure::invalid("the bucket is not a Redis database"))?;
     let words = [Bytes::from(name), Bytes::copy_from_slice(key.key())].into_iter().chain(args).collect();
     Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
 }

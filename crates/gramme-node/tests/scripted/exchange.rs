@@ -239,7 +239,7 @@ fn pages_follow_one_another_and_a_session_that_nobody_goes_on_with_expires() {
     harness.receive(harness.list[1], 54, 500_000, PeerRequest::PullMore { session, after });
     let refused = only(&harness, "refused").body;
     let Body::Reply(PeerReply::Refused { failure }) = refused else { panic!("{refused:?}") };
-    assert!(failure.to_string().contains("begin a new one"), "{failure}");
+    assert!(failure.to_string().contains("start a new one"), "{failure}");
 }
 
 #[test]

@@ -48,22 +48,22 @@ impl fmt::Display for ClusterFileError {
         match self {
             ClusterFileError::Missing(path) => write!(
                 f,
-                "there is no cluster file at {}: make one with `gramme cluster init`, or copy it from another node of the cluster, or set cluster.file to its path",
+                "there is no cluster file at {}: create one with `gramme cluster init`, copy it from another node of the cluster, or set cluster.file to its path",
                 path.display()
             ),
             ClusterFileError::Exists(path) => write!(
                 f,
-                "{} exists already: a cluster is made once, so remove the file yourself if you mean a new cluster",
+                "{} already exists: a cluster is created only once, so remove the file yourself if you want a new cluster",
                 path.display()
             ),
             ClusterFileError::Garbled(path, cause) => write!(
                 f,
-                "the cluster file {} is garbled ({cause}): copy it again from another node of the cluster",
+                "the cluster file {} is corrupt ({cause}): copy it again from another node of the cluster",
                 path.display()
             ),
             ClusterFileError::Newer(path, version) => write!(
                 f,
-                "the cluster file {} has format version {version}, and this release knows {VERSION}: start the newer release",
+                "the cluster file {} has format version {version}, and this release supports {VERSION}: start the newer release",
                 path.display()
             ),
             ClusterFileError::Io(path, e) => {
@@ -266,7 +266,7 @@ mod tests {
 
         std::fs::write(&path, b"hello").unwrap();
         let garbled = ClusterFile::read(&path).unwrap_err().to_string();
-        assert!(garbled.contains("garbled") && garbled.contains("copy it again"), "{garbled}");
+        assert!(garbled.contains("corrupt") && garbled.contains("copy it again"), "{garbled}");
 
         let mut newer = sample().encode();
         newer[8] = 9;

@@ -45,7 +45,7 @@ impl fmt::Display for IdentityError {
             ),
             IdentityError::Newer(version) => write!(
                 f,
-                "its identity has format version {version}, which this release does not know: start the newer release"
+                "its identity has format version {version}, which this release does not support: start the newer release"
             ),
             IdentityError::Disk(e) => write!(f, "its identity cannot be read or written: {e}"),
         }
@@ -88,7 +88,7 @@ impl Identity {
                 (store, state, false)
             }
             Some(Err(_)) => {
-                tracing::error!(%node, "the identity of this node's store is garbled, so the store gets a new one: its data is used, but reads do not count its \"not found\" until it is refilled");
+                tracing::error!(%node, "the identity of this node's store is corrupt, so the store gets a new one: its data is used, but its \"not found\" replies do not count toward read quorums until it is refilled");
                 (fresh, DataState::Refilling, true)
             }
             None => (fresh, DataState::Unverified, true),
@@ -141,7 +141,7 @@ impl Identity {
         let (known, previous) = self.directory.meet(peer, presented);
         if before != Some(known) {
             if before.is_some() {
-                tracing::error!(%peer, store = %presented, "a member came back with another store: its disk was lost, emptied or swapped; reads do not count its \"not found\" until it is refilled");
+                tracing::error!(%peer, store = %presented, "a member came back with a different store: its disk was lost, emptied or swapped; its \"not found\" replies do not count toward read quorums until it is refilled");
             }
             let mut batch = Batch::new();
             batch.set(node_row(KIND_PEER, &peer.0.to_be_bytes()), encode_peer(known));
@@ -160,7 +160,7 @@ impl Identity {
     ) -> Result<Option<DataState>, EngineError> {
         let changed = self.change(|directory| directory.on_peer_report(peer, remembered)).await?;
         if changed == Some(DataState::Refilling) {
-            tracing::error!(node = %self.node, %peer, "a peer knows this node with another store: this node's disk was lost, emptied or swapped; it takes writes, but reads do not count its \"not found\" until it is refilled");
+            tracing::error!(node = %self.node, %peer, "a peer remembers a different store for this node: this node's disk was lost, emptied or swapped; it accepts writes, but its \"not found\" replies do not count toward read quorums until it is refilled");
         }
         Ok(changed)
     }
@@ -201,13 +201,13 @@ impl Identity {
         let missing = self.directory.missing().join(", ");
         match (before, self.state()) {
             (DataState::Refilling, DataState::Complete) => {
-                tracing::info!(node = %self.node, "every partition was refilled from all its other homes: reads count this node's \"not found\" again")
+                tracing::info!(node = %self.node, "every partition was refilled from all its other homes: this node's \"not found\" replies count toward read quorums again")
             }
             (_, DataState::Complete) if missing.is_empty() => {
-                tracing::info!(node = %self.node, "every other member has met this store: reads count this node's \"not found\" from now on")
+                tracing::info!(node = %self.node, "every other member has seen this store: this node's \"not found\" replies now count toward read quorums")
             }
             (_, DataState::Complete) => {
-                tracing::warn!(node = %self.node, missing, "a new cluster begins without {missing}: no member has ever heard from there. Start what is missing, or replace it with `gramme cluster replace`. If this cluster has served before, its data is there: start it before anybody writes")
+                tracing::warn!(node = %self.node, missing, "a new cluster is starting without {missing}, which no member has ever heard from. Start the missing nodes, or replace them with `gramme cluster replace`. If this cluster has been in use before, its data is on those nodes: start them before any client writes")
             }
             _ => {}
         }
@@ -236,7 +236,7 @@ async fn read_peers(engine: &Store) -> Result<BTreeMap<NodeId, KnownStores>, Eng
             let Ok(id) = <[u8; 8]>::try_from(&row[3..]) else { continue };
             let peer = NodeId(u64::from_be_bytes(id));
             let known = decode_peer(bytes).unwrap_or_else(|why| {
-                tracing::error!(%peer, %why, "this node's record of a member's store is garbled: that member is taken for one that may have lost data, and is refilled");
+                tracing::error!(%peer, %why, "this node's record of a member's store is corrupt: that member may have lost data, so it will be refilled");
                 KnownStores { first: StoreId(crate::os::random::word()), other: None }
             });
             peers.insert(peer, known);

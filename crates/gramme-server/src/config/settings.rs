@@ -255,7 +255,7 @@ impl Settings {
         let shared = pairs.into_iter().filter(|((_, one), (_, other))| addresses_conflict(one, other));
         let problems = shared.map(|((one, address), (other, _))| {
             let port = address.rsplit_once(':').map_or("", |(_, port)| port);
-            format!("{one} and {other} both name port {port}: give each a port of its own")
+            format!("{one} and {other} both use port {port}: give each a port of its own")
         });
         problems.collect()
     }

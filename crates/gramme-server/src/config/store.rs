@@ -38,7 +38,7 @@ impl Store {
         let directory = settings.data_dir.display();
         let kind = Kind::detect(&settings.data_dir).unwrap_or(wanted);
         if kind != wanted {
-            tracing::warn!(%directory, "the store in this directory was written by the engine {kind}, which goes on; storage.engine counts for new directories");
+            tracing::warn!(%directory, "the store in this directory was written by the {kind} engine, which stays in use; storage.engine applies only to new directories");
         }
         let reserve_bytes = u64::from(settings.reserve_mb) << 20;
         if kind == Kind::Log {
@@ -46,7 +46,7 @@ impl Store {
                 LogEngine::open(LogOptions { reserve_bytes, ..LogOptions::new(&settings.data_dir) })?;
             let losses = engine.losses();
             if !losses.is_empty() {
-                tracing::error!(%directory, places = losses.join("; "), "damage to the disk has cost records whose keys nobody can tell any more: this node asks the other homes for everything it should have, and until then reads do not count its \"not found\"");
+                tracing::error!(%directory, places = losses.join("; "), "disk corruption has destroyed records whose keys are unknown: this node is refilling from the other homes, and until that is done its \"not found\" replies do not count toward read quorums");
             }
             tracing::info!(%directory, "the store is open");
             return Ok(Store::Log(engine));

@@ -157,7 +157,7 @@ pub(crate) async fn serve(
         }
     };
     if let Err(e) = ended {
-        tracing::debug!("an HTTP connection broke off: {e}");
+        tracing::debug!("an HTTP connection was interrupted: {e}");
     }
     if must_use_tls {
         // The client may still be sending the body of a request that was refused.

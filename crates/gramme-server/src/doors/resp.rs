@@ -167,9 +167,9 @@ async fn await_io<T>(
 }
 
 const TLS_REQUIRED: &[u8] =
-    b"-ERR this node takes clients on other machines only with TLS: use rediss:// in place of redis://, or redis-cli --tls\r\n";
-const SILENT: &[u8] = b"-ERR the rest of the command did not come, so the connection is closed\r\n";
-const UNREAD: &[u8] = b"-ERR the client read no answers while its commands waited, so the rest was not run and the connection is closed: read answers while you write, or send at most 64 MiB of commands at once\r\n";
+    b"-ERR this node requires TLS for remote clients: use rediss:// instead of redis://, or redis-cli --tls\r\n";
+const SILENT: &[u8] = b"-ERR timed out waiting for the rest of the command, so the connection is closed\r\n";
+const UNREAD: &[u8] = b"-ERR the client read no replies while its commands waited, so the rest was not run and the connection is closed: read replies while you write, or send at most 64 MiB of commands at once\r\n";
 const READ_BYTES: usize = 16 << 10;
 const READ_BYTES_MIN: usize = 4 << 10;
 

@@ -102,7 +102,7 @@ pub(super) fn read(
 ) -> Result<(), String> {
     let name = |text: String| match reader.bytes(text)? {
         name if name.len() <= GROUP_NAME_BYTES_MAX => Ok(name),
-        _ => Err(format!("the name of a group or a consumer may have {GROUP_NAME_BYTES_MAX} bytes")),
+        _ => Err(format!("the name of a group or a consumer may have at most {GROUP_NAME_BYTES_MAX} bytes")),
     };
     each_item(json, |json: GroupJson<&RawValue, &RawValue, &RawValue>| {
         let position = stream_id(&json.last_delivered_id)?;

@@ -24,12 +24,12 @@ impl Reader {
         let (mut edits, mut name_bytes) = (Vec::new(), 0);
         let mut add_edit = |edit: Edit| {
             if edits.len() == COLLECTION_ELEMENTS_MAX {
-                return Err(format!("a collection may have {COLLECTION_ELEMENTS_MAX} elements"));
+                return Err(format!("a collection may have at most {COLLECTION_ELEMENTS_MAX} elements"));
             }
             // A group's name appears once in the JSON, but is stored in each of its elements.
             name_bytes += edit.name.len() as u64;
             if name_bytes > COLLECTION_BYTES_MAX {
-                return Err(format!("a collection may have {COLLECTION_BYTES_MAX} bytes"));
+                return Err(format!("a collection may have at most {COLLECTION_BYTES_MAX} bytes"));
             }
             edits.push(edit);
             Ok(())
@@ -92,7 +92,7 @@ impl Reader {
             Ok(())
         })?;
         if count == 0 || !count.is_multiple_of(2) {
-            return Err("an entry needs pairs of a field and a value".to_owned());
+            return Err("an entry needs field-value pairs".to_owned());
         }
         Ok(value.into_bytes())
     }

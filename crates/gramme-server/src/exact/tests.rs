@@ -17,14 +17,14 @@ fn malformed_values_are_refused_with_the_reason() {
         (r#"{"type":"list","elements":["!"],"encoding":"base64"}"#, "bad base64"),
         (r#"{"type":"zset","elements":{"a":null}}"#, "a score is a number"),
         (r#"{"type":"zset","elements":{"a":1e999}}"#, "a score is a number"),
-        (r#"{"type":"stream","elements":[["1-1",["f"]]]}"#, "pairs of a field and a value"),
+        (r#"{"type":"stream","elements":[["1-1",["f"]]]}"#, "field-value pairs"),
         (r#"{"type":"stream","elements":[["2-0",["f","v"]],["1-0",["f","v"]]]}"#, "1-0 is not greater"),
         (r#"{"type":"stream","elements":[["2-0",["f","v"]]],"last_id":"1-0"}"#, "last_id is below"),
         (r#"{"type":"stream","elements":[["2-0",["f","v"]]],"entries_added":0}"#, "entries_added is below"),
         (r#"{"type":"stream","elements":[],"groups":[{"name":"g"}]}"#, "missing field `last_delivered_id`"),
-        (r#"{"text":"1","meta":{"\u0000runs":""}}"#, "cannot name metadata"),
+        (r#"{"text":"1","meta":{"\u0000runs":""}}"#, "is not a valid metadata name"),
         (r#"{"text":"1","content_type":"a\nb"}"#, "has a line break"),
-        (r#"{"text":"1","expires":"soon"}"#, "is no time"),
+        (r#"{"text":"1","expires":"soon"}"#, "is not a timestamp"),
     ] {
         let refusal = decode(json).expect_err(json);
         assert!(refusal.contains(reason), "{json}: {refusal}");

@@ -117,6 +117,6 @@ pub(crate) async fn require_format_2(service: &Service) -> Result<(), Box<Failur
         return Ok(());
     }
     Err(Box::new(Failure::invalid(
-        "older releases cannot read numbers and collections: once all nodes are up and run this release, run `gramme cluster upgrade`",
+        "older releases cannot read counters and collections: once all nodes are up and run this release, run `gramme cluster upgrade`",
     )))
 }

@@ -50,7 +50,7 @@ pub(crate) async fn put_back_loop(shard: ShardHandle, mut overdue: UnboundedRece
                     Ok(0) => return,
                     Ok(count) => {
                         return tracing::warn!(
-                            "put {count} elements back into {key:?}: a node had taken them, and did not say that its client has them"
+                            "put {count} elements back into {key:?}: a node popped them but never confirmed delivery to its client"
                         );
                     }
                     Err(failure) if matches!(failure.reason, Reason::Invalid(_) | Reason::WrongType) => {

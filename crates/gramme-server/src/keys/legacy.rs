@@ -175,7 +175,7 @@ pub(crate) async fn commit(
     }
     if discoveries == ATTEMPTS_MAX {
         return Err(work.refusal(Reason::Invalid(format!(
-            "the script ran {ATTEMPTS_MAX} times and each time used further keys that it has not named: name them in KEYS"
+            "the script ran {ATTEMPTS_MAX} times and each time used more undeclared keys: declare them in KEYS"
         ))));
     }
     let outcome = if work.written.is_empty() { Outcome::NotApplied } else { Outcome::MaybeApplied };
@@ -259,7 +259,7 @@ impl Work<'_, '_> {
             let bytes_max = self.client.shard.service.memory.budget.command_bytes();
             if bytes > bytes_max && keys.len() > 1 && self.written.is_empty() {
                 return Err(refused(Reason::Invalid(format!(
-                    "the values have more than {bytes_max} bytes together: take fewer keys at once"
+                    "the values exceed {bytes_max} bytes in total: use fewer keys at once"
                 ))));
             }
         }

@@ -146,7 +146,7 @@ impl ConnectionLimit {
             resp,
             door_max = self.clients_max(),
             files_max = self.files_max,
-            "clients were refused: this node has as many as it can hold"
+            "clients were refused: this node has reached its connection limit"
         );
         *last = Some(Instant::now());
     }
@@ -214,7 +214,7 @@ impl ConnectionPermit {
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => return None,
             () = self.evicted() => return None,
         };
-        negotiated.inspect_err(|e| tracing::debug!("a client's connection could not be secured: {e}")).ok()
+        negotiated.inspect_err(|e| tracing::debug!("the TLS handshake with a client failed: {e}")).ok()
     }
 
     /// Sends a client an error, and disconnects it.

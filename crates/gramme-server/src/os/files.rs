@@ -10,14 +10,14 @@ pub(crate) fn raise() -> Result<usize, String> {
     if limit.current != limit.maximum {
         let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
         if let Err(e) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!("the limit of open files cannot be raised, and stays as it is: {e}");
+            tracing::warn!("the open file limit cannot be raised: {e}");
         }
     }
     let max = getrlimit(Resource::Nofile).current;
     let max = max.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX));
     if max < FILES_MIN {
         return Err(format!(
-            "it may open {max} files, and a store and its peers alone need {FILES_MIN}: raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= of its unit)"
+            "the open file limit is {max}, but the store and peer connections alone need {FILES_MIN}: raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= in the systemd unit)"
         ));
     }
     Ok(max)

@@ -19,7 +19,7 @@ impl Random {
         }
         let mut block = [0u8; WORDS * 8];
         getrandom::fill(&mut block)
-            .expect("the operating system gives random numbers; without them no id would be safe to make");
+            .expect("the operating system must supply random numbers, or ids would be unsafe");
         words.extend(
             block
                 .chunks_exact(8)

@@ -72,7 +72,7 @@ impl Channels {
     ) -> Result<(), Reply> {
         if name.len() > CHANNEL_BYTES_MAX {
             return Err(Reply::err(format_args!(
-                "the name has {} bytes: a channel or pattern may have {CHANNEL_BYTES_MAX}",
+                "the name has {} bytes: a channel or pattern may have at most {CHANNEL_BYTES_MAX}",
                 name.len()
             )));
         }
@@ -84,7 +84,7 @@ impl Channels {
         let bytes = all.bytes + name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
         if bytes > self.affordable(SUBSCRIPTIONS_BYTES_MAX) {
             return Err(Reply::err(
-                "this node has as many subscriptions as it can keep: use another node, or fewer channels",
+                "this node has reached its subscription limit: use another node, or fewer channels",
             ));
         }
         let subscribed = all.names[subject as usize]

@@ -185,8 +185,9 @@ impl Peers {
 /// address: resolvers report failures in many ways, and some never respond.
 async fn connect(address: &str) -> Result<TcpStream, PeerError> {
     let resolved = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await;
-    let resolved =
-        resolved.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no resolver answers")));
+    let resolved = resolved.unwrap_or_else(|_| {
+        Err(io::Error::new(io::ErrorKind::TimedOut, "the DNS resolver does not respond"))
+    });
     let resolved: Vec<SocketAddr> = resolved.map_err(PeerError::Unresolved)?.collect();
     Ok(timeout(CONNECT_TIMEOUT, TcpStream::connect(&resolved[..]))
         .await

@@ -43,11 +43,11 @@ impl fmt::Display for PeerError {
         match self {
             PeerError::Io(e) => write!(f, "{e}"),
             PeerError::Broken(e) => write!(f, "{e}"),
-            PeerError::Disk(e) => write!(f, "meeting the peer could not be made durable: {e}"),
+            PeerError::Disk(e) => write!(f, "the peer's identity could not be saved to disk: {e}"),
             PeerError::Timeout => write!(f, "the peer did not answer in time"),
-            PeerError::Unresolved(e) => write!(f, "the name in its address cannot be looked up: {e}"),
+            PeerError::Unresolved(e) => write!(f, "its host name cannot be resolved: {e}"),
             PeerError::Plain => f.write_str(
-                "the other side does not use TLS, and this port takes only nodes that do: give a node the [tls] settings of the others, and send clients to listen.http or listen.resp",
+                "the other side does not use TLS, and this port requires it: give every node the same [tls] settings, and point clients at listen.http or listen.resp",
             ),
             PeerError::Secured => f.write_str(
                 "the other side uses TLS, and this node has no [tls] settings: all nodes of a cluster need them, or none",
@@ -241,7 +241,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> HandshakeStream<'s, S> {
                 return Ok(frame);
             }
             if self.socket.read_buf(&mut self.read).await? == 0 {
-                let hung_up = "the peer hung up in the middle of the handshake";
+                let hung_up = "the peer closed the connection during the handshake";
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, hung_up).into());
             }
         }

@@ -103,7 +103,7 @@ impl Links {
         if connections.is_empty() {
             by_peer.remove(&peer);
             if let Some(names) = &self.names {
-                tracing::warn!(%peer, "{} is gone: no connection to it stands", names.describe(peer));
+                tracing::warn!(%peer, "{} is gone: no connection to it is open", names.describe(peer));
             }
             self.inbox.push(Event::PeerDown(peer));
         }

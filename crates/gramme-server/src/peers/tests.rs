@@ -215,11 +215,7 @@ fn seeds_are_called_while_somebody_of_the_ring_is_missing() {
 async fn a_connection_of_the_wrong_kind_is_told_in_plain_words() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for (is_secured, sent, expected) in [
-        (
-            true,
-            &b"GET / HTTP/1.1"[..],
-            "the other side does not use TLS, and this port takes only nodes that do",
-        ),
+        (true, &b"GET / HTTP/1.1"[..], "the other side does not use TLS, and this port requires it"),
         (false, &[HANDSHAKE, 3, 1][..], "the other side uses TLS, and this node has no [tls] settings"),
         (true, &[HANDSHAKE, 3, 1][..], ""),
         (false, &b"G"[..], ""),

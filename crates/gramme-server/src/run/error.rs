@@ -47,12 +47,12 @@ impl fmt::Display for RunError {
             RunError::ClusterFile(e) => write!(f, "{e}"),
             RunError::NotAMember { node, file } => write!(
                 f,
-                "node {node} is not a member of the cluster in {}, and never asked to be: start it with the id that `gramme cluster init` gave it, or add --join HOST:PORT with the peer address of any member to ask to join",
+                "node {node} is not a member of the cluster in {}, and has never asked to join: start it with the id that `gramme cluster init` gave it, or add --join HOST:PORT with the peer address of any member",
                 file.display()
             ),
             RunError::NoAdvertisedAddress(address) => write!(
                 f,
-                "listen.peer = {address:?} says nothing of where peers reach this node, and the cluster file does not either: set listen.advertise to host:port as other machines reach it"
+                "listen.peer = {address:?} does not say where peers can reach this node, and neither does the cluster file: set listen.advertise to host:port as other machines reach it"
             ),
             RunError::Listen { key, address, cause } if cause.kind() == io::ErrorKind::AddrInUse => write!(
                 f,
@@ -69,7 +69,7 @@ impl fmt::Display for RunError {
             RunError::Start(e) => write!(f, "the server cannot start: {e}"),
             RunError::StoreFailed(directory, e) => write!(
                 f,
-                "a write to the store in {} failed ({e}), so this process has ended: what it had acknowledged is on the disk or with its peers. Start it again; if that fails too, look at the disk (space, cables, the kernel's log), or move the directory away and let the node refill from its peers",
+                "a write to the store in {} failed ({e}), so this process has exited: all acknowledged writes are on its disk or on its peers. Start it again; if that fails too, check the disk (space, cables, the kernel log), or move the directory away and let the node refill from its peers",
                 directory.display()
             ),
         }

@@ -21,7 +21,7 @@ pub(super) struct Opening {
 impl Opening {
     /// Starts replying to the clients of these sockets.
     pub(super) fn begin(sockets: &Sockets, tls: Option<&Tls>, files_max: usize) -> Result<Opening, RunError> {
-        let failed = |e: std::io::Error| RunError::Start(format!("clients cannot be answered: {e}"));
+        let failed = |e: std::io::Error| RunError::Start(format!("clients cannot be served: {e}"));
         let doors = sockets.for_clients().map_err(failed)?;
         let tls = tls.and_then(|tls| tls.for_clients(sockets.client_tls()));
         let runtime = runtime()?;
@@ -53,7 +53,7 @@ impl Drop for Opening {
 async fn refuse_all(limit: &Arc<ConnectionLimit>, door: Door, listener: TcpListener, tls: Option<&Arc<Tls>>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(e) => return tracing::warn!("clients get no answer while the store opens: {e}"),
+        Err(e) => return tracing::warn!("clients get no response while the store opens: {e}"),
     };
     loop {
         match listener.accept().await {
@@ -68,7 +68,7 @@ async fn refuse_all(limit: &Arc<ConnectionLimit>, door: Door, listener: TcpListe
 }
 
 const LOADING: &[u8] =
-    b"-LOADING this node has just started and opens its store: try again soon, or ask another node\r\n";
+    b"-LOADING this node has just started and is opening its store: try again soon, or use another node\r\n";
 
 #[cfg(test)]
 mod tests {
@@ -94,7 +94,7 @@ mod tests {
         };
         assert!(send(at.resp, "PING\r\n").starts_with("-LOADING this node has just started"));
         let ready = send(at.http, "GET /readyz HTTP/1.1\r\nhost: x\r\n\r\n");
-        assert!(ready.starts_with("HTTP/1.1 503 ") && ready.contains("opens its store"), "{ready}");
+        assert!(ready.starts_with("HTTP/1.1 503 ") && ready.contains("is opening its store"), "{ready}");
         assert!(send(at.http, "GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").starts_with("HTTP/1.1 200 "));
         drop(opening);
         let waits = TcpStream::connect(at.resp).unwrap();

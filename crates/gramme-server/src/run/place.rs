@@ -73,7 +73,7 @@ pub(super) fn address_warning(
     let member = member.filter(|_| settings.advertise.is_none())?;
     if advertised != member.address {
         return Some(format!(
-            "this node has moved: it tells the others that it is at {advertised}, where it listens, and no longer at {}, as the cluster file says; if they reach it elsewhere, set listen.advertise",
+            "this node has moved: it advertises {advertised}, where it listens, instead of {} from the cluster file; if peers reach it elsewhere, set listen.advertise",
             member.address
         ));
     }
@@ -81,7 +81,7 @@ pub(super) fn address_warning(
     let is_listening = if door.ip().is_unspecified() { is_local(ip) } else { ip == door.ip() };
     (!is_listening).then(|| {
         format!(
-            "this node tells the others that it is at {advertised}, as the cluster file says, and that is no address at which it listens: if no router or container leads from there to here, set listen.advertise to the address at which they reach it"
+            "this node advertises {advertised}, from the cluster file, but does not listen on that address: unless NAT or a container forwards it here, set listen.advertise to the address at which peers reach this node"
         )
     })
 }

@@ -27,7 +27,7 @@ impl Signals {
                 _ = self.terminate.recv() => return,
                 _ = self.interrupt.recv() => return,
                 _ = self.hangup.recv() => {
-                    tracing::info!("SIGHUP changes nothing: the node goes on. SIGTERM stops it");
+                    tracing::info!("SIGHUP is ignored: the node keeps running. SIGTERM stops it");
                 }
             }
         }

@@ -97,7 +97,7 @@ async fn accept_at_door(
 ) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(e) => return tracing::error!("a door cannot be opened: {e}"),
+        Err(e) => return tracing::error!("a client listener cannot be opened: {e}"),
     };
     let mut next = 0;
     let mut last_logged: Option<Instant> = None;
@@ -134,7 +134,7 @@ pub(super) fn warn_about_client_limit(service: &Service) {
         (service.connection_limit.files_max(), service.connection_limit.clients_max());
     if clients_max < CLIENTS_MAX {
         tracing::warn!(
-            "this process may open {files_max} files, so each door takes {clients_max} clients at most and not {CLIENTS_MAX}: raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= of its unit) if more are to come"
+            "this process may open {files_max} files, so each listener accepts at most {clients_max} clients instead of {CLIENTS_MAX}: raise the limit to 65536 (`ulimit -n`, or LimitNOFILE= in the systemd unit) to allow more"
         );
     }
 }
@@ -144,7 +144,7 @@ fn listen(key: &'static str, address: &str) -> Result<TcpListener, RunError> {
     use std::net::ToSocketAddrs;
     let attempt = || {
         let first = address.to_socket_addrs()?.next();
-        let mut address = first.ok_or_else(|| io::Error::other("the name means no address"))?;
+        let mut address = first.ok_or_else(|| io::Error::other("the host name resolves to no address"))?;
         let open = |at: SocketAddr| Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP));
         let socket = if address.ip() == Ipv6Addr::UNSPECIFIED {
             // `[::]` means all addresses of both families, even on systems that support only IPv4.

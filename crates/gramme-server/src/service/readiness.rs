@@ -119,7 +119,9 @@ fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) 
         false if reachable < needed => (false, detail),
         false => (
             !is_new,
-            format!("{detail}; reads count {count} of them, as the others are new or have lost data"),
+            format!(
+                "{detail}; {count} of them count toward read quorums, as the others are new or have lost data"
+            ),
         ),
     }
 }
@@ -129,9 +131,9 @@ fn store_detail(shards: &[Status], memory: Pressure) -> &'static str {
     if shards.iter().any(|shard| shard.full) {
         "the disk is full: only reads and deletes are accepted"
     } else if memory >= Pressure::Full {
-        "the memory is full: only reads and deletes are accepted"
+        "memory is full: only reads and deletes are accepted"
     } else {
-        "it takes writes"
+        "it accepts writes"
     }
 }
 

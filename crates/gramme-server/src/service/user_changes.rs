@@ -29,7 +29,7 @@ pub(crate) async fn change<T>(
 ) -> Result<T, UserChangeError> {
     if name == DEFAULT {
         return Err(UserChangeError::Declined(
-            "the user default is the client that presents security.token: change that in the settings of the nodes"
+            "the user `default` is the client that presents security.token: change that in the settings of the nodes"
                 .to_owned(),
         ));
     }
@@ -65,7 +65,7 @@ fn check_administrator(service: &Service, name: &str, after: Option<&User>) -> R
     }
     Err(match others.is_empty() {
         true => format!(
-            "this node has no security.token, so the first user must be an administrator, or nobody could add another: begin with `gramme user add NAME admin`, and add {name} then"
+            "this node has no security.token, so the first user must be an administrator, or nobody could add another: begin with `gramme user add NAME admin`, then add {name}"
         ),
         false => format!(
             "{name} is the last administrator, and this node has no security.token: add another administrator first"

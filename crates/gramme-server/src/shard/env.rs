@@ -185,22 +185,22 @@ impl Runtime for TokioEnv {
         }
         if probe == Probe::OnlyCopyDamaged {
             tracing::error!(
-                "a stored record of which this node keeps the only copy cannot be read: what it held is gone. Readers of its key are told so; write the key again, which replaces it, and look at the disk. gramme_damaged_rows counts such records; with N of 2 or more they are mended from other nodes"
+                "a stored record is unreadable and this node has the only copy, so its data is lost. Reads of its key return an error; write the key again to replace it, and check the disk. gramme_damaged_rows counts such records; with N of 2 or more they are repaired from other nodes"
             );
         }
         match probe {
             Probe::NobodyToRefillFrom => tracing::error!(
-                "this node's store has lost records, and no other node has copies of them: what only this node had may be missing, or show an older value. The node serves all the rest. Restore a backup without --overwrite, which brings back what is missing, and look at the disk"
+                "this node's store has lost records, and no other node has copies of them: data that only this node stored may be missing, or show an older value. The node keeps serving all other data. Restore a backup without --overwrite, which brings back what is missing, and check the disk"
             ),
             Probe::Clock(ahead_ms) => self.cluster.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed),
             Probe::ClockOff(ahead_ms) => tracing::warn!(
                 ahead_ms,
-                "this machine's clock is {} s {} what most nodes' clocks say; this node goes by theirs: set it right, see `timedatectl`",
+                "this machine's clock is {} s {} the clocks of most nodes; this node uses their time instead: correct the clock, see `timedatectl`",
                 ahead_ms.unsigned_abs() / 1000,
                 if ahead_ms > 0 { "ahead of" } else { "behind" }
             ),
             Probe::LayoutContradicted(decree) => tracing::error!(
-                "two layouts are known for {decree}, which should be impossible: reads and writes continue, but no layout can be committed any more. Ask each node for its history, see `gramme cluster history`, and do not stop or empty a node before it is known who follows which"
+                "two layouts are known for {decree}, which should be impossible: reads and writes continue, but no layout can be committed any more. Compare the nodes' histories with `gramme cluster history`, and do not stop or empty a node until you know which nodes follow which layout"
             ),
             Probe::ClockRight => tracing::info!("this machine's clock agrees with most nodes' again"),
             _ => {}
@@ -237,7 +237,7 @@ async fn check_members(cluster: &ClusterState, shards: &Shards, may_begin: bool)
         Ok(Some(state)) => shards.broadcast(&Fact::Directory(state), None),
         Ok(None) => {}
         Err(e) => {
-            tracing::warn!("this node could not record that its store is complete, and tries again: {e}")
+            tracing::warn!("this node could not record that its store is complete, and will retry: {e}")
         }
     }
 }

@@ -137,11 +137,11 @@ fn log_change(before: Pressure, memory: &Memory, resident_bytes: u64) {
     );
     match memory.pressure {
         Pressure::Normal | Pressure::High if before >= Pressure::Full => {
-            tracing::info!("memory is free again ({usage}): this node takes all writes");
+            tracing::info!("memory is free again ({usage}): this node accepts all writes");
         }
         Pressure::Normal => tracing::info!("memory is no longer low ({usage})"),
         Pressure::High => tracing::warn!(
-            "memory is low ({usage}): from {} on this node refuses writes that need more; delete keys, raise storage.memory_mb or add nodes",
+            "memory is low ({usage}): above {} this node refuses writes that need more; delete keys, raise storage.memory_mb or add nodes",
             bytes(memory.limits.full_bytes())
         ),
         Pressure::Full => tracing::error!(

@@ -59,7 +59,7 @@ impl Metrics {
         let mut root = Registry::default();
         // Many dashboards look for these two metrics by these names.
         let (open_files, max_files) = (Gauge::default(), Gauge::default());
-        root.register("process_open_fds", "Files that this process has open", open_files.clone());
+        root.register("process_open_fds", "Open files", open_files.clone());
         root.register("process_max_fds", "Limit on open files", max_files.clone());
         let node = NodeMetrics::new();
         root.register_collector(Box::new(node.clone()));

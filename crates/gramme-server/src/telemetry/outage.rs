@@ -34,7 +34,7 @@ impl Outage {
             let after = since.filter(|_| std::mem::take(&mut self.is_logged))?;
             let seconds = now.saturating_duration_since(after).as_secs();
             return Some(format!(
-                "enough members are back after {}: requests at quorum go on for every key",
+                "enough members are back after {}: quorum requests work again for every key",
                 span(seconds)
             ));
         }
@@ -48,7 +48,7 @@ impl Outage {
             down.map(|member| format!("{} at {}", member.name, member.address)).collect();
         down.sort();
         Some(format!(
-            "too few members are there for a quorum: this node does not reach {}. Requests at quorum fail in {} of {}; those that need fewer replies, such as r=1 and w=1, still work. Start the nodes that are down, or check the network",
+            "too few members are reachable for a quorum: this node cannot reach {}. Quorum requests fail in {} of {}; those that need fewer replies, such as r=1 and w=1, still work. Start the nodes that are down, or check the network",
             down.join(", "),
             failing,
             counted(layout.partitions() as u64, "partition", "partitions"),

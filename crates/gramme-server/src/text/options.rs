@@ -20,7 +20,7 @@ pub(crate) fn homes(name: &str, text: &str, layout: &Layout) -> Result<u8, Strin
 
 /// Returns the error for an invalid level.
 pub(crate) fn bad_level(name: &str, text: &str) -> String {
-    format!("{name} is {text:?}: use one, quorum, all or a number from 1")
+    format!("{name} is {text:?}: use one, quorum, all or a number of 1 or more")
 }
 
 /// Parses a request id. 32 hexadecimal digits are used as they are, and any other text is hashed.
@@ -46,7 +46,7 @@ pub(crate) fn check_content_type(name: &str, media: &[u8]) -> Result<(), String>
 pub(crate) fn check_meta(entries: usize, bytes: usize) -> Result<(), String> {
     if entries > META_ENTRIES_MAX || bytes > META_BYTES_MAX {
         return Err(format!(
-            "the metadata has {entries} entries of {bytes} bytes: at most {META_ENTRIES_MAX} of {META_BYTES_MAX} bytes together are allowed"
+            "the metadata has {entries} entries of {bytes} bytes: at most {META_ENTRIES_MAX} of {META_BYTES_MAX} bytes in total are allowed"
         ));
     }
     Ok(())
@@ -56,7 +56,7 @@ pub(crate) fn check_meta(entries: usize, bytes: usize) -> Result<(), String> {
 pub(crate) fn tag(name: &str, text: &str) -> Result<u64, String> {
     let digits = Some(text).filter(|text| text.len() == 16);
     digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).ok_or_else(|| {
-        format!("{name} is {text:?}: use one ETag as a read gave it, such as 00c0ffee00c0ffee")
+        format!("{name} is {text:?}: use one ETag returned by a read, such as 00c0ffee00c0ffee")
     })
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn tag(name: &str, text: &str) -> Result<u64, String> {
 pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> String {
     let hint = match crate::text::nearest(word, known.iter().copied()) {
         Some(near) => format!("did you mean {near}?"),
-        None => format!("known are {}", known.join(", ")),
+        None => format!("valid names are {}", known.join(", ")),
     };
     format!("unknown {what} {word:?}: {hint}")
 }

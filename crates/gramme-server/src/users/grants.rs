@@ -10,12 +10,12 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 pub(crate) fn parse(text: &str) -> Result<Grant, String> {
     let (word, keys) = text.split_once(':').map_or((text, None), |(word, keys)| (word, Some(keys)));
     let right = Right::parse(word).ok_or_else(|| {
-        format!("{word:?} is no right: use read, write, metrics or admin, such as read:BUCKET or write:BUCKET/PREFIX")
+        format!("{word:?} is not a permission: use read, write, metrics or admin, such as read:BUCKET or write:BUCKET/PREFIX")
     })?;
     let scope = match keys {
         None => Scope::Everything,
         Some(_) if matches!(right, Right::Admin | Right::Metrics) => {
-            return Err(format!("{word} is a right on everything: write it without a bucket"));
+            return Err(format!("{word} is a cluster-wide permission: write it without a bucket"));
         }
         Some(keys) => {
             let (bucket, prefix) = keys.split_once('/').unwrap_or((keys, ""));
@@ -66,7 +66,7 @@ mod tests {
             assert_eq!(parse(right).map(|grant| text(&grant)).as_deref(), Ok(right));
         }
         for (wrong, expected) in [
-            ("reed", "is no right"),
+            ("reed", "is not a permission"),
             ("admin:carts", "without a bucket"),
             ("read:", "bucket"),
             ("read:no bucket", "bucket"),

@@ -29,8 +29,8 @@ impl Refusals {
     pub(crate) fn log(&self, kind: RefusalReason, who: &str, from: impl Display, what: impl Display) {
         let Some(untold) = self.should_log(kind, Instant::now()) else { return };
         let reason = match kind {
-            RefusalReason::Unauthenticated => "a client was refused: it has presented no valid token",
-            RefusalReason::Forbidden => "a client was refused: the user lacks the right",
+            RefusalReason::Unauthenticated => "a client was refused: it presented no valid token",
+            RefusalReason::Forbidden => "a client was refused: the user lacks the permission",
         };
         if untold > 0 {
             tracing::warn!(who, %from, %what, untold, "{reason}; {untold} earlier ones were not logged");

@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 pub(crate) fn generate(name: &str) -> String {
     let mut secret = [0; 24];
     getrandom::fill(&mut secret)
-        .expect("the operating system gives random numbers; without them no token would be safe to make");
+        .expect("the operating system must supply random numbers, or tokens would be unsafe");
     format!("{name}.{}", URL_SAFE_NO_PAD.encode(secret))
 }
 

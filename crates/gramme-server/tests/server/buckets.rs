@@ -49,7 +49,7 @@ fn siblings_that_are_refused_for_their_size_are_told_so() {
     let refused = cluster.put(0, "/v1/kv/b/k", b"0123456789").is(409);
     assert_eq!(refused.json()["type"], "urn:gramme:problem:too_many_siblings");
     let detail = refused.problem(409);
-    assert!(detail.contains("has 4 siblings, and with this one they would be larger together"), "{detail}");
+    assert!(detail.contains("has 4 siblings, and with this one their total size would be more"), "{detail}");
     cluster.put(0, "/v1/buckets/b", br#"{"siblings_max": 4, "value_bytes_max": 100}"#).is(200);
     let detail = cluster.put(0, "/v1/kv/b/k", b"0123456789").problem(409);
     assert!(detail.contains("has 4 siblings, as many as its bucket allows"), "{detail}");

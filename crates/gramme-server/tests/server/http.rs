@@ -162,7 +162,7 @@ fn a_value_of_sixteen_mebibytes_is_taken_and_one_byte_more_changes_nothing() {
     let refused = refused.problem(413);
     assert_eq!(
         refused,
-        "the value has 16777217 bytes, but no bucket takes more than 16777216: store it in parts"
+        "the value has 16777217 bytes, but no bucket accepts more than 16777216: store it in parts"
     );
     assert!(cluster.get(0, "/v1/kv/b/k").is(200).body == largest);
     let limit = cluster.put(0, "/v1/buckets/b", br#"{"value_bytes_max": 16777217}"#).problem(400);
@@ -194,11 +194,11 @@ fn words_that_nobody_reads_are_refused_with_a_suggestion() {
     };
     assert_eq!(
         with("gramme-consistency", "w=2"),
-        "w: 2 answers were asked for, but this cluster keeps N=1 copies: use 1 to 1"
+        "w: 2 replies were requested, but this cluster keeps N=1 copies: use 1 to 1"
     );
     assert_eq!(
         with("gramme-consistency", "w=most"),
-        "w is \"most\": use one, quorum, all or a number from 1"
+        "w is \"most\": use one, quorum, all or a number of 1 or more"
     );
     assert_eq!(
         with("gramme-consistency", "r=one; timout=300ms"),
@@ -209,7 +209,7 @@ fn words_that_nobody_reads_are_refused_with_a_suggestion() {
         "timeout is \"1h\": use 1ms to 30000ms, such as 300ms or 2s"
     );
     assert_eq!(with("gramme-contxt", "x"), "unknown header \"gramme-contxt\": did you mean gramme-context?");
-    assert_eq!(with("gramme-ttl", "1m"), "Gramme-TTL is \"1m\": write whole seconds, or 0 for ever");
+    assert_eq!(with("gramme-ttl", "1m"), "Gramme-TTL is \"1m\": write whole seconds, or 0 for no expiry");
     assert_eq!(with("gramme-retry", "yes"), "gramme-retry is \"yes\": use 1 or leave it out");
     let parameter = cluster.get(0, "/v1/kv/b?prefx=a").problem(400);
     assert_eq!(parameter, "unknown parameter \"prefx\": did you mean prefix?");
@@ -250,7 +250,7 @@ fn a_bucket_says_what_it_wants() {
     assert_eq!(cluster.get(0, "/v1/buckets/b").json(), set);
 
     let blind = cluster.put(0, "/v1/kv/b/k", b"x").problem(428);
-    assert!(blind.starts_with("this bucket wants a context"), "{blind}");
+    assert!(blind.starts_with("this bucket requires a context"), "{blind}");
     cluster.request(0, "DELETE", "/v1/kv/b/k", &[], b"").problem(428);
 
     let bad = |body: &str| cluster.put(0, "/v1/buckets/b", body.as_bytes()).problem(400);
@@ -262,7 +262,7 @@ fn a_bucket_says_what_it_wants() {
     );
     assert_eq!(
         bad(r#"{"r": 2}"#),
-        "r: 2 answers were asked for, but this cluster keeps N=1 copies: use 1 to 1"
+        "r: 2 replies were requested, but this cluster keeps N=1 copies: use 1 to 1"
     );
     assert_eq!(bad(r#"{"ttl": -1}"#), "ttl is -1: use a whole number of seconds, or 0 for ever");
     assert!(bad("[]").starts_with("the body is not a JSON object"));
@@ -365,7 +365,7 @@ fn a_bucket_lists_each_key_once_in_an_order_that_can_be_taken_up() {
     );
     assert_eq!(
         cluster.get(0, "/v1/kv/b?limit=0").problem(400),
-        "limit is \"0\": write a number of keys from 1"
+        "limit is \"0\": use an integer of 1 or more"
     );
     assert_eq!(list("?prefix=zzz").len(), 0);
 }
@@ -484,10 +484,7 @@ fn conditional_writes_do_what_the_table_says() {
                 let shown = ["etag", "gramme-context"].map(|header| response.find(header).is_some());
                 assert_eq!(shown, [state != "absent"; 2], "{name}");
                 let detail = response.problem(412);
-                assert!(
-                    detail.starts_with("the key does not look as the condition expects"),
-                    "{name}: {detail}"
-                );
+                assert!(detail.starts_with("the key does not meet the condition"), "{name}: {detail}");
             }
         }
     }

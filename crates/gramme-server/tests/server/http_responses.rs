@@ -8,13 +8,13 @@ const BROWSER: (&str, &str) = ("accept", "text/html,application/xhtml+xml,applic
 fn a_method_that_a_path_does_not_take_is_answered_with_the_one_that_was_meant() {
     let cluster = Cluster::start(&ONE);
     for (method, path, meant) in [
-        ("POST", "/v1/kv/carts/u42", "this path does not take POST: use PUT to write a key"),
+        ("POST", "/v1/kv/carts/u42", "this path does not accept POST: use PUT to write a key"),
         ("POST", "/v1/kv/carts?key=u42", "use PUT to write a key"),
         ("POST", "/v1/buckets/carts", "use PUT to change a bucket's settings"),
         ("DELETE", "/v1/buckets/carts", "POST to /v1/buckets/BUCKET/remove deletes"),
         ("PUT", "/v1/users/ann", "use POST to add or change a user"),
-        ("GET", "/v1/buckets/carts/remove", "this path takes POST, not GET"),
-        ("PUT", "/v1/cluster/staged", "this path takes POST and DELETE, not PUT"),
+        ("GET", "/v1/buckets/carts/remove", "this path accepts POST, not GET"),
+        ("PUT", "/v1/cluster/staged", "this path accepts POST and DELETE, not PUT"),
     ] {
         let detail = cluster.request(0, method, path, &[], b"pen").problem(405);
         assert!(detail.contains(meant), "{method} {path}: {detail}");
@@ -26,7 +26,7 @@ fn a_bucket_that_wants_a_context_says_how_a_new_key_is_made() {
     let cluster = Cluster::start(&ONE);
     cluster.put(0, "/v1/buckets/strict", br#"{"require_context": true}"#).is(200);
     let refused = cluster.put(0, "/v1/kv/strict/new", b"x").problem(428);
-    assert!(refused.contains("make a new key with If-None-Match: *"), "{refused}");
+    assert!(refused.contains("create a new key with If-None-Match: *"), "{refused}");
     cluster.request(0, "PUT", "/v1/kv/strict/new", &[("if-none-match", "*")], b"x").is(204);
 }
 
@@ -37,7 +37,7 @@ fn pages_of_other_sites_change_nothing() {
     let from = |site: &str, path: &str| cluster.request(0, "POST", path, &[("sec-fetch-site", site)], b"");
     for path in ["/v1/buckets/carts/remove", "/v1/kv/default/hits?add=1"] {
         let refused = from("cross-site", path).problem(403);
-        assert!(refused.contains("a page of another site"), "{path}: {refused}");
+        assert!(refused.contains("cross-site requests"), "{path}: {refused}");
     }
     for (site, sum) in [("same-origin", "1"), ("same-site", "2"), ("none", "3")] {
         assert_eq!(from(site, "/v1/kv/default/hits?add=1").is(200).text(), sum);

@@ -74,7 +74,7 @@ fn a_disk_that_is_lost_before_all_have_started_is_not_taken_for_a_new_one() {
         let refused = cluster.get(node, "/v1/kv/b/nothing").is(503).json();
         let detail = refused["detail"].as_str().unwrap();
         assert!(detail.contains("1 came from nodes that are new or have lost data"), "{detail}");
-        assert!(detail.ends_with("(1 of 2 answers count)"), "{detail}");
+        assert!(detail.ends_with("(1 of 2 replies count)"), "{detail}");
         assert_eq!((&refused["acks"], &refused["unproven"]), (&json!(1), &json!(1)));
     }
     cluster.put(0, "/v1/kv/b/other", b"y").is(204);
@@ -98,8 +98,8 @@ fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
             return reply;
         }
     };
-    assert!(plain.call("INCR hits").contains("older releases cannot read numbers"));
-    assert!(eval().contains("older releases cannot read numbers"));
+    assert!(plain.call("INCR hits").contains("older releases cannot read counters"));
+    assert!(eval().contains("older releases cannot read counters"));
     assert_eq!(plain.call("GET seen"), "(nil)");
 
     let sockets = bind_again(&late).unwrap();

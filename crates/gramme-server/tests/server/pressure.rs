@@ -32,7 +32,7 @@ fn a_value_that_no_bucket_takes_is_refused_with_a_sentence() {
     let refused = redis.call_raw(&[b"SET", b"k", &value]);
     assert_eq!(
         refused,
-        "-ERR the command has an argument of 41943040 bytes, and a value may have 16777216 at most: nothing was written"
+        "-ERR the command has an argument of 41943040 bytes, but a value may have at most 16777216: nothing was written"
     );
     assert_eq!(redis.read_reply(), "(closed)");
 }

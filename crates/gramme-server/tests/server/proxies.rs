@@ -51,7 +51,7 @@ fn what_http_says_of_a_value_comes_back_with_it() {
     assert_eq!(cluster.get(0, "/v1/kv/b/plain").is(200).find("content-encoding"), None);
     let part =
         cluster.request(0, "PUT", "/v1/kv/b/k", &[("content-range", "bytes 0-0/9")], b"x").problem(400);
-    assert_eq!(part, "a part of a value cannot be written: send the whole value, without Content-Range");
+    assert_eq!(part, "partial writes are not supported: send the whole value, without Content-Range");
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).body, compressed);
 }
 
@@ -140,10 +140,7 @@ fn a_writer_behind_a_proxy_that_packs_answers_can_compare_and_set() {
     put(&[("if-match", "*"), ("if-none-match", "*")]).problem(412);
     put(&[("if-match", "*"), ("if-match", other)]).problem(400);
     let detail = put(&[("if-match", "0000000000000001")]).problem(400);
-    assert!(
-        detail.starts_with("if-match is 0000000000000001: use * or ETags as reads gave them"),
-        "{detail}"
-    );
+    assert!(detail.starts_with("if-match is 0000000000000001: use * or ETags returned by reads"), "{detail}");
     let detail = put(&[("if-unmodified-since", date)]).problem(400);
     assert!(detail.contains("use If-Match with an ETag"), "{detail}");
     assert_eq!(cluster.get(0, "/v1/kv/b/0").text(), "after");
@@ -177,7 +174,7 @@ fn keys_that_clients_would_take_out_of_a_path_stand_in_the_query() {
     // What remains of `..` and `../b` after a client has normalized the path.
     for path in ["/v1/kv/b/", "/v1/kv/b"] {
         let detail = cluster.put(0, path, b"x").problem(400);
-        assert!(detail.ends_with("so write keys with them as ?key=.."), "{detail}");
+        assert!(detail.ends_with("so pass such keys as ?key=.."), "{detail}");
     }
     assert!(cluster.put(0, "/v1/kv/", b"x").problem(404).contains("/v1/kv/BUCKET?key=KEY"));
     cluster.put(0, "/v1/kv/b?key=", b"x").problem(400);

@@ -19,7 +19,7 @@ fn a_request_over_http_runs_no_command() {
         let mut replies: Vec<String> = std::iter::repeat_with(|| redis.read_reply()).take(3).collect();
         replies.retain(|reply| reply != "(closed)");
         let last = replies.last().map_or("", |last| last);
-        assert!(last.starts_with("-ERR this is the Redis door: HTTP is spoken at 127.0.0.1:"), "{replies:?}");
+        assert!(last.starts_with("-ERR this is the Redis port: HTTP is served at 127.0.0.1:"), "{replies:?}");
     }
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(&mut redis, &[("GET k", "(nil)"), ("SET k HTTP/1.1", "+OK"), ("GET k", "HTTP/1.1")]);
@@ -210,7 +210,7 @@ fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
     );
     let refused = redis[0].call("CLUSTER MEET 127.0.0.1 1");
     assert!(
-        refused.starts_with("-ERR CLUSTER MEET is not there: nodes join and leave with gramme "),
+        refused.starts_with("-ERR CLUSTER MEET is not supported: nodes join and leave with gramme "),
         "{refused}"
     );
 

@@ -53,7 +53,7 @@ fn half_commands_hold_up_no_other_and_are_answered() {
     let mut redis = Redis::connect(cluster.resp(0));
     assert_eq!(redis.call("SET small apples"), "+OK");
     assert_eq!(redis.call_raw(&[b"SET", b"large", &vec![b'x'; 1 << 20]]), "+OK");
-    let expected = "-ERR the rest of the command did not come, so the connection is closed\r\n";
+    let expected = "-ERR timed out waiting for the rest of the command, so the connection is closed\r\n";
     assert_eq!(first_reply(&stalled), expected);
     assert_eq!(redis.call("GET half"), "(nil)");
 }

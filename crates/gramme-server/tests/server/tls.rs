@@ -126,7 +126,7 @@ fn files_that_cannot_be_used_any_more_are_among_the_problems_of_the_node() {
     let problems =
         || cluster.get(0, "/v1/cluster/overview").is(200).json()["nodes"][0]["problems"].to_string();
     std::fs::write(cluster.directory.path().join("node.pem"), "nothing").unwrap();
-    crate::cluster::until(|| problems().contains("node.pem holds no certificates")).unwrap();
+    crate::cluster::until(|| problems().contains("node.pem contains no certificates")).unwrap();
     let status = cluster.get(0, "/v1/cluster/status").json();
     assert!(status["machine"]["certificate"]["problem"].is_object(), "{status:#}");
     write_files(cluster.directory.path(), &ours, &ours);
@@ -142,5 +142,5 @@ fn files_that_are_no_certificates_are_refused_by_name() {
     });
     let (settings, sockets) = prepared.sockets.remove(0);
     let refused = gramme_server::run::Server::start(settings, sockets).err().unwrap().to_string();
-    assert!(refused.starts_with("tls.ca ") && refused.ends_with("holds no certificates"), "{refused}");
+    assert!(refused.starts_with("tls.ca ") && refused.ends_with("contains no certificates"), "{refused}");
 }

@@ -121,7 +121,7 @@ fn health_checks_from_another_machine_need_no_tls_and_everything_else_does() {
     ] {
         let response = cluster.request(0, method, path, &[("authorization", "Bearer correct-horse")], body);
         assert_eq!(response.find("upgrade"), Some("TLS/1.2"), "{method} {path}");
-        assert!(response.problem(426).contains("write https://"), "{method} {path}");
+        assert!(response.problem(426).contains("use https://"), "{method} {path}");
     }
     assert!(Redis::connect(cluster.resp(0)).call("PING").contains("use rediss://"));
 }

@@ -108,7 +108,7 @@ fn clients_add_to_numbers_over_http() {
     }
     assert_eq!(cluster.get(0, "/v1/kv/default/hits").is(200).text(), "40");
     for (path, expected) in [
-        ("/v1/kv/default/hits?add=1.5", "add is \"1.5\": use a whole number"),
+        ("/v1/kv/default/hits?add=1.5", "add is \"1.5\": use a 64-bit integer"),
         ("/v1/kv/default/hits?ad=1", "did you mean add?"),
         ("/v1/kv/carts/hits?add=1", "the bucket carts keeps siblings"),
     ] {
@@ -140,8 +140,12 @@ fn clients_change_fields_over_http() {
     assert_eq!(response.header("content-type"), "application/json");
     transcript(&mut Redis::connect(cluster.resp(0)), &[("HGETALL cart", "[cup 3 pen 2]")]);
     for (path, body, expected) in [
-        ("/v1/kv/default/cart", "[1]", "the body is no JSON object"),
-        ("/v1/kv/default/cart", r#"{"pen": {"red": 1}}"#, "the field \"pen\" is neither a text nor a number"),
+        ("/v1/kv/default/cart", "[1]", "the body is not a JSON object"),
+        (
+            "/v1/kv/default/cart",
+            r#"{"pen": {"red": 1}}"#,
+            "the field \"pen\" is not a string, a number or null",
+        ),
         ("/v1/kv/carts/ann", "{}", "the bucket carts keeps siblings"),
     ] {
         let detail = patch(path, body).problem(400);

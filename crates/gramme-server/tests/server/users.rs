@@ -50,7 +50,7 @@ fn a_user_is_known_at_every_node_and_a_removed_one_loses_all_sessions() {
         let refused = request_as(&cluster, node, &shop, "GET", "/v1/kv/flags/f", &Value::Null).problem(403);
         assert_eq!(
             refused,
-            "shop lacks the right read:flags: an administrator can give it with `gramme user grant shop read:flags`"
+            "shop lacks the right read:flags: an administrator can grant it with `gramme user grant shop read:flags`"
         );
     }
     let mut redis = Redis::connect(cluster.resp(1));
@@ -194,7 +194,7 @@ fn redis_changes_users_in_its_own_words() {
     assert!(admin.call("CLIENT LIST").contains("user=app"));
     assert_eq!(admin.call("ACL DELUSER app nobody"), ":1");
     assert!(app.call("GET app:1").starts_with("-NOAUTH"));
-    assert!(admin.call("ACL SETUSER app nopass").starts_with("-ERR nopass would let anybody in"));
+    assert!(admin.call("ACL SETUSER app nopass").starts_with("-ERR nopass would let anyone log in"));
     assert!(!admin.call("SLOWLOG GET -1").contains(&password));
 }
 

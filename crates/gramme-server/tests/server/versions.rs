@@ -93,41 +93,44 @@ fn options_that_nobody_reads_are_refused_with_a_suggestion() {
             "-ERR unknown option of GRAMME.GET \"W\": known are BUCKET, R, PR, MIN, TIMEOUT",
         ),
         ("GRAMME.DEL k EX 5", "-ERR unknown option of GRAMME.DEL \"EX\": known are BUCKET,"),
-        ("GRAMME.PUT k v CONTEXT", "-ERR the option CONTEXT of GRAMME.PUT lacks its value"),
-        ("GRAMME.PUT k v META a", "-ERR the option META of GRAMME.PUT lacks its value"),
-        ("GRAMME.PUT k v META a:b c", "-ERR the META name \"a:b\" is refused: use letters, digits, - and _"),
+        ("GRAMME.PUT k v CONTEXT", "-ERR the option CONTEXT of GRAMME.PUT needs a value"),
+        ("GRAMME.PUT k v META a", "-ERR the option META of GRAMME.PUT needs a value"),
+        (
+            "GRAMME.PUT k v META a:b c",
+            "-ERR the META name \"a:b\" is not valid: use letters, digits, - and _",
+        ),
         ("GRAMME.PUT k v W 1 W 1", "-ERR the option W of GRAMME.PUT is given twice"),
         ("GRAMME.PUT k v NX XX", "-ERR GRAMME.PUT takes one of NX, XX, IFMATCH, IFNONEMATCH"),
         ("GRAMME.PUT k v EX 1 PX 1", "-ERR GRAMME.PUT takes one of EX, PX"),
         (
             "GRAMME.PUT k v W 2",
-            "-ERR W: 2 answers were asked for, but this cluster keeps N=1 copies: use 1 to 1",
+            "-ERR W: 2 replies were requested, but this cluster keeps N=1 copies: use 1 to 1",
         ),
-        ("GRAMME.GET k R most", "-ERR R is \"most\": use one, quorum, all or a number from 1"),
+        ("GRAMME.GET k R most", "-ERR R is \"most\": use one, quorum, all or a number of 1 or more"),
         ("GRAMME.PUT k v EX soon", "-ERR value is not an integer or out of range"),
         ("GRAMME.PUT k v PX -1", "-ERR invalid expire time in 'GRAMME.PUT' command"),
         ("GRAMME.PUT k v BUFFERED perhaps", "-ERR BUFFERED is \"perhaps\": use true or false"),
         ("GRAMME.PUT k v TIMEOUT 0", "-ERR TIMEOUT is \"0\": use 1 to 30000 milliseconds"),
-        ("GRAMME.PUT k v IFMATCH 1", "-ERR IFMATCH is \"1\": use one ETag as a read gave it"),
+        ("GRAMME.PUT k v IFMATCH 1", "-ERR IFMATCH is \"1\": use one ETag returned by a read"),
         ("GRAMME.PUT k v BUCKET a/b", "-ERR the bucket name is not valid"),
-        ("GRAMME.PUT k v CONTEXT nonsense", "-ERR the context is garbled"),
+        ("GRAMME.PUT k v CONTEXT nonsense", "-ERR the context is corrupt"),
         (&wrong_context, "-ERR the context belongs to another key"),
         (
             "GRAMME.RESOLVE k v c x",
-            "-ERR GRAMME.RESOLVE wants the context of the read that showed the siblings",
+            "-ERR GRAMME.RESOLVE needs the context of the read that returned the siblings",
         ),
-        ("GRAMME.CONFLICTS x", "-ERR invalid cursor: begin with 0"),
-        ("GRAMME.CONFLICTS 16", "-ERR invalid cursor: begin with 0"),
-        ("GRAMME.CONFLICTS 0-616", "-ERR invalid cursor: begin with 0"),
+        ("GRAMME.CONFLICTS x", "-ERR invalid cursor: start with 0"),
+        ("GRAMME.CONFLICTS 16", "-ERR invalid cursor: start with 0"),
+        ("GRAMME.CONFLICTS 0-616", "-ERR invalid cursor: start with 0"),
         (
             "GRAMME.CONFLICTS 0 MTACH a",
             "-ERR unknown option of GRAMME.CONFLICTS \"MTACH\": did you mean MATCH?",
         ),
-        ("GRAMME.CONFLICTS 0 COUNT 0", "-ERR COUNT is \"0\": write a number of keys from 1"),
-        ("GRAMME.CONFLICTS 0 COUNT", "-ERR the option COUNT of GRAMME.CONFLICTS lacks its value"),
+        ("GRAMME.CONFLICTS 0 COUNT 0", "-ERR COUNT is \"0\": use an integer of 1 or more"),
+        ("GRAMME.CONFLICTS 0 COUNT", "-ERR the option COUNT of GRAMME.CONFLICTS needs a value"),
         (
             "GRAMME.CONSISTENCY most",
-            "-ERR GRAMME.CONSISTENCY is \"most\": use one, quorum, all or a number from 1",
+            "-ERR GRAMME.CONSISTENCY is \"most\": use one, quorum, all or a number of 1 or more",
         ),
         ("GRAMME.EXPLAIN PING", "-ERR GRAMME.EXPLAIN explains commands that read or write keys"),
         ("GRAMME.EXPLAIN GET", "-ERR wrong number of arguments for 'get' command"),
@@ -223,7 +226,7 @@ fn a_bucket_that_wants_contexts_gets_them_from_this_door_too() {
     for command in ["GRAMME.PUT k v BUCKET strict", "GRAMME.DEL k BUCKET strict"] {
         let refused = redis.call(command);
         assert!(
-            refused.starts_with("-ERR this bucket wants a context with every put and delete"),
+            refused.starts_with("-ERR this bucket requires a context with every put and delete"),
             "{refused}"
         );
     }

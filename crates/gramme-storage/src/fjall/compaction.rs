@@ -167,7 +167,7 @@ impl Compactor {
                 return Ok(Some(Deferred { cause, since: Instant::now(), free_bytes }));
             }
             let cause = if let LsmError::Io(e) = &error { e.to_string() } else { format!("{error:?}") };
-            return Err(Fault(format!("tables could not be merged: {cause}")));
+            return Err(Fault(format!("compaction failed: {cause}")));
         }
     }
 
@@ -178,7 +178,7 @@ impl Compactor {
             SpaceRecovery::Paused(until, rows) if Instant::now() < until && written < rows => {}
             SpaceRecovery::Paused(..) => {
                 let begun = self.rows.keyspace.rotate_memtable();
-                begun.map_err(|e| Fault(format!("rows could not be written out: {e:?}")))?;
+                begun.map_err(|e| Fault(format!("rows could not be flushed: {e:?}")))?;
                 self.recovery = SpaceRecovery::Flushing(written);
             }
             SpaceRecovery::Flushing(_) if self.rows.keyspace.tree.sealed_memtable_count() > 0 => {}
@@ -251,7 +251,7 @@ impl CompactionFilter for SpaceFilter {
 }
 
 /// The database logs this text when a compaction was only deferred, so that our log can distinguish it from a failure.
-pub const COMPACTION_DEFERRED: &str = "merging is put off";
+pub const COMPACTION_DEFERRED: &str = "compaction is postponed";
 pub(crate) const COMPACTION_THREAD: &str = "gramme-merge";
 /// The number of level 0 tables at which our thread compacts them.
 pub(crate) const L0_THRESHOLD: u8 = 4;

@@ -84,12 +84,12 @@ fn truncate_torn_group(
             && index + 1 == journals.len()
             && (*number, extent.intact, extent.rest) != (clean_number, clean_length, 0)
         {
-            let cause = format!("should be whole up to byte {clean_length}, and is unreadable");
+            let cause = format!("should be intact up to byte {clean_length}, and is unreadable");
             return damage(path, &cause, extent.intact);
         }
         if extent.rest > 0 {
             if has_intact_group(path, extent.intact).map_err(|e| io_error(path, &e))? {
-                return damage(path, "is unreadable, with whole groups after that,", extent.intact);
+                return damage(path, "is unreadable, with intact groups after that,", extent.intact);
             }
             torn = Some((path, extent));
         }

@@ -57,7 +57,7 @@ pub(crate) fn open_rows(
             Err(OpenError::Io { path, cause: e.to_string() })
         }
         Ok(Err(e)) => Err(OpenError::Corrupt { path, cause: format!("{e:?}") }),
-        Err(_) => Err(OpenError::Corrupt { path, cause: "the database panicked on what it read".to_owned() }),
+        Err(_) => Err(OpenError::Corrupt { path, cause: "the database panicked during a read".to_owned() }),
     }
 }
 
@@ -94,7 +94,7 @@ impl Tables for Rows {
                 None => return Ok(page),
             }
         }
-        Err(EngineError::Corrupt("a page has more damage than can be passed over".to_owned()))
+        Err(EngineError::Corrupt("a page has more damage than can be skipped".to_owned()))
     }
 }
 
@@ -129,8 +129,10 @@ impl Rows {
         };
         match catch_unwind(AssertUnwindSafe(read)) {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(e)) => Err(format!("merging its tables failed, and reading them again shows why: {e:?}")),
-            Err(_) => Err("merging its tables failed, and the database panicked on reading them".to_owned()),
+            Ok(Err(e)) => Err(format!("compaction failed, and rereading the tables shows why: {e:?}")),
+            Err(_) => {
+                Err("compaction failed, and the database panicked while rereading the tables".to_owned())
+            }
         }
     }
 

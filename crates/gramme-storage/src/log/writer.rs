@@ -154,8 +154,11 @@ impl<D: Disk> Writer<D> {
         if !self.is_synced {
             self.sync_segment()?;
         }
-        let number =
-            self.segment.number.checked_add(1).ok_or_else(|| io::Error::other("the log is used up"))?;
+        let number = self
+            .segment
+            .number
+            .checked_add(1)
+            .ok_or_else(|| io::Error::other("the log has run out of segment numbers"))?;
         self.segment = begin_segment(&self.shared, number, self.group, len)?;
         self.at = FIRST_GROUP_AT;
         (self.is_synced, self.must_rewrite) = (false, None);

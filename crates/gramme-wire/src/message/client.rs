@@ -242,7 +242,7 @@ impl fmt::Display for Failure {
                 write!(f, "{} ({} of {} nodes answered)", self.reason, self.acks.total(), self.needed)
             }
             Reason::Unproven(_) => {
-                write!(f, "{} ({} of {} answers count)", self.reason, self.acks.total(), self.needed)
+                write!(f, "{} ({} of {} replies count)", self.reason, self.acks.total(), self.needed)
             }
             _ => write!(f, "{}", self.reason),
         }
@@ -366,34 +366,36 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reason::Unavailable => {
-                write!(f, "too few nodes answered in time: try again, or ask for fewer answers")
+                write!(f, "too few nodes answered in time: try again, or use a lower quorum")
             }
             Reason::Unproven(nodes) => write!(
                 f,
-                "too few answers count: {nodes} came from nodes that are new or have lost data, whose \"not found\" does not count until they are refilled: try again, and see `gramme status` for what they wait for"
+                "too few replies count: {nodes} came from nodes that are new or have lost data, whose \"not found\" does not count until they are refilled: try again, and see `gramme status` for what they are waiting for"
             ),
             Reason::Locked => write!(f, "the key stayed locked by other commands: try again"),
-            Reason::Stale => write!(f, "no answering replica has seen what this session has seen: try again"),
+            Reason::Stale => {
+                write!(f, "no responding replica has seen what this session has seen: try again")
+            }
             Reason::Overloaded => {
-                write!(f, "this node has as much work as it can hold: try again later or elsewhere")
+                write!(f, "this node is overloaded: try again later, or use another node")
             }
             Reason::Frozen => write!(
                 f,
-                "this node was frozen for a moment, as on a machine that has too much to do, and refuses what waited meanwhile: try again"
+                "this node was frozen for a moment, perhaps because its machine is overloaded, and refuses the requests that queued up meanwhile: try again"
             ),
-            Reason::TooLate => write!(f, "the request's time had passed before work was started: try again"),
+            Reason::TooLate => write!(f, "the request timed out before it was started: try again"),
             Reason::TooManySiblings(count) => write!(
                 f,
                 "the key has {count} siblings, as many as its bucket allows: read it, reconcile them, and write with that context"
             ),
             Reason::SiblingsTooLarge(count) => write!(
                 f,
-                "the key has {count} siblings, and with this one they would be larger together than its bucket allows, which is {SIBLING_BYTES_VALUES_MAX} times its value_bytes_max: read it, reconcile them, and write with that context"
+                "the key has {count} siblings, and with this one their total size would be more than its bucket allows, which is {SIBLING_BYTES_VALUES_MAX} times its value_bytes_max: read it, reconcile them, and write with that context"
             ),
             Reason::ContextRequired => {
                 write!(
                     f,
-                    "this bucket wants a context with every put and delete: read the key and send its Gramme-Context, or make a new key with If-None-Match: * (NX over Redis)"
+                    "this bucket requires a context with every put and delete: read the key and send its Gramme-Context, or create a new key with If-None-Match: * (NX over Redis)"
                 )
             }
             Reason::ValueTooLarge { bytes, max } => {
@@ -410,25 +412,24 @@ impl fmt::Display for Reason {
             Reason::NoSum(no_sum) => write!(f, "{no_sum}"),
             Reason::Unsuitable => write!(
                 f,
-                "this node serves nobody now, since it is no member of the cluster or is stopping: ask another"
+                "this node is not serving requests, because it is not a member of the cluster or is stopping: use another node"
             ),
             Reason::Unexpected => {
-                write!(f, "the key does not look as the condition expects: read it again and decide anew")
+                write!(f, "the key does not meet the condition: read it again before you retry")
             }
             Reason::Damaged => write!(
                 f,
                 "a stored record cannot be read, and there is no other copy of it: write its key again without a condition, or delete it, which replaces the record (`gramme repair status` names such keys); `gramme status` says if that is not enough"
             ),
-            Reason::HintsFull => write!(
-                f,
-                "this node's hint store is full: it keeps as much for other nodes as `storage.hints_mb` allows"
-            ),
+            Reason::HintsFull => {
+                write!(f, "this node's hint store is full: it has reached `storage.hints_mb`")
+            }
             Reason::StaleLayout => {
                 write!(f, "this node does not yet know the cluster's newest layout: try again")
             }
             Reason::Void => write!(
                 f,
-                "the key still shows a write that was never finished and that no other node has: try again, that node will give it up"
+                "the key still shows a write that was never finished and that no other node has: try again, that node will discard it"
             ),
         }
     }

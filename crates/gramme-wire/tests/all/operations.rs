@@ -69,11 +69,11 @@ fn wrong_type_and_counter_errors_travel_as_the_text_that_older_nodes_expect() {
         (Reason::NoSum(IncrementError::Overflow), "increment or decrement would overflow"),
         (
             Reason::NoSum(IncrementError::Full),
-            "too many nodes have added to this number: wait until all its homes are up, or SET it",
+            "too many nodes have incremented this counter: wait until all its homes are up, or SET it",
         ),
         (
             Reason::NoSum(IncrementError::TooManyNames),
-            "this number remembers 200 additions by name, each for half an hour: wait, or add without a name",
+            "this counter already remembers the request ids of 200 increments, each for 30 minutes: wait, or increment without a request id",
         ),
     ] {
         let (typed, old) = (refusal(reason), framed(&refusal(Reason::Invalid(text.to_owned()))));

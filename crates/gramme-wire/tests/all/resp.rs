@@ -103,7 +103,7 @@ fn a_broken_stream_gets_the_error_that_redis_gives() {
         ("*1\r\n$03\r\n".to_owned(), "ERR Protocol error: invalid bulk length"),
         (
             format!("*1\r\n${}\r\n", RESP_BULK_BYTES_MAX + 1),
-            "ERR the command has an argument of 16842753 bytes, and a value may have 16777216 at most: nothing was written",
+            "ERR the command has an argument of 16842753 bytes, but a value may have at most 16777216: nothing was written",
         ),
         (format!("*1\r\n${long}"), "ERR Protocol error: too big bulk count string"),
         ("SET k \"v\r\n".to_owned(), "ERR Protocol error: unbalanced quotes in request"),

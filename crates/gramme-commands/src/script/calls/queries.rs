@@ -175,7 +175,7 @@ fn door_reply(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, 
     }
     Err(failed(
         name,
-        format_args!("a script may make {SCRIPT_QUERIES_MAX} different calls of commands like this"),
+        format_args!("a script may make at most {SCRIPT_QUERIES_MAX} distinct calls to commands like this"),
     ))
 }
 

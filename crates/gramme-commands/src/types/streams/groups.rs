@@ -188,7 +188,7 @@ pub(super) fn check_name(kind: &str, name: &[u8]) -> Result<(), Reply> {
     match name.len() {
         ..=GROUP_NAME_BYTES_MAX => Ok(()),
         len => Err(Reply::Unsupported(format!(
-            "the name of a {kind} may have {GROUP_NAME_BYTES_MAX} bytes, not {len}"
+            "the name of a {kind} may have at most {GROUP_NAME_BYTES_MAX} bytes, not {len}"
         ))),
     }
 }

@@ -106,5 +106,5 @@ fn describe(record: &Record, complete: bool) -> String {
         [] => "nothing".to_string(),
         siblings => siblings.iter().map(|s| s.dot.to_string()).collect::<Vec<_>>().join(", "),
     };
-    if complete { dots } else { format!("{dots}, and proves nothing by what it lacks") }
+    if complete { dots } else { format!("{dots}, but it may be missing data") }
 }

@@ -205,7 +205,7 @@ async fn run(
     };
     if receiver.has_unreadable {
         return Err(Reason::Disk(format!(
-            "{} records of partition {partition} could not be read where they were pulled from",
+            "{} records of partition {partition} could not be read on the source node",
             receiver.stats.broken
         )));
     }

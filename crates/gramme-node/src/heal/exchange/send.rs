@@ -120,9 +120,9 @@ fn empty_session(node: &Node) -> PeerReply {
 pub(crate) async fn more(node: &Node, from: NodeId, number: u64, after: Key) -> Result<PeerReply, Reason> {
     match node.0.exchange.session(number, from, node.0.env.now()) {
         Some(session) => page(node, number, session, Some(after), None).await,
-        None => Err(Reason::Invalid(
-            "this node knows no such pull session, or it has expired: begin a new one".to_string(),
-        )),
+        None => {
+            Err(Reason::Invalid("the pull session is unknown or has expired: start a new one".to_string()))
+        }
     }
 }
 

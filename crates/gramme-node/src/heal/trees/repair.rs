@@ -97,7 +97,7 @@ pub(crate) fn verify(node: &Node, bucket: Option<String>) -> Result<RepairStatus
         let mut verify = node.0.verify.borrow_mut();
         if verify.as_ref().is_some_and(|verify| verify.running) {
             return Err(Failure::invalid(
-                "this node is verifying already: see `gramme repair status`".to_string(),
+                "this node is already verifying: see `gramme repair status`".to_string(),
             ));
         }
         let total = node.0.trees.partitions().len();

@@ -149,7 +149,7 @@ impl PendingWrite<'_> {
     fn require_lww(&self) -> Result<(), Reason> {
         match self.is_lww() {
             true => Ok(()),
-            false => Err(Reason::Invalid("hashes, sets and lists live in buckets of mode lww".to_string())),
+            false => Err(Reason::Invalid("hashes, sets and lists need a bucket of mode lww".to_string())),
         }
     }
 }

@@ -86,9 +86,9 @@ fn what_cannot_be_staged_is_declined_in_a_sentence_and_changes_nothing() {
         |old: &str, new: &str| ChangeRequest::Replace { old: old.into(), new: new.into(), force: false };
     let join = |node: &str| ChangeRequest::Join { node: node.into(), weight: None, zone: None };
     for (wanted, expected) in [
-        (leave("n9"), "no node is called n9: members are n1, n2, n3, n4, n5; none asks to join"),
+        (leave("n9"), "no node is called n9: members are n1, n2, n3, n4, n5; no node is asking to join"),
         (replace("n2", "n9"), "n2 is up, and a node that is up need not be replaced"),
-        (join("n2"), "n2 is a member of this cluster already"),
+        (join("n2"), "n2 is already a member of this cluster"),
         (ChangeRequest::Leave { node: "n2".into(), lost: true }, "n2 is up, so it is not lost"),
         (ChangeRequest::Weight { node: "n2".into(), weight: 0 }, "cannot be 0"),
     ] {
@@ -110,7 +110,7 @@ fn a_plan_that_has_changed_is_not_committed() {
     let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
     stage(&harness, leave("n4")).expect("staged");
     match harness.request(Request::Commit(planned.plan.hash())).response() {
-        Response::Declined(reason) => assert!(reason.contains("has changed since that plan"), "{reason}"),
+        Response::Declined(reason) => assert!(reason.contains("have changed since that plan"), "{reason}"),
         other => panic!("{other:?}"),
     }
     assert!(harness.take_kinds().iter().all(|sent| sent.1 != "paxos"), "nobody was asked");
@@ -161,7 +161,7 @@ fn a_removed_node_that_never_comes_back_is_given_up_without_a_plan() {
     gossip(&harness, vec![fact.entry(leaving_home, Stamp::from_ms(WALL_MS), 7)]);
     harness.pass_ms(100);
     let lost = || ChangeRequest::Leave { node: "gone".to_string(), lost: true };
-    assert!(stage(&harness, lost()).expect_err("it is up").contains("hands over what it has by itself"));
+    assert!(stage(&harness, lost()).expect_err("it is up").contains("hands over its data automatically"));
     harness.lose(&[leaving_home]);
     let given_up = harness.request(Request::Stage(lost()));
     everybody_votes(&harness);

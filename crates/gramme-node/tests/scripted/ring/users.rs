@@ -51,7 +51,7 @@ fn is_new_kind(name: &Name) -> bool {
 fn nothing_that_an_older_node_cannot_read_is_sent_before_the_order() {
     let harness = Harness::open(0, MemoryEngine::new(), DataState::Complete);
     let reason = run_admin(&harness, Request::Upgrade).expect_err("nobody has been heard of");
-    assert!(reason.contains("has never been heard of"), "{reason}");
+    assert!(reason.contains("has never been heard from"), "{reason}");
     others_run(&harness, 1, "0.1.0", 1);
     let reason = run_admin(&harness, Request::Upgrade).expect_err("the others are too old");
     assert!(reason.contains("runs an older release (0.1.0)"), "{reason}");

@@ -14,7 +14,7 @@ use toml::de::DeTable;
 pub(super) fn write_id(path: &Path, id: NodeId) -> Result<(), String> {
     let describe_error = |e: io::Error| {
         format!(
-            "node.id is missing, and a new one cannot be written to the settings file {}: {e}: write id = \"{id}\" into its section [node] yourself",
+            "node.id is missing, and a new one cannot be written to the settings file {}: {e}: add id = \"{id}\" to its [node] section yourself",
             path.display()
         )
     };
@@ -23,7 +23,7 @@ pub(super) fn write_id(path: &Path, id: NodeId) -> Result<(), String> {
     let before = std::fs::read_to_string(&path).map_err(describe_error)?;
     let after = with_id(&before, id).ok_or_else(|| {
         describe_error(io::Error::other(
-            "its section [node] is written in a way that nothing can be added to",
+            "its [node] section is in a form that cannot be edited automatically",
         ))
     })?;
     replace(&path, &after).map_err(describe_error)

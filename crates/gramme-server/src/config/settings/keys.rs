@@ -214,7 +214,8 @@ impl Draft {
             (Some(cert), Some(key)) => Some(ClientFiles { cert, key }),
             _ => {
                 problems.push(
-                    "a certificate for clients alone needs both tls.clients_cert and tls.clients_key".into(),
+                    "a separate certificate for clients needs both tls.clients_cert and tls.clients_key"
+                        .into(),
                 );
                 None
             }
@@ -222,7 +223,7 @@ impl Draft {
         let tls = match (self.tls_cert, self.tls_key, self.tls_ca) {
             (None, None, None) if clients.is_some() => {
                 problems.push(
-                    "tls.clients_cert is for clients alone: nodes need tls.cert, tls.key and tls.ca of the cluster's own authority beside it"
+                    "tls.clients_cert is only for clients: nodes also need tls.cert, tls.key and tls.ca from the cluster's own CA"
                         .into(),
                 );
                 None
@@ -242,7 +243,7 @@ impl Draft {
         let fjall_mb_min = EngineKind::Fjall.memory_mb_min();
         if self.engine == Some(EngineKind::Fjall) && self.memory_mb.is_some_and(|mb| mb < fjall_mb_min) {
             problems.push(format!(
-                "storage.memory_mb is too low for the memtables of the engine fjall: use {fjall_mb_min} or more"
+                "storage.memory_mb is too low for the memtables of the fjall engine: use {fjall_mb_min} or more"
             ));
         }
         let Some(node_id) = self.node_id else {
@@ -296,7 +297,7 @@ impl Draft {
 }
 
 /// The warning for a setting of release 5feb7bb that let nodes keep tombstones forever.
-const RECLAIM_WITHOUT_EFFECT: &str = "storage.reclaim has no effect: every node removes tombstones once all homes have seen them; take it out of the settings";
+const RECLAIM_WITHOUT_EFFECT: &str = "storage.reclaim has no effect: every node removes tombstones once all homes have seen them; remove it from the settings";
 
 const fn key(name: &'static str, kind: Kind, parse: fn(&mut Draft, &str) -> Result<(), String>) -> Key {
     Key { name, kind, parse }
@@ -329,7 +330,7 @@ fn check_path(text: &str) -> Result<(), String> {
         return Err("is empty: write a path".into());
     }
     if text.starts_with('~') || text.split('/').any(|part| part.starts_with('$')) {
-        return Err(format!("is {text:?}, and settings know neither ~ nor variables: write the whole path"));
+        return Err(format!("is {text:?}, but settings do not expand ~ or variables: use the full path"));
     }
     if text.contains("://") {
         return Err("is a URL: write the path of a local file or directory".into());
@@ -339,7 +340,7 @@ fn check_path(text: &str) -> Result<(), String> {
 
 fn put_address(slot: &mut Option<String>, text: &str) -> Result<(), String> {
     if let Some((_, rest)) = text.split_once("://") {
-        return Err(format!("is {text:?}: write host:port alone, such as {:?}", rest.trim_end_matches('/')));
+        return Err(format!("is {text:?}: write only host:port, such as {:?}", rest.trim_end_matches('/')));
     }
     port_of(text).ok_or_else(|| format!("is {text:?}: write host:port, such as \"127.0.0.1:7400\""))?;
     put_text(slot, text)
@@ -390,7 +391,7 @@ fn number(slot: &mut Option<u32>, text: &str, min: u32, max: u32) -> Result<(), 
             *slot = Some(value);
             Ok(())
         }
-        _ => Err(format!("is {text}: use a whole number from {min} to {max}")),
+        _ => Err(format!("is {text}: use an integer from {min} to {max}")),
     }
 }
 

@@ -26,6 +26,6 @@ fn level(word: &str) -> Result<LevelFilter, String> {
         "info" | "notice" => LevelFilter::INFO,
         "debug" | "verbose" => LevelFilter::DEBUG,
         "trace" => LevelFilter::TRACE,
-        _ => return Err(format!("{word:?} is no level")),
+        _ => return Err(format!("{word:?} is not a log level")),
     })
 }

@@ -18,7 +18,7 @@ pub(super) struct Entry {
 }
 
 /// The error text for a file that cannot be parsed.
-pub(super) const NO_TOML: &str = "this is not TOML";
+pub(super) const NO_TOML: &str = "this is not valid TOML";
 
 pub(super) fn text(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|e| e.to_string())?;
@@ -102,7 +102,7 @@ pub(super) fn env(
             let meant = KEYS.iter().find(|key| key.name.replace('.', "_").eq_ignore_ascii_case(rest));
             problems.extend(meant.map(|key| {
                 let name = key.name.replace('.', "__").to_ascii_uppercase();
-                format!("environment variable {variable} sets nothing: did you mean GRAMME_{name}, with two underscores?")
+                format!("environment variable {variable} has no effect: did you mean GRAMME_{name}, with two underscores?")
             }));
             continue;
         };

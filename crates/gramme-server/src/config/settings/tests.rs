@@ -57,12 +57,12 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
         (
             "[repair]\naudit_seconds = 1",
             &[],
-            "node.toml line 4: repair.audit_seconds is 1: use a whole number from 10 to 86400",
+            "node.toml line 4: repair.audit_seconds is 1: use an integer from 10 to 86400",
         ),
         (
             "",
             &[("GRAMME_REPAIR__SCRUB_HOURS", "0")],
-            "environment variable GRAMME_REPAIR__SCRUB_HOURS: repair.scrub_hours is 0: use a whole number from 1 to 8784",
+            "environment variable GRAMME_REPAIR__SCRUB_HOURS: repair.scrub_hours is 0: use an integer from 1 to 8784",
         ),
         ("[lisen]\n", &[], "node.toml line 3: unknown section [lisen]: did you mean listen?"),
         (
@@ -79,13 +79,9 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
         (
             "[server]\nshards = 1000",
             &[],
-            "node.toml line 4: server.shards is 1000: use a whole number from 0 to 128",
+            "node.toml line 4: server.shards is 1000: use an integer from 0 to 128",
         ),
-        (
-            "[server]\nshards = -1",
-            &[],
-            "node.toml line 4: server.shards is -1: use a whole number from 0 to 128",
-        ),
+        ("[server]\nshards = -1", &[], "node.toml line 4: server.shards is -1: use an integer from 0 to 128"),
         (
             "[storage]\nengine = \"rocks\"",
             &[],
@@ -99,7 +95,7 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
         (
             "[listen]\nhttp = \"http://127.0.0.1:7400/\"",
             &[],
-            "node.toml line 4: listen.http is \"http://127.0.0.1:7400/\": write host:port alone, such as \"127.0.0.1:7400\"",
+            "node.toml line 4: listen.http is \"http://127.0.0.1:7400/\": write only host:port, such as \"127.0.0.1:7400\"",
         ),
         (
             "[storage]\ndata_dir = \"s3://shop/data\"",
@@ -109,17 +105,17 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
         (
             "[storage]\ndata_dir = \"~/data\"",
             &[],
-            "node.toml line 4: storage.data_dir is \"~/data\", and settings know neither ~ nor variables: write the whole path",
+            "node.toml line 4: storage.data_dir is \"~/data\", but settings do not expand ~ or variables: use the full path",
         ),
         (
             "",
             &[("GRAMME_STORAGE__DATA_DIR", "$HOME/data")],
-            "environment variable GRAMME_STORAGE__DATA_DIR: storage.data_dir is \"$HOME/data\", and settings know neither ~ nor variables: write the whole path",
+            "environment variable GRAMME_STORAGE__DATA_DIR: storage.data_dir is \"$HOME/data\", but settings do not expand ~ or variables: use the full path",
         ),
         (
             "",
             &[("GRAMME_LISTEN_HTTP", "127.0.0.1:1")],
-            "environment variable GRAMME_LISTEN_HTTP sets nothing: did you mean GRAMME_LISTEN__HTTP, with two underscores?",
+            "environment variable GRAMME_LISTEN_HTTP has no effect: did you mean GRAMME_LISTEN__HTTP, with two underscores?",
         ),
         (
             "[log]\nlevel = \"loud\"",
@@ -162,7 +158,7 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
             "environment variable GRAMME_NODE__ZONE: node.zone is \"\": write 1 to 240 bytes of text, such as \"rack-a\"",
         ),
         ("shards = 2", &[], "node.toml line 3: unknown key node.shards: did you mean server.shards?"),
-        ("[log", &[], "node.toml line 3: this is not TOML: unclosed table, expected `]`"),
+        ("[log", &[], "node.toml line 3: this is not valid TOML: unclosed table, expected `]`"),
         (
             "",
             &[("GRAMME_LISTEN__HTP", "x")],
@@ -171,7 +167,7 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
         (
             "",
             &[("GRAMME_SERVER__SHARDS", "many")],
-            "environment variable GRAMME_SERVER__SHARDS: server.shards is many: use a whole number from 0 to 128",
+            "environment variable GRAMME_SERVER__SHARDS: server.shards is many: use an integer from 0 to 128",
         ),
     ];
     for (text, env, expected) in cases {
@@ -256,20 +252,10 @@ fn two_doors_at_one_port_are_refused_before_anything_starts() {
             "127.0.0.1:7400",
             "127.0.0.1:7400",
             "127.0.0.1:7402",
-            "listen.http and listen.resp both name port 7400",
+            "listen.http and listen.resp both use port 7400",
         ),
-        (
-            "0.0.0.0:7400",
-            "127.0.0.1:7401",
-            "10.0.0.1:7400",
-            "listen.http and listen.peer both name port 7400",
-        ),
-        (
-            "127.0.0.1:1",
-            "localhost:7401",
-            "127.0.0.1:7401",
-            "listen.resp and listen.peer both name port 7401",
-        ),
+        ("0.0.0.0:7400", "127.0.0.1:7401", "10.0.0.1:7400", "listen.http and listen.peer both use port 7400"),
+        ("127.0.0.1:1", "localhost:7401", "127.0.0.1:7401", "listen.resp and listen.peer both use port 7401"),
     ] {
         assert_eq!(check(http, resp, peer).unwrap_err(), [format!("{shared}: give each a port of its own")]);
     }

@@ -108,9 +108,9 @@ impl Concern {
         Concern {
             severity: 2,
             message: format!(
-                "the TLS files have changed and cannot be used: {reason}. It goes on with the certificate that it had, which ends at {until}"
+                "the TLS files have changed and cannot be used: {reason}. The node keeps its previous certificate, which expires at {until}"
             ),
-            remedy: "put files in their place that fit together; they are read without a restart",
+            remedy: "install a matching certificate and key; they are reloaded without a restart",
         }
     }
 
@@ -143,10 +143,12 @@ impl Credentials {
     pub(super) fn new(files: &Files, contents: Contents) -> Result<Credentials, String> {
         let chain = certificates(files.settings().0, &files.cert, &contents.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
-            .map_err(|e| format!("{} holds no private key: {e}", files.key()))?;
+            .map_err(|e| format!("{} contains no private key: {e}", files.key()))?;
         let mut roots = RootCertStore::empty();
         for root in certificates("tls.ca", &files.ca, &contents.ca)? {
-            roots.add(root).map_err(|e| format!("tls.ca {} is no authority: {e}", files.ca.display()))?;
+            roots
+                .add(root)
+                .map_err(|e| format!("tls.ca {} is not a CA certificate: {e}", files.ca.display()))?;
         }
         let roots = Arc::new(roots);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -157,7 +159,7 @@ impl Credentials {
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(invalid_ca)?;
-        let mismatch = |e: Error| format!("{} and {} do not fit: {e}", files.cert(), files.key());
+        let mismatch = |e: Error| format!("{} and {} do not match: {e}", files.cert(), files.key());
         let server =
             || ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
         let clients = server()
@@ -201,10 +203,10 @@ impl Credentials {
     pub(super) fn fault(&self, now: u64) -> Option<String> {
         let cert = self.files.cert();
         if now > self.until {
-            return Some(format!("{cert} ended at {}", time::iso(self.until * 1000)));
+            return Some(format!("{cert} expired at {}", time::iso(self.until * 1000)));
         }
         if now < self.from {
-            return Some(format!("{cert} is valid from {} on, and not yet", time::iso(self.from * 1000)));
+            return Some(format!("{cert} is not valid until {}", time::iso(self.from * 1000)));
         }
         if self.files.audience == Audience::Clients {
             return None;
@@ -212,9 +214,9 @@ impl Credentials {
         let fault = self.peers.verify_client_cert(&self.chain[0], &self.chain[1..], at(now)).err()?;
         Some(match fault {
             Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-                format!("{cert} was not signed by the authority in tls.ca {}", self.files.ca.display())
+                format!("{cert} was not signed by the CA in tls.ca {}", self.files.ca.display())
             }
-            other => format!("{cert} is not accepted by the authority in tls.ca: {other}"),
+            other => format!("{cert} is not accepted by the CA in tls.ca: {other}"),
         })
     }
 
@@ -242,10 +244,10 @@ impl Credentials {
         if let Some(message) = self.fault(now) {
             let remedy = match self.files.audience {
                 Audience::Nodes => {
-                    "peers refuse new connections of this node; put a valid certificate in its place (it is read without a restart), and look at this machine's clock"
+                    "peers refuse new connections from this node; install a valid certificate (it is reloaded without a restart), and check this machine's clock"
                 }
                 Audience::Clients => {
-                    "clients that ask for a name in it do not connect; put a valid certificate in its place (it is read without a restart), and look at this machine's clock"
+                    "clients that ask for one of its names cannot connect; install a valid certificate (it is reloaded without a restart), and check this machine's clock"
                 }
             };
             return Some(Concern { severity: REFUSED, message, remedy });
@@ -259,8 +261,8 @@ impl Credentials {
             return None;
         };
         let (cert, until) = (self.files.cert(), time::iso(self.until * 1000));
-        let message = format!("{cert} ends in {}, at {until}", span(left));
-        Some(Concern { severity, message, remedy: "renew it; the new file is read without a restart" })
+        let message = format!("{cert} expires in {}, at {until}", span(left));
+        Some(Concern { severity, message, remedy: "renew it; the new file is loaded without a restart" })
     }
 }
 
@@ -284,13 +286,13 @@ fn check_purpose(
     let cert = files.cert();
     match (files.audience, is_refused(as_client), is_refused(as_server)) {
         (Audience::Nodes, true, _) => Err(format!(
-            "{cert} cannot be used between nodes: its extended key usage lacks clientAuth, and a node is also a client of its peers. Have it issued with both serverAuth and clientAuth, or without extended key usage. A certificate of a public authority belongs into tls.clients_cert"
+            "{cert} cannot be used between nodes: its extended key usage lacks clientAuth, and a node is also a client of its peers. Have it issued with both serverAuth and clientAuth, or without extended key usage. A certificate from a public CA belongs in tls.clients_cert"
         )),
         (Audience::Nodes, _, true) => Err(format!(
             "{cert} cannot be used between nodes: its extended key usage lacks serverAuth, and a node is also a server of its peers. Have it issued with both serverAuth and clientAuth, or without extended key usage"
         )),
         (Audience::Clients, _, true) => Err(format!(
-            "{cert} cannot be shown to clients: its extended key usage lacks serverAuth. Have it issued for a server"
+            "{cert} cannot be presented to clients: its extended key usage lacks serverAuth. Have it issued for a server"
         )),
         _ => Ok(()),
     }
@@ -324,7 +326,7 @@ fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
     match read {
         Err(e) => Err(format!("{key} {} cannot be read: {e}", path.display())),
         Ok(read) if read as u64 > TLS_FILE_BYTES_MAX => {
-            Err(format!("{key} {} is longer than any PEM file of this kind", path.display()))
+            Err(format!("{key} {} is too large for a PEM file of this kind", path.display()))
         }
         Ok(_) => Ok(bytes),
     }
@@ -332,8 +334,12 @@ fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
 
 fn certificates(key: &str, path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let certs = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
-    let certs = certs.map_err(|e| format!("{key} {} holds no certificates: {e}", path.display()))?;
-    if certs.is_empty() { Err(format!("{key} {} holds no certificates", path.display())) } else { Ok(certs) }
+    let certs = certs.map_err(|e| format!("{key} {} contains no certificates: {e}", path.display()))?;
+    if certs.is_empty() {
+        Err(format!("{key} {} contains no certificates", path.display()))
+    } else {
+        Ok(certs)
+    }
 }
 
 /// The first second after the year 9999. No certificate is valid then.

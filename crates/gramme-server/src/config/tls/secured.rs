@@ -70,7 +70,7 @@ impl Socket {
 }
 
 fn detached_error() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the socket is on its way to another thread")
+    io::Error::new(io::ErrorKind::NotConnected, "the socket is being moved to another thread")
 }
 
 impl AsyncRead for Socket {

@@ -95,10 +95,10 @@ fn renewed_files_are_taken_over_once_they_fit_together() {
     assert_eq!(check(), [""; 0], "the key may be about to come");
     assert_eq!(tls.concern(now), None);
     let logged = check();
-    assert!(logged[0].contains("do not fit") && logged.len() == 1, "{logged:?}");
+    assert!(logged[0].contains("do not match") && logged.len() == 1, "{logged:?}");
     assert_eq!(check(), [""; 0], "once is enough");
     assert!(
-        tls.concern(now).unwrap().message.contains("do not fit"),
+        tls.concern(now).unwrap().message.contains("do not match"),
         "the status says so as long as it is true"
     );
     assert_eq!(tls.in_use().until, BEGIN + 90 * DAY);
@@ -117,12 +117,12 @@ fn files_that_peers_would_refuse_are_not_taken_over() {
     let valid = ["node.pem", "node.key"].map(|name| std::fs::read_to_string(node.path(name)).unwrap());
 
     node.renew(20, &[]);
-    assert!((check() + &check()).contains("ended at 2030-01-21"));
+    assert!((check() + &check()).contains("expired at 2030-01-21"));
     node.renew(90, &[ExtendedKeyUsagePurpose::ServerAuth]);
     assert!((check() + &check()).contains("lacks clientAuth"));
     node.write("ca.pem", &authority().pem());
     node.renew(90, &[]);
-    assert!((check() + &check()).contains("was not signed by the authority"));
+    assert!((check() + &check()).contains("was not signed by the CA"));
     std::fs::remove_file(node.path("node.key")).unwrap();
     assert!((check() + &check()).contains("cannot be read"));
 
@@ -175,10 +175,10 @@ fn the_end_of_a_certificate_is_told_before_and_when_it_has_come() {
         let (tls, mut watch) = (node.load().unwrap(), Watch::default());
         let mut at = |day: f64| describe(&tls.check_files(&mut watch, BEGIN + (day * DAY as f64) as u64));
         assert_eq!(at(quiet), [""; 0]);
-        assert!(at(soon)[0].contains("node.pem ends in "), "{days}");
+        assert!(at(soon)[0].contains("node.pem expires in "), "{days}");
         assert_eq!(at(soon), [""; 0], "once is enough");
         assert!(at(very_soon)[0].contains("renew it"), "{days}");
-        assert!(at(days + 1.0)[0].contains("node.pem ended at 203"), "{days}");
+        assert!(at(days + 1.0)[0].contains("node.pem expired at 203"), "{days}");
         assert_eq!(at(days + 2.0), [""; 0]);
     }
 }
@@ -186,7 +186,7 @@ fn the_end_of_a_certificate_is_told_before_and_when_it_has_come() {
 #[test]
 fn a_certificate_is_not_valid_yet_where_the_clock_is_behind() {
     let tls = Node::new(90).load().unwrap();
-    assert!(tls.in_use().fault(BEGIN - 1).unwrap().contains("is valid from 2030-01-01T00:00:00"));
+    assert!(tls.in_use().fault(BEGIN - 1).unwrap().contains("is not valid until 2030-01-01T00:00:00"));
 }
 
 /// Returns a connection whose client has sent only `bytes` so far.
@@ -304,7 +304,7 @@ async fn clients_see_the_public_certificate_for_its_names_and_nodes_never() {
     assert_eq!(presented_expiry(&tls, "db.example", &[]).await, Some(BEGIN + 60 * DAY), "without a restart");
     let ended = second.concern(BEGIN + 61 * DAY).unwrap().to_string();
     assert!(
-        ended.contains("tls.clients_cert") && ended.contains("clients that ask for a name in it"),
+        ended.contains("tls.clients_cert") && ended.contains("clients that ask for one of its names"),
         "{ended}"
     );
 }

@@ -42,7 +42,7 @@ fn reject_cross_site<B>(request: &axum::http::Request<B>) -> Result<(), Problem>
     if request.method().is_safe() || !is_cross_site(request.headers()) {
         return Ok(());
     }
-    let detail = "a page of another site has your browser send this: send changes from a program, or from a page of the same site";
+    let detail = "cross-site requests from a browser may not change data: send changes from a program, or from a page of the same site";
     Err(Problem::refused(StatusCode::FORBIDDEN, "forbidden", detail))
 }
 
@@ -152,7 +152,7 @@ fn forbidden(who: &Principal, right: Right, bucket: Option<&str>) -> Problem {
         StatusCode::FORBIDDEN,
         "forbidden",
         format!(
-            "{name} lacks the right {grant}: an administrator can give it with `gramme user grant {name} {grant}`"
+            "{name} lacks the right {grant}: an administrator can grant it with `gramme user grant {name} {grant}`"
         ),
     )
 }

@@ -58,8 +58,7 @@ pub(super) fn names_key(uri: &Uri) -> bool {
 
 /// Builds the problem for a request without a key. Browsers and curl strip `.` and `..` from paths, so the message explains that too.
 fn no_key(message: &str) -> Problem {
-    let detail =
-        format!("{message}; clients take . and .. out of a path, so write keys with them as ?key=..");
+    let detail = format!("{message}; clients remove . and .. from paths, so pass such keys as ?key=..");
     Problem::refused(StatusCode::BAD_REQUEST, "bad_key", detail)
 }
 
@@ -196,7 +195,7 @@ pub(super) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let Some(text) = text_of(headers, "gramme-ttl")? else { return Ok(None) };
     let ms = text.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
     let invalid =
-        || Problem::bad_request(format!("Gramme-TTL is {text:?}: write whole seconds, or 0 for ever"));
+        || Problem::bad_request(format!("Gramme-TTL is {text:?}: write whole seconds, or 0 for no expiry"));
     ms.ok_or_else(invalid).map(Some)
 }
 
@@ -265,7 +264,7 @@ pub(super) async fn body_up_to(
     while let Some(frame) =
         permit.await_input(body.frame()).await.map_err(|ClientStalled| Problem::client_timeout())?
     {
-        let frame = frame.map_err(|e| Problem::bad_request(format!("the body broke off: {e}")))?;
+        let frame = frame.map_err(|e| Problem::bad_request(format!("the body is incomplete: {e}")))?;
         let Ok(piece) = frame.into_data() else { continue };
         received += piece.len();
         if received > bytes_max + LINGER_BYTES_MAX {
@@ -328,7 +327,7 @@ fn too_large(bytes: Option<usize>) -> Problem {
         StatusCode::PAYLOAD_TOO_LARGE,
         "value_too_large",
         format!(
-            "the value has {bytes} bytes, but no bucket takes more than {VALUE_BYTES_MAX}: store it in parts"
+            "the value has {bytes} bytes, but no bucket accepts more than {VALUE_BYTES_MAX}: store it in parts"
         ),
     )
 }

@@ -9,10 +9,10 @@ use axum::http::{Method, StatusCode, Uri};
 pub(super) async fn refuse(method: Method, uri: Uri) -> Problem {
     let routes = routes::at(uri.path());
     let detail = match routes.first().and_then(|route| meant(&method, route.path)) {
-        Some(meant) => format!("this path does not take {method}: {meant}"),
+        Some(meant) => format!("this path does not accept {method}: {meant}"),
         None => {
             let allowed: Vec<&str> = routes.iter().map(|route| route.method.as_str()).collect();
-            format!("this path takes {}, not {method}", allowed.join(" and "))
+            format!("this path accepts {}, not {method}", allowed.join(" and "))
         }
     };
     Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail)

@@ -41,14 +41,13 @@ impl Problem {
         Problem::refused(
             StatusCode::NOT_FOUND,
             "unknown_path",
-            "there is nothing at this path: keys are at /v1/kv/BUCKET/KEY or /v1/kv/BUCKET?key=KEY, the dashboard is at /ui, and docs/http.md names the pages with all other paths",
+            "there is nothing at this path: keys are at /v1/kv/BUCKET/KEY or /v1/kv/BUCKET?key=KEY, the dashboard is at /ui, and docs/http.md links to all other paths",
         )
     }
 
     /// A client on another machine uses plaintext, although TLS is required.
     pub(crate) fn tls_required() -> Problem {
-        let detail =
-            "this node takes clients on other machines only with TLS: write https:// in place of http://";
+        let detail = "this node requires TLS for remote clients: use https:// instead of http://";
         Problem::refused(StatusCode::UPGRADE_REQUIRED, "tls_required", detail)
     }
 
@@ -59,7 +58,7 @@ impl Problem {
 
     /// The client stalled in the middle of its request.
     pub(crate) fn client_timeout() -> Problem {
-        let detail = "the rest of the body did not come, so this request was given up: send it again";
+        let detail = "timed out waiting for the rest of the body: send the request again";
         Problem {
             status: StatusCode::REQUEST_TIMEOUT,
             kind: "silent",
@@ -70,14 +69,14 @@ impl Problem {
 
     /// The door has reached its connection limit.
     pub(crate) fn too_many_clients() -> Problem {
-        let detail =
-            "this node has as many HTTP clients as it can hold: try again later, or ask another node";
+        let detail = "this node has reached its limit of HTTP clients: try again later, or use another node";
         Problem { detail: detail.to_owned(), ..Problem::overloaded() }
     }
 
     /// The store is still opening.
     pub(crate) fn opening() -> Problem {
-        let detail = "this node has just started and opens its store: try again soon, or ask another node";
+        let detail =
+            "this node has just started and is opening its store: try again soon, or use another node";
         Problem {
             status: StatusCode::SERVICE_UNAVAILABLE,
             kind: "opening",

@@ -462,7 +462,7 @@ pub(super) fn select<'a>(
 fn bucket_taken_error(database: usize) -> Reply {
     let bucket = databases::BUCKETS[database];
     Reply::err(format_args!(
-        "database {database} would have its keys in the bucket {bucket}, which is in use and keeps siblings: choose another, or set its mode to lww"
+        "database {database} would store its keys in the bucket {bucket}, which is in use and keeps siblings: choose another, or set its mode to lww"
     ))
 }
 

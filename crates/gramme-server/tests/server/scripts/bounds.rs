@@ -29,9 +29,9 @@ fn commands_that_would_be_too_large_are_refused_and_the_connection_goes_on() {
         let reply = call_many(&mut redis, start, rest);
         assert!(reply.starts_with("-ERR") && reply.contains(expected), "{start:?}: {reply:.200}");
     };
-    refuses(&["HMGET", "hash"], vec!["f"; 200], "the reply would have more");
-    refuses(&["HRANDFIELD", "hash", "-200", "WITHVALUES"], vec![], "the reply would have more");
-    refuses(&["XREAD", "STREAMS"], [["stream"; 200], ["0"; 200]].concat(), "the reply would have more");
+    refuses(&["HMGET", "hash"], vec!["f"; 200], "the reply would exceed");
+    refuses(&["HRANDFIELD", "hash", "-200", "WITHVALUES"], vec![], "the reply would exceed");
+    refuses(&["XREAD", "STREAMS"], [["stream"; 200], ["0"; 200]].concat(), "the reply would exceed");
     refuses(&["SRANDMEMBER", "set", "-3000000"], vec![], "the result would have more");
     refuses(&["SORT_RO", "set"], ["GET", "#"].repeat(2000), "the result would have more");
     for join in
@@ -39,7 +39,7 @@ fn commands_that_would_be_too_large_are_refused_and_the_connection_goes_on() {
     {
         refuses(join, vec!["set"; 5000], "would visit more than");
     }
-    refuses(&["CONFIG", "GET"], vec![&large[..60_000]; 2], "bytes together");
+    refuses(&["CONFIG", "GET"], vec![&large[..60_000]; 2], "bytes in total");
     let script = "redis.call('del', 'string') return redis.pcall('srandmember', 'set', -1000000)";
     refuses(&["EVAL", script, "0"], vec![], "changed nothing: in SRANDMEMBER");
 

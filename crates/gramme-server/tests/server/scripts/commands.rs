@@ -56,7 +56,7 @@ fn a_script_that_lists_keys_sees_its_own_changes() {
     assert_eq!(call_args(&mut Redis::connect(cluster.resp(2)), &["DBSIZE"]), ":0");
     assert!(eval(&mut redis, "return redis.pcall('scan', 'x')").starts_with("-ERR invalid cursor"));
     let endless = "redis.call('set', 'k', 1) for i = 1, 1e9 do redis.call('command', 'info', i) end";
-    assert!(eval(&mut redis, endless).contains("256 different calls"));
+    assert!(eval(&mut redis, endless).contains("256 distinct calls"));
     assert_eq!(redis.call("EXISTS k"), ":0");
 }
 

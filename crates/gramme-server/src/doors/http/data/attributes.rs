@@ -16,7 +16,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Vec<(Bytes, Bytes)>, Problem> 
         return Err(Problem::refused(
             StatusCode::BAD_REQUEST,
             "invalid",
-            "a part of a value cannot be written: send the whole value, without Content-Range",
+            "partial writes are not supported: send the whole value, without Content-Range",
         ));
     }
     let mut meta = Vec::new();
@@ -61,13 +61,13 @@ pub(crate) fn warning(meta: &[(Bytes, Bytes)]) -> Option<String> {
     let mut warnings = Vec::new();
     if let Some(name) = odd {
         warnings.push(format!(
-            "many proxies drop headers whose names have other characters than letters, digits and -, as {META_PREFIX}{}",
+            "many proxies drop headers whose names contain characters other than letters, digits and -, such as {META_PREFIX}{}",
             String::from_utf8_lossy(name)
         ));
     }
     if bytes > PROXY_HEAD_BYTES {
         warnings.push(format!(
-            "with this metadata the head of an answer has about {bytes} bytes, and many proxies refuse more than {PROXY_HEAD_BYTES}: keep less of it, or give the proxy larger buffers"
+            "with this metadata the response headers take about {bytes} bytes, and many proxies refuse more than {PROXY_HEAD_BYTES}: store less metadata, or give the proxy larger buffers"
         ));
     }
     (!warnings.is_empty()).then(|| warnings.join("; "))

@@ -59,7 +59,7 @@ impl Conditions {
         };
         if conditions.matches.is_none() && headers.contains_key(header::IF_UNMODIFIED_SINCE) {
             return Err(Problem::bad_request(
-                "if-unmodified-since is not supported on writes: clocks do not order them, so use If-Match with an ETag",
+                "if-unmodified-since is not supported on writes: writes are not ordered by clock time, so use If-Match with an ETag",
             ));
         }
         Ok(conditions)
@@ -126,7 +126,7 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
     let text = lines.join(", ");
     list(text.trim()).map(Some).ok_or_else(|| {
         Problem::bad_request(format!(
-            "{name} is {text}: use * or ETags as reads gave them, such as \"00c0ffee00c0ffee\""
+            "{name} is {text}: use * or ETags returned by reads, such as \"00c0ffee00c0ffee\""
         ))
     })
 }

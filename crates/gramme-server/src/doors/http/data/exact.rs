@@ -77,7 +77,7 @@ pub(crate) async fn put(
     let is_attribute = |name: &str| name == "gramme-ttl" || name.starts_with(super::attributes::META_PREFIX);
     if let Some(name) = headers.keys().find(|name| is_attribute(name.as_str())) {
         return Err(Problem::bad_request(format!(
-            "with Gramme-Exact the body has the expiry and the metadata: leave out the header {name}"
+            "with Gramme-Exact the body carries the expiry and the metadata: leave out the header {name}"
         )));
     }
     let (body, _permit) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;

@@ -25,14 +25,14 @@ pub(crate) async fn patch(
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&body).map_err(|error| {
         Problem::bad_request(format!(
-            "the body is no JSON object such as {{\"pen\": \"2\", \"ink\": null}}: {error}"
+            "the body is not a JSON object such as {{\"pen\": \"2\", \"ink\": null}}: {error}"
         ))
     })?;
     let list = fields.into_iter().map(edit).collect::<Result<_, _>>()?;
     let bucket = write.key.bucket();
     if service.bucket_settings(bucket).await?.mode != Mode::Lww {
         return Err(Problem::bad_request(format!(
-            "the bucket {bucket} keeps siblings, and fields live in buckets of mode lww: use the bucket default, or type `gramme bucket set {bucket} mode=lww`"
+            "the bucket {bucket} keeps siblings, and fields need mode lww: use the bucket default, or run `gramme bucket set {bucket} mode=lww`"
         )));
     }
     keys::require_format_2(&service).await?;
@@ -50,7 +50,7 @@ fn edit((name, value): (String, &RawValue)) -> Result<Edit, Problem> {
         Err(_) if matches!(json.as_bytes()[0], b'-' | b'0'..=b'9') => EditOp::Value(json.to_owned().into()),
         Err(_) => {
             return Err(Problem::bad_request(format!(
-                "the field {name:?} is neither a text nor a number nor null: send lists and objects as JSON in a text"
+                "the field {name:?} is not a string, a number or null: encode arrays and objects as JSON strings"
             )));
         }
     };

@@ -113,7 +113,8 @@ pub(crate) async fn add(
 ) -> Result<Response<Body>, Problem> {
     let (key, given) = input::key_and_params(&parts.uri, PREFIX, &[ADD])?;
     let Some((_, by)) = given.first() else {
-        let detail = "this path does not take POST: use PUT to write a key, or ?add=1 to add to a number";
+        let detail =
+            "this path does not accept POST: use PUT to write a key, or ?add=1 to increment a counter";
         let problem = Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail);
         let mut response = problem.into_response();
         output::put(response.headers_mut(), "allow", "GET,HEAD,PUT,DELETE,PATCH");
@@ -121,13 +122,13 @@ pub(crate) async fn add(
     };
     let by = counter::parse_integer(by).ok_or_else(|| {
         let by = String::from_utf8_lossy(by);
-        Problem::bad_request(format!("add is {by:?}: use a whole number of 64 bits, such as 1 or -5"))
+        Problem::bad_request(format!("add is {by:?}: use a 64-bit integer, such as 1 or -5"))
     })?;
     let write = Write::for_key(&service, &parts, key)?;
     if service.bucket_settings(write.key.bucket()).await?.mode != Mode::Lww {
         let bucket = write.key.bucket();
         return Err(Problem::bad_request(format!(
-            "the bucket {bucket} keeps siblings, and numbers live in buckets of mode lww: use the bucket default, or type `gramme bucket set {bucket} mode=lww`"
+            "the bucket {bucket} keeps siblings, and counters need mode lww: use the bucket default, or run `gramme bucket set {bucket} mode=lww`"
         )));
     }
     keys::require_format_2(&service).await?;
@@ -330,7 +331,7 @@ fn read_response(
         _ if !conditions.matches(state) => Problem::refused(
             StatusCode::PRECONDITION_FAILED,
             "precondition_failed",
-            "the key has other values than If-Match names: read it without a condition",
+            "the key's ETag does not match If-Match: read it without a condition",
         )
         .response(),
         _ if !conditions.none_matches(state) => {

@@ -98,7 +98,7 @@ impl ListOptions {
                     Ok(limit) if limit > 0 => options.limit = limit,
                     _ => {
                         return Err(Problem::bad_request(format!(
-                            "limit is {text:?}: write a number of keys from 1"
+                            "limit is {text:?}: use an integer of 1 or more"
                         )));
                     }
                 },

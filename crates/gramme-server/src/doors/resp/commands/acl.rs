@@ -153,7 +153,7 @@ fn password(bits: usize) -> Reply {
     let digits = bits.div_ceil(4);
     let mut random = vec![0; digits.div_ceil(2)];
     getrandom::fill(&mut random)
-        .expect("the operating system gives random numbers; without them no password would be safe to make");
+        .expect("the operating system must supply random numbers, or passwords would be unsafe");
     let mut text = tokens::hex(&random);
     text.truncate(digits);
     Reply::Text(text)

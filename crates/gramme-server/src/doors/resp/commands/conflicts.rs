@@ -77,9 +77,7 @@ impl Search {
                 return Err(Reply::err(options::unknown("option of GRAMME.CONFLICTS", &name, &OPTIONS)));
             }
             let Some(value) = pair.get(1) else {
-                return Err(Reply::err(format_args!(
-                    "the option {name} of GRAMME.CONFLICTS lacks its value"
-                )));
+                return Err(Reply::err(format_args!("the option {name} of GRAMME.CONFLICTS needs a value")));
             };
             match &*name {
                 "BUCKET" => search.bucket = String::from_utf8_lossy(value).into_owned(),
@@ -91,7 +89,7 @@ impl Search {
                 _ => {
                     search.count = word(value).parse().ok().filter(|&count| count > 0).ok_or_else(|| {
                         Reply::err(format_args!(
-                            "COUNT is {:?}: write a number of keys from 1",
+                            "COUNT is {:?}: use an integer of 1 or more",
                             String::from_utf8_lossy(value)
                         ))
                     })?;
@@ -110,6 +108,6 @@ impl Search {
 }
 
 const OPTIONS: [&str; 3] = ["BUCKET", "MATCH", "COUNT"];
-const BAD_CURSOR: &str = "invalid cursor: begin with 0, and go on with the cursor that the last answer gave";
+const BAD_CURSOR: &str = "invalid cursor: start with 0, and continue with the cursor from the last reply";
 /// How many pages one call reads.
 const PAGES_MAX: usize = 64;

@@ -172,7 +172,7 @@ pub(crate) fn get(args: &[Bytes], bucket: &'static str, service: &Service) -> Re
 pub(crate) fn resolve(args: &[Bytes], bucket: &'static str, service: &Service) -> Result<Command, Reply> {
     if word(&args[2]) != "context" {
         return Err(Reply::err(
-            "GRAMME.RESOLVE wants the context of the read that showed the siblings: GRAMME.RESOLVE key CONTEXT context value",
+            "GRAMME.RESOLVE needs the context of the read that returned the siblings: GRAMME.RESOLVE key CONTEXT context value",
         ));
     }
     let options = [&args[2..4], &args[5..]].concat();

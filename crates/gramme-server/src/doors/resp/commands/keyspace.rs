@@ -177,7 +177,7 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
             Err(failure) => return Reply::Failed(failure),
         }
         if bytes.get() > bytes_max {
-            return Reply::Unsupported("there are too many keys for one answer: use SCAN".into());
+            return Reply::Unsupported("there are too many keys for one reply: use SCAN".into());
         }
     }
     Reply::Array(found)

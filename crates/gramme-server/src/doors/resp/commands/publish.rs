@@ -19,7 +19,7 @@ impl Publish {
     pub(crate) fn parse(args: &[Bytes]) -> Result<Publish, Reply> {
         if sentinel_events::is_reserved(&args[1]) {
             return Err(Reply::err(
-                "this channel is reserved for sentinel events, so nobody can publish there: choose another name",
+                "this channel is reserved for sentinel events, so clients cannot publish to it: choose another name",
             ));
         }
         let is_sharded = args[0].eq_ignore_ascii_case(b"spublish");

@@ -110,7 +110,7 @@ async fn flush(session: &Session, shard: &RespShard) -> Reply {
     let bucket = session.scope.bucket();
     if let Some(who) = session.who().filter(|who| !who.may_with(Right::Write, bucket, b"")) {
         return Reply::Error(format!(
-            "NOPERM this user has no permissions to run the 'script|flush' command here: {} lacks the right write:{bucket}",
+            "NOPERM this user has no permissions to run the 'script|flush' command here: {} lacks the permission write:{bucket}",
             who.name()
         ));
     }

@@ -55,7 +55,7 @@ impl Queue {
             unknown
         } else if self.commands.len() >= TRANSACTION_COMMANDS_MAX || bytes > bytes_max {
             Reply::err(format_args!(
-                "the transaction is too large: it may have {TRANSACTION_COMMANDS_MAX} commands with {bytes_max} bytes together"
+                "the transaction is too large: the limit is {TRANSACTION_COMMANDS_MAX} commands and {bytes_max} bytes in total"
             ))
         } else {
             if !self.is_refused {
@@ -135,7 +135,7 @@ pub(crate) fn watch<'a>(
         }
         keys.retain(|key| !session.watched.contains_key(key));
         if session.watched.len() + keys.len() > WATCHED_KEYS_MAX {
-            return Reply::err(format_args!("a client may watch {WATCHED_KEYS_MAX} keys"));
+            return Reply::err(format_args!("a client may watch at most {WATCHED_KEYS_MAX} keys"));
         }
         let seen = match shard.has_rounds(session.scope.bucket()) {
             true => rounds::watch(shard, session.scope, &keys).await,

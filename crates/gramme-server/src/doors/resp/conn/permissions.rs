@@ -30,7 +30,7 @@ pub(crate) fn check(
     service.refusals.log(RefusalReason::Forbidden, who.name(), address, entry.name);
     let name = who.name();
     Err(Reply::Error(format!(
-        "NOPERM this user has no permissions to run the '{}' command here: {name} lacks the right {missing}",
+        "NOPERM this user has no permissions to run the '{}' command here: {name} lacks the permission {missing}",
         entry.name
     )))
 }

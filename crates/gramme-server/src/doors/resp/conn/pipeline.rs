@@ -65,7 +65,7 @@ pub(crate) async fn take_commands(
         if is_http(&args) {
             batch.finish(shard, session, out).await;
             let address = shard.service.addresses.http;
-            let refusal = Reply::err(format_args!("this is the Redis door: HTTP is spoken at {address}"));
+            let refusal = Reply::err(format_args!("this is the Redis port: HTTP is served at {address}"));
             refusal.write(&mut Replies::new(session.version(), out));
             session.end();
             return Taken::Some;
@@ -259,7 +259,7 @@ async fn run_in_rounds(
 
 fn too_many_replies() -> Reply {
     Reply::err(format_args!(
-        "the replies of this pipeline would have more than {} MiB at once: send fewer large reads together",
+        "the replies of this pipeline would exceed {} MiB: send fewer large reads at once",
         UNREAD_CLIENT_BYTES_MAX >> 20
     ))
 }

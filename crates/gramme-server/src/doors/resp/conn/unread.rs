@@ -23,7 +23,7 @@ pub(crate) fn report_slow_subscriber(shard: &RespShard, session: &Session) {
     let state = client.state();
     tracing::warn!(
         client = %client.address, name = %String::from_utf8_lossy(&state.name), user = state.user, max = SUBSCRIBER_BYTES_MAX,
-        "a Redis client did not read the messages of its channels and was disconnected: more bytes waited than a subscriber may have"
+        "a Redis client did not read its pub/sub messages and was disconnected: it exceeded the output buffer limit for subscribers"
     );
 }
 
@@ -43,7 +43,7 @@ impl SlowReader for Client {
         tracing::warn!(
             client = %self.address, name = %String::from_utf8_lossy(&state.name), user = state.user, unread_bytes = bytes,
             client_max = UNREAD_CLIENT_BYTES_MAX, all_max,
-            "a Redis client did not read its answers and was disconnected: they took more memory than a client, or all clients together, may have"
+            "a Redis client did not read its replies and was disconnected: they exceeded the output buffer limit for one client or for all clients"
         );
     }
 }

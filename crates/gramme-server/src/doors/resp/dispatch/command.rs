@@ -222,7 +222,7 @@ impl Command {
 pub(crate) fn failed(failure: Box<Failure>) -> Reply {
     match failure.reason {
         Reason::Unexpected if failure.outcome == Outcome::NotApplied => {
-            Reply::Error("TRYAGAIN others kept changing the key meanwhile (outcome=not_applied)".into())
+            Reply::Error("TRYAGAIN other clients kept changing the key (outcome=not_applied)".into())
         }
         _ => Reply::Failed(failure),
     }

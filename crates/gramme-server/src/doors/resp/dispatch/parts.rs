@@ -67,9 +67,7 @@ fn bytes_of(reply: &Reply) -> usize {
 
 /// Returns the error for a command that asks for too many values.
 fn too_large(bytes_max: usize) -> Reply {
-    Reply::err(format_args!(
-        "the values have more than {bytes_max} bytes together: ask for fewer keys at once"
-    ))
+    Reply::err(format_args!("the values exceed {bytes_max} bytes in total: ask for fewer keys at once"))
 }
 
 /// A command with more arguments is not atomic.

@@ -49,7 +49,7 @@ pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, arg
         }
         _ if SUBCOMMANDS.contains(&subcommand) => wrong_arity(&format!("cluster|{subcommand}")),
         _ if CHANGES.contains(&subcommand) => Reply::err(format_args!(
-            "CLUSTER {} is not there: nodes join and leave with gramme cluster join and leave, and share all keys by themselves",
+            "CLUSTER {} is not supported: nodes join and leave with gramme cluster join and leave, and keys are rebalanced automatically",
             subcommand.to_ascii_uppercase()
         )),
         _ => unknown_subcommand("CLUSTER", &args[1]),

@@ -45,7 +45,7 @@ fn get(shard: &RespShard, patterns: &[Bytes]) -> Result<Reply, Reply> {
         && patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX
     {
         return Err(Reply::err(format_args!(
-            "the patterns have more than {PATTERN_BYTES_MAX} bytes together: send fewer"
+            "the patterns exceed {PATTERN_BYTES_MAX} bytes in total: send fewer"
         )));
     }
     let read = |pattern: &Bytes| Pattern::parse(word(pattern).as_bytes());

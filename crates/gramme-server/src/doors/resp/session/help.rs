@@ -24,10 +24,10 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
     (
         "script",
         &[
-            ("EXISTS <sha1> [<sha1> ...]", "Returns whether this node remembers these scripts."),
-            ("FLUSH [ASYNC|SYNC]", "Forgets all scripts."),
-            ("KILL", "Returns that no script runs: none takes long."),
-            ("LOAD <script>", "Remembers a script for EVALSHA, and returns its SHA-1."),
+            ("EXISTS <sha1> [<sha1> ...]", "Returns whether these scripts are in this node's script cache."),
+            ("FLUSH [ASYNC|SYNC]", "Empties the script cache."),
+            ("KILL", "Always replies NOTBUSY: scripts have a time limit."),
+            ("LOAD <script>", "Caches a script for EVALSHA, and returns its SHA-1."),
         ],
     ),
     (
@@ -36,7 +36,7 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("CAT [<category>]", "Returns the categories, or the commands of one."),
             ("DELUSER <user> [...]", "Removes users."),
             ("GENPASS [<bits>]", "Returns a random password."),
-            ("GETUSER <user>", "Returns what a user may do."),
+            ("GETUSER <user>", "Returns a user's permissions."),
             ("LIST", "Returns the rules of all users."),
             ("SETUSER <user> [<rule> ...]", "Adds or changes a user."),
             ("USERS", "Returns the names of all users."),
@@ -47,26 +47,26 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         "client",
         &[
             ("GETNAME", "Returns the name of this connection."),
-            ("ID", "Returns the number of this connection."),
-            ("INFO", "Returns what is known of this connection."),
+            ("ID", "Returns the id of this connection."),
+            ("INFO", "Returns information about this connection."),
             ("KILL <ip:port>", "Closes the connection from this address."),
             (
                 "KILL <option> <value> [<option> <value> [...]]",
                 "Closes connections. Options are ADDR, ID, LADDR, SKIPME (YES|NO), TYPE (NORMAL|PUBSUB) and USER.",
             ),
-            ("LIST [TYPE (NORMAL|PUBSUB) | ID <id> [...]]", "Returns what is known of the connections."),
-            ("NO-EVICT (ON|OFF)", "Changes nothing: no client is evicted."),
-            ("NO-TOUCH (ON|OFF)", "Changes nothing: no key is evicted."),
+            ("LIST [TYPE (NORMAL|PUBSUB) | ID <id> [...]]", "Returns information about the connections."),
+            ("NO-EVICT (ON|OFF)", "Has no effect: no client is evicted."),
+            ("NO-TOUCH (ON|OFF)", "Has no effect: no key is evicted."),
             ("REPLY (ON|OFF|SKIP)", "Switches replies on or off, or skips the next one."),
-            ("SETINFO (LIB-NAME|LIB-VER) <value>", "Says which library the client uses."),
-            ("SETNAME <name>", "Gives this connection a name."),
-            ("UNBLOCK <id> [TIMEOUT|ERROR]", "Ends the wait of a blocked client."),
+            ("SETINFO (LIB-NAME|LIB-VER) <value>", "Sets the client's library name or version."),
+            ("SETNAME <name>", "Sets the name of this connection."),
+            ("UNBLOCK <id> [TIMEOUT|ERROR]", "Unblocks a blocked client."),
         ],
     ),
     (
         "cluster",
         &[
-            ("COUNTKEYSINSLOT <slot>", "Counts the keys of a slot. It looks at all keys."),
+            ("COUNTKEYSINSLOT <slot>", "Counts the keys of a slot. It scans all keys."),
             ("INFO", "Returns whether this node can serve, and how many nodes it reaches."),
             ("KEYSLOT <key>", "Returns the slot of a key."),
             ("LINKS", "Returns nothing."),
@@ -83,7 +83,7 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         &[
             ("(no subcommand)", "Returns details of all commands."),
             ("COUNT", "Returns the number of commands."),
-            ("DOCS [<command> ...]", "Returns what is written about commands."),
+            ("DOCS [<command> ...]", "Returns the documentation of commands."),
             ("GETKEYS <full command>", "Returns the keys among the arguments of a command."),
             ("INFO [<command> ...]", "Returns details of some commands."),
             (
@@ -98,7 +98,7 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("GET <pattern> [...]", "Returns the parameters whose names match."),
             (
                 "SET <name> <value> [...]",
-                "Sets notify-keyspace-events, or parameters of encodings, which change nothing.",
+                "Sets notify-keyspace-events, or encoding parameters, which have no effect.",
             ),
         ],
     ),
@@ -107,11 +107,11 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         &[
             ("HISTORY <event>", "Returns when the event occurred, and how many milliseconds it took."),
             ("LATEST", "Returns the last occurrence of the event `command`, a slow command."),
-            ("RESET [<event> ...]", "Forgets what has occurred."),
+            ("RESET [<event> ...]", "Resets the latency history."),
         ],
     ),
-    ("memory", &[("USAGE <key> [SAMPLES <count>]", "Estimates the bytes that a key takes on one node.")]),
-    ("object", &[("ENCODING <key>", "Returns how Redis would keep the value of a key.")]),
+    ("memory", &[("USAGE <key> [SAMPLES <count>]", "Estimates a key's memory usage on one node.")]),
+    ("object", &[("ENCODING <key>", "Returns the encoding that Redis would use for the value of a key.")]),
     (
         "pubsub",
         &[
@@ -125,23 +125,23 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
     (
         "sentinel",
         &[
-            ("CKQUORUM <name>", "Tells whether this node can serve."),
+            ("CKQUORUM <name>", "Checks whether this node can serve."),
             (
                 "GET-MASTER-ADDR-BY-NAME <name>",
                 "Returns the address of the master: the first node that is up.",
             ),
-            ("MASTER <name>", "Returns what a Sentinel knows of the master."),
+            ("MASTER <name>", "Returns the state of the master."),
             ("MASTERS", "Returns the same as a list."),
             ("MYID", "Returns the name of this node."),
-            ("REPLICAS <name>", "Returns nothing: every node takes writes."),
+            ("REPLICAS <name>", "Returns nothing: every node accepts writes."),
             ("SENTINELS <name>", "Returns the other nodes."),
         ],
     ),
     (
         "slowlog",
         &[
-            ("GET [<count>]", "Returns the latest slow commands: 10 if nothing is said, all with -1."),
-            ("LEN", "Returns how many are remembered."),
+            ("GET [<count>]", "Returns the latest slow commands: 10 by default, all with -1."),
+            ("LEN", "Returns the length of the slow log."),
             ("RESET", "Forgets them."),
         ],
     ),
@@ -155,7 +155,7 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("CREATECONSUMER <key> <group> <consumer>", "Adds a consumer."),
             ("DELCONSUMER <key> <group> <consumer>", "Removes a consumer with its pending entries."),
             ("DESTROY <key> <group>", "Removes a group."),
-            ("SETID <key> <group> <id|$> [ENTRIESREAD <count>]", "Lets a group go on after this id."),
+            ("SETID <key> <group> <id|$> [ENTRIESREAD <count>]", "Sets the last delivered id of a group."),
         ],
     ),
     (

@@ -68,7 +68,7 @@ impl Rules {
         for (scope, read, write) in &self.keys {
             let (read, write) = (*read && self.read, *write && self.write);
             if !read && !write {
-                return Err("keys without a command for them mean nothing here: name both in one ACL SETUSER, such as ~app:* +@read +@write".to_owned());
+                return Err("key patterns have no effect without a command category: give both in one ACL SETUSER, such as ~app:* +@read +@write".to_owned());
             }
             grants.extend(read.then(|| Grant { right: Right::Read, scope: scope.clone() }));
             grants.extend(write.then(|| Grant { right: Right::Write, scope: scope.clone() }));
@@ -76,7 +76,7 @@ impl Rules {
         for (has, right) in [(self.read, Right::Read), (self.write, Right::Write)] {
             if has && grants.iter().all(|grant| grant.right != right) {
                 return Err(format!(
-                    "+@{} without keys for it means nothing here: name both in one ACL SETUSER, such as ~app:* +@{}",
+                    "+@{} has no effect without a key pattern: give both in one ACL SETUSER, such as ~app:* +@{}",
                     right.as_str(),
                     right.as_str()
                 ));
@@ -156,7 +156,7 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
             "resetpass" => user.tokens.clear(),
             "reset" => (user, rules) = (User { is_off: true, ..User::default() }, Rules::default()),
             "nopass" => {
-                return Err("nopass would let anybody in under this name: give the user a password, such as one of ACL GENPASS".to_owned());
+                return Err("nopass would let anyone log in as this user: give the user a password, such as one from ACL GENPASS".to_owned());
             }
             "allkeys" | "~*" => rules.add_keys(Scope::Everything, true, true),
             "resetkeys" => rules.keys.clear(),
@@ -175,7 +175,7 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
             _ => match &rule[..] {
                 [b'>', password @ ..] if password.len() < PASSWORD_BYTES_MIN => {
                     return Err(format!(
-                        "a password needs at least {PASSWORD_BYTES_MIN} characters, because it is stored with a fast hash that protects random ones only: take one from ACL GENPASS"
+                        "a password needs at least {PASSWORD_BYTES_MIN} characters, because it is stored with a fast hash that is safe only for random passwords: generate one with ACL GENPASS"
                     ));
                 }
                 [b'>', password @ ..] => _ = user.tokens.insert(tokens::hash(password)),
@@ -249,7 +249,7 @@ fn keys(pattern: &[u8]) -> Result<Scope, String> {
 
 fn unknown(rule: &[u8]) -> String {
     format!(
-        "the rule '{}' is not known here: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, and reset, resetkeys, resetpass or -@all to begin anew",
+        "the rule '{}' is not supported: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, and reset, resetkeys, resetpass or -@all to start over",
         String::from_utf8_lossy(&rule[..rule.len().min(SHOWN_BYTES_MAX)])
     )
 }
@@ -351,14 +351,14 @@ mod tests {
     fn what_cannot_be_kept_exactly_is_refused_in_one_sentence() {
         let reader = set(&User::default(), "~a* +@read").expect("a reader");
         for (before, rules, expected) in [
-            (&User::default(), "nopass", "let anybody in"),
+            (&User::default(), "nopass", "let anyone log in"),
             (&User::default(), ">short", "ACL GENPASS"),
             (&User::default(), "~app:*", "without a command"),
-            (&User::default(), "+@read", "without keys"),
+            (&User::default(), "+@read", "without a key pattern"),
             (&User::default(), "~app:* +@all", "use +@read +@write for some keys"),
             (&User::default(), "~a*b +@read", "is not a prefix"),
-            (&User::default(), "~a* +get", "'+get' is not known"),
-            (&reader, "+@write", "without keys"),
+            (&User::default(), "~a* +get", "'+get' is not supported"),
+            (&reader, "+@write", "without a key pattern"),
             (&reader, "<never-had-this-password", "no such password"),
         ] {
             let refusal = set(before, rules).expect_err(rules);

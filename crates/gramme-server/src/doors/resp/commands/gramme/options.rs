@@ -94,7 +94,7 @@ impl Options {
             "RETRY" => self.retry = true,
             _ => {
                 let missing_value =
-                    || Reply::err(format_args!("the option {name} of {command} lacks its value"));
+                    || Reply::err(format_args!("the option {name} of {command} needs a value"));
                 let value = rest.next().ok_or_else(missing_value)?;
                 if name == "META" {
                     let text = rest.next().ok_or_else(missing_value)?;
@@ -190,7 +190,7 @@ fn meta_name(name: &Bytes) -> Result<Bytes, Reply> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() || !name.iter().all(fits) {
         return Err(Reply::err(format_args!(
-            "the META name {:?} is refused: use letters, digits, - and _",
+            "the META name {:?} is not valid: use letters, digits, - and _",
             String::from_utf8_lossy(name)
         )));
     }
@@ -201,7 +201,7 @@ fn meta_name(name: &Bytes) -> Result<Bytes, Reply> {
 fn printable(option: &str, text: &Bytes) -> Result<Bytes, Reply> {
     if text.iter().any(|byte| byte.is_ascii_control()) {
         return Err(Reply::err(format_args!(
-            "{option} has a control character: readers over HTTP could not be shown it"
+            "{option} has a control character: it could not be sent to HTTP clients"
         )));
     }
     Ok(text.clone())

@@ -56,12 +56,10 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
     let name = word(&words[0]);
     if database != scope.database || name == "flushall" {
         if !scope.may_use_all_databases {
-            return Reply::Unsupported(
-                "the user needs the permissions to read and write all databases".into(),
-            );
+            return Reply::Unsupported("the user needs permission to read and write all databases".into());
         }
         if !shard.has_rounds(scope.bucket()) {
-            let reason = "a script can use other databases only when all nodes are upgraded, and its own has the mode lww";
+            let reason = "a script can use other databases only when all nodes are upgraded, and its own database has mode lww";
             return Reply::Unsupported(reason.into());
         }
     }
@@ -77,9 +75,9 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         ("acl", Some("slowlog")) => Reply::Boolean(scope.is_admin),
         ("acl", Some("pubsub")) => Reply::Boolean(scope.may_list_channels),
         ("pubsub", _) if !scope.may_list_channels => {
-            Reply::Unsupported("the user needs the permission to read all channels".into())
+            Reply::Unsupported("the user needs permission to read all channels".into())
         }
-        ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the permission admin".into()),
+        ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the admin permission".into()),
         ("slowlog", Some(_)) => shard.redis.slow.slowlog(words),
         ("select", _) => open_database(shard, scope).await,
         ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
@@ -120,7 +118,7 @@ async fn open_databases(shard: &RespShard) -> Result<Reply, Box<Failure>> {
 }
 
 fn unknown() -> Reply {
-    Reply::Unsupported("this node does not answer the command for scripts".into())
+    Reply::Unsupported("this node does not support the command in scripts".into())
 }
 
 /// The minimum COUNT of the larger pages. They stay far below the 8,000 values that `unpack` can return.

@@ -49,7 +49,7 @@ impl Failover {
             || names.len() >= SENTINEL_NAMES_MAX && !names.contains(&*name)
         {
             return Err(Reply::err(format_args!(
-                "a node knows the master by at most {SENTINEL_NAMES_MAX} names of up to {SENTINEL_NAME_BYTES_MAX} bytes: use the name mymaster"
+                "a node accepts at most {SENTINEL_NAMES_MAX} master names of up to {SENTINEL_NAME_BYTES_MAX} bytes: use the name mymaster"
             )));
         }
         names.insert(name.into_owned());
