@@ -36,7 +36,7 @@ pub(crate) struct Backup {
 enum Action {
     /// Copy the records of a running cluster into a directory
     #[command(
-        after_help = "Example:\n  gramme backup create /backups/shop\n\nThe second backup into a directory reads only partitions in which something was written, or\nwhose earlier file is missing or damaged. It shares the other files by hard links, so you can\ndelete any backup without harming the others. The directory must be local or mounted."
+        after_help = "Example:\n  gramme backup create /backups/shop\n\nThe second backup into a directory reads only partitions in which something was written, or\nwhose earlier file is missing or damaged. It shares the other files by hard links, so you can\ndelete any backup without affecting the others. The directory must be local or mounted."
     )]
     Create(create::Create),
     /// Show the backups in a directory, and which of them lack files
@@ -90,7 +90,7 @@ async fn status(client: &Client) -> Result<Json, Failure> {
 
 fn no_backup_in(dir: &Path) -> Failure {
     Failure::missing(format!(
-        "there is no complete backup in {}: make one with `gramme backup create {}`",
+        "there is no complete backup in {}: create one with `gramme backup create {}`",
         dir.display(),
         dir.display()
     ))

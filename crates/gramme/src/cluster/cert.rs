@@ -116,7 +116,7 @@ impl Renew {
         for (path, old) in certs.iter().zip(&old) {
             let key = old.public_key().ok_or_else(|| {
                 Failure::failed(format!(
-                    "{} was not made by gramme: have it renewed by the program that made it",
+                    "{} was not issued by gramme: have it renewed by the program that issued it",
                     path.display()
                 ))
             })?;
@@ -145,7 +145,7 @@ impl List {
                 directories_in(path)?.iter().for_each(|inner| inside.extend(certificates_in(inner)));
                 if inside.is_empty() {
                     return Err(Failure::failed(format!(
-                        "{} holds no {CA_CERT} and no {NODE_CERT}: name the directory that `gramme cluster init` wrote, or a certificate file",
+                        "{} contains no {CA_CERT} and no {NODE_CERT}: name the directory that `gramme cluster init` wrote, or a certificate file",
                         path.display()
                     )));
                 }
@@ -229,7 +229,7 @@ fn node_directories(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
     nodes.retain(|directory| directory.join(NODE_CERT).exists());
     if nodes.is_empty() {
         return Err(Failure::failed(format!(
-            "no directory in {} holds a {NODE_CERT}: name the directories of the nodes",
+            "no directory in {} contains a {NODE_CERT}: name the directories of the nodes",
             parent.display()
         )));
     }

@@ -69,7 +69,7 @@ impl Init {
         let layout = Layout::first(members, self.n, self.partitions).map_err(|error| {
             let reason = match error {
                 BadLayout::TooFewMembers { members, n } => format!(
-                    "{} cannot keep {n} copies on distinct nodes: name more, or fewer copies with --n",
+                    "{} cannot keep {n} copies on distinct nodes: list more nodes, or lower --n",
                     counted(members as u64, "node", "nodes")
                 ),
                 other => other.to_string(),
@@ -85,7 +85,7 @@ impl Init {
         }
         self.refuse_existing(&specs, !is_local)?;
         let file = ClusterFile::create(layout)
-            .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
+            .map_err(|e| Failure::failed(format!("no cluster id could be generated: {e}")))?;
         let operator = match is_local {
             true => None,
             false => Some(Operator::create(&self.out.join(OPERATOR), &file, &specs)?),
@@ -102,7 +102,7 @@ impl Init {
         if is_local || shares_a_machine(&specs) {
             let directory = self.out.join(&specs[0].name);
             return print_line(&format!(
-                "\nCopy each directory to its node, and start it there, such as\n  gramme server --config {}",
+                "\nCopy each directory to its node, and start it there, for example\n  gramme server --config {}",
                 directory.join(SETTINGS_FILE).display()
             ));
         }
@@ -123,7 +123,7 @@ impl Init {
             node.check()?;
             if let Some(member) = members.iter().find(|member| member.address == node.address) {
                 return Err(Failure::usage(format!(
-                    "{} is the address of {} already: nothing was written",
+                    "{} is already the address of {}: nothing was written",
                     node.address, member.name
                 )));
             }
@@ -179,7 +179,7 @@ impl Init {
         }
         let advice = if is_cluster(&self.out) { ", or add nodes to this cluster with --add" } else { "" };
         Err(Failure::failed(format!(
-            "{} exists already: nothing was written; choose another --out{advice}",
+            "{} already exists: nothing was written; choose another --out{advice}",
             taken.join(", ")
         )))
     }
@@ -192,6 +192,8 @@ fn is_cluster(out: &Path) -> bool {
 /// Returns a random id for a new member.
 pub(crate) fn random_node_id() -> Result<NodeId, Failure> {
     getrandom::u64().map(NodeId).map_err(|e| {
-        Failure::failed(format!("no node id could be made: the system gives no randomness ({e})"))
+        Failure::failed(format!(
+            "no node id could be generated: the system's random number generator failed ({e})"
+        ))
     })
 }

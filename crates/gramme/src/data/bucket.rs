@@ -150,7 +150,7 @@ fn parse_settings(settings: &[String]) -> Result<Json, Failure> {
     let mut parsed = Map::new();
     for setting in settings {
         let (name, value) = setting.split_once('=').ok_or_else(|| {
-            Failure::usage(format!("{setting:?} is no setting: write NAME=VALUE, such as r=one"))
+            Failure::usage(format!("{setting:?} is not a setting: write NAME=VALUE, such as r=one"))
         })?;
         let value = match serde_json::from_str(value) {
             Ok(scalar @ (Json::Number(_) | Json::Bool(_) | Json::Null)) => scalar,

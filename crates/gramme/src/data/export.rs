@@ -82,7 +82,7 @@ impl Export {
     fn check(&self) -> Result<(), Failure> {
         if self.format == Some(Format::Entries) && !self.columns.is_empty() {
             return Err(Failure::usage(
-                "entries have no columns to choose: leave out --columns, or use another --format",
+                "--format entries has no columns: leave out --columns, or use another --format",
             ));
         }
         reject_duplicate_columns(&self.columns)
@@ -140,7 +140,7 @@ impl Export {
             totals.bytes += entry.line.len() as u64;
             progress.at(totals.keys, totals.bytes);
             if list.resumed() > resumed && !self.json {
-                progress.remark("a node went away; the export goes on through another");
+                progress.remark("a node became unreachable; the export continues on another node");
                 resumed = list.resumed();
             }
             totals.add(&entry, sink.write_entry(client, &self.bucket, &entry).await?);
@@ -180,7 +180,7 @@ impl Export {
         }
         if totals.lost_attributes > 0 {
             eprintln!(
-                "{} expire or have metadata, which rows do not say: --format entries keeps it",
+                "{} expire or have metadata, which rows cannot represent: --format entries keeps it",
                 counted(totals.lost_attributes, "row", "rows")
             );
         }
@@ -193,7 +193,7 @@ impl Export {
         if totals.formulas > 0 {
             let formulas = counted(totals.formulas, "formula", "formulas");
             eprintln!(
-                "{formulas} got an apostrophe in front, so that spreadsheets show text: --verbatim leaves it out"
+                "{formulas} prefixed with an apostrophe, so that spreadsheets show text: --verbatim leaves it out"
             );
         }
         if !totals.missing_columns.is_empty() {

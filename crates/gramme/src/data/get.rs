@@ -63,7 +63,7 @@ impl Get {
             return match result.context() {
                 Some(context) => print_line(context.as_str()),
                 None => Err(self.missing(
-                    "was never written, so it has no context: put it without one, or with --if-absent if its bucket wants one",
+                    "was never written, so it has no context: put it without one, or with --if-absent if its bucket requires one",
                 )),
             };
         }
@@ -140,7 +140,7 @@ impl Get {
 /// Describes a conflict: a preview of the first siblings, and how to resolve them.
 fn describe_conflict(name: &str, versions: &Siblings) -> String {
     let siblings = &versions.siblings;
-    let mut text = format!("{name} has {} siblings, written without knowing of each other:", siblings.len());
+    let mut text = format!("{name} has {} siblings, written concurrently:", siblings.len());
     for sibling in siblings.iter().take(SHOWN_MAX) {
         text.push_str(&format!("\n  {}  {}  {}", sibling.id, sibling.time, preview(sibling)));
     }

@@ -89,7 +89,7 @@ impl Import {
         let address = self.file.to_str().filter(|text| Address::is_redis_url(text));
         if address.is_none() && paths::is_url(&self.file) {
             return Err(Failure::usage(
-                "this URL names no Redis server, and files must be local: download the file first, or pipe it into `gramme import -`",
+                "this is not a Redis URL, and files must be local: download the file first, or pipe it into `gramme import -`",
             ));
         }
         if address.is_none()
@@ -111,7 +111,7 @@ impl Import {
         gramme_core::id::check_bucket(&self.bucket).map_err(|error| Failure::usage(error.to_string()))?;
         let Some(format) = self.format.or_else(|| Format::infer(&self.file)) else {
             return Err(Failure::usage(
-                "the file's name does not say what it holds: add --format tsv, csv, jsonl or entries",
+                "cannot infer the format from the file name: add --format tsv, csv, jsonl or entries",
             ));
         };
         reject_duplicate_columns(&self.columns)?;
@@ -186,7 +186,7 @@ impl Import {
         let mut reader = self.reader(input, format)?;
         let mut progress = Progress::begin(bytes, self.json);
         if !self.json && bytes.is_some_and(|bytes| bytes > LARGE_FILE_BYTES) {
-            progress.remark("reading the file to its end before anything is stored");
+            progress.remark("reading the whole file before anything is stored");
         }
         let (mut rows, mut has_collections) = (0, false);
         let error = loop {
@@ -261,7 +261,7 @@ impl Import {
         while in_flight.join_next(totals).await {}
         totals.remarks = reader.remarks();
         if totals.rows == 0 && result.is_ok() {
-            totals.remarks.push("there is no row in it".to_string());
+            totals.remarks.push("it has no rows".to_string());
         }
         result
     }
@@ -331,7 +331,7 @@ fn separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if byte.is_ascii() && !b"\"\r\n\\".contains(byte) => Ok(*byte),
-        _ => Err("write one character of ASCII, such as \";\", or tab".to_string()),
+        _ => Err("write one ASCII character, such as \";\", or tab".to_string()),
     }
 }
 

@@ -144,7 +144,7 @@ fn warn_if_literal(value: &OsStr) {
     let file = value.as_bytes().strip_prefix(b"@").map(|name| Path::new(OsStr::from_bytes(name)));
     if let Some(file) = file.filter(|file| file.is_file()) {
         let file = file.display();
-        eprintln!("the value is \"@{file}\" itself: to store the file, write `< {file}` in its place");
+        eprintln!("the value is \"@{file}\" itself: to store the file, use `< {file}` instead");
     }
 }
 
@@ -187,7 +187,7 @@ fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
         && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == metadata.rdev())
     {
         return Err(Failure::usage(format!(
-            "there is no value for {name}: write it after the key, \"\" for an empty one, or give it to stdin"
+            "there is no value for {name}: write it after the key, \"\" for an empty one, or pipe it to stdin"
         )));
     }
     let mut value = Vec::new();
@@ -195,7 +195,7 @@ fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
     stdin.lock().take(limit).read_to_end(&mut value).map_err(unreadable)?;
     if value.len() as u64 == limit {
         return Err(Failure::usage(format!(
-            "the value is longer than {VALUE_BYTES_MAX} bytes, which no bucket takes"
+            "the value is longer than {VALUE_BYTES_MAX} bytes, which no bucket accepts"
         )));
     }
     if value.is_empty() {

@@ -52,12 +52,16 @@ impl Convert {
             );
         }
         if damaged > 0 {
-            let damaged = counted(damaged, "row is damaged and stays so", "rows are damaged and stay so");
+            let damaged = counted(
+                damaged,
+                "row is damaged and was not repaired",
+                "rows are damaged and were not repaired",
+            );
             print_line(&format!(
-                "{damaged}: the node mends them from other nodes once it meets them, if there are any"
+                "{damaged}: the node repairs them from other nodes when it finds them, if there are any"
             ))?;
         }
         let rows = counted(rows, "row", "rows");
-        print_line(&format!("the engine of {dir} is {to} now: {rows} in {:.1} s", elapsed.as_secs_f64()))
+        print_line(&format!("the engine of {dir} is now {to}: {rows} in {:.1} s", elapsed.as_secs_f64()))
     }
 }

@@ -96,7 +96,7 @@ impl Server {
         let (settings, new_id) = Settings::load_to_join(&self.config, environment(), &flags)?;
         if let Some(id) = new_id {
             eprintln!(
-                "gramme: this node is {id} from now on: node.id was written into {}, and must stay there",
+                "gramme: this node's id is now {id}: node.id was written into {}, and must stay there",
                 self.config.display()
             );
         }
@@ -117,7 +117,7 @@ fn stop_with_parent() -> Result<(), Failure> {
         let mut ignored = [0; 64];
         while std::io::stdin().read(&mut ignored).is_ok_and(|read| read > 0) {}
         if let Err(e) = kill_process(getpid(), Signal::TERM) {
-            eprintln!("gramme: the parent is gone, and this process cannot stop itself: {e}");
+            eprintln!("gramme: the parent process has exited, and this process cannot stop itself: {e}");
         }
     };
     std::thread::Builder::new()

@@ -66,7 +66,7 @@ impl From<gramme_client::Error> for Failure {
         }
         if error.status() == Some(crate::data::put::CONTEXT_REQUIRED) {
             return Failure::failed(
-                "this bucket wants a context with every put and delete: put with --replace, which reads the key first and also makes a new one, and delete with the --context that `gramme get --context` prints",
+                "this bucket requires a context with every put and delete: put with --replace, which reads the key first and also creates a missing key, and delete with the --context that `gramme get --context` prints",
             );
         }
         match error.kind() {

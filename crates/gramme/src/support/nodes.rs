@@ -122,7 +122,7 @@ impl Nodes {
             (token, None) => return Ok(token),
             (None, Some(file)) => file,
             (Some(_), Some(_)) => {
-                return Err(Failure::usage("a token and a file with a token are given: keep one of them"));
+                return Err(Failure::usage("both a token and a token file are given: keep one of them"));
             }
         };
         let text = std::fs::read_to_string(&file)

@@ -57,7 +57,7 @@ pub(crate) fn lines(table: &Table) -> String {
 /// Prints to stderr which nodes were contacted, and which replied.
 pub(crate) fn print_explanation(via: &gramme_client::Via) {
     if via.retried {
-        eprintln!("a first attempt at another node was not answered");
+        eprintln!("a first attempt on another node got no response");
     }
     eprintln!(
         "answered by {}{}",

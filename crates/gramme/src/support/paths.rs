@@ -11,7 +11,7 @@ pub(crate) fn whole() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match &path {
         url if is_url(url) => Err(NO_URL),
         home if home.starts_with("~") => {
-            Err("the shell has left the ~ as it is: write a space in place of the =, or the whole path")
+            Err("the shell did not expand the ~: use a space instead of the =, or the full path")
         }
         _ => Ok(path),
     })

@@ -18,9 +18,9 @@ pub(crate) fn client_config(authority: Option<&Path>) -> Result<ClientConfig, Fa
     let mut roots = RootCertStore::empty();
     if roots.add_parsable_certificates(certs).0 == 0 {
         return Err(match authority {
-            None => Failure::failed("this system knows no authorities: name a PEM file with SSL_CERT_FILE"),
+            None => Failure::failed("this system has no CA certificates: name a PEM file with SSL_CERT_FILE"),
             Some(file) => Failure::usage(format!(
-                "{} holds no certificate: give a PEM file such as ca.pem",
+                "{} contains no certificate: give a PEM file such as ca.pem",
                 file.display()
             )),
         });

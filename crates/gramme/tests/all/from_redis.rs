@@ -116,7 +116,7 @@ fn keys_that_are_too_large_are_named_and_the_others_come() {
     let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
     redis.client.run(&format!("SETBIT bitmap 600000000 1; SET {} 1; MSET a 1 b 2 c 3", "k".repeat(5000)));
     let errors = import_errors(&gramme, &[&redis.url()]);
-    assert!(errors.contains("bitmap: it is larger") && errors.contains("this one has 5000"), "{errors}");
+    assert!(errors.contains("bitmap: it exceeds") && errors.contains("this one has 5000"), "{errors}");
     assert!(errors.len() < 500, "{errors}");
     assert_eq!(connect(&gramme, 0).call("MGET a b c"), json!(["1", "2", "3"]));
 }

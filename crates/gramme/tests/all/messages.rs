@@ -38,7 +38,7 @@ fn every_failure_is_one_sentence_with_an_exit_code_that_scripts_can_tell_apart()
         (
             &["import", "data", "--bucket", "b", "--key", "k"],
             2,
-            "gramme: the file's name does not say what it holds: add --format tsv, csv, jsonl or entries",
+            "gramme: cannot infer the format from the file name: add --format tsv, csv, jsonl or entries",
         ),
         (
             &["import", "/nowhere.tsv", "--bucket", "b", "--key", "k"],
@@ -48,11 +48,11 @@ fn every_failure_is_one_sentence_with_an_exit_code_that_scripts_can_tell_apart()
         (
             &["put", "carts", "u42"],
             2,
-            "gramme: there is no value for carts/u42: write it after the key, \"\" for an empty one, or give it to stdin",
+            "gramme: there is no value for carts/u42: write it after the key, \"\" for an empty one, or pipe it to stdin",
         ),
         (&["import", "b.csv", "--bucket", "b", "--columns", "a,a"], 2, "gramme: --columns names \"a\" twice"),
         (&["export", "b", "--columns", "a,b,a"], 2, "gramme: --columns names \"a\" twice"),
-        (&["bucket", "set", "b", "r"], 2, "gramme: \"r\" is no setting: write NAME=VALUE, such as r=one"),
+        (&["bucket", "set", "b", "r"], 2, "gramme: \"r\" is not a setting: write NAME=VALUE, such as r=one"),
         (
             &["dev", "status", "--dir", "/nowhere"],
             1,
@@ -113,7 +113,7 @@ fn every_failure_is_one_sentence_with_an_exit_code_that_scripts_can_tell_apart()
             1,
             "gramme: no node could be reached (http://127.0.0.1:1: connection refused): start a cluster",
         ),
-        (&["cluster", "show", "/dev/null"], 1, "gramme: the cluster file /dev/null is garbled"),
+        (&["cluster", "show", "/dev/null"], 1, "gramme: the cluster file /dev/null is corrupt"),
     ];
     for (arguments, code, expected) in cases {
         let output = gramme(arguments);
@@ -181,7 +181,7 @@ fn a_file_that_can_be_read_in_two_ways_is_refused_before_anything_is_stored() {
 #[test]
 fn a_home_that_the_shell_left_as_it_is_makes_no_directory() {
     let refused = gramme(&["dev", "--dir=~/shop"]);
-    assert!(stderr(&refused).contains("the shell has left the ~ as it is"), "{}", stderr(&refused));
+    assert!(stderr(&refused).contains("the shell did not expand the ~"), "{}", stderr(&refused));
 }
 
 #[test]
@@ -204,14 +204,14 @@ fn a_node_that_asks_to_join_is_named_once_and_for_ever() {
     // The node has no cluster file yet, and reports that.
     let message = stderr(&start(&["--join", "127.0.0.1:1", "--join", "127.0.0.1:2"]));
     assert!(
-        message.starts_with("gramme: this node is ") && message.contains("there is no cluster file"),
+        message.starts_with("gramme: this node's id is now ") && message.contains("there is no cluster file"),
         "{message}"
     );
     let text = std::fs::read_to_string(&file).unwrap();
-    let id = message["gramme: this node is ".len()..].split(' ').next().unwrap();
+    let id = message["gramme: this node's id is now ".len()..].split(' ').next().unwrap();
     assert_eq!(text, format!("[node]\nid = \"{id}\"\nname = \"late\"\n"));
     let again = stderr(&start(&["--join", "127.0.0.1:1"]));
-    assert!(!again.contains("this node is") && again.contains("there is no cluster file"), "{again}");
+    assert!(!again.contains("this node's id") && again.contains("there is no cluster file"), "{again}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), text);
 }
 
@@ -253,7 +253,7 @@ fn a_cluster_is_made_once_with_a_sound_directory_for_each_node() {
         assert!(checked.status.success(), "{}", stderr(&checked));
     }
     let again = gramme(&init);
-    assert!(stderr(&again).contains("exists already: nothing was written"), "{}", stderr(&again));
+    assert!(stderr(&again).contains("already exists: nothing was written"), "{}", stderr(&again));
     assert_eq!(std::fs::read(out.join("n1/cluster.gramme")).unwrap(), files[0]);
 }
 
@@ -266,7 +266,7 @@ fn a_list_of_nodes_that_makes_no_cluster_is_refused_and_nothing_is_written() {
     for (text, refusal) in [
         (String::new(), "lists no node"),
         (node("a", "10.0.0.1:7402"), "1 node cannot keep 3 copies on distinct nodes"),
-        (node("a/b", "10.0.0.1:7402"), "cannot name a node"),
+        (node("a/b", "10.0.0.1:7402"), "is not a valid node name"),
         (node("a", "10.0.0.1"), "address is \"10.0.0.1\": write host:port"),
         (node("a", "10.0.0.1:7402") + "adress = 1\n", "unknown field `adress`"),
     ] {

@@ -41,7 +41,7 @@ impl Authority {
         let (pem, key_pem) = (read_text(&cert)?, read_text(&key)?);
         let info = CertInfo::read(&cert)?;
         let key_pair = KeyPair::from_pem(&key_pem)
-            .map_err(|e| Failure::failed(format!("{} holds no private key: {e}", key.display())))?;
+            .map_err(|e| Failure::failed(format!("{} contains no private key: {e}", key.display())))?;
         if !info.matches_key(&key_pair) {
             return Err(Failure::failed(format!(
                 "{} is not the key of {}: take both from the same directory",
@@ -51,7 +51,7 @@ impl Authority {
         }
         let name = info.common_name.ok_or_else(|| {
             Failure::failed(format!(
-                "{} was not made by `gramme cluster init`: have its certificates issued by the program that made it",
+                "{} was not created by `gramme cluster init`: have its certificates issued by the program that created it",
                 cert.display()
             ))
         })?;
@@ -111,7 +111,9 @@ impl Authority {
 fn random_serial() -> Result<SerialNumber, Failure> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|e| {
-        Failure::failed(format!("no certificate could be made: the system gives no randomness ({e})"))
+        Failure::failed(format!(
+            "no certificate could be created: the system's random number generator failed ({e})"
+        ))
     })?;
     // Keep it positive and of fixed length.
     random[0] = random[0] & 0x7f | 0x40;
@@ -158,7 +160,7 @@ fn refuse_existing(paths: &[PathBuf]) -> Result<(), Failure> {
     match paths.iter().find(|path| path.symlink_metadata().is_ok()) {
         None => Ok(()),
         Some(path) => Err(Failure::failed(format!(
-            "{} exists already: nothing was written; `gramme cluster cert renew` replaces a certificate, or choose another --out",
+            "{} already exists: nothing was written; `gramme cluster cert renew` replaces a certificate, or choose another --out",
             path.display()
         ))),
     }
@@ -169,7 +171,7 @@ fn read_text(path: &Path) -> Result<String, Failure> {
 }
 
 fn generation_failed(error: rcgen::Error) -> Failure {
-    Failure::failed(format!("no certificate could be made: {error}"))
+    Failure::failed(format!("no certificate could be created: {error}"))
 }
 
 pub(crate) const CA_CERT: &str = "ca.pem";

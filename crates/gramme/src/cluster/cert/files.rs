@@ -21,7 +21,7 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8], secrecy: Secrecy) -> Result<(
     let written = written.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
     written.map_err(|e| match e.kind() {
         io::ErrorKind::AlreadyExists => {
-            Failure::failed(format!("{} exists already, and was left as it is", path.display()))
+            Failure::failed(format!("{} already exists, and was left unchanged", path.display()))
         }
         _ => Failure::io("cannot write", path, &e),
     })

@@ -40,7 +40,7 @@ impl CertInfo {
     pub(super) fn read(path: &Path) -> Result<CertInfo, Failure> {
         let pem = std::fs::read(path).map_err(|e| Failure::io("cannot read", path, &e))?;
         let invalid =
-            |reason: String| Failure::failed(format!("{} holds no certificate: {reason}", path.display()));
+            |reason: String| Failure::failed(format!("{} contains no certificate: {reason}", path.display()));
         let cert = CertificateDer::from_pem_slice(&pem).map_err(|e| invalid(e.to_string()))?;
         CertInfo::from_der(&cert).map_err(|e| invalid(e.to_string()))
     }

@@ -52,7 +52,7 @@ pub(super) fn from_hosts(hosts: &[String], taken: &[String]) -> Result<Vec<NodeS
         let host = &normalize_host(host);
         if hosts[..index].iter().any(|earlier| normalize_host(earlier) == *host) {
             return Err(Failure::usage(format!(
-                "{host} is named twice: each node needs a machine of its own; `gramme dev` runs several on this one"
+                "{host} is listed twice: each node needs a machine of its own; `gramme dev` runs several on this one"
             )));
         }
         let with_port = |port: u16| format!("{}:{port}", for_scp(host));
@@ -81,7 +81,7 @@ impl NodeSpec {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if self.name.is_empty() || self.name.starts_with('.') || !self.name.chars().all(is_allowed) {
             return Err(Failure::usage(format!(
-                "{:?} cannot name a node: use a-z A-Z 0-9 - _ . and do not begin with a dot",
+                "{:?} is not a valid node name: use a-z A-Z 0-9 - _ . and do not begin with a dot",
                 self.name
             )));
         }
@@ -103,7 +103,7 @@ impl NodeSpec {
     fn check_remote(&self) -> Result<(), Failure> {
         if self.name == OPERATOR {
             return Err(Failure::usage(format!(
-                "a node cannot be named {OPERATOR}: the directory of that name keeps the authority's key"
+                "a node cannot be named {OPERATOR}: the directory of that name holds the CA's key"
             )));
         }
         let host = host_of(&self.address);

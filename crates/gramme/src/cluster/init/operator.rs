@@ -100,7 +100,9 @@ pub(super) fn profile_path(out: &Path) -> PathBuf {
 fn random_token() -> Result<String, Failure> {
     let mut random = [0; 24];
     getrandom::fill(&mut random).map_err(|e| {
-        Failure::failed(format!("no token could be made: the system gives no randomness ({e})"))
+        Failure::failed(format!(
+            "no token could be generated: the system's random number generator failed ({e})"
+        ))
     })?;
     Ok(BASE64_URL_SAFE_NO_PAD.encode(random) + "\n")
 }

@@ -8,9 +8,9 @@ use std::path::Path;
 /// Returns the commands that start a new cluster.
 pub(super) fn to_start(out: &Path, nodes: &[NodeSpec]) -> String {
     format!(
-        "\n{operator} stays with you. Keep it safe: its keys make certificates and new nodes of this cluster.\n\n\
+        "\n{operator} stays with you. Keep it safe: its keys can issue certificates and add nodes to this cluster.\n\n\
          Install gramme on each machine. Then copy each node's directory, and start it:\n\n{copy}\n\
-         See how the cluster is:\n\n  . {profile}\n  gramme status",
+         Check the cluster's status:\n\n  . {profile}\n  gramme status",
         operator = out.join(OPERATOR).display(),
         copy = deploy_commands(out, nodes),
         profile = shell_profile(out),

@@ -54,7 +54,7 @@ impl Options {
     pub(super) fn refuse_for_rows(&self) -> Result<(), Failure> {
         if !self.from.is_empty() {
             return Err(Failure::usage(
-                "--from names the server that made a dump, and this is no dump: leave it out",
+                "--from names the server that made a dump, and this is not a dump: leave it out",
             ));
         }
         if !self.accept.is_empty() || self.allow_empty {

@@ -75,7 +75,7 @@ impl Totals {
         let mut summary = format!("{} stored in bucket {bucket}", counted(self.stored, "row", "rows"));
         summary.push_str(&format!(" in {:.1} s ({})", elapsed.as_secs_f64(), rate(self.stored, elapsed)));
         if self.retried > 0 {
-            summary.push_str(&format!(", {} of them with the help of a second node", grouped(self.retried)));
+            summary.push_str(&format!(", {} of them after a retry on a second node", grouped(self.retried)));
         }
         summary.push_str(&format!(", {} failed", grouped(self.reasons.failed)));
         print_line(&summary)?;
@@ -104,7 +104,7 @@ impl Totals {
             grouped(self.reasons.failed),
             counted(self.rows, "row", "rows"),
             if self.invalid > 0 {
-                "correct the rows that the reasons name, and import the file again"
+                "correct the reported rows, and import the file again"
             } else {
                 "import the file again to store what is missing"
             }

@@ -102,7 +102,7 @@ impl<R: BufRead> Read for Text<R> {
 /// Looks up an encoding by any of its names.
 pub(crate) fn by_label(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.trim().as_bytes()).ok_or_else(|| {
-        "not known: use a name that browsers know, such as windows-1252, iso-8859-2, shift_jis or utf-16le"
+        "unknown encoding: use a name that browsers accept, such as windows-1252, iso-8859-2, shift_jis or utf-16le"
             .to_string()
     })
 }

@@ -19,7 +19,7 @@ struct Entry<'j> {
 
 impl Entry<'_> {
     fn parse(line: &[u8]) -> Result<Entry<'_>, String> {
-        serde_json::from_slice(line).map_err(|error| format!("it is no entry: {error}"))
+        serde_json::from_slice(line).map_err(|error| format!("it is not an entry: {error}"))
     }
 }
 

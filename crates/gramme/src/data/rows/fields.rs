@@ -141,7 +141,7 @@ impl Dialect {
         }
         Err(SyntaxError::Invalid(if backslash {
             format!(
-                "line {opened}: field {column} has a backslash before a quote: write the quote twice, or add --backslashes if the whole file is written so"
+                "line {opened}: field {column} has a backslash before a quote: write the quote twice, or add --backslashes if the whole file uses backslash escapes"
             )
         } else if lines.number > opened {
             format!(
@@ -150,7 +150,7 @@ impl Dialect {
             )
         } else {
             format!(
-                "line {opened}: field {column} goes on after its closing quote: write a quote within quotes twice"
+                "line {opened}: field {column} continues after its closing quote: write a quote within quotes twice"
             )
         }))
     }

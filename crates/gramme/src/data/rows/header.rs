@@ -30,8 +30,7 @@ impl Header {
     ) -> Result<Header, String> {
         let columns = options.columns.clone();
         let names = columns.join(", ");
-        let key =
-            key.ok_or_else(|| format!("say with --key which column holds the keys: there are {names}"))?;
+        let key = key.ok_or_else(|| format!("choose the key column with --key: the columns are {names}"))?;
         let key_index = columns.iter().position(|column| column == key);
         Ok(Header {
             dialect: dialects(format, options)[0],
@@ -216,13 +215,13 @@ fn missing_key_error(head: &[u8], dialects: &[Dialect], key: Option<&str>) -> St
     let may_be_several = names.len() == 1 && names[0].contains(|c: char| !c.is_alphanumeric() && c != '_');
     let names = names.join(", ");
     let more = match more {
-        0 if may_be_several => "; if that is several, name what separates them with --separator".to_string(),
+        0 if may_be_several => "; if that is several columns, set the delimiter with --separator".to_string(),
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     match key {
         Some(key) => format!("there is no column {key:?} to take keys from: the file has {names}{more}"),
-        None => format!("say with --key which column holds the keys: the file has {names}{more}"),
+        None => format!("choose the key column with --key: the file has {names}{more}"),
     }
 }
 

@@ -79,7 +79,7 @@ impl<R: BufRead> Reader<R> {
                     reader.lines.set_max_bytes(ENTRY_BYTES_MAX);
                     Rows::Entries
                 } else {
-                    key.ok_or("say with --key which column holds the keys")?;
+                    key.ok_or("choose the key column with --key")?;
                     Rows::Objects
                 }
             }
@@ -178,7 +178,7 @@ impl Header {
         let mut columns: Vec<&str> = self.columns.iter().map(String::as_str).collect();
         for text in nameless.into_iter().filter(|text| !text.is_empty()) {
             if columns.contains(&"") {
-                return Err("it has fields under no name: name their columns in the header".to_string());
+                return Err("it has fields in unnamed columns: name those columns in the header".to_string());
             }
             columns.push("");
             texts.push(text);

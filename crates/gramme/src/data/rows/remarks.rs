@@ -46,9 +46,9 @@ impl Remarks {
 impl RemarkKind {
     fn as_str(self) -> &'static str {
         match self {
-            RemarkKind::LateHeader => "the header is here; the lines above it are no rows",
+            RemarkKind::LateHeader => "the header is here; the lines above it are not rows",
             RemarkKind::HeaderAgain => {
-                "it says the same as the header, and was taken for a row: were two files joined?"
+                "it repeats the header, and was treated as a row: were two files concatenated?"
             }
             RemarkKind::QuotesKept => {
                 "quotes around a field are part of it in TSV: if a spreadsheet wrote the file, add --format csv"
@@ -59,12 +59,12 @@ impl RemarkKind {
             RemarkKind::UntypedJson => {
                 "JSON without a type is imported as a string: if it was a collection that an earlier release exported, export it again with this one"
             }
-            RemarkKind::RuleKept => "a line of dashes was taken for a row",
-            RemarkKind::NullKept => "\\N is kept as text: some databases write it for no value",
+            RemarkKind::RuleKept => "a line of dashes was treated as a row",
+            RemarkKind::NullKept => "\\N is kept as text: some databases write it for NULL",
             RemarkKind::SpacesInNames => "spaces around the names of columns are part of them in TSV",
-            RemarkKind::SpacesInKey => "spaces around the key are part of it: nobody finds it without them",
+            RemarkKind::SpacesInKey => "spaces around the key are part of it: lookups must include them",
             RemarkKind::RowsInField => {
-                "a quoted field goes on over lines that look like rows: if they are, a closing quote is missing here"
+                "a quoted field spans lines that look like rows: if they are, a closing quote is missing here"
             }
         }
     }

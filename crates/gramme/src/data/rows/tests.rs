@@ -86,7 +86,7 @@ fn a_header_that_cannot_give_keys_is_refused() {
         (
             Format::Csv,
             "id name\n",
-            "there is no column \"id\" to take keys from: the file has id name; if that is several, name what separates them with --separator",
+            "there is no column \"id\" to take keys from: the file has id name; if that is several columns, set the delimiter with --separator",
         ),
         (Format::Csv, "name;b\n", "there is no column \"id\" to take keys from: the file has name, b"),
         (Format::Csv, "id,a,a\n", "line 1: the header names the column \"a\" twice: rename one of them"),
@@ -94,7 +94,7 @@ fn a_header_that_cannot_give_keys_is_refused() {
         assert_eq!(read_all(format, text, Options::default()), Err(expected.to_string()), "{text:?}");
     }
     let without = |format, text: &str| Reader::new(text.as_bytes(), format, &Options::default(), None).err();
-    let expected = "say with --key which column holds the keys";
+    let expected = "choose the key column with --key";
     assert_eq!(without(Format::Csv, "a,b\n1,2\n"), Some(format!("{expected}: the file has a, b")));
     assert_eq!(without(Format::Jsonl, "{}"), Some(expected.to_string()));
 }
@@ -163,12 +163,12 @@ fn a_number_keeps_every_digit_as_key_and_as_field() {
 #[test]
 fn a_value_that_a_format_cannot_hold_is_refused_by_name_and_the_others_are_written() {
     for (format, value, expected) in [
-        (Format::Tsv, r#"{"a":"x\ty"}"#, "has a tab or an end of line"),
+        (Format::Tsv, r#"{"a":"x\ty"}"#, "has a tab or a line break"),
         (Format::Tsv, r#"{"a":"\ufeffx"}"#, "begins with a byte-order mark"),
         (Format::Tsv, r#"{"a":"1","b":"2"}"#, "a column \"b\" that the header lacks"),
         (Format::Csv, r#"{"a":[1]}"#, "is a list or an object"),
-        (Format::Csv, "plain text", "no JSON object"),
-        (Format::Csv, "[1]", "no JSON object"),
+        (Format::Csv, "plain text", "not a JSON object"),
+        (Format::Csv, "[1]", "not a JSON object"),
     ] {
         let (written, refused) = write(format, &[], &[r#"{"a":"1"}"#, value, r#"{"a":2}"#]);
         assert_eq!(written, "a\n1\n2\n");

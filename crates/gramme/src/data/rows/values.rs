@@ -82,7 +82,9 @@ impl Values {
         }
         let (line, name) = self.value(input)?;
         let (Ok(name), true) = (serde_json::from_slice(&name), self.skip_past(input, b':')?) else {
-            return Err(format!("line {line}: the object around the rows is malformed: is the file whole?"));
+            return Err(format!(
+                "line {line}: the object around the rows is malformed: is the file truncated?"
+            ));
         };
         self.skip_blanks(input)?;
         Ok(Some(name))
@@ -133,8 +135,9 @@ impl Values {
         }
         loop {
             let Some(byte) = peek(input)? else {
-                let truncated =
-                    |line| format!("line {line}: the array that begins here never ends: is the file whole?");
+                let truncated = |line| {
+                    format!("line {line}: the array that begins here never ends: is the file truncated?")
+                };
                 return self.array.map_or(Ok(None), |line| Err(truncated(line)));
             };
             match byte {

@@ -47,7 +47,7 @@ impl<W: Write> Writer<W> {
     pub(crate) fn row(&mut self, value: &[u8]) -> io::Result<Result<(), String>> {
         let text = std::str::from_utf8(value).map(str::trim).unwrap_or_default();
         let Ok(row) = object::object(text) else {
-            return Ok(Err("its value is no JSON object: use --format entries".to_string()));
+            return Ok(Err("its value is not a JSON object: use --format entries".to_string()));
         };
         self.missing.retain(|column| !row.contains_key(column));
         if self.format == Format::Jsonl {
@@ -103,7 +103,7 @@ impl<W: Write> Writer<W> {
                 && [column, &field].iter().any(|text| text.contains(['\t', '\n', '\r']))
             {
                 return Err(format!(
-                    "its {column:?} has a tab or an end of line, which TSV cannot hold: use --format csv or jsonl"
+                    "its {column:?} has a tab or a line break, which TSV cannot hold: use --format csv or jsonl"
                 ));
             }
             fields.push(field);

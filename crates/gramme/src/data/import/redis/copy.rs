@@ -23,7 +23,7 @@ pub(super) struct Value {
     pub(super) losses: Vec<Difference>,
 }
 
-pub(super) const TOO_LARGE: &str = "it is larger than a key of Gramme can be";
+pub(super) const TOO_LARGE: &str = "it exceeds Gramme's size limit for a key";
 
 pub(super) fn check_type(kind: &[u8]) -> Result<(), String> {
     read_command(kind, b"").map(drop).ok_or_else(|| format!("Gramme has no type {}", readable(kind)))

@@ -47,7 +47,9 @@ pub(crate) async fn import(
     is_json: bool,
 ) -> Result<(), Failure> {
     if options.allow_empty {
-        return Err(Failure::usage("--allow-empty is for servers: keys that a dump lacks are never deleted"));
+        return Err(Failure::usage(
+            "--allow-empty is for servers: keys that are missing from a dump are never deleted",
+        ));
     }
     let mut owners = options.earlier_addresses()?;
     owners.push(ANY_DUMP.to_owned());
@@ -86,18 +88,18 @@ async fn prescan(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Failure>
     let unreadable = |e| Failure::io("cannot read", file, &e);
     let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err(refused("is no file that can be read twice: name the dump itself"));
+        return Err(refused("cannot be read twice: give the path of a regular file"));
     }
     match read_head(file).map_err(unreadable)? {
         head if head.starts_with(REDIS_MAGIC) => {}
         head if head.starts_with(VALKEY_MAGIC) => {
             return Err(refused(&format!("is in the format of Valkey 9 or later: {USE_SERVER_ADVICE}")));
         }
-        _ => return Err(refused("does not begin as a dump of Redis does: if it is compressed, unpack it")),
+        _ => return Err(refused("is not a Redis dump: if it is compressed, unpack it")),
     }
     let mut progress = Progress::begin(None, is_json);
     if !is_json && metadata.len() > LARGE_FILE_BYTES {
-        progress.remark("reading the dump to its end before anything is stored");
+        progress.remark("reading the whole dump before anything is stored");
     }
     let (mut dump, mut databases, mut keys) = (Dump::open(file)?, BTreeSet::new(), 0);
     let result = loop {
@@ -206,4 +208,4 @@ const REDIS_MAGIC: &[u8] = b"REDIS00";
 const VALKEY_MAGIC: &[u8] = b"VALKEY0";
 /// The owner of keys from a dump when `--from` is not given. It cannot collide with an address.
 const ANY_DUMP: &str = "a dump";
-const USE_SERVER_ADVICE: &str = "let its server load it, and import redis://HOST:PORT";
+const USE_SERVER_ADVICE: &str = "load it into its server, and import redis://HOST:PORT";

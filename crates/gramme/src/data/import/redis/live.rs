@@ -138,7 +138,7 @@ impl DatabaseSync<'_, '_> {
             }
         }
         for key in std::mem::take(&mut unresolved.redirected).into_values().flatten() {
-            let reason = "the masters disagree on which of them has it: import again".to_owned();
+            let reason = "the masters disagree on which of them owns it: import again".to_owned();
             self.handle_result(key, Err(Missing::Failed(reason)), &mut unresolved).await?;
         }
         Ok(unresolved.gone)

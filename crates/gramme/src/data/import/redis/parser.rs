@@ -252,7 +252,8 @@ impl RdbHandlers for KeyHandler {
     }
 
     fn handle_function(&mut self, _: &[u8]) -> Result<()> {
-        self.remark("the dump has functions, which Gramme does not have: use EVAL").map_err(RdbError::handler)
+        self.remark("the dump has functions, which Gramme does not support: use EVAL")
+            .map_err(RdbError::handler)
     }
 }
 

@@ -75,9 +75,9 @@ impl Difference {
                 ("key stays", "keys stay", "here in a database that is empty at the source")
             }
             Difference::FieldTtls => {
-                ("hash has", "hashes have", "fields that expire at the source and never here")
+                ("hash has", "hashes have", "fields that expire at the source but not here")
             }
-            Difference::Groups => ("stream has", "streams have", "consumer groups that did not come"),
+            Difference::Groups => ("stream has", "streams have", "consumer groups that were not imported"),
         };
         format!("{} {rest}", counted(count, one, many))
     }
@@ -189,7 +189,7 @@ impl Report {
         }
         let flag = match &kinds[..] {
             [] => String::new(),
-            kinds => format!("; to leave it so, add --accept {}", kinds.join(",")),
+            kinds => format!("; to allow this, add --accept {}", kinds.join(",")),
         };
         Err(Failure::failed(format!("the two sides are not equal: {}{flag}", problems.join(", "))))
     }
@@ -199,7 +199,7 @@ impl Report {
         let (imported, unchanged, deleted) =
             (grouped(self.imported), grouped(self.unchanged), grouped(self.deleted));
         print_line(&format!(
-            "{keys} {source}: {imported} brought, {unchanged} the same as before, {deleted} deleted here, in {seconds:.1} s"
+            "{keys} {source}: {imported} imported, {unchanged} unchanged, {deleted} deleted here, in {seconds:.1} s"
         ))?;
         if self.failures.count > 0 {
             remark("left out (remove the cause, or delete such keys at the source, and import again):");

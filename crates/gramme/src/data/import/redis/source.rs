@@ -78,7 +78,12 @@ impl Source {
     /// Sends a pipeline. Returns one reply for each command.
     pub(super) async fn pipeline(&mut self, commands: &[Command<'_>]) -> Result<Vec<RespReply>, Failure> {
         let replies = self.connection.exchange(commands).await;
-        replies.map_err(|e| Failure::failed(format!("{} broke off: {e}; import again to go on", self.name)))
+        replies.map_err(|e| {
+            Failure::failed(format!(
+                "the connection to {} was lost: {e}; import again to continue",
+                self.name
+            ))
+        })
     }
 
     pub(super) async fn read_reply(&mut self) -> io::Result<RespReply> {
@@ -100,7 +105,7 @@ async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
     let tls = TlsConnector::from(Arc::new(crate::support::tls::client_config(None)?));
     let connected = timeout(DIAL_TIMEOUT, tls.connect(host, socket)).await;
     let connected = connected.map_err(|_| unreachable("it does not speak TLS: write redis://".into()))?;
-    Ok(Box::new(connected.map_err(|e| unreachable(format!("{e}; SSL_CERT_FILE names other authorities")))?))
+    Ok(Box::new(connected.map_err(|e| unreachable(format!("{e}; SSL_CERT_FILE can name other CAs")))?))
 }
 
 /// The ACL rules that allow every command of an import.

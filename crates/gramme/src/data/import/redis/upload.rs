@@ -189,7 +189,7 @@ fn owner_id(name: &str) -> u64 {
 }
 
 fn interrupted(reason: impl std::fmt::Display) -> Failure {
-    Failure::failed(format!("{reason}; import again to go on"))
+    Failure::failed(format!("{reason}; import again to continue"))
 }
 
 /// A node lists at most this many skipped keys in a response.

@@ -117,7 +117,7 @@ fn titles_above_the_header_are_left_out_and_told() {
     let titled = "Report of May,,\n# made 2020-04-17\n\nid,name,b\n1,x,y\n";
     let (rows, remarks) = read_all(Format::Csv, titled, Options::default()).unwrap();
     assert_eq!(rows, [Ok(("1".into(), r#"{"id":"1","name":"x","b":"y"}"#.into()))]);
-    assert_eq!(remarks, ["line 4: the header is here; the lines above it are no rows"]);
+    assert_eq!(remarks, ["line 4: the header is here; the lines above it are not rows"]);
     let headless = read_all(Format::Csv, "1,Ann\n2,Bob\nid,name\n", Options::default()).unwrap_err();
     assert_eq!(
         headless, "there is no column \"id\" to take keys from: the file has 1, Ann",
@@ -134,7 +134,7 @@ fn files_that_were_joined_are_one() {
     let (rows, remarks) =
         read_all(Format::Tsv, "id\tname\n1\tx\nid\tname\n2\ty\n", Options::default()).unwrap();
     assert_eq!(rows.len(), 3);
-    assert!(remarks[0].starts_with("line 3: it says the same as the header"), "{remarks:?}");
+    assert!(remarks[0].starts_with("line 3: it repeats the header"), "{remarks:?}");
 }
 
 #[test]
@@ -147,11 +147,11 @@ fn quotes_that_can_be_read_in_two_ways_end_the_reading_at_their_line() {
         ),
         (
             "id,b\n0,x\n1,\"5\" pipe\n",
-            "line 3: field 2 goes on after its closing quote: write a quote within quotes twice",
+            "line 3: field 2 continues after its closing quote: write a quote within quotes twice",
         ),
         (
             "id,b\n1,\"say \\\"hi\\\" now\"\n",
-            "line 2: field 2 has a backslash before a quote: write the quote twice, or add --backslashes if the whole file is written so",
+            "line 2: field 2 has a backslash before a quote: write the quote twice, or add --backslashes if the whole file uses backslash escapes",
         ),
     ] {
         assert_eq!(read_all(Format::Csv, text, Options::default()), Err(expected.to_string()));
@@ -168,10 +168,7 @@ fn a_closing_quote_that_is_missing_on_two_lines_is_remarked() {
     let text = "id,b\n1,\"5 inch\n2,7 inch\"\n";
     let (rows, remarks) = read_all(Format::Csv, text, Options::default()).unwrap();
     assert_eq!(rows.len(), 1);
-    assert!(
-        remarks[0].starts_with("line 2: a quoted field goes on over lines that look like rows"),
-        "{remarks:?}"
-    );
+    assert!(remarks[0].starts_with("line 2: a quoted field spans lines that look like rows"), "{remarks:?}");
 }
 
 #[test]
@@ -216,7 +213,7 @@ fn spaces_that_are_kept_are_remarked() {
     assert_eq!(remarks, ["line 1: spaces around the names of columns are part of them in TSV"]);
     let (rows, remarks) = read_all(Format::Csv, "id,name\n1 ,x\n\"2 \",y\n", Options::default()).unwrap();
     assert_eq!(rows[0].as_ref().unwrap().0, "1 ");
-    assert_eq!(remarks, ["line 2: spaces around the key are part of it: nobody finds it without them"]);
+    assert_eq!(remarks, ["line 2: spaces around the key are part of it: lookups must include them"]);
 }
 
 #[test]
@@ -227,8 +224,8 @@ fn what_other_programs_mean_as_something_else_is_kept_and_remarked() {
     assert_eq!(
         remarks,
         [
-            "line 2: a line of dashes was taken for a row",
-            "line 3 (and 1 more): \\N is kept as text: some databases write it for no value"
+            "line 2: a line of dashes was treated as a row",
+            "line 3 (and 1 more): \\N is kept as text: some databases write it for NULL"
         ]
     );
 }
@@ -238,7 +235,7 @@ fn fields_without_a_column_are_not_lost() {
     assert_eq!(one(Format::Csv, "id,b,\n1,x,y\n"), r#"{"id":"1","b":"x","":"y"}"#);
     assert_eq!(one(Format::Csv, ",id\n0,x\n"), r#"{"":"0","id":"x"}"#, "the index that pandas writes");
     let refused = read(Format::Csv, "id,b,,\n1,x,y,z\n")[0].clone().unwrap_err().1;
-    assert_eq!(refused, "it has fields under no name: name their columns in the header");
+    assert_eq!(refused, "it has fields in unnamed columns: name those columns in the header");
 }
 
 #[test]
@@ -255,7 +252,7 @@ fn json_objects_may_stand_in_an_array_or_over_several_lines() {
     let refused = |text: &str| read_all(Format::Jsonl, text, Options::default()).unwrap_err();
     assert_eq!(
         refused("[\n{\"id\":1},\n"),
-        "line 1: the array that begins here never ends: is the file whole?"
+        "line 1: the array that begins here never ends: is the file truncated?"
     );
     assert_eq!(refused("[{\"id\":1},\n{\"id\":\"2}]"), "line 2: the value that begins here never ends");
     let bad = read(Format::Jsonl, "[\n{\"id\":1},\n{'id':2}, 3]");
