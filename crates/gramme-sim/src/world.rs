@@ -4,7 +4,7 @@
 //! the next scheduled event and processes that event. Idle time costs no CPU.
 //!
 //! Invariant: everything that happens follows from the seed and from the calls of the driver ([`crate::harness::cluster`] and
-//! [`crate::harness::describe_change`]). The world releases every borrow of its state before it polls or drops a task, or wakes a waker.
+//! [`crate::harness::course`]). The world releases every borrow of its state before it polls or drops a task, or wakes a waker.
 //!
 //! The world does not know what runs on its hosts. The driver starts the nodes, and a node sees the world only through
 //! [`crate::world::env::SimEnv`].

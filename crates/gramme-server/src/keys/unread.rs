@@ -22,9 +22,12 @@ pub(crate) trait SlowReader: Send + Sync {
     fn disconnect(&self, metrics: &ShardMetrics, bytes: usize, all_max: usize);
 }
 
+/// A client and its unread bytes.
+type Backlog = (Arc<dyn SlowReader>, usize);
+
 pub(crate) struct Unread {
     /// The clients with a large backlog of replies, by id.
-    waiting: Mutex<BTreeMap<i64, (Arc<dyn SlowReader>, usize)>>,
+    waiting: Mutex<BTreeMap<i64, Backlog>>,
     permits: Semaphore,
     /// The average value size of the last multi-key command.
     mean_value_bytes: AtomicUsize,
@@ -97,8 +100,8 @@ impl Unread {
 
     fn evict(
         &self,
-        waiting: &mut BTreeMap<i64, (Arc<dyn SlowReader>, usize)>,
-    ) -> Option<(Arc<dyn SlowReader>, usize)> {
+        waiting: &mut BTreeMap<i64, Backlog>,
+    ) -> Option<Backlog> {
         let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
         let victim = pick_victim(all, self.bytes_max.saturating_sub(self.reserved()))?;
         waiting.remove(&victim)
