@@ -8,6 +8,7 @@ mod claim;
 mod commit;
 mod execute;
 mod lock;
+mod reply;
 mod thread;
 
 use super::{queue, send};

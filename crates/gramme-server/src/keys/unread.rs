@@ -98,10 +98,7 @@ impl Unread {
         }
     }
 
-    fn evict(
-        &self,
-        waiting: &mut BTreeMap<i64, Backlog>,
-    ) -> Option<Backlog> {
+    fn evict(&self, waiting: &mut BTreeMap<i64, Backlog>) -> Option<Backlog> {
         let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
         let victim = pick_victim(all, self.bytes_max.saturating_sub(self.reserved()))?;
         waiting.remove(&victim)

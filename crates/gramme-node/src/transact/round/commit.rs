@@ -1,6 +1,7 @@
 //! Commits a round: sends its changes to their primaries, resends them if a primary is lost, and replies to the doors.
 
 use super::Round;
+use super::reply::job_result;
 use crate::env::Mono;
 use crate::peers::REDIAL;
 use crate::probe::Probe;
@@ -8,13 +9,13 @@ use crate::shard::state::{Job, Mail};
 use crate::transact::apply::quorum_timeout;
 use crate::transact::watch::PROBE_AFTER;
 use crate::transact::{announce_work, queue, send_to_partition};
-use gramme_commands::round::{Executed, Finished, Outcome as Ending};
+use gramme_commands::round::{Executed, Outcome as Ending};
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, REQUEST_MS, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, RequestId};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Change, Commit, Insist, Ran, Receipt, Transact};
+use gramme_wire::transact::{Change, Commit, Insist, Receipt, Transact};
 use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ struct Progress {
 }
 
 /// The stored changes, by key.
-type Receipts = Vec<(Key, Receipt)>;
+pub(super) type Receipts = Vec<(Key, Receipt)>;
 
 /// A change whose primary has not replied yet.
 struct Sent {
@@ -394,53 +395,6 @@ fn split_into_parts(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
     }
     parts.push(&changes[start..]);
     parts
-}
-
-/// Builds the result to send to a job's door.
-fn job_result(
-    job: &Job,
-    finished: Finished,
-    stored: &Result<Receipts, Box<Failure>>,
-    is_shared: bool,
-) -> Result<Ran, Box<Failure>> {
-    let Finished { result, writers, .. } = finished;
-    let failure = match stored {
-        Ok(_) if writers.is_empty() => return result,
-        Ok(all) => return result.map(|ran| Ran { receipts: job_receipts(job, all, is_shared), ..ran }),
-        Err(failure) => failure,
-    };
-    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
-    if writers.is_empty() || failure.outcome == Outcome::NotApplied {
-        return Err(unchanged);
-    }
-    let mut failure = failure.clone();
-    if failure.reason == Reason::Locked {
-        failure.reason = Reason::Unavailable;
-    }
-    let mut ran = result?;
-    if job.program.run().is_multi || ran.replies.len() == 1 && ran.end == gramme_wire::transact::End::Complete
-    {
-        return Err(failure);
-    }
-    // The other replies of a pipeline may show these writes.
-    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(*failure).clone() });
-    for (position, reply) in ran.replies.iter_mut().enumerate() {
-        *reply = Reply::Failed(if writers.contains(&position) { failure.clone() } else { unchanged.clone() });
-    }
-    Ok(ran)
-}
-
-/// Returns the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
-fn job_receipts(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
-    let mut receipts = Vec::new();
-    if is_shared && !job.program.may_use_any_key() {
-        let positions =
-            job.program.keys().filter_map(|(key, _)| all.binary_search_by(|(other, _)| other.cmp(key)).ok());
-        positions.for_each(|position| all[position].1.add_to(&mut receipts));
-    } else {
-        all.iter().for_each(|(_, receipt)| receipt.add_to(&mut receipts));
-    }
-    receipts
 }
 
 /// The maximum number of primaries to try for one change.

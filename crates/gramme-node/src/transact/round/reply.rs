@@ -1,0 +1,56 @@
+//! Builds the reply to a job's door from the job's result and the outcome of the commit.
+
+use super::commit::Receipts;
+use crate::shard::state::Job;
+use gramme_commands::round::Finished;
+use gramme_core::Outcome;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Ran, Receipt};
+use gramme_wire::{Failure, Reason};
+
+/// Builds the result to send to a job's door.
+pub(super) fn job_result(
+    job: &Job,
+    finished: Finished,
+    stored: &Result<Receipts, Box<Failure>>,
+    is_shared: bool,
+) -> Result<Ran, Box<Failure>> {
+    let Finished { result, writers, .. } = finished;
+    let failure = match stored {
+        Ok(_) if writers.is_empty() => return result,
+        Ok(all) => return result.map(|ran| Ran { receipts: job_receipts(job, all, is_shared), ..ran }),
+        Err(failure) => failure,
+    };
+    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
+    if writers.is_empty() || failure.outcome == Outcome::NotApplied {
+        return Err(unchanged);
+    }
+    let mut failure = failure.clone();
+    if failure.reason == Reason::Locked {
+        failure.reason = Reason::Unavailable;
+    }
+    let mut ran = result?;
+    if job.program.run().is_multi || ran.replies.len() == 1 && ran.end == gramme_wire::transact::End::Complete
+    {
+        return Err(failure);
+    }
+    // The other replies of a pipeline may show these writes.
+    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(*failure).clone() });
+    for (position, reply) in ran.replies.iter_mut().enumerate() {
+        *reply = Reply::Failed(if writers.contains(&position) { failure.clone() } else { unchanged.clone() });
+    }
+    Ok(ran)
+}
+
+/// Returns the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
+fn job_receipts(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
+    let mut receipts = Vec::new();
+    if is_shared && !job.program.may_use_any_key() {
+        let positions =
+            job.program.keys().filter_map(|(key, _)| all.binary_search_by(|(other, _)| other.cmp(key)).ok());
+        positions.for_each(|position| all[position].1.add_to(&mut receipts));
+    } else {
+        all.iter().for_each(|(_, receipt)| receipt.add_to(&mut receipts));
+    }
+    receipts
+}
