@@ -1,6 +1,7 @@
 //! Encodes requests and parses responses, in RESP or in Gramme's HTTP API.
 
 use crate::mix::Kind;
+use gramme_wire::resp::{HASH_SLOTS, hash_slot};
 use serde::{Deserialize, Serialize};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -226,13 +227,11 @@ pub(crate) struct Slots {
     node_of: Vec<u16>,
 }
 
-const SLOTS: usize = 16_384;
-
 impl Slots {
     /// Parses the reply to `CLUSTER SLOTS`. Returns `None` if the server is not a Redis Cluster.
     pub(crate) fn read(input: &[u8], reply: &Reply) -> Option<Slots> {
         let Reply::Array(ranges) = reply else { return None };
-        let mut slots = Slots { nodes: Vec::new(), node_of: vec![0; SLOTS] };
+        let mut slots = Slots { nodes: Vec::new(), node_of: vec![0; HASH_SLOTS.into()] };
         for range in ranges {
             let Reply::Array(parts) = range else { return None };
             let [Reply::Integer(first), Reply::Integer(last), Reply::Array(master), ..] = &parts[..] else {
@@ -252,17 +251,8 @@ impl Slots {
 
     /// Returns the index of the node that owns a key.
     pub(crate) fn node_of(&self, key: &str) -> usize {
-        usize::from(self.node_of[usize::from(crc16(key.as_bytes())) % SLOTS])
+        usize::from(self.node_of[usize::from(hash_slot(key.as_bytes()))])
     }
-}
-
-/// The checksum that Redis Cluster uses to map keys to slots (CRC-16/XMODEM).
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |sum, byte| {
-        (0..8).fold(sum ^ (u16::from(*byte) << 8), |sum, _| {
-            sum << 1 ^ if sum & 0x8000 == 0 { 0 } else { 0x1021 }
-        })
-    })
 }
 
 #[cfg(test)]
@@ -325,7 +315,6 @@ mod tests {
 
     #[test]
     fn keys_of_a_redis_cluster_go_to_the_nodes_that_have_them() {
-        assert_eq!(crc16(b"123456789"), 0x31c3);
         let master = |port: i64| Reply::Array(vec![Reply::Bulk(0..9), Reply::Integer(port)]);
         let range =
             |first, last, port| Reply::Array(vec![Reply::Integer(first), Reply::Integer(last), master(port)]);

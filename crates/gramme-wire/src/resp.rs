@@ -8,11 +8,13 @@ mod inline;
 mod parser;
 mod replies;
 mod reply;
+mod slot;
 
 pub use double::double_text;
 pub use parser::Parser;
 pub use replies::{Replies, Version};
 pub use reply::{Reply, RequestResult};
+pub use slot::{HASH_SLOTS, hash_slot};
 
 use gramme_core::limits::VALUE_BYTES_MAX;
 use std::fmt;

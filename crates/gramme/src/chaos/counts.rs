@@ -1,8 +1,9 @@
 //! The counters of a round, which all clients increment repeatedly. Each final value must be at least the number of acknowledged
 //! increments, and at most that plus the number whose outcome is unknown.
 
-use super::load::{Rng, place};
+use super::load::place;
 use crate::support::failure::Failure;
+use fastrand::Rng;
 use gramme_check::{Key, Promise, Violation};
 use gramme_client::{Client, Got, RequestId, Write};
 use gramme_core::Outcome;
@@ -22,8 +23,8 @@ impl Counts {
     /// Increments a counter, and returns whether a node acknowledged it. Some increments have a request id and are sent three times, as if
     /// the responses had been lost.
     pub(super) async fn add(&mut self, client: &Client, key: Key, rng: &mut Rng) -> bool {
-        let named = rng.below(NAMED_ONE_IN) == 0;
-        let random = (0..4).fold(0, |id, _| id << 32 | u128::from(rng.below(u32::MAX)));
+        let named = rng.u32(..NAMED_ONE_IN) == 0;
+        let random = rng.u128(..);
         let write = Write { request: named.then_some(RequestId(random)), ..Write::default() };
         let (bucket, name) = place(key);
         let (mut is_acknowledged, mut is_unsure) = (false, false);

@@ -1,10 +1,10 @@
 //! The faults of a run. Each happens alone, to one node or to links.
 
-use super::load::Rng;
 use super::proxy::Link;
 use super::test_cluster::{TestCluster, copy_dir, remove_dir};
 use crate::support::failure::Failure;
 use clap::ValueEnum;
+use fastrand::Rng;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -65,9 +65,9 @@ pub(super) struct Plan {
 
 /// Chooses the node and the links for a fault of this kind.
 pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
-    let node = rng.below(nodes as u32) as usize;
+    let node = rng.usize(..nodes);
     let others = || (0..nodes).filter(move |other| *other != node);
-    let other = (node + 1 + rng.below(nodes as u32 - 1) as usize) % nodes;
+    let other = (node + 1 + rng.usize(..nodes - 1)) % nodes;
     let both = |a: usize, b: usize, link: Link| [((a, b), link), ((b, a), link)];
     let without_links = |description: String| (Vec::new(), description);
     let (cut, description) = match fault {
@@ -80,7 +80,7 @@ pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
             let links = others().flat_map(|other| both(node, other, late)).collect();
             (links, format!("{} ms on all links of node {node}", SLOW.as_millis()))
         }
-        Fault::Cut => match rng.below(5) {
+        Fault::Cut => match rng.u32(..5) {
             0 => (
                 others().flat_map(|other| both(node, other, Link::Blocked)).collect(),
                 format!("node {node} cut off"),

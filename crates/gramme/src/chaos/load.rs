@@ -5,6 +5,7 @@
 
 use super::counts::Counts;
 use crate::support::failure::Failure;
+use fastrand::Rng;
 use gramme_check::{Effect, FinalState, Key, Kind, Read, Write, WriteId};
 use gramme_client::{Client, ContextToken, Error, Got, Options, Sibling};
 use gramme_core::Outcome;
@@ -94,10 +95,10 @@ impl Keys {
 
     fn pick(self, kind: Kind, rng: &mut Rng) -> Key {
         let within = match kind {
-            Kind::Growing => rng.below(GROWING),
-            Kind::LastWriteWins => GROWING + rng.below(LAST),
-            Kind::Siblings if rng.below(3) == 0 => GROWING + LAST + rng.below(HOT),
-            Kind::Siblings => COLD + rng.below(self.cold),
+            Kind::Growing => rng.u32(..GROWING),
+            Kind::LastWriteWins => GROWING + rng.u32(..LAST),
+            Kind::Siblings if rng.u32(..3) == 0 => GROWING + LAST + rng.u32(..HOT),
+            Kind::Siblings => COLD + rng.u32(..self.cold),
         };
         self.round * KEYS_PER_ROUND + within
     }
@@ -190,7 +191,7 @@ impl Worker {
             client: Client::without_asking(&order, options)?,
             number,
             keys,
-            rng: Rng::new(seed ^ (u64::from(keys.round) << 32) ^ u64::from(number)),
+            rng: Rng::with_seed(seed ^ (u64::from(keys.round) << 32) ^ u64::from(number)),
             served_at: Cell::new(shared.now()),
             shared,
             contexts: BTreeMap::new(),
@@ -202,8 +203,8 @@ impl Worker {
     pub(super) async fn work(mut self) -> ClientLog {
         while !self.shared.stop.get() {
             self.step().await;
-            if self.rng.below(4) == 0 {
-                tokio::time::sleep(Duration::from_millis(self.rng.below(8).into())).await;
+            if self.rng.u32(..4) == 0 {
+                tokio::time::sleep(Duration::from_millis(self.rng.u32(..8).into())).await;
             }
         }
         // Also count the time since the last served request, although the round ends before the next one.
@@ -212,7 +213,7 @@ impl Worker {
     }
 
     async fn step(&mut self) {
-        match self.rng.below(100) {
+        match self.rng.u32(..100) {
             0..15 => {
                 let key = self.keys.pick(Kind::Siblings, &mut self.rng);
                 self.get(key, true).await;
@@ -246,7 +247,7 @@ impl Worker {
 
     /// Increments a counter.
     async fn count(&mut self) {
-        let key = self.keys.round * KEYS_PER_ROUND + COUNTERS + self.rng.below(COUNTERS_MAX);
+        let key = self.keys.round * KEYS_PER_ROUND + COUNTERS + self.rng.u32(..COUNTERS_MAX);
         let mut counts = std::mem::take(&mut self.log.borrow_mut().counts);
         let begun = self.shared.now();
         if counts.add(&self.client, key, &mut self.rng).await {
@@ -281,7 +282,7 @@ impl Worker {
     /// Reads a key and replaces its value. In some cases it uses the context of an earlier read instead.
     async fn rewrite(&mut self) {
         let key = self.keys.pick(Kind::Siblings, &mut self.rng);
-        if (self.rng.below(4) > 0 || !self.contexts.contains_key(&key)) && !self.get(key, false).await {
+        if (self.rng.u32(..4) > 0 || !self.contexts.contains_key(&key)) && !self.get(key, false).await {
             return;
         }
         let context = self.contexts.get(&key).cloned();
@@ -348,7 +349,7 @@ impl Worker {
         let effect =
             if kind == Kind::LastWriteWins { Effect::Supersedes } else { Effect::Replaces(covers.clone()) };
         // In buckets that keep siblings, some values expire soon.
-        let ttl = (kind == Kind::Siblings && self.rng.below(6) == 0).then_some(TTL_SECONDS);
+        let ttl = (kind == Kind::Siblings && self.rng.u32(..6) == 0).then_some(TTL_SECONDS);
         let write_options = gramme_client::Write { ttl_seconds: ttl, ..write_options };
         let invoked = self.shared.now();
         let response = self.client.put_with(bucket, at.as_bytes(), value, &write_options).await;
@@ -456,24 +457,6 @@ impl Worker {
         if gap > log.gap.0 {
             log.gap = (gap, since);
         }
-    }
-}
-
-/// Random numbers that are the same for the same seed (splitmix64).
-pub(super) struct Rng(u64);
-
-impl Rng {
-    pub(super) fn new(seed: u64) -> Rng {
-        Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x6772_616d_6d65)
-    }
-
-    /// Returns a random number below `end`, which must not be 0.
-    pub(super) fn below(&mut self, end: u32) -> u32 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) % u64::from(end)) as u32
     }
 }
 

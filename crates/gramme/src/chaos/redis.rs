@@ -7,7 +7,6 @@
 mod clients;
 mod report;
 
-use super::load::Rng;
 use super::ring::{self, Kills, Resize};
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
@@ -15,6 +14,7 @@ use super::{Chaos, faults, settle};
 use crate::support::clock::now_ms;
 use crate::support::failure::Failure;
 use clients::{Clients, History};
+use fastrand::Rng;
 use gramme_check::redis::{Operation, Verdict, check_strict, check_with_faults, final_reads};
 use gramme_client::{Client, Options};
 use report::{Phase, Report, Rules};
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs a healthy phase, and then for each round a phase with a fault and another healthy one.
 pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
     let mut run = Run::new(options);
-    let mut rng = Rng::new(options.seed);
+    let mut rng = Rng::with_seed(options.seed);
     let (nodes, times) = (cluster.redis_addresses(), options.times());
     run.recover(cluster).await?;
     run.healthy_phase(&nodes, options.quarter() * 2).await?;

@@ -5,13 +5,14 @@
 
 use super::Chaos;
 use super::counts::Counts;
-use super::load::{ClientLog, Keys, Rng, SharedState, TTL_SECONDS, Worker};
+use super::load::{ClientLog, Keys, SharedState, TTL_SECONDS, Worker};
 use super::report::{self, Round};
 use super::settle;
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
 use crate::ops::status::versions;
 use crate::support::failure::Failure;
+use fastrand::Rng;
 use gramme_check::{History, Key, judge};
 use gramme_client::{Client, Options};
 use gramme_core::limits::REQUEST_MS;
@@ -49,7 +50,7 @@ impl Run<'_> {
         Run {
             options,
             shared: SharedState::new(),
-            rng: Rng::new(options.seed),
+            rng: Rng::with_seed(options.seed),
             history: History::default(),
             counts: Counts::default(),
             rounds: Vec::new(),

@@ -8,7 +8,7 @@ pub(super) mod config;
 pub(super) mod help;
 pub(super) mod sentinel;
 pub(super) mod server;
-pub(crate) mod slots;
+mod slots;
 pub(super) mod subscribe;
 
 use super::commands::transaction;

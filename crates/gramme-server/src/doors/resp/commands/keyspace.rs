@@ -5,7 +5,6 @@
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::session::slots;
 use crate::doors::resp::word;
 use crate::keys::Listing;
 use crate::service::Service;
@@ -19,6 +18,7 @@ use gramme_core::limits::DBSIZE_COUNTED_MAX;
 use gramme_core::{PartitionId, Record};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
+use gramme_wire::resp::hash_slot;
 use md5::{Digest, Md5};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -222,7 +222,7 @@ pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) ->
     let service = &shard.service;
     let counts = stream::iter(0..service.partitions()).map(async |partition| {
         let mut count = 0;
-        let take = |key: Bytes, _: &Record| count += i64::from(slots::for_key(&key) == slot);
+        let take = |key: Bytes, _: &Record| count += i64::from(hash_slot(&key) == slot);
         each_key(service, scope, partition, b"", take).await.map(|()| count)
     });
     let mut counts = std::pin::pin!(counts.buffered(PARTITIONS_AHEAD));

@@ -7,7 +7,6 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::slots;
-use crate::doors::resp::session::slots::SLOTS;
 use crate::service::Service;
 use crate::service::readiness;
 use crate::service::readiness::Readiness;
@@ -15,6 +14,7 @@ use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_core::NodeId;
 use gramme_wire::resp::Reply;
+use gramme_wire::resp::{HASH_SLOTS, hash_slot};
 use std::fmt::Write as _;
 use std::ops::Range;
 
@@ -24,9 +24,9 @@ pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, arg
     let subcommand = &*word(&args[1]);
     match (subcommand, &args[2..]) {
         ("myid" | "myshardid", []) => Reply::Text(run_id(service.node())),
-        ("keyslot", [key]) => Reply::Integer(slots::for_key(key).into()),
+        ("keyslot", [key]) => Reply::Integer(hash_slot(key).into()),
         ("countkeysinslot", [slot]) => match integer(slot) {
-            Ok(slot) => match u16::try_from(slot).ok().filter(|&slot| slot < SLOTS) {
+            Ok(slot) => match u16::try_from(slot).ok().filter(|&slot| slot < HASH_SLOTS) {
                 Some(slot) => keyspace::count_in_slot(shard, scope, slot).await,
                 None => Reply::err("Invalid slot"),
             },
@@ -84,8 +84,8 @@ fn info(service: &Service, status: &Readiness) -> Reply {
     let epoch = service.layout().version();
     let lines = [
         ("cluster_state", state.to_owned()),
-        ("cluster_slots_assigned", SLOTS.to_string()),
-        ("cluster_slots_ok", SLOTS.to_string()),
+        ("cluster_slots_assigned", HASH_SLOTS.to_string()),
+        ("cluster_slots_ok", HASH_SLOTS.to_string()),
         ("cluster_slots_pfail", "0".to_owned()),
         ("cluster_slots_fail", "0".to_owned()),
         ("cluster_known_nodes", status.members.to_string()),

@@ -1,32 +1,14 @@
 //! The hash slots of Redis Cluster. Cluster-mode clients send each key to the node that owns its slot. In Gramme that only spreads the
 //! load, since every node serves every key.
 
+use gramme_wire::resp::HASH_SLOTS;
 use std::ops::Range;
-
-/// Returns a key's slot, as clients compute it: from the hash tag in braces, if there is one.
-pub(crate) fn for_key(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        rest.iter().position(|&byte| byte == b'}').filter(|&len| len > 0).map(|len| &rest[..len])
-    });
-    crc16(tag.unwrap_or(key)) % SLOTS
-}
-
-/// CRC-16/XMODEM.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| {
-        (0..8).fold(
-            crc ^ u16::from(byte) << 8,
-            |crc, _| if crc >> 15 == 1 { crc << 1 ^ 0x1021 } else { crc << 1 },
-        )
-    })
-}
 
 /// Distributes all slots evenly among the nodes that are up, and returns each node's ranges. When a node fails, only its slots move.
 pub(super) fn assign(is_up: &[bool]) -> Vec<Vec<Range<u16>>> {
     let up: Vec<usize> = (0..is_up.len()).filter(|&node| is_up[node]).collect();
     let mut assigned = vec![Vec::new(); is_up.len()];
-    for (node, own) in parts(0..SLOTS, is_up.len()).enumerate() {
+    for (node, own) in parts(0..HASH_SLOTS, is_up.len()).enumerate() {
         if is_up[node] {
             assigned[node].push(own);
             continue;
@@ -46,25 +28,9 @@ fn parts(range: Range<u16>, count: usize) -> impl Iterator<Item = Range<u16>> {
     (0..count).map(move |part| boundary(part)..boundary(part + 1))
 }
 
-/// How many slots there are.
-pub(crate) const SLOTS: u16 = 16_384;
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn keys_have_the_slots_of_redis() {
-        assert_eq!(crc16(b"123456789"), 0x31c3, "the check value in the specification of Redis Cluster");
-        assert_eq!(for_key(b"{a}b"), 15_495);
-        assert_eq!(for_key(b"a"), 15_495);
-        assert_eq!(for_key(b"{user1000}.following"), for_key(b"{user1000}.followers"));
-        assert_eq!(for_key(b"foo{}{bar}"), crc16(b"foo{}{bar}") % SLOTS, "an empty tag is none");
-        assert_eq!(for_key(b"foo{{bar}}zap"), for_key(b"{bar"));
-        assert_eq!(for_key(b"foo{bar}{zap}"), for_key(b"bar"));
-        assert_eq!(for_key(b"foo{bar"), crc16(b"foo{bar") % SLOTS);
-        assert_eq!(for_key(b""), 0);
-    }
 
     #[test]
     fn each_slot_has_one_node_and_the_nodes_have_as_many() {
@@ -72,11 +38,11 @@ mod tests {
             for down in 0..nodes {
                 let is_up: Vec<bool> = (0..nodes).map(|node| node >= down).collect();
                 let assigned = assign(&is_up);
-                let mut owners = vec![0; usize::from(SLOTS)];
+                let mut owners = vec![0; usize::from(HASH_SLOTS)];
                 for (node, ranges) in assigned.iter().enumerate() {
                     ranges.iter().flat_map(Clone::clone).for_each(|slot| owners[usize::from(slot)] += 1);
                     let count: usize = ranges.iter().map(ExactSizeIterator::len).sum();
-                    let fair = if is_up[node] { usize::from(SLOTS) / (nodes - down) } else { 0 };
+                    let fair = if is_up[node] { usize::from(HASH_SLOTS) / (nodes - down) } else { 0 };
                     assert!(count.abs_diff(fair) <= nodes, "{count} slots of {fair}: {is_up:?}");
                 }
                 assert!(owners.iter().all(|&owners| owners == 1), "{is_up:?}");
