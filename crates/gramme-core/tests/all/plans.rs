@@ -137,7 +137,7 @@ fn what_cannot_be_had_is_said() {
     assert_eq!(messages[1], "zone z holds most copies of 64 partitions: without it, these have no majority");
     assert_eq!(
         messages[2],
-        "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of 4 members that get more or less, node1 is furthest off, with 64 slots instead of the 191" that its weight calls for
+        "shares cannot follow weights, since the copies of a partition are on distinct members and in distinct zones: of 4 members that get more or less, node1 is furthest off, with 64 slots instead of the 191 that its weight calls for"
     );
 }
 

@@ -5,7 +5,7 @@ use super::reply::job_result;
 use crate::env::Mono;
 use crate::peers::REDIAL;
 use crate::probe::Probe;
-use crate::shard::state::{Job, Mail};
+use crate::shard::state::Mail;
 use crate::transact::apply::quorum_timeout;
 use crate::transact::watch::PROBE_AFTER;
 use crate::transact::{announce_work, queue, send_to_partition};
