@@ -1,0 +1,177 @@
+//! The layouts of the ring: the current ones, the staged changes, and the history.
+
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
+use std::fmt;
+
+/// `GET /v1/cluster/layout`, and the response to staging, unstaging and aborting.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Layouts {
+    pub node: String,
+    pub name: String,
+    /// The layout that this node reads by.
+    pub reads: LayoutId,
+    /// The layout that it is moving to.
+    pub target: LayoutId,
+    /// The newest committed layout.
+    pub head: LayoutId,
+    /// The number of committed layouts that have not been started.
+    pub waiting: u64,
+    /// Whether this node has work left, or is waiting for others.
+    pub changing: bool,
+    pub step: Step,
+    /// The nodes that must report before its next step.
+    pub awaited: Vec<NodeName>,
+    pub progress: Vec<Progress>,
+    pub staged: Vec<StagedChange>,
+    #[serde(rename = "asking")]
+    pub joining: Vec<JoinRequest>,
+    /// Removed nodes that are still handing over their data.
+    pub leaving: Vec<NodeAddress>,
+    pub is_member: bool,
+    /// Whether this node was removed, and can be stopped.
+    pub is_gone: bool,
+    /// A number that two different layouts have.
+    pub contradiction: Option<LayoutNumber>,
+}
+
+string_enum! {
+    /// A node's next step in a ring change.
+    Step {
+        Adopt = "adopt",
+        Fill = "fill",
+        Read = "read",
+        Idle = "rest",
+    }
+}
+
+/// The position of a layout in the history. Each forced commit starts a new lineage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LayoutNumber {
+    pub version: u64,
+    pub lineage: u64,
+}
+
+impl Ord for LayoutNumber {
+    fn cmp(&self, other: &LayoutNumber) -> Ordering {
+        (self.lineage, self.version).cmp(&(other.lineage, other.version))
+    }
+}
+
+impl PartialOrd for LayoutNumber {
+    fn partial_cmp(&self, other: &LayoutNumber) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl fmt::Display for LayoutNumber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.lineage {
+            0 => write!(f, "{}", self.version),
+            lineage => write!(f, "{} of lineage {lineage}", self.version),
+        }
+    }
+}
+
+/// A layout's number and hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LayoutId {
+    #[serde(flatten)]
+    pub number: LayoutNumber,
+    pub hash: String,
+}
+
+/// A node's id and name. If the name is not known, the id takes its place.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeName {
+    pub node: String,
+    pub name: String,
+}
+
+/// A node, and its HTTP address if that is known.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeAddress {
+    pub node: String,
+    pub name: String,
+    pub http: Option<String>,
+}
+
+/// The newest layout for which a node has completed each step.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    #[serde(flatten)]
+    pub address: NodeAddress,
+    /// It writes by this layout.
+    pub adopted: LayoutNumber,
+    /// It has all data for this layout.
+    pub filled: LayoutNumber,
+    pub reads: LayoutNumber,
+    /// It has handed over the data that it does not store in this layout.
+    pub emptied: LayoutNumber,
+}
+
+/// A change that has not been committed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StagedChange {
+    pub node: String,
+    pub name: String,
+    pub what: String,
+    /// When it was staged, in ISO 8601.
+    pub at: String,
+    /// The name of the node that staged it.
+    pub by: String,
+}
+
+/// A node that asks to join.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JoinRequest {
+    pub node: String,
+    pub name: String,
+    pub peer: String,
+    pub http: String,
+    pub zone: String,
+    pub release: String,
+    #[serde(rename = "said_ms_ago")]
+    pub age_ms: u64,
+}
+
+/// `POST /v1/cluster/commit`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Committed {
+    /// The new layouts, in order.
+    pub layouts: Vec<LayoutId>,
+}
+
+/// `GET /v1/cluster/history`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// Oldest first.
+    pub layouts: Vec<HistoryEntry>,
+}
+
+/// A committed layout, and how it differs from the previous one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HistoryEntry {
+    #[serde(flatten)]
+    pub id: LayoutId,
+    pub members: usize,
+    #[serde(rename = "came")]
+    pub added: Vec<String>,
+    #[serde(rename = "went")]
+    pub removed: Vec<String>,
+    /// The number of replicas that moved.
+    pub moved: usize,
+    /// The version that an abort returned to.
+    pub back_to: Option<u64>,
+}

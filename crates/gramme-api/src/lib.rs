@@ -1,0 +1,76 @@
+//! The responses of the admin API, as types that the server builds and the command line reads. docs/http-operators.md and
+//! docs/http-ring.md describe the JSON, and `tests/golden/` has recorded responses.
+//!
+//! Nodes of different releases read each other's responses, so parsing is lenient: a missing field gets its default, an unknown field is
+//! ignored, and an unknown enum value becomes `Unknown`. To pass a response on unchanged, wrap it in [`Verbatim`].
+//!
+//! Fields are serialized in the order of their declaration. Ids and hashes are hexadecimal strings.
+
+/// Declares an enum that is a string in JSON, and keeps the values that only other releases know.
+macro_rules! string_enum {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)+ }) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum $name {
+            $($(#[$variant_doc])* $variant,)+
+            /// A value that this release does not know. Empty if the field was missing.
+            Unknown(String),
+        }
+
+        impl $name {
+            /// Returns the value as it appears in JSON.
+            pub fn as_str(&self) -> &str {
+                match self {
+                    $($name::$variant => $text,)+
+                    $name::Unknown(text) => text,
+                }
+            }
+        }
+
+        impl From<&str> for $name {
+            fn from(text: &str) -> $name {
+                match text {
+                    $($text => $name::$variant,)+
+                    _ => $name::Unknown(text.to_owned()),
+                }
+            }
+        }
+
+        impl Default for $name {
+            fn default() -> $name {
+                $name::Unknown(String::new())
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.as_str())
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<$name, D::Error> {
+                <String as serde::Deserialize>::deserialize(deserializer).map(|text| text.as_str().into())
+            }
+        }
+    };
+}
+
+pub mod layout;
+pub mod overview;
+pub mod plan;
+pub mod repair;
+pub mod ring;
+pub mod settings;
+pub mod status;
+pub mod traffic;
+pub mod transfers;
+mod verbatim;
+
+pub use verbatim::Verbatim;

@@ -1,0 +1,184 @@
+//! `/v1/cluster/overview`: the status of every member, and an assessment of the cluster's health.
+
+use crate::Verbatim;
+use crate::layout::{HistoryEntry, Layouts};
+use crate::plan::Plan;
+use crate::status::{Colour, Member, Status};
+use crate::transfers::TransferSummary;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// `GET /v1/cluster/overview`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Overview {
+    pub verdict: Verdict,
+    /// Sorted by name.
+    pub nodes: Vec<NodeOverview>,
+    /// Release 5ab0ddf3 does not report them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outages: Option<Vec<Outage>>,
+    pub change: Change,
+    /// The status of the responding node.
+    #[serde(rename = "asked")]
+    pub local: Status,
+}
+
+/// The cluster's health in one line.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Verdict {
+    pub level: Level,
+    pub sentence: String,
+}
+
+string_enum! {
+    /// The level of a [`Verdict`].
+    Level {
+        Healthy = "healthy",
+        Degraded = "degraded",
+        Critical = "critical",
+    }
+}
+
+/// One member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeOverview {
+    pub name: String,
+    pub state: State,
+    pub colour: Colour,
+    /// Its fraction of all replicas.
+    pub share: f64,
+    /// The worst first.
+    pub problems: Vec<Problem>,
+    pub in_outage: bool,
+    /// Why its status could not be fetched.
+    pub error: Option<String>,
+    /// How the responding node sees it.
+    pub described: Member,
+    /// What it reports itself.
+    #[serde(rename = "says")]
+    pub status: Option<Verbatim<Status>>,
+}
+
+string_enum! {
+    /// The state of a member.
+    State {
+        Up = "up",
+        /// It is receiving partitions in a ring change, and does not serve reads for them yet.
+        Filling = "filling",
+        Suspect = "suspect",
+        Slow = "slow",
+        DiskStalls = "disk stalls",
+        Full = "full",
+        Unproven = "unproven",
+        Stopping = "stopping",
+        /// It does not respond over HTTP, but is not down as a peer.
+        NoAnswer = "no answer",
+        /// It responds over HTTP, but not as a peer.
+        CutOff = "cut off",
+        Broken = "broken",
+        Down = "down",
+    }
+}
+
+impl State {
+    pub fn colour(&self) -> Colour {
+        match self {
+            State::Up | State::Filling => Colour::Green,
+            State::Down | State::CutOff | State::Broken => Colour::Red,
+            _ => Colour::Yellow,
+        }
+    }
+
+    /// Returns whether the member counts towards quorums.
+    pub fn serves(&self) -> bool {
+        matches!(
+            self,
+            State::Up | State::Filling | State::Slow | State::DiskStalls | State::Suspect | State::Full
+        )
+    }
+}
+
+/// What is wrong, and what an operator can do about it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    pub what: String,
+    pub remedy: String,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.what, self.remedy)
+    }
+}
+
+/// Several nodes that are down together.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    pub subject: String,
+    /// The zone, if these are all of its nodes.
+    pub zone: Option<String>,
+    pub nodes: Vec<String>,
+    #[serde(flatten)]
+    pub problem: Problem,
+}
+
+/// The ring change that is staged or in progress, if any.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Change {
+    /// `None` if there is an `error`.
+    #[serde(flatten)]
+    pub state: Option<ChangeState>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    pub problems: Vec<Problem>,
+    /// The names of the down nodes that the change waits for.
+    #[serde(rename = "held_up_by")]
+    pub blocked_by: Vec<String>,
+}
+
+/// The layouts, and what the nodes do about them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChangeState {
+    pub layout: Layouts,
+    /// Empty unless data moves, or soon will.
+    #[serde(default)]
+    pub transfers: Vec<NodeTransfers>,
+    /// `None` if nothing is staged.
+    pub plan: Option<PlanResult>,
+    /// The latest layouts.
+    #[serde(default)]
+    pub history: Vec<HistoryEntry>,
+}
+
+impl ChangeState {
+    /// Returns the transfers of the nodes that responded.
+    pub fn reported_transfers(&self) -> Vec<TransferSummary> {
+        let reported = self.transfers.iter().filter_map(|node| match node {
+            NodeTransfers::Reported(summary) => Some(summary.clone()),
+            NodeTransfers::Failed { .. } => None,
+        });
+        reported.collect()
+    }
+}
+
+/// A node's transfers, or why they could not be fetched.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NodeTransfers {
+    Failed { node: String, name: String, error: String },
+    Reported(TransferSummary),
+}
+
+/// The plan for the staged changes, or why there is none.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum PlanResult {
+    Failed { error: String },
+    Planned(Box<Plan>),
+}

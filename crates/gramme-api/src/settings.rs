@@ -1,0 +1,108 @@
+//! Cluster-wide settings: buckets, users, and the format level.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// `GET /v1/buckets`: the buckets that have their own settings.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Buckets {
+    pub buckets: Vec<Bucket>,
+}
+
+/// `GET` and `PUT /v1/buckets/{bucket}`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Bucket {
+    pub bucket: String,
+    pub r: Quorum,
+    pub w: Quorum,
+    /// `siblings` or `lww`.
+    pub mode: String,
+    pub require_context: bool,
+    pub buffered: bool,
+    /// The default TTL in seconds; 0 means no expiry.
+    pub ttl: u64,
+    pub value_bytes_max: u64,
+    pub siblings_max: u64,
+}
+
+/// How many nodes must respond: a number, or `one`, `quorum` or `all`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Quorum {
+    Count(u64),
+    Named(String),
+}
+
+impl Default for Quorum {
+    fn default() -> Quorum {
+        Quorum::Named("quorum".to_owned())
+    }
+}
+
+impl fmt::Display for Quorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Quorum::Count(count) => count.fmt(f),
+            Quorum::Named(name) => name.fmt(f),
+        }
+    }
+}
+
+/// `GET /v1/users`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Users {
+    pub users: Vec<User>,
+    /// Whether the cluster accepts clients without a token.
+    pub open: bool,
+}
+
+/// `GET` and `POST /v1/users/{user}`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct User {
+    #[serde(rename = "user")]
+    pub name: String,
+    #[serde(rename = "off")]
+    pub disabled: bool,
+    #[serde(rename = "rights")]
+    pub permissions: Vec<String>,
+    /// The ids of its tokens, or their full hashes for a backup.
+    pub tokens: Vec<String>,
+    /// The token that this request created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+/// `POST /v1/users`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoredUsers {
+    pub added: Vec<String>,
+    /// The users that were skipped, because they exist or were removed.
+    pub kept: Vec<String>,
+}
+
+/// `GET` and `POST /v1/cluster/upgrade`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Upgrade {
+    /// The format level that the cluster uses.
+    pub level: u32,
+    /// The newest level that the responding node supports.
+    pub newest: u32,
+    pub nodes: Vec<NodeRelease>,
+}
+
+/// A member's release, and the newest format level that it supports. Both are `None` until it has reported them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRelease {
+    pub node: String,
+    pub name: String,
+    pub up: bool,
+    pub release: Option<String>,
+    pub level: Option<u32>,
+}

@@ -1,0 +1,317 @@
+//! `/v1/cluster/status`: one node's view of itself and of the other members.
+
+use crate::overview::Problem;
+use crate::traffic::{Conflicts, Latency, LoadSummary};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// `GET /v1/cluster/status`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub cluster: String,
+    /// The node's release.
+    pub version: String,
+    pub layout: LayoutSummary,
+    pub node: Node,
+    pub refilling: Vec<Refill>,
+    pub behind: Vec<Lag>,
+    pub members: Vec<Member>,
+    pub store: Store,
+    /// Release 5ab0ddf3 does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Memory>,
+    pub audits: Audits,
+    pub latency: Latency,
+    pub conflicts: Conflicts,
+    pub load: LoadSummary,
+    pub machine: Machine,
+}
+
+/// The status that a user without the `metrics` permission gets.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Addresses {
+    pub cluster: String,
+    pub version: String,
+    pub members: Vec<MemberAddress>,
+}
+
+/// Where clients reach a member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberAddress {
+    pub id: String,
+    pub name: String,
+    pub http: String,
+    pub resp: Option<String>,
+}
+
+/// The layout that the node reads by.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LayoutSummary {
+    pub version: u64,
+    pub hash: String,
+    /// The replication factor.
+    pub n: u64,
+    pub partitions: u64,
+    pub spread: ZoneSpread,
+}
+
+/// How a layout spreads replicas over zones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ZoneSpread {
+    pub zones: u64,
+    /// The number of partitions with all replicas in one zone.
+    pub in_one_zone: u64,
+    /// For each zone, the number of partitions with a majority of their replicas there.
+    pub majorities: BTreeMap<String, u64>,
+}
+
+/// The state of the responding node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    pub id: String,
+    pub name: String,
+    pub standing: Standing,
+    pub trust: Trust,
+    /// The id of its store.
+    pub store: String,
+    /// The format level that the cluster uses.
+    pub level: u32,
+    pub draining: bool,
+    pub uptime_ms: u64,
+    pub shards: u64,
+    /// The number of partitions that it is a home of.
+    pub homes: u64,
+    /// The number of partitions that it is receiving in a ring change.
+    pub filling: u64,
+    pub hints: u64,
+    pub hint_bytes: u64,
+    pub hint_bytes_max: u64,
+    pub hint_stores: u64,
+    pub hint_oldest_ms: u64,
+    /// Whether the space for hints is nearly full.
+    pub hint_alarm: bool,
+    pub in_flight: u64,
+    pub disk_stalls: bool,
+    pub clock: Clock,
+    pub background: Background,
+    pub clients: Clients,
+}
+
+string_enum! {
+    /// Whether a node or a replica is known to be complete. The "not found" of an unproven one does not count.
+    Standing {
+        Continuous = "continuous",
+        Unproven = "unproven",
+    }
+}
+
+impl Standing {
+    pub fn new(is_complete: bool) -> Standing {
+        if is_complete { Standing::Continuous } else { Standing::Unproven }
+    }
+}
+
+string_enum! {
+    /// The state of a node's data directory.
+    Trust {
+        /// It is new, and not all members have responded yet.
+        Proving = "proving",
+        Continuous = "continuous",
+        /// It lacks data, and is being filled.
+        Lost = "lost",
+    }
+}
+
+/// The offset of the system clock from cluster time.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Clock {
+    pub sure: bool,
+    pub ahead_ms: i64,
+}
+
+/// The throttling of background work. Rates are summed over the shards, and times are their maximum.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Background {
+    pub budget_bytes_per_s: u64,
+    pub drawn_bytes_per_s: u64,
+    pub foreground_p99_us: u64,
+    pub limit_us: u64,
+    pub sync_p99_us: u64,
+    pub waiting: u64,
+}
+
+/// The number of client connections.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Clients {
+    pub http: usize,
+    pub resp: usize,
+}
+
+/// A partition that is being refilled after data loss.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Refill {
+    pub partition: u16,
+    /// The names of the homes from which it still needs data.
+    pub from: Vec<String>,
+}
+
+/// Writes to a partition that a peer had, and this node lacked, at their last comparison.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lag {
+    pub partition: u16,
+    pub peer: String,
+    pub unseen: u64,
+    pub known_for_ms: u64,
+}
+
+/// A member, as the responding node sees it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    pub id: String,
+    pub name: String,
+    pub zone: String,
+    pub weight: u32,
+    /// The number of replicas that it stores.
+    pub slots: usize,
+    pub peer: String,
+    pub http: String,
+    pub resp: Option<String>,
+    #[serde(rename = "self")]
+    pub is_self: bool,
+    pub connected: bool,
+    pub health: Health,
+    pub colour: Colour,
+    /// Whether its release runs Redis commands without locks.
+    pub without_rounds: bool,
+    /// Whether it is much slower than its peers.
+    pub degraded: bool,
+    pub p50_us: u64,
+    pub p99_us: u64,
+}
+
+string_enum! {
+    /// What the failure detector says about a peer.
+    Health {
+        Up = "up",
+        Suspect = "suspect",
+        Down = "down",
+    }
+}
+
+string_enum! {
+    /// Whether a node serves normally (green), partly (yellow), or not at all (red).
+    Colour {
+        Green = "green",
+        Yellow = "yellow",
+        Red = "red",
+    }
+}
+
+/// The storage engine and its contents.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Store {
+    pub engine: String,
+    pub stored_bytes: u64,
+    pub batches: u64,
+    pub syncs: u64,
+    pub sync_mean_us: u64,
+    pub sync_max_us: u64,
+    /// The error that stopped the store.
+    pub broken: Option<String>,
+    /// Whether the disk is full.
+    pub full: bool,
+    pub damaged_rows: u64,
+    pub damaged_partitions: u64,
+    /// Whether tombstones are removed. Only release 5feb7bb can turn that off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reclaim: Option<bool>,
+    pub tombstones: u64,
+    /// The names of the nodes that have not seen all tombstones yet.
+    pub reclaim_blocked_by: Vec<String>,
+    pub holes: u64,
+}
+
+/// The memory use of the process.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    pub used_bytes: u64,
+    pub resident_bytes: Option<u64>,
+    pub limit_bytes: u64,
+    /// The usage from which the node refuses writes.
+    pub full_bytes: u64,
+    pub limit_source: String,
+    pub pressure: Pressure,
+}
+
+impl Memory {
+    /// Returns the usage as a percentage of the limit.
+    pub fn percent(&self) -> Option<u64> {
+        self.used_bytes.saturating_mul(100).checked_div(self.limit_bytes)
+    }
+}
+
+string_enum! {
+    /// How close a node is to its memory limit. From `Full` on, it refuses writes.
+    Pressure {
+        Normal = "normal",
+        High = "high",
+        Full = "full",
+        Critical = "critical",
+        Exhausted = "exhausted",
+    }
+}
+
+/// The Merkle tree comparisons of this node's replicas with those of the other homes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Audits {
+    /// Like `verified_ms`, but a pair that was never compared counts from the node's start.
+    pub oldest_ms: u64,
+    /// The age of the stalest successful comparison.
+    pub verified_ms: Option<u64>,
+    /// The number of pairs of replicas. Release 5feb7bb reports neither this nor `verified_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pairs: Option<u64>,
+    /// The pairs that have not been compared since the node started.
+    pub missing: u64,
+    pub different: u64,
+    pub interval_ms: u64,
+}
+
+/// The node's host. Values that the system does not provide are `None`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Machine {
+    pub disk_bytes: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
+    pub disk_reserve_bytes: u64,
+    pub files_max: Option<u64>,
+    /// One sentence for each port that other machines can reach without a token or TLS.
+    pub open_doors: Vec<String>,
+    pub certificate: Option<Certificate>,
+    /// The system clock, in Unix milliseconds.
+    pub time_ms: Option<u64>,
+}
+
+/// The node's TLS certificate.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificate {
+    /// Its expiry, in Unix milliseconds.
+    pub ends_ms: i64,
+    pub problem: Option<Problem>,
+}

@@ -1,0 +1,122 @@
+//! Checks the types against responses that were recorded from `gramme dev`: `golden/current/` has those of this release, and the other
+//! directories those of earlier ones. A file is named `ROUTE.SITUATION.json`. Long lists are cut to their first two entries.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
+
+use gramme_api::{layout, overview, plan, repair, ring, settings, status, traffic, transfers};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+
+/// Returns the route, the file name and the contents of each response of a release.
+fn responses(release: &str) -> Vec<(String, String, Value)> {
+    let files =
+        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)).unwrap();
+    let read = |file: fs::DirEntry| {
+        let name = file.file_name().into_string().unwrap();
+        let json = serde_json::from_slice(&fs::read(file.path()).unwrap()).unwrap();
+        (name.split('.').next().unwrap().to_owned(), name, json)
+    };
+    files.map(|file| read(file.unwrap())).collect()
+}
+
+fn response(release: &str, name: &str) -> Value {
+    responses(release).into_iter().find(|(_, file, _)| file == name).unwrap().2
+}
+
+/// Parses a response as the type of its route, and serializes it again.
+fn round_trip(route: &str, json: &Value) -> Value {
+    fn through<T: Serialize + DeserializeOwned>(json: &Value) -> Value {
+        json!(T::deserialize(json).unwrap_or_else(|error| panic!("{error}: {json}")))
+    }
+    match route {
+        "addresses" => through::<status::Addresses>(json),
+        "bucket" => through::<settings::Bucket>(json),
+        "buckets" => through::<settings::Buckets>(json),
+        "commit" => through::<layout::Committed>(json),
+        "history" => through::<layout::History>(json),
+        "homes" => through::<ring::Placement>(json),
+        "latency" => through::<traffic::LatencyHistory>(json),
+        "layout" => through::<layout::Layouts>(json),
+        "load" => through::<traffic::Load>(json),
+        "overview" => through::<overview::Overview>(json),
+        "overview-latency" => through::<traffic::ClusterLatency>(json),
+        "plan" => through::<plan::Plan>(json),
+        "repair" => through::<repair::Repair>(json),
+        "ring" => through::<ring::Ring>(json),
+        "status" => through::<status::Status>(json),
+        "transfers" => through::<transfers::Transfers>(json),
+        "upgrade" => through::<settings::Upgrade>(json),
+        "user" => through::<settings::User>(json),
+        "users" => through::<settings::Users>(json),
+        _ => panic!("unknown route {route}"),
+    }
+}
+
+/// Returns whether `new` has every field of `old`, with the same value.
+fn contains(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            old.iter().all(|(key, old)| new.get(key).is_some_and(|new| contains(new, old)))
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| contains(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+#[test]
+fn current_responses_serialize_to_the_same_text() {
+    for (route, name, json) in responses("current") {
+        assert_eq!(round_trip(&route, &json).to_string(), json.to_string(), "{name}");
+    }
+}
+
+#[test]
+fn responses_of_the_last_release_parse_without_loss() {
+    for (route, name, json) in responses("5ab0ddf3") {
+        assert!(contains(&round_trip(&route, &json), &json), "{name}");
+    }
+}
+
+#[test]
+fn the_overview_passes_on_statuses_of_other_releases_unchanged() {
+    let mut overview = response("current", "overview.changing.json");
+    overview["nodes"][0]["says"] = response("5ab0ddf3", "status.healthy.json");
+    overview["nodes"][1]["says"]["node"]["new_field"] = json!({ "a": [1, null] });
+    overview["nodes"][1]["says"]["memory"]["pressure"] = "new value".into();
+    overview["nodes"][1]["state"] = "new state".into();
+    overview["change"]["transfers"][0]["new_field"] = 7.into();
+    assert_eq!(round_trip("overview", &overview).to_string(), overview.to_string());
+}
+
+#[test]
+fn errors_in_the_overview_keep_their_shape() {
+    let mut overview = response("current", "overview.staged.json");
+    overview["change"]["plan"] = json!({ "error": "too few nodes" });
+    assert_eq!(round_trip("overview", &overview).to_string(), overview.to_string());
+    overview["change"] = json!({ "error": "timed out", "problems": [], "held_up_by": [] });
+    assert_eq!(round_trip("overview", &overview).to_string(), overview.to_string());
+}
+
+#[test]
+fn unknown_fields_are_ignored_on_every_route() {
+    fn add_field(json: &mut Value) {
+        match json {
+            Value::Object(object) => {
+                object.values_mut().for_each(add_field);
+                object.insert("new_field".to_owned(), 7.into());
+            }
+            Value::Array(array) => array.iter_mut().for_each(add_field),
+            _ => {}
+        }
+    }
+    for (route, name, json) in responses("current") {
+        let mut newer = json.clone();
+        add_field(&mut newer);
+        assert!(contains(&round_trip(&route, &newer), &json), "{name}");
+    }
+}
