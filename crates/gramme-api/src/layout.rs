@@ -36,6 +36,13 @@ pub struct Layouts {
     pub contradiction: Option<LayoutNumber>,
 }
 
+impl Layouts {
+    /// Returns the nodes that ask to join, and have no staged change.
+    pub fn unstaged_joins(&self) -> impl Iterator<Item = &JoinRequest> {
+        self.joining.iter().filter(|node| self.staged.iter().all(|change| change.node != node.node))
+    }
+}
+
 string_enum! {
     /// A node's next step in a ring change.
     Step {

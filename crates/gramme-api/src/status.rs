@@ -312,6 +312,6 @@ pub struct Machine {
 #[serde(default)]
 pub struct Certificate {
     /// Its expiry, in Unix milliseconds.
-    pub ends_ms: i64,
+    pub ends_ms: u64,
     pub problem: Option<Problem>,
 }

@@ -16,9 +16,10 @@ pub(crate) use secured::Secured;
 use crate::config::settings::TlsFiles;
 use crate::text::time;
 use credentials::{Concern, Contents, Credentials, Files};
+use gramme_api::overview::Problem;
+use gramme_api::status::Certificate;
 use rustls::pki_types::ServerName;
 use secured::Socket;
-use serde_json::{Value, json};
 use std::fmt;
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -127,15 +128,14 @@ impl Tls {
     }
 
     /// Returns the `certificate` section of the status: the expiry, and any problem with the node's or the clients' certificate.
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn status(&self) -> Certificate {
         let now = now();
-        let concerns = self.all().filter_map(|tls| tls.concern(now));
-        json!({
-            "ends_ms": self.in_use().until.saturating_mul(1000),
-            "problem": concerns
-                .max_by_key(|concern| concern.severity)
-                .map(|concern| json!({ "what": concern.message, "remedy": concern.remedy })),
-        })
+        let worst = self.all().filter_map(|tls| tls.concern(now)).max_by_key(|concern| concern.severity);
+        Certificate {
+            ends_ms: self.in_use().until.saturating_mul(1000),
+            problem: worst
+                .map(|concern| Problem { what: concern.message, remedy: concern.remedy.to_string() }),
+        }
     }
 
     /// Returns the validity of each certificate in use: the node's, then the one for clients, if any.

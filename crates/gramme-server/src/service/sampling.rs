@@ -2,12 +2,12 @@
 
 use super::{Service, readiness};
 use crate::telemetry::metrics::Sample;
-use crate::telemetry::tally::latency_json;
+use crate::telemetry::tally::latency;
 use std::time::{Duration, Instant};
 
 pub(crate) async fn run_loop(service: &Service) {
     loop {
-        service.metrics.latency_history.record(Instant::now(), || latency_json(&service.metrics.tallies()));
+        service.metrics.latency_history.record(Instant::now(), || latency(&service.metrics.tallies()));
         let readiness = readiness::evaluate(service).await;
         if readiness.has_quorum {
             service.cluster.presence.record_quorum();

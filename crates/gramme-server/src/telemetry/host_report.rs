@@ -3,9 +3,9 @@
 
 use crate::config::settings::Settings;
 use crate::config::tls::{Tls, Validity};
+use gramme_api::status::{Machine, ZoneSpread};
 use gramme_core::{Layout, NodeId, PartitionId};
 use rustix::process::{Resource, getrlimit};
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,18 +29,17 @@ impl HostReport {
 
     /// Returns the `machine` part of the status. Values that the system does not provide are null. The clock is read last, to minimize the
     /// error when a client compares it with its own.
-    pub(crate) async fn json(&self) -> Value {
+    pub(crate) async fn status(&self) -> Machine {
         let disk = self.disk().await;
-        let files_max = getrlimit(Resource::Nofile).current;
-        json!({
-            "disk_bytes": disk.map(|disk| disk.bytes),
-            "disk_free_bytes": disk.map(|disk| disk.free_bytes),
-            "disk_reserve_bytes": self.reserve_bytes,
-            "files_max": files_max,
-            "open_doors": self.open_doors,
-            "certificate": self.tls.as_ref().map(Tls::json),
-            "time_ms": crate::os::clock::wall_ms(),
-        })
+        Machine {
+            disk_bytes: disk.map(|disk| disk.bytes),
+            disk_free_bytes: disk.map(|disk| disk.free_bytes),
+            disk_reserve_bytes: self.reserve_bytes,
+            files_max: getrlimit(Resource::Nofile).current,
+            open_doors: self.open_doors.clone(),
+            certificate: self.tls.as_ref().map(Tls::status),
+            time_ms: Some(crate::os::clock::wall_ms()),
+        }
     }
 
     /// Returns the validity periods of the TLS certificates in use: the node's, and then the client-facing one.
@@ -73,11 +72,11 @@ pub(crate) struct Disk {
 
 /// Summarizes how a layout spreads replicas over zones: how many partitions have all their replicas in one zone, and for each zone, how
 /// many have a majority there.
-pub(crate) fn spread_json(layout: &Layout) -> Value {
+pub(crate) fn zone_spread(layout: &Layout) -> ZoneSpread {
     let zones: BTreeMap<NodeId, &str> =
         layout.members().iter().map(|member| (member.id, &*member.zone)).collect();
     let mut in_one_zone = 0;
-    let mut majorities: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut majorities: BTreeMap<String, u64> = BTreeMap::new();
     for partition in 0..layout.partitions() {
         let homes = layout.homes(PartitionId(partition as u16));
         let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
@@ -86,11 +85,11 @@ pub(crate) fn spread_json(layout: &Layout) -> Value {
         }
         in_one_zone += u64::from(copies.len() == 1);
         for (zone, _) in copies.iter().filter(|(_, count)| 2 * **count > homes.len()) {
-            *majorities.entry(zone).or_default() += 1;
+            *majorities.entry(zone.to_string()).or_default() += 1;
         }
     }
     let zones: BTreeSet<&str> = zones.into_values().collect();
-    json!({ "zones": zones.len(), "in_one_zone": in_one_zone, "majorities": majorities })
+    ZoneSpread { zones: zones.len() as u64, in_one_zone, majorities }
 }
 
 const DISK_TIMEOUT: Duration = Duration::from_millis(250);
@@ -99,6 +98,7 @@ const DISK_TIMEOUT: Duration = Duration::from_millis(250);
 mod tests {
     use super::*;
     use gramme_core::Member;
+    use serde_json::json;
 
     fn layout(zones: &[&str], n: usize) -> Layout {
         let member = |(at, zone): (usize, &&str)| Member {
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn what_the_loss_of_a_zone_would_take_is_counted() {
-        let spread = |zones: &[&str], n| spread_json(&layout(zones, n));
+        let spread = |zones: &[&str], n| json!(zone_spread(&layout(zones, n)));
         assert_eq!(spread(&["a", "b", "c"], 3), json!({ "zones": 3, "in_one_zone": 0, "majorities": {} }));
         assert_eq!(
             spread(&["a", "a", "a"], 3),

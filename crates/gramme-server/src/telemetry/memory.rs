@@ -10,8 +10,8 @@ pub(crate) use budget::Budget;
 
 use crate::config::settings::Settings;
 use crate::text::numbers::bytes;
+use gramme_api::status;
 use gramme_node::{Memory, Pressure};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -78,16 +78,16 @@ impl MemoryGauge {
     }
 
     /// Returns the `memory` part of the status.
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn status(&self) -> status::Memory {
         let memory = self.read();
-        json!({
-            "used_bytes": memory.used_bytes,
-            "resident_bytes": allowance::footprint().map(|footprint| footprint.resident),
-            "limit_bytes": memory.limits.limit_bytes,
-            "full_bytes": memory.limits.full_bytes(),
-            "limit_source": self.budget.source,
-            "pressure": memory.pressure.as_str(),
-        })
+        status::Memory {
+            used_bytes: memory.used_bytes,
+            resident_bytes: allowance::footprint().map(|footprint| footprint.resident),
+            limit_bytes: memory.limits.limit_bytes,
+            full_bytes: memory.limits.full_bytes(),
+            limit_source: self.budget.source.to_owned(),
+            pressure: memory.pressure.as_str().into(),
+        }
     }
 
     /// Samples the resident memory forever, and logs changes in pressure.

@@ -3,8 +3,8 @@
 //! Each shard has its own tally, and readers sum them. The counts are never reset.
 
 use crate::telemetry::metrics::{Op, RequestResult};
+use gramme_api::traffic::{Conflicts, Histogram, Latency, LatencySample};
 use gramme_node::Probe;
-use serde_json::{Value as Json, json};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -98,29 +98,30 @@ impl Tally {
 
 /// Returns the `latency` part of the status: for each non-empty bucket, its upper bound in microseconds and its count. `buffered` is how
 /// long buffered writes were only in memory.
-pub(crate) fn latency_json(tallies: &[Arc<Tally>]) -> Json {
-    let histogram = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Vec<Json> {
+pub(crate) fn latency(tallies: &[Arc<Tally>]) -> Latency {
+    let histogram = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Histogram {
         let count = |bucket: usize| {
             tallies.iter().map(|tally| counts(tally)[bucket].load(Ordering::Relaxed)).sum::<u64>()
         };
         let counts = (0..BUCKETS).map(|bucket| (bucket, count(bucket))).filter(|(_, count)| *count > 0);
-        counts.map(|(bucket, count)| json!([bound_us(bucket), count])).collect()
+        counts.map(|(bucket, count)| (bound_us(bucket), count)).collect()
     };
-    json!({
-        "get": histogram(|tally| &tally.latencies[0]),
-        "put": histogram(|tally| &tally.latencies[1]),
-        "buffered": histogram(|tally| &tally.buffered),
-    })
+    Latency {
+        get: histogram(|tally| &tally.latencies[0]),
+        put: histogram(|tally| &tally.latencies[1]),
+        buffered: histogram(|tally| &tally.buffered),
+        before: None,
+    }
 }
 
 /// Snapshots of the latency histograms, one every ten seconds for the last five minutes, so that a newly opened dashboard can show recent
 /// latencies at once.
 #[derive(Default)]
-pub(crate) struct LatencyHistory(Mutex<VecDeque<(Instant, Json)>>);
+pub(crate) struct LatencyHistory(Mutex<VecDeque<(Instant, Latency)>>);
 
 impl LatencyHistory {
     /// Records a snapshot from `latency`, unless the last one is less than ten seconds old.
-    pub(crate) fn record(&self, now: Instant, latency: impl FnOnce() -> Json) {
+    pub(crate) fn record(&self, now: Instant, latency: impl FnOnce() -> Latency) {
         let mut snapshots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if snapshots.back().is_some_and(|(at, _)| now - *at < SNAPSHOT_INTERVAL) {
             return;
@@ -132,41 +133,41 @@ impl LatencyHistory {
         }
     }
 
-    /// Returns the oldest snapshot with its age, or null if there is none.
-    pub(crate) fn json(&self, now: Instant) -> Json {
+    /// Returns the oldest snapshot with its age.
+    pub(crate) fn oldest(&self, now: Instant) -> Option<LatencySample> {
         let snapshots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        snapshots.front().map_or(Json::Null, |snapshot| snapshot_json(snapshot, now))
+        snapshots.front().map(|snapshot| sample(snapshot, now))
     }
 
     /// Returns all snapshots with their ages, oldest first, followed by the `current` counts.
-    pub(crate) fn all_json(&self, now: Instant, current: Json) -> Json {
+    pub(crate) fn samples(&self, now: Instant, current: Latency) -> Vec<LatencySample> {
         let snapshots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        snapshots.iter().chain([&(now, current)]).map(|snapshot| snapshot_json(snapshot, now)).collect()
+        snapshots.iter().chain([&(now, current)]).map(|snapshot| sample(snapshot, now)).collect()
     }
 }
 
-fn snapshot_json((at, latency): &(Instant, Json), now: Instant) -> Json {
-    let age_ms = now.saturating_duration_since(*at).as_millis() as u64;
-    json!({ "ms_ago": age_ms, "get": latency["get"], "put": latency["put"] })
+fn sample((at, latency): &(Instant, Latency), now: Instant) -> LatencySample {
+    let ms_ago = now.saturating_duration_since(*at).as_millis() as u64;
+    LatencySample { ms_ago, get: latency.get.clone(), put: latency.put.clone() }
 }
 
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 const RETENTION: Duration = Duration::from_secs(300);
 
-/// Returns the `conflicts` part of the status.
-pub(crate) fn conflicts_json(tallies: &[Arc<Tally>]) -> Json {
+/// Returns the `conflicts` part of the status, without its buckets.
+pub(crate) fn conflicts(tallies: &[Arc<Tally>]) -> Conflicts {
     let sum = |count: fn(&Tally) -> &AtomicU64| {
         tallies.iter().map(|tally| count(tally).load(Ordering::Relaxed)).sum::<u64>()
     };
     let versions =
         |at: usize| -> u64 { tallies.iter().map(|tally| tally.versions[at].load(Ordering::Relaxed)).sum() };
-    let versions = [0, 1, 2, 3].map(versions);
-    json!({
-        "versions": versions,
-        "shown": sum(|tally| &tally.shown),
-        "joined": sum(|tally| &tally.joined),
-        "audits": sum(|tally| &tally.audits),
-    })
+    Conflicts {
+        versions: [0, 1, 2, 3].map(versions),
+        shown: sum(|tally| &tally.shown),
+        joined: sum(|tally| &tally.joined),
+        audits: sum(|tally| &tally.audits),
+        buckets: Vec::new(),
+    }
 }
 
 /// Returns the upper bound of a bucket. Bounds double every four buckets.
@@ -188,6 +189,7 @@ const BUCKETS: usize = 81;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_duration_is_counted_within_a_quarter_of_an_octave() {
@@ -201,14 +203,14 @@ mod tests {
     #[test]
     fn what_was_counted_five_minutes_ago_is_kept() {
         let (history, start) = (LatencyHistory::default(), Instant::now());
-        assert_eq!(history.json(start), Json::Null);
+        assert!(history.oldest(start).is_none());
+        let gets = |count| Latency { get: vec![(32, count)], ..Latency::default() };
         for s in 0..1000 {
-            history.record(start + Duration::from_secs(s), || json!({ "get": [[32, s]], "put": [] }));
+            history.record(start + Duration::from_secs(s), || gets(s));
         }
-        let before = history.json(start + Duration::from_secs(1000));
+        let before = json!(history.oldest(start + Duration::from_secs(1000)));
         assert_eq!(before, json!({ "ms_ago": 310_000, "get": [[32, 690]], "put": [] }));
-        let all =
-            history.all_json(start + Duration::from_secs(1000), json!({ "get": [[32, 1000]], "put": [] }));
+        let all = json!(history.samples(start + Duration::from_secs(1000), gets(1000)));
         assert_eq!((&all[0], &all[30]["ms_ago"]), (&before, &json!(10_000)));
         assert_eq!(all[31], json!({ "ms_ago": 0, "get": [[32, 1000]], "put": [] }));
     }
@@ -223,10 +225,14 @@ mod tests {
         both[1].request(Op::Put, RequestResult::Ok, Duration::from_micros(64));
         both[1].probe(&Probe::SiblingsJoined);
         both[0].probe(&Probe::Buffered { window: Duration::from_micros(32) });
-        assert_eq!(latency_json(&both), json!({ "get": [[32, 2]], "put": [[64, 1]], "buffered": [[32, 1]] }));
+        assert_eq!(
+            json!(latency(&both)),
+            json!({ "get": [[32, 2]], "put": [[64, 1]], "buffered": [[32, 1]], "before": null })
+        );
         both[0].probe(&Probe::Found { versions: 1 });
         (1..7).for_each(|versions| both[1].probe(&Probe::Found { versions }));
-        let expected = json!({ "versions": [2, 1, 1, 3], "shown": 2, "joined": 1, "audits": 0 });
-        assert_eq!(conflicts_json(&both), expected);
+        let expected =
+            json!({ "versions": [2, 1, 1, 3], "shown": 2, "joined": 1, "audits": 0, "buckets": [] });
+        assert_eq!(json!(conflicts(&both)), expected);
     }
 }

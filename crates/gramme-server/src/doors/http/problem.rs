@@ -101,6 +101,10 @@ impl Problem {
         self.failure.outcome
     }
 
+    pub(crate) fn detail(&self) -> &str {
+        &self.detail
+    }
+
     /// Returns the problem as a JSON object: a response body, or the last line of an interrupted listing.
     pub(crate) fn json(&self) -> serde_json::Value {
         let failure = &self.failure;

@@ -1,20 +1,21 @@
 //! Finds what blocks a ring change, and suggests remedies.
 
-use super::problems::{Problem, problem};
+use super::problems::problem;
 use crate::text::numbers::counted;
-use serde_json::Value as Json;
+use gramme_api::layout::Layouts;
+use gramme_api::overview::{ChangeState, NodeTransfers, Problem};
+use gramme_api::status::{Health, Member};
 use std::collections::BTreeSet;
 
-/// Returns the problems of a ring change, worst first. `change` comes from the overview, and `described` lists the members as the queried
-/// node sees them.
-pub(super) fn problems(change: &Json, described: &[Json]) -> Vec<Problem> {
-    let layout = &change["layout"];
+/// Returns the problems of a ring change, worst first. `described` lists the members as the queried node sees them.
+pub(super) fn problems(change: &ChangeState, described: &[Member]) -> Vec<Problem> {
+    let layout = &change.layout;
     let mut found: Vec<Problem> = contradiction(layout).into_iter().collect();
     let blockers = blocked_by(change, described);
     if !blockers.is_empty() {
         found.push(blocked(layout, &blockers));
     }
-    if layout["changing"] == true {
+    if layout.changing {
         found.extend(paused(change));
     }
     found.extend(unfinished(change, &blockers));
@@ -23,26 +24,23 @@ pub(super) fn problems(change: &Json, described: &[Json]) -> Vec<Problem> {
 
 /// Returns the names of the down nodes that block the ring change: those that it waits for, and those from which a new home still has to
 /// fetch data.
-pub(super) fn blocked_by(change: &Json, described: &[Json]) -> BTreeSet<String> {
-    let layout = &change["layout"];
-    if layout["changing"] != true {
-        return BTreeSet::new();
+pub(super) fn blocked_by(change: &ChangeState, described: &[Member]) -> Vec<String> {
+    if !change.layout.changing {
+        return Vec::new();
     }
-    let is_down = |node: &&Json| {
-        described.iter().any(|member| member["id"] == node["node"] && member["health"] == "down")
-    };
-    let list = |nodes: &Json| nodes.as_array().cloned().unwrap_or_default();
-    let filling = list(&change["transfers"]).into_iter().filter(|node| node["coming"].as_u64() > Some(0));
-    let sources = filling.flat_map(|node| list(&node["from"]));
-    let awaited: Vec<Json> = list(&layout["awaited"]).into_iter().chain(sources).collect();
-    awaited.iter().filter(is_down).filter_map(|node| Some(node["name"].as_str()?.to_owned())).collect()
+    let is_down = |id: &str| described.iter().any(|member| member.id == id && member.health == Health::Down);
+    let transfers = change.reported_transfers();
+    let sources = transfers.iter().filter(|node| node.incoming > 0).flat_map(|node| &node.from);
+    let awaited = change.layout.awaited.iter().map(|node| (&node.node, &node.name));
+    let needed = awaited.chain(sources.map(|source| (&source.node, &source.name)));
+    let names: BTreeSet<&String> = needed.filter(|(id, _)| is_down(id)).map(|(_, name)| name).collect();
+    names.into_iter().cloned().collect()
 }
 
-fn blocked(layout: &Json, blockers: &BTreeSet<String>) -> Problem {
-    let names: Vec<&str> = blockers.iter().map(String::as_str).collect();
-    let first = names[0];
+fn blocked(layout: &Layouts, names: &[String]) -> Problem {
+    let first = &names[0];
     let be = if names.len() == 1 { "is" } else { "are" };
-    let lost = if names_of(&layout["leaving"]).contains(first) {
+    let lost = if is_leaving(layout, first) {
         format!("gramme cluster leave {first} --lost")
     } else {
         format!("gramme cluster leave {first} --lost (or replace {first} NEW), plan and commit")
@@ -56,11 +54,12 @@ fn blocked(layout: &Json, blockers: &BTreeSet<String>) -> Problem {
 }
 
 /// Finds a removed node that stopped responding before it had handed over all its data. Skips `blockers`, which are already reported.
-fn unfinished(change: &Json, blockers: &BTreeSet<String>) -> Option<Problem> {
-    let silent = change["transfers"].as_array()?.iter().filter(|node| node["error"].is_string());
-    let leaving = names_of(&change["layout"]["leaving"]);
-    let mut silent = silent.filter_map(|node| node["name"].as_str());
-    let name = silent.find(|name| leaving.contains(name) && !blockers.contains(*name))?;
+fn unfinished(change: &ChangeState, blockers: &[String]) -> Option<Problem> {
+    let mut silent = change.transfers.iter().filter_map(|node| match node {
+        NodeTransfers::Failed { name, .. } => Some(name),
+        NodeTransfers::Reported(_) => None,
+    });
+    let name = silent.find(|name| is_leaving(&change.layout, name) && !blockers.contains(name))?;
     Some(problem(
         format!("{name} was removed, and does not answer before it has handed over all it had"),
         format!(
@@ -69,23 +68,23 @@ fn unfinished(change: &Json, blockers: &BTreeSet<String>) -> Option<Problem> {
     ))
 }
 
-pub(super) fn names_of(nodes: &Json) -> BTreeSet<&str> {
-    nodes.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str()).collect()
+fn is_leaving(layout: &Layouts, name: &str) -> bool {
+    layout.leaving.iter().any(|node| node.name == name)
 }
 
 /// Finds two different layouts with the same number. After that, no layout can or should be committed.
-fn contradiction(layout: &Json) -> Option<Problem> {
-    let version = layout["contradiction"]["version"].as_u64()?;
+fn contradiction(layout: &Layouts) -> Option<Problem> {
+    let version = layout.contradiction?.version;
     Some(problem(
         format!("two layouts bear the number {version}, so that nothing can be committed any more"),
         "ask each node for its history (gramme cluster history --node URL) to see who follows which; reads and writes go on; do not stop or empty a node before that is known",
     ))
 }
 
-fn paused(change: &Json) -> Option<Problem> {
-    let nodes = change["transfers"].as_array()?.iter().filter(|node| node["paused"] == true);
-    let names: BTreeSet<&str> = nodes.filter_map(|node| node["name"].as_str()).collect();
-    let names: Vec<&str> = names.into_iter().collect();
+fn paused(change: &ChangeState) -> Option<Problem> {
+    let nodes = change.reported_transfers().into_iter().filter(|node| node.paused);
+    let mut names: Vec<String> = nodes.map(|node| node.name).collect();
+    names.sort();
     (!names.is_empty()).then(|| {
         problem(
             format!(
@@ -101,7 +100,8 @@ fn paused(change: &Json) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::telemetry::health::fixture;
+    use serde_json::{Value as Json, json};
 
     fn problem_lines(changing: bool, health: &str, paused: bool, contradiction: Json) -> Vec<String> {
         let change = json!({
@@ -109,10 +109,11 @@ mod tests {
                 "changing": changing, "awaited": [{ "node": "03", "name": "n3" }, { "node": "04", "name": "n4" }],
                 "contradiction": contradiction,
             },
-            "transfers": [{ "name": "n4", "paused": paused }, { "name": "n3", "error": "it does not answer" }],
+            "transfers": [{ "name": "n4", "paused": paused }, { "node": "03", "name": "n3", "error": "it does not answer" }],
         });
-        let described = [json!({ "id": "03", "health": health }), json!({ "id": "04", "health": "up" })];
-        problems(&change, &described)
+        let described =
+            [json!({ "id": "03", "health": health }), json!({ "id": "04", "health": "up" })].map(fixture);
+        problems(&fixture(change), &described)
             .into_iter()
             .map(|problem| format!("{} / {}", problem.what, problem.remedy))
             .collect()
@@ -145,11 +146,12 @@ mod tests {
                 "from": [{ "node": "01", "name": "n1" }, { "node": "02", "name": "n2" }],
             }],
         });
-        let health = |id: &str, health: &str| json!({ "id": id, "health": health });
+        let health = |id: &str, health: &str| fixture(json!({ "id": id, "health": health }));
+        let change = fixture(change);
         let described = [health("01", "down"), health("02", "up"), health("04", "up")];
         let found = problems(&change, &described);
         assert!(found[0].what.ends_with("as long as n1 is down"), "{found:?}");
-        assert_eq!(blocked_by(&change, &described[1..]), BTreeSet::new());
+        assert!(blocked_by(&change, &described[1..]).is_empty());
     }
 
     #[test]
@@ -166,7 +168,8 @@ mod tests {
         for (changing, expected) in
             [(true, "as long as n1 is down"), (false, "n1 was removed, and does not answer")]
         {
-            let found = problems(&change(changing), &[json!({ "id": "01", "health": "down" })]);
+            let found =
+                problems(&fixture(change(changing)), &[fixture(json!({ "id": "01", "health": "down" }))]);
             let [problem] = &found[..] else { panic!("{found:?}") };
             assert!(problem.what.contains(expected), "{problem:?}");
             assert!(problem.remedy.contains("gramme cluster leave n1 --lost"), "{problem:?}");
@@ -179,11 +182,5 @@ mod tests {
         let found = problem_lines(true, "down", true, json!({ "version": 5, "lineage": 0 }));
         assert_eq!(found.len(), 3);
         assert!(found[0].starts_with("two layouts bear the number 5"), "{found:?}");
-    }
-
-    #[test]
-    fn a_node_that_cannot_tell_of_the_ring_has_no_problem_to_tell() {
-        assert!(problems(&json!({ "error": "too late" }), &[]).is_empty());
-        assert!(problems(&Json::Null, &[]).is_empty());
     }
 }

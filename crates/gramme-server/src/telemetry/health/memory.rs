@@ -1,46 +1,47 @@
 //! Finds problems in a node's memory report. Earlier releases send no such report.
 
-use super::problems::{Problem, problem};
+use super::problems::problem;
 use crate::text::numbers::bytes;
-use serde_json::Value as Json;
+use gramme_api::overview::Problem;
+use gramme_api::status::{Pressure, Status};
 
 /// Whether a node refuses writes for lack of memory.
-pub(super) fn is_full(status: &Json) -> bool {
-    matches!(status["memory"]["pressure"].as_str(), Some("full" | "critical" | "exhausted"))
+pub(super) fn is_full(status: &Status) -> bool {
+    let pressure = status.memory.as_ref().map(|memory| &memory.pressure);
+    matches!(pressure, Some(Pressure::Full | Pressure::Critical | Pressure::Exhausted))
 }
 
 /// Finds memory that is low or full.
-pub(super) fn find(status: &Json) -> Option<Problem> {
-    let memory = &status["memory"];
-    let (used, limit) = (memory["used_bytes"].as_u64()?, memory["limit_bytes"].as_u64()?);
-    let full = memory["full_bytes"].as_u64()?;
+pub(super) fn find(status: &Status) -> Option<Problem> {
+    let memory = status.memory.as_ref()?;
+    let (used, limit, full) = (memory.used_bytes, memory.limit_bytes, memory.full_bytes);
     let usage = format!("{} of {}", bytes(used), bytes(limit));
-    let remedy = match memory["limit_source"].as_str()? {
+    let remedy = match memory.limit_source.as_str() {
         "storage.memory_mb" => "delete keys, raise storage.memory_mb, or add nodes".to_owned(),
         source => format!("delete keys, give it more memory ({source} sets its limit), or add nodes"),
     };
-    Some(match memory["pressure"].as_str()? {
-        "high" => problem(
+    Some(match memory.pressure {
+        Pressure::High => problem(
             format!("its memory is low ({usage}); at {} it refuses writes that need more", bytes(full)),
             remedy,
         ),
-        "critical" if used < full => problem(
+        Pressure::Critical if used < full => problem(
             format!(
                 "its memory is fragmented ({usage} in use, but {} resident), so it takes only reads and deletes",
-                bytes(memory["resident_bytes"].as_u64()?)
+                bytes(memory.resident_bytes?)
             ),
             format!("restart it, or {remedy}"),
         ),
-        "full" => {
+        Pressure::Full => {
             problem(format!("its memory is full ({usage}), so it coordinates only reads and deletes"), remedy)
         }
-        "critical" => problem(
+        Pressure::Critical => problem(
             format!(
                 "its memory is full ({usage}), so it takes only reads and deletes, and misses other writes"
             ),
             remedy,
         ),
-        "exhausted" => problem(
+        Pressure::Exhausted => problem(
             format!(
                 "its memory is exhausted ({usage}), so it refuses deletes too until tombstones are removed"
             ),

@@ -2,23 +2,11 @@
 
 use super::{Member, State, is_filling, memory};
 use crate::text::numbers::{bytes, counted, span};
+use gramme_api::overview::Problem;
+use gramme_api::status::{Status, Trust};
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::CLOCKS_AGREE_MS;
-use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
-
-/// A problem that an administrator should know of.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Problem {
-    pub(super) what: String,
-    pub(super) remedy: String,
-}
-
-impl Problem {
-    pub(super) fn json(&self) -> Json {
-        json!({ "what": self.what, "remedy": self.remedy })
-    }
-}
 
 pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Problem {
     Problem { what: what.into(), remedy: remedy.into() }
@@ -40,7 +28,7 @@ pub(super) struct Cluster<'a> {
 pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     let copies = cluster.copies;
     let mut found: Vec<Problem> = state_problem(member, cluster).into_iter().collect();
-    found.extend(member.status.as_ref().ok().and_then(certificate));
+    found.extend(member.status.as_ref().ok().and_then(|status| certificate(status)));
     found.extend(prevents_rounds(member));
     // Skips the other problems of a member that does not serve, since they follow from that.
     if let (true, Ok(status)) = (member.state.serves(), member.status) {
@@ -63,14 +51,14 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
 fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
     const EFFECT: &str =
         "so Redis scripts, transactions and commands over several keys are not atomic at any node";
-    if member.described["without_rounds"] == true {
+    if member.described.without_rounds {
         return Some(problem(
             format!("it runs an earlier release, {EFFECT}"),
             "upgrade it: see docs/upgrade.md",
         ));
     }
-    let level = member.status.as_ref().ok()?["node"]["level"].as_u64()?;
-    (member.described["self"] == true && level < COUNTERS_FROM.into()).then(|| {
+    let level = member.status.as_ref().ok()?.node.level;
+    (member.described.is_self && level < COUNTERS_FROM).then(|| {
         problem(
             format!("the cluster uses the formats of an earlier release, {EFFECT}"),
             "run gramme cluster upgrade once all nodes have this release",
@@ -79,8 +67,8 @@ fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
 }
 
 /// Finds a system clock that is too far from those of most members.
-fn clock(status: &Json) -> Option<Problem> {
-    let ahead_ms = status["node"]["clock"]["ahead_ms"].as_i64()?;
+fn clock(status: &Status) -> Option<Problem> {
+    let ahead_ms = status.node.clock.ahead_ms;
     let off_ms = ahead_ms.unsigned_abs();
     let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     (off_ms > CLOCKS_AGREE_MS).then(|| {
@@ -95,10 +83,10 @@ fn clock(status: &Json) -> Option<Problem> {
 }
 
 fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
-    let status = member.status.as_ref().unwrap_or(&Json::Null);
+    let status = member.status.as_deref();
     let has_fallbacks = cluster.nodes > cluster.copies;
     Some(match member.state {
-        State::Up | State::Filling | State::Suspect => return None,
+        State::Up | State::Filling | State::Suspect | State::Unknown(_) => return None,
         State::Down if cluster.leaving.contains(member.name) => problem(
             "it is down, and has yet to leave",
             format!("start it again; if it is lost for good, gramme cluster leave {} --lost", member.name),
@@ -116,7 +104,7 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
             "look at the network between their peer addresses",
         ),
         State::NoAnswer => no_answer(member),
-        State::Unproven => unproven(status),
+        State::Unproven => unproven(status.ok()?),
         State::Stopping => problem("it is shutting down", "start it again when you are done with it"),
         State::Slow if cluster.is_slow => problem(
             "it answers over ten times slower than usual, as most nodes do",
@@ -130,7 +118,7 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
             problem("its own syncs take over ten times as long as usual", "look at its disk")
         }
         State::Broken => problem(
-            format!("its store is broken: {}", status["store"]["broken"].as_str().unwrap_or_default()),
+            format!("its store is broken: {}", status.ok()?.store.broken.as_ref()?),
             if cluster.copies == 1 {
                 "start it again; if that does not help, start it with an empty directory and restore from a backup"
             } else {
@@ -138,7 +126,7 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
             },
         ),
         // Full memory is reported separately.
-        State::Full if status["store"]["full"] != true => return None,
+        State::Full if !status.ok()?.store.full => return None,
         State::Full => problem(
             "its disk has no room: it takes only reads and deletes",
             "delete what you can spare, or make room on the disk",
@@ -148,7 +136,7 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
 
 /// Explains why the queried node cannot reach a member's HTTP door: a wrong address, or a certificate that does not cover it.
 fn no_answer(member: &Member<'_>) -> Problem {
-    let http = member.described["http"].as_str().unwrap_or("an unknown address");
+    let http = &member.described.http;
     let reason = member.status.as_ref().err().map_or("it does not answer", String::as_str);
     problem(
         format!("the asked node reaches it as a peer, but not its HTTP door at {http}: {reason}"),
@@ -160,7 +148,7 @@ fn no_answer(member: &Member<'_>) -> Problem {
     )
 }
 
-fn unproven(status: &Json) -> Problem {
+fn unproven(status: &Status) -> Problem {
     let lacking = refilling(status);
     if !lacking.is_empty() {
         problem(
@@ -169,7 +157,7 @@ fn unproven(status: &Json) -> Problem {
             ),
             "wait, and keep the nodes up that it is refilled from",
         )
-    } else if status["node"]["trust"] != "proving" {
+    } else if status.node.trust != Trust::Proving {
         problem("it has just started, and asks the others what they remember of it", "wait a moment")
     } else {
         problem(
@@ -180,13 +168,14 @@ fn unproven(status: &Json) -> Problem {
 }
 
 /// Says how many partitions are being refilled, and from which nodes they still need data.
-fn refilling(status: &Json) -> String {
-    let partitions = status["refilling"].as_array().map_or(&[][..], Vec::as_slice);
+fn refilling(status: &Status) -> String {
+    let partitions = &status.refilling;
     if partitions.is_empty() {
         return String::new();
     }
-    let from = partitions.iter().flat_map(|partition| partition["from"].as_array().into_iter().flatten());
-    let from: BTreeSet<&str> = from.filter_map(Json::as_str).collect();
+
+    let from: BTreeSet<&str> =
+        partitions.iter().flat_map(|partition| &partition.from).map(String::as_str).collect();
     let from: Vec<&str> = from.into_iter().collect();
     format!(
         "{} still need data from {}",
@@ -196,13 +185,12 @@ fn refilling(status: &Json) -> String {
 }
 
 /// Finds a certificate that peers refuse, or will soon.
-fn certificate(status: &Json) -> Option<Problem> {
-    let found = &status["machine"]["certificate"]["problem"];
-    Some(problem(found["what"].as_str()?, found["remedy"].as_str()?))
+fn certificate(status: &Status) -> Option<Problem> {
+    status.machine.certificate.as_ref()?.problem.clone()
 }
 
-fn damaged_rows(status: &Json, copies: u64) -> Option<Problem> {
-    let rows = status["store"]["damaged_rows"].as_u64().filter(|rows| *rows > 0)?;
+fn damaged_rows(status: &Status, copies: u64) -> Option<Problem> {
+    let rows = Some(status.store.damaged_rows).filter(|rows| *rows > 0)?;
     let rows = counted(rows, "row", "rows");
     Some(if copies == 1 {
         problem(
@@ -217,11 +205,11 @@ fn damaged_rows(status: &Json, copies: u64) -> Option<Problem> {
     })
 }
 
-fn damaged_partitions(status: &Json, copies: u64) -> Option<Problem> {
-    let partitions = status["store"]["damaged_partitions"].as_u64().filter(|partitions| *partitions > 0)?;
+fn damaged_partitions(status: &Status, copies: u64) -> Option<Problem> {
+    let partitions = Some(status.store.damaged_partitions).filter(|partitions| *partitions > 0)?;
     let partitions = counted(partitions, "partition", "partitions");
     // The log engine knows the keys of its damaged rows, so each can be repaired or rewritten individually.
-    if status["store"]["engine"] == "log" {
+    if status.store.engine == "log" {
         return (copies == 1).then(|| {
             problem(
                 format!("lists and backups of {partitions} with damaged rows are refused"),
@@ -247,11 +235,10 @@ fn damaged_partitions(status: &Json, copies: u64) -> Option<Problem> {
 }
 
 /// Finds hints that are too large or too old.
-fn hints(status: &Json) -> Option<Problem> {
-    let stat = |key: &str| status["node"][key].as_u64().unwrap_or(0);
-    let (used, max) = (stat("hint_bytes"), stat("hint_bytes_max"));
-    let old_ms = stat("hint_oldest_ms");
-    if status["node"]["hint_alarm"] == true {
+fn hints(status: &Status) -> Option<Problem> {
+    let node = &status.node;
+    let (used, max, old_ms) = (node.hint_bytes, node.hint_bytes_max, node.hint_oldest_ms);
+    if node.hint_alarm {
         return Some(problem(
             format!(
                 "it keeps {} of at most {} for nodes that are away; beyond that it keeps nothing more for them",
@@ -265,7 +252,7 @@ fn hints(status: &Json) -> Option<Problem> {
         problem(
             format!(
                 "it has kept {} for {} for nodes that are away",
-                counted(stat("hints"), "hint", "hints"),
+                counted(node.hints, "hint", "hints"),
                 span(old_ms / 1000)
             ),
             "bring them back",
@@ -275,20 +262,19 @@ fn hints(status: &Json) -> Option<Problem> {
 
 /// Finds writes that a home has been missing for a long time although another home has them. Anti-entropy runs every few seconds, so this
 /// should happen only while the home is being filled in a ring change.
-fn lag(status: &Json) -> Option<Problem> {
+fn lag(status: &Status) -> Option<Problem> {
     if is_filling(status) {
         return None;
     }
-    let behind = status["behind"].as_array()?;
-    let known_for = |lag: &&Json| lag["known_for_ms"].as_u64().unwrap_or(0);
-    let longest = behind.iter().max_by_key(known_for).filter(|lag| known_for(lag) > LAG_MS)?;
-    let unseen: u64 = behind.iter().filter_map(|lag| lag["unseen"].as_u64()).sum();
-    let peer = longest["peer"].as_str().unwrap_or_default();
+    let longest =
+        status.behind.iter().max_by_key(|lag| lag.known_for_ms).filter(|lag| lag.known_for_ms > LAG_MS)?;
+    let unseen: u64 = status.behind.iter().map(|lag| lag.unseen).sum();
+    let peer = &longest.peer;
     Some(problem(
         format!(
             "it has not seen {} that other homes have; {peer} has had some for {}",
             counted(unseen, "write", "writes"),
-            span(known_for(&longest) / 1000)
+            span(longest.known_for_ms / 1000)
         ),
         format!("see that it and {peer} reach each other; it fetches them by itself"),
     ))
@@ -296,10 +282,10 @@ fn lag(status: &Json) -> Option<Problem> {
 
 /// Finds tombstones that cannot be removed, and the nodes that have not seen them. Removed nodes and outages are
 /// reported elsewhere.
-fn tombstones(status: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
-    let blocking = status["store"]["reclaim_blocked_by"].as_array()?.iter().filter_map(Json::as_str);
+fn tombstones(status: &Status, reported: &BTreeSet<&str>) -> Option<Problem> {
+    let blocking = status.store.reclaim_blocked_by.iter().map(String::as_str);
     let blocking: Vec<&str> = blocking.filter(|name| !reported.contains(name)).collect();
-    let count = status["store"]["tombstones"].as_u64().filter(|count| *count > 0)?;
+    let count = Some(status.store.tombstones).filter(|count| *count > 0)?;
     let have = if blocking.len() == 1 { "has" } else { "have" };
     let first = blocking.first()?;
     Some(problem(
@@ -315,8 +301,8 @@ fn tombstones(status: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
 }
 
 /// Finds a node of release 5feb7bb that never reclaims tombstones, because it has `storage.reclaim = false`.
-fn keeps_tombstones(status: &Json) -> Option<Problem> {
-    (status["store"]["reclaim"] == false).then(|| {
+fn keeps_tombstones(status: &Status) -> Option<Problem> {
+    (status.store.reclaim == Some(false)).then(|| {
         problem(
             "it runs an earlier release that keeps tombstones for ever; newer nodes cannot compare their copies with its own",
             "upgrade it: see docs/upgrade.md",
@@ -325,10 +311,9 @@ fn keeps_tombstones(status: &Json) -> Option<Problem> {
 }
 
 /// Finds audits that are long overdue. Audits run regularly, so this means that two homes cannot compare their replicas.
-fn audits(status: &Json) -> Option<Problem> {
-    let stat = |key: &str| status["audits"][key].as_u64();
-    let oldest_ms = stat("oldest_ms")?;
-    let is_overdue = oldest_ms > AUDITS_OVERDUE * stat("interval_ms")?.max(60_000);
+fn audits(status: &Status) -> Option<Problem> {
+    let oldest_ms = status.audits.oldest_ms;
+    let is_overdue = oldest_ms > AUDITS_OVERDUE * status.audits.interval_ms.max(60_000);
     is_overdue.then(|| {
         problem(
             format!(
@@ -341,11 +326,9 @@ fn audits(status: &Json) -> Option<Problem> {
 }
 
 /// Finds keys that are close to their bucket's sibling limit. At the limit, writes without a context are refused.
-fn crowded_keys(status: &Json) -> Option<Problem> {
-    let buckets = status["conflicts"]["buckets"].as_array()?.iter();
-    let mut crowded =
-        buckets.filter_map(|entry| Some((entry["bucket"].as_str()?, entry["crowded"].as_u64()?)));
-    let (bucket, keys) = crowded.find(|(_, keys)| *keys > 0)?;
+fn crowded_keys(status: &Status) -> Option<Problem> {
+    let crowded = status.conflicts.buckets.iter().find(|bucket| bucket.crowded > 0)?;
+    let (bucket, keys) = (&crowded.bucket, crowded.crowded);
     Some(problem(
         format!(
             "bucket {bucket} has {} with nearly as many values as it allows (siblings_max); at the limit, writes without a context are refused",
@@ -366,6 +349,8 @@ const LAG_MS: u64 = 15_000;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::telemetry::health::fixture;
+    use serde_json::{Value as Json, json};
 
     fn what(found: Option<Problem>) -> Option<String> {
         found.map(|problem| problem.what)
@@ -373,7 +358,7 @@ mod tests {
 
     #[test]
     fn a_node_that_is_refilled_or_lags_says_from_whom() {
-        let status = json!({
+        let status: Status = fixture(json!({
             "refilling": [
                 { "partition": 3, "from": ["n1", "n2"] },
                 { "partition": 9, "from": ["n2"] },
@@ -382,15 +367,16 @@ mod tests {
                 { "partition": 3, "peer": "n1", "unseen": 4, "known_for_ms": 2_000 },
                 { "partition": 7, "peer": "n2", "unseen": 5, "known_for_ms": 65_000 },
             ],
-        });
+        }));
         assert_eq!(refilling(&status), "2 partitions still need data from n1, n2");
         let expected = "it has not seen 9 writes that other homes have; n2 has had some for 1 min";
         assert_eq!(what(lag(&status)).as_deref(), Some(expected));
         let healthy =
             json!({ "refilling": [], "behind": [{ "peer": "n1", "unseen": 4, "known_for_ms": 2_000 }] });
+        let healthy = fixture(healthy);
         assert_eq!((refilling(&healthy), lag(&healthy)), (String::new(), None));
         let mut filling = status;
-        (filling["refilling"], filling["node"]["filling"]) = (json!([]), 3.into());
+        (filling.refilling, filling.node.filling) = (Vec::new(), 3);
         assert_eq!(lag(&filling), None, "what it lacks is on its way");
     }
 
@@ -399,8 +385,9 @@ mod tests {
         let status =
             |count: u64, by: &[&str]| json!({ "store": { "tombstones": count, "reclaim_blocked_by": by } });
         let expected = "it keeps 3 tombstones until n1 has seen them";
-        let found =
-            |status: Json, leaving: &[&str]| what(tombstones(&status, &leaving.iter().copied().collect()));
+        let found = |status: Json, leaving: &[&str]| {
+            what(tombstones(&fixture(status), &leaving.iter().copied().collect()))
+        };
         assert_eq!(found(status(3, &["n1"]), &[]).as_deref(), Some(expected));
         let expected = "it keeps 3 tombstones until n1 and n2 have seen them";
         assert_eq!(found(status(3, &["n1", "n2"]), &[]).as_deref(), Some(expected));
@@ -411,10 +398,10 @@ mod tests {
     #[test]
     fn what_keeps_scripts_from_being_atomic_is_named() {
         let found = |described: Json, level: u64| {
-            let status = Ok(json!({ "node": { "level": level } }));
+            let status = Ok(fixture(json!({ "node": { "level": level } })));
             what(prevents_rounds(&Member {
                 name: "n",
-                described: &described,
+                described: &fixture(described),
                 status: &status,
                 state: State::Up,
             }))
@@ -429,9 +416,9 @@ mod tests {
     #[test]
     fn audits_that_are_long_overdue_are_worth_a_word() {
         let status = |oldest_ms: u64| json!({ "audits": { "oldest_ms": oldest_ms, "interval_ms": 300_000 } });
-        assert_eq!(audits(&status(1_200_000)), None);
+        assert_eq!(audits(&fixture(status(1_200_000))), None);
         let expected = "some of its partitions were last found the same at another home 2 h ago";
-        assert_eq!(what(audits(&status(7_200_000))).as_deref(), Some(expected));
+        assert_eq!(what(audits(&fixture(status(7_200_000)))).as_deref(), Some(expected));
     }
 
     #[test]
@@ -441,8 +428,12 @@ mod tests {
                 { "bucket": "carts", "keys": 7, "crowded": 0 }, { "bucket": "notes", "keys": 3, "crowded": crowded },
             ] } })
         };
-        assert_eq!(what(crowded_keys(&status(0))), None, "a conflict is no problem of the cluster");
-        assert!(what(crowded_keys(&status(1))).unwrap().starts_with("bucket notes has 1 key with nearly"));
+        assert_eq!(what(crowded_keys(&fixture(status(0)))), None, "a conflict is no problem of the cluster");
+        assert!(
+            what(crowded_keys(&fixture(status(1))))
+                .unwrap()
+                .starts_with("bucket notes has 1 key with nearly")
+        );
     }
 
     #[test]
@@ -453,20 +444,20 @@ mod tests {
                 "hint_alarm": alarm,
             } })
         };
-        assert_eq!(hints(&status(false, 60_000)), None);
-        let many = what(hints(&status(true, 60_000))).unwrap();
+        assert_eq!(hints(&fixture(status(false, 60_000))), None);
+        let many = what(hints(&fixture(status(true, 60_000)))).unwrap();
         assert!(many.starts_with("it keeps 900 MiB of at most 1.0 GiB"), "{many}");
-        let old = what(hints(&status(false, 7_200_000)));
+        let old = what(hints(&fixture(status(false, 7_200_000))));
         assert_eq!(old.as_deref(), Some("it has kept 7 hints for 2 h for nodes that are away"));
     }
 
     #[test]
     fn a_node_may_have_several_problems_and_each_says_what_to_do() {
-        let status = Ok(json!({
+        let status = Ok(fixture(json!({
             "node": { "hint_alarm": true },
             "store": { "full": true, "damaged_rows": 2, "damaged_partitions": 1 },
-        }));
-        let described = json!({});
+        })));
+        let described = Default::default();
         let member = Member { name: "n", described: &described, status: &status, state: State::Full };
         for copies in [1, 3] {
             let none = &BTreeSet::new();

@@ -1,5 +1,13 @@
 use super::*;
 use gramme_core::{Layout, NodeId, PartitionId};
+use serde_json::{Value as Json, json};
+
+type StatusResult = Result<Json, String>;
+
+fn assess(local: Json, statuses: &[StatusResult], change: Json, layouts: Layouts<'_>) -> Json {
+    let statuses: Vec<_> = statuses.iter().map(|status| status.clone().map(fixture)).collect();
+    json!(super::overview(fixture(local), &statuses, fixture(change), layouts))
+}
 
 /// Returns a layout of nodes n0, n1 and so on, assigned round-robin to zones z0, z1 and so on.
 fn layout(nodes: usize, zones: usize) -> Layout {
@@ -21,7 +29,7 @@ fn id(at: usize) -> NodeId {
 /// Returns the overview of three nodes with no ring change.
 fn overview(local: Json, statuses: &[StatusResult], change: Json) -> Json {
     let layout = layout(3, 3);
-    super::overview(local, statuses, change, Layouts { reads: &layout, newest: &layout })
+    assess(local, statuses, change, Layouts { reads: &layout, newest: &layout })
 }
 
 /// Returns the overview during a ring change from `reads` to `newest`, which contains all nodes. Each node that is up reports
@@ -36,7 +44,7 @@ fn overview_without(down: &[usize], reads: &Layout, newest: &Layout, read_by_oth
     let statuses: Vec<StatusResult> =
         (0..members.len()).map(|at| if down.contains(&at) { silent() } else { Ok(status.clone()) }).collect();
     let local = json!({ "layout": { "n": 3, "partitions": 256 }, "members": members });
-    super::overview(local, &statuses, json!({}), Layouts { reads, newest })
+    assess(local, &statuses, json!({}), Layouts { reads, newest })
 }
 
 fn first_line(overview: &Json) -> String {
@@ -60,7 +68,7 @@ fn local_status(health: [&str; 3]) -> Json {
 
 fn status_with(standing: &str) -> StatusResult {
     Ok(json!({
-        "node": { "standing": standing, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
+        "node": { "standing": standing, "level": 2, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
         "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850, "broken": null },
     }))
 }
@@ -172,10 +180,10 @@ fn every_node_has_a_state_a_colour_and_its_share() {
 #[test]
 fn a_node_that_fills_for_a_new_layout_serves_as_it_should() {
     let with = |filling: u64, refilling: Json, trust: &str| {
-        let status = Ok(json!({
+        let status = Ok(fixture(json!({
             "node": { "standing": "unproven", "filling": filling, "trust": trust }, "refilling": refilling,
-        }));
-        State::from_status(&json!({ "health": "up" }), &status).as_str()
+        })));
+        state(&fixture(json!({ "health": "up" })), &status).to_string()
     };
     assert_eq!(with(3, json!([]), "continuous"), "filling");
     assert_eq!(with(0, json!([]), "continuous"), "unproven", "it has just started");

@@ -4,9 +4,10 @@
 //! Invariant: the verdict is critical only if a partition of a read layout lacks a majority of live homes, or if so many nodes are full
 //! that too few remain to accept a write.
 
-use super::outages::Outage;
 use super::{Member, State};
 use crate::text::numbers::counted;
+use gramme_api::overview::{Level, Outage};
+use gramme_api::status::Health;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,11 +49,7 @@ impl<'a> LiveHomes<'a> {
 }
 
 /// Returns the level, and a sentence that says what is down and what may still fail.
-pub(super) fn verdict(
-    layouts: Layouts<'_>,
-    members: &[Member<'_>],
-    outages: &[Outage<'_>],
-) -> (&'static str, String) {
+pub(super) fn verdict(layouts: Layouts<'_>, members: &[Member<'_>], outages: &[Outage]) -> (Level, String) {
     let (n, live_zones) = (layouts.reads.n(), live_zones(layouts, members));
     let quorum = n / 2 + 1;
     let (reads, newest) =
@@ -63,7 +60,7 @@ pub(super) fn verdict(
     // Nodes switch to a new layout one at a time, so others may read from it before the queried node does.
     let newest_hash = layouts.newest.hash().to_string();
     let mut statuses = members.iter().filter_map(|member| member.status.as_ref().ok());
-    let is_newest_read = statuses.any(|status| status["layout"]["hash"] == newest_hash);
+    let is_newest_read = statuses.any(|status| status.layout.hash == newest_hash);
     let without_quorum = reads.below(quorum).max(if is_newest_read { newest.below(quorum) } else { 0 });
     if without_quorum > 0 {
         let consequence = if up < quorum {
@@ -76,7 +73,7 @@ pub(super) fn verdict(
                 layouts.reads.partitions()
             )
         };
-        return ("critical", summary + &consequence);
+        return (Level::Critical, summary + &consequence);
     }
 
     // A ring change proceeds automatically, so the safety margin must also hold for its target layout.
@@ -94,12 +91,12 @@ pub(super) fn verdict(
     };
     if full > 0 && live_zones.len().saturating_sub(full) < quorum {
         return (
-            "critical",
+            Level::Critical,
             format!("{summary}: writes that need more space may be refused; reads and deletes go on"),
         );
     }
     if full > 0 && absent == 0 {
-        return ("degraded", format!("{summary}: the other nodes take the writes that need more space"));
+        return (Level::Degraded, format!("{summary}: the other nodes take the writes that need more space"));
     }
     if absent == 0 {
         let margin = match spare {
@@ -110,7 +107,7 @@ pub(super) fn verdict(
             }
             _ => format!("any {spare} may fail without failing a request at quorum"),
         };
-        return ("healthy", format!("{summary}; {margin}"));
+        return (Level::Healthy, format!("{summary}; {margin}"));
     }
     let margin = match (spare, &expendable[..]) {
         (0, [zone]) => format!("requests at quorum go on, but only nodes of zone {zone} may still fail"),
@@ -118,11 +115,11 @@ pub(super) fn verdict(
         _ => format!("any {spare} more may fail without failing a request at quorum"),
     };
     if members.len() - up < 2 {
-        return ("degraded", format!("{summary}; {margin}"));
+        return (Level::Degraded, format!("{summary}; {margin}"));
     }
     let fewest = reads.fewest();
     let at_least = if reads.counts().all(|count| count == fewest) { "" } else { "at least " };
-    ("degraded", format!("{summary}; every key has {at_least}{fewest} of {n} homes; {margin}"))
+    (Level::Degraded, format!("{summary}; every key has {at_least}{fewest} of {n} homes; {margin}"))
 }
 
 /// Returns the members that count towards quorums, with their zones. A member that was declared lost gets no requests, even if it is
@@ -130,7 +127,7 @@ pub(super) fn verdict(
 fn live_zones<'a>(layouts: Layouts<'_>, members: &[Member<'a>]) -> BTreeMap<NodeId, &'a str> {
     let live = members.iter().filter(|member| member.state.serves() || is_only_peer(member));
     let zones: BTreeMap<&str, &str> =
-        live.filter_map(|member| Some((member.described["id"].as_str()?, member.zone()))).collect();
+        live.map(|member| (&*member.described.id, &*member.described.zone)).collect();
     let ids = layouts.reads.members().iter().chain(layouts.newest.members()).map(|member| member.id);
     ids.filter(|id| !layouts.newest.lost().contains(id))
         .filter_map(|id| Some((id, *zones.get(id.to_string().as_str())?)))
@@ -139,9 +136,7 @@ fn live_zones<'a>(layouts: Layouts<'_>, members: &[Member<'a>]) -> BTreeMap<Node
 
 /// Returns whether a member responds as a peer, and so counts towards quorums, although its HTTP port does not respond.
 fn is_only_peer(member: &Member<'_>) -> bool {
-    member.state == State::NoAnswer
-        && member.described["connected"] == true
-        && member.described["health"] == "up"
+    member.state == State::NoAnswer && member.described.connected && member.described.health == Health::Up
 }
 
 fn is_up(member: &Member<'_>) -> bool {
@@ -149,7 +144,7 @@ fn is_up(member: &Member<'_>) -> bool {
 }
 
 /// Says which zones are down and, unless that accounts for all absent nodes, how many nodes are up.
-fn summary(members: &[Member<'_>], up: usize, outages: &[Outage<'_>]) -> String {
+fn summary(members: &[Member<'_>], up: usize, outages: &[Outage]) -> String {
     let zones = || outages.iter().filter(|outage| outage.zone.is_some());
     let mut parts = Vec::new();
     let serving = members.iter().filter(|member| member.state.serves()).count();
@@ -165,7 +160,6 @@ fn summary(members: &[Member<'_>], up: usize, outages: &[Outage<'_>]) -> String 
     if only_peers > 0 {
         parts.push(format!("no answer over HTTP from {only_peers} of them"));
     }
-    parts
-        .extend(zones().map(|outage| format!("{} is down ({} nodes)", outage.subject(), outage.nodes.len())));
+    parts.extend(zones().map(|outage| format!("{} is down ({} nodes)", outage.subject, outage.nodes.len())));
     parts.join("; ")
 }

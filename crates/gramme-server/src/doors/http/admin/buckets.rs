@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use gramme_api::settings::{Bucket, Buckets, Quorum};
 use gramme_core::Layout;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::limits::REQUEST_MS;
@@ -17,19 +18,19 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 /// `GET /v1/buckets/{bucket}`: returns the bucket's effective settings.
-pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Bucket>, Problem> {
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
-    Ok(Json(to_json(&bucket, &request_settings(&service, request::Request::Bucket(bucket.clone())).await?)))
+    Ok(Json(describe(&bucket, &request_settings(&service, request::Request::Bucket(bucket.clone())).await?)))
 }
 
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
-pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Buckets>, Problem> {
     input::query(&parts.uri, &[])?;
     match service.call(REQUEST_MS, request::Request::Buckets).await {
         request::Response::Buckets(all) => {
-            let buckets: Vec<Value> = all.iter().map(|(name, settings)| to_json(name, settings)).collect();
-            Ok(Json(json!({ "buckets": buckets })))
+            let buckets = all.iter().map(|(name, settings)| describe(name, settings)).collect();
+            Ok(Json(Buckets { buckets }))
         }
         other => Err(failed(other)),
     }
@@ -64,7 +65,7 @@ pub(crate) async fn remove(
 pub(crate) async fn put(
     State(service): State<Arc<Service>>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Bucket>, Problem> {
     let (parts, body) = request.into_parts();
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
@@ -72,7 +73,7 @@ pub(crate) async fn put(
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout())?;
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
-    Ok(Json(to_json(&bucket, &settings)))
+    Ok(Json(describe(&bucket, &settings)))
 }
 
 /// Returns the settings with the options in `wanted` changed.
@@ -158,22 +159,22 @@ async fn request_settings(service: &Service, request: request::Request) -> Resul
     }
 }
 
-fn to_json(bucket: &str, settings: &BucketSettings) -> Value {
+fn describe(bucket: &str, settings: &BucketSettings) -> Bucket {
     let level = |level: Level| match level {
-        Level::Count(count) => Value::from(count),
-        word => Value::from(word.to_string()),
+        Level::Count(count) => Quorum::Count(count.into()),
+        word => Quorum::Named(word.to_string()),
     };
-    json!({
-        "bucket": bucket,
-        "r": level(settings.r),
-        "w": level(settings.w),
-        "mode": settings.mode.as_str(),
-        "require_context": settings.require_context,
-        "buffered": settings.buffered,
-        "ttl": settings.ttl_ms / 1000,
-        "value_bytes_max": settings.value_bytes_max,
-        "siblings_max": settings.siblings_max,
-    })
+    Bucket {
+        bucket: bucket.to_owned(),
+        r: level(settings.r),
+        w: level(settings.w),
+        mode: settings.mode.as_str().to_owned(),
+        require_context: settings.require_context,
+        buffered: settings.buffered,
+        ttl: settings.ttl_ms / 1000,
+        value_bytes_max: settings.value_bytes_max,
+        siblings_max: settings.siblings_max,
+    }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
@@ -201,7 +202,7 @@ mod tests {
             let Ok(settings) = changed(BucketSettings::default_for("b"), "b", &wanted, &layout) else {
                 return false;
             };
-            let shown = to_json("b", &settings);
+            let shown = json!(describe("b", &settings));
             let again = changed(BucketSettings::default_for("b"), "b", shown.as_object().unwrap(), &layout);
             assert_eq!(again.unwrap(), settings);
             true

@@ -14,82 +14,85 @@ use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
+use gramme_api::layout::{Committed, History, Layouts};
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{self, Response, RingStatus};
-use serde_json::Value;
 use std::sync::Arc;
 
-pub(crate) use to_json::{decree_json, settled_json};
+pub(crate) use to_json::{layout_id, layout_number};
 
 /// `GET /v1/cluster/layout`: returns this node's view of the ring.
 pub(crate) async fn layout(
     State(service): State<Arc<Service>>,
     parts: Parts,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Layouts>, Problem> {
     input::query(&parts.uri, &[])?;
-    ring_json(&service, request::Request::Ring).await
+    layouts(&service, request::Request::Ring).await
 }
 
 /// Returns the ring in the form of `/v1/cluster/layout`, and the history in the form of `/v1/cluster/history`.
-pub(super) async fn with_history(service: &Service) -> Result<(Value, Value), Problem> {
+pub(super) async fn with_history(service: &Service) -> Result<(Layouts, History), Problem> {
     let status = ring(service, request::Request::Ring).await?;
     let names = Names::collect(service).await?;
-    Ok((to_json::ring_json(service.node(), &service.name, &status, names), to_json::history_json(&status)))
+    Ok((to_json::layouts(service.node(), &service.name, &status, names), to_json::history(&status)))
 }
 
 /// `GET /v1/cluster/history`: returns all layouts, oldest first.
 pub(crate) async fn history(
     State(service): State<Arc<Service>>,
     parts: Parts,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<History>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(Json(to_json::history_json(&ring(&service, request::Request::Ring).await?)))
+    Ok(Json(to_json::history(&ring(&service, request::Request::Ring).await?)))
 }
 
 /// `POST /v1/cluster/staged`: stages a change, and returns the same as `/v1/cluster/layout`.
 pub(crate) async fn stage(
     State(service): State<Arc<Service>>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Layouts>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let wanted = from_json::change(input::object(body, from_json::CHANGE_EXAMPLE).await?)?;
-    ring_json(&service, request::Request::Stage(wanted)).await
+    layouts(&service, request::Request::Stage(wanted)).await
 }
 
 /// `DELETE /v1/cluster/staged`: discards all staged changes, and returns the same as `/v1/cluster/layout`.
 pub(crate) async fn unstage(
     State(service): State<Arc<Service>>,
     parts: Parts,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Layouts>, Problem> {
     input::query(&parts.uri, &[])?;
-    ring_json(&service, request::Request::Unstage).await
+    layouts(&service, request::Request::Unstage).await
 }
 
 /// `POST /v1/cluster/commit`: commits the plan with the given hash, and returns its layouts.
 pub(crate) async fn commit(
     State(service): State<Arc<Service>>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Committed>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let wanted = from_json::commit(input::object(body, from_json::COMMIT_EXAMPLE).await?)?;
     match service.call(COMMIT_MS, wanted).await {
-        Response::Committed(committed) => Ok(Json(to_json::committed_json(&committed))),
+        Response::Committed(committed) => Ok(Json(to_json::committed(&committed))),
         other => Err(failed(other)),
     }
 }
 
 /// `POST /v1/cluster/abort`: commits a rollback to the layout that nodes currently read from, and returns the same as `/v1/cluster/layout`.
-pub(crate) async fn abort(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn abort(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Layouts>, Problem> {
     input::query(&parts.uri, &[])?;
-    ring_json(&service, request::Request::Abort).await
+    layouts(&service, request::Request::Abort).await
 }
 
-async fn ring_json(service: &Service, request: request::Request) -> Result<Json<Value>, Problem> {
+async fn layouts(service: &Service, request: request::Request) -> Result<Json<Layouts>, Problem> {
     let status = ring(service, request).await?;
     let names = Names::collect(service).await?;
-    Ok(Json(to_json::ring_json(service.node(), &service.name, &status, names)))
+    Ok(Json(to_json::layouts(service.node(), &service.name, &status, names)))
 }
 
 async fn ring(service: &Service, request: request::Request) -> Result<RingStatus, Problem> {

@@ -2,8 +2,8 @@
 
 use super::busy;
 use super::load;
+use super::names::key_name;
 use crate::doors::http::admit;
-use crate::doors::http::data::output;
 use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
@@ -20,14 +20,18 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use axum::response::IntoResponse;
+use gramme_api::layout::NodeName;
+use gramme_api::ring::{self, Home, HomeReply, Placement};
+use gramme_api::status::{self as api, Colour, Standing};
+use gramme_api::traffic::{BucketConflicts, Conflicts, Latency, Load, PartitionLoad};
 use gramme_core::collection::elements_of;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Member, NodeId, PartitionId, Record};
 use gramme_node::Ring;
-use gramme_node::request::{self, AdmissionStatus, Call, Health, Lag, PeerStatus, Refilling, Status};
+use gramme_node::request::{self, Call, Health, Lag, PeerStatus, Refilling, Status};
 use gramme_storage::Engine;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
@@ -37,162 +41,167 @@ use std::time::Instant;
 pub(crate) async fn status(
     State(service): State<Arc<Service>>,
     parts: Parts,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
-    let full = status_json(&service).await;
+    let status = local_status(&service).await;
     if admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics)) {
-        return Ok(Json(full));
+        return Ok(Json(status).into_response());
     }
-    let members = full["members"].as_array().map_or(&[][..], Vec::as_slice).iter();
-    let members: Vec<Value> = members
-        .map(|member| json!({ "id": member["id"], "name": member["name"], "http": member["http"], "resp": member["resp"] }))
-        .collect();
-    Ok(Json(json!({ "cluster": full["cluster"], "version": full["version"], "members": members })))
+    let api::Status { cluster, version, members, .. } = status;
+    let address = |api::Member { id, name, http, resp, .. }| api::MemberAddress { id, name, http, resp };
+    let members = members.into_iter().map(address).collect();
+    Ok(Json(api::Addresses { cluster, version, members }).into_response())
 }
 
 /// Returns the status: what this node knows of itself and its cluster.
-pub(super) async fn status_json(service: &Service) -> Value {
+pub(super) async fn local_status(service: &Service) -> api::Status {
     let shards = service.statuses().await;
     let ring = service.cluster.ring();
     let layout = &ring.reads;
     let members = service.cluster.members();
-    let members: Vec<Value> =
-        members.iter().map(|member| member_json(service, &ring, &shards, member)).collect();
-    let blocking: BTreeSet<String> = shards
-        .iter()
-        .flat_map(|shard| &shard.reclaim_blocked_by)
-        .map(|&id| service.cluster.name_of(id))
-        .collect();
-    let stats = service.store.stats();
-    let mean_us = stats.sync_nanos.checked_div(stats.syncs).unwrap_or(0) / 1000;
+    let tallies = service.metrics.tallies();
+    api::Status {
+        cluster: service.cluster.hello.cluster.to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        layout: api::LayoutSummary {
+            version: layout.version(),
+            hash: layout.hash().to_string(),
+            n: layout.n() as u64,
+            partitions: layout.partitions() as u64,
+            spread: host_report::zone_spread(layout),
+        },
+        node: node_status(service, &shards).await,
+        refilling: refills(service, &shards),
+        behind: lags(service, &shards),
+        members: members.iter().map(|member| member_status(service, &ring, &shards, member)).collect(),
+        store: store_status(service, &shards),
+        memory: Some(service.memory.status()),
+        audits: api::Audits {
+            oldest_ms: max(&shards, |shard| shard.audits.oldest_ms),
+            verified_ms: shards.iter().filter_map(|shard| shard.audits.verified_ms).max(),
+            pairs: Some(sum(&shards, |shard| shard.audits.pairs as u64)),
+            missing: sum(&shards, |shard| shard.audits.missing as u64),
+            different: sum(&shards, |shard| shard.audits.different as u64),
+            interval_ms: max(&shards, |shard| shard.audits.interval_ms),
+        },
+        latency: Latency {
+            before: service.metrics.latency_history.oldest(Instant::now()),
+            ..tally::latency(&tallies)
+        },
+        conflicts: conflicts(&tallies, &shards),
+        load: load::summary(service),
+        machine: service.host.status().await,
+    }
+}
+
+fn sum(shards: &[Status], metric: fn(&Status) -> u64) -> u64 {
+    shards.iter().map(metric).sum()
+}
+
+fn max(shards: &[Status], metric: fn(&Status) -> u64) -> u64 {
+    shards.iter().map(metric).max().unwrap_or(0)
+}
+
+async fn node_status(service: &Service, shards: &[Status]) -> api::Node {
     let (trust, store) = {
         let identity = service.cluster.identity.lock().await;
         (identity.trust(), identity.store())
     };
-    let complete = shards.iter().all(|shard| shard.complete);
-    let tallies = service.metrics.tallies();
-    let mut latency = tally::latency_json(&tallies);
-    latency["before"] = service.metrics.latency_history.json(Instant::now());
-    json!({
-        "cluster": service.cluster.hello.cluster.to_string(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "layout": {
-            "version": layout.version(),
-            "hash": layout.hash().to_string(),
-            "n": layout.n(),
-            "partitions": layout.partitions(),
-            "spread": host_report::spread_json(layout),
+    api::Node {
+        id: service.node().to_string(),
+        name: service.name.clone(),
+        standing: Standing::new(shards.iter().all(|shard| shard.complete)),
+        trust: trust.into(),
+        store: store.to_string(),
+        level: service.cluster.users.level(),
+        draining: service.is_draining(),
+        uptime_ms: service.started.elapsed().as_millis() as u64,
+        shards: service.shards.count() as u64,
+        homes: sum(shards, |shard| shard.homes as u64),
+        filling: sum(shards, |shard| shard.filling as u64),
+        hints: sum(shards, |shard| shard.hints.hints),
+        hint_bytes: sum(shards, |shard| shard.hints.bytes),
+        hint_bytes_max: sum(shards, |shard| shard.hints.bytes_max),
+        hint_stores: sum(shards, |shard| shard.hints.stores as u64),
+        hint_oldest_ms: max(shards, |shard| shard.hints.oldest_ms),
+        hint_alarm: shards.iter().any(|shard| shard.hints.alarm),
+        in_flight: sum(shards, |shard| shard.in_flight as u64),
+        disk_stalls: shards.iter().any(|shard| shard.disk_stalls),
+        clock: api::Clock {
+            sure: shards.iter().all(|shard| shard.clock.sure),
+            ahead_ms: shards[0].clock.ahead_ms,
         },
-        "node": {
-            "id": service.node().to_string(),
-            "name": service.name,
-            "standing": if complete { "continuous" } else { "unproven" },
-            "trust": trust,
-            "store": store.to_string(),
-            "level": service.cluster.users.level(),
-            "draining": service.is_draining(),
-            "uptime_ms": service.started.elapsed().as_millis() as u64,
-            "shards": service.shards.count(),
-            "homes": shards.iter().map(|shard| shard.homes).sum::<usize>(),
-            "filling": shards.iter().map(|shard| shard.filling).sum::<usize>(),
-            "hints": shards.iter().map(|shard| shard.hints.hints).sum::<u64>(),
-            "hint_bytes": shards.iter().map(|shard| shard.hints.bytes).sum::<u64>(),
-            "hint_bytes_max": shards.iter().map(|shard| shard.hints.bytes_max).sum::<u64>(),
-            "hint_stores": shards.iter().map(|shard| shard.hints.stores).sum::<usize>(),
-            "hint_oldest_ms": shards.iter().map(|shard| shard.hints.oldest_ms).max(),
-            "hint_alarm": shards.iter().any(|shard| shard.hints.alarm),
-            "in_flight": shards.iter().map(|shard| shard.in_flight).sum::<usize>(),
-            "disk_stalls": shards.iter().any(|shard| shard.disk_stalls),
-            "clock": { "sure": shards.iter().all(|shard| shard.clock.sure), "ahead_ms": shards[0].clock.ahead_ms },
-            "background": background_json(&shards),
-            "clients": { "http": service.clients(Door::Http), "resp": service.clients(Door::Resp) },
+        background: api::Background {
+            budget_bytes_per_s: sum(shards, |shard| shard.admission.budget_bytes_per_s),
+            drawn_bytes_per_s: sum(shards, |shard| shard.admission.drawn_bytes_per_s),
+            foreground_p99_us: max(shards, |shard| shard.admission.foreground_p99_us),
+            limit_us: max(shards, |shard| shard.admission.limit_us),
+            sync_p99_us: max(shards, |shard| shard.admission.sync_p99_us),
+            waiting: sum(shards, |shard| shard.admission.waiting as u64),
         },
-        "refilling": refilling_json(service, &shards),
-        "behind": behind_json(service, &shards),
-        "members": members,
-        "store": {
-            "engine": service.store.name(),
-            "stored_bytes": stats.stored_bytes,
-            "batches": stats.batches,
-            "syncs": stats.syncs,
-            "sync_mean_us": mean_us,
-            "sync_max_us": stats.sync_nanos_max / 1000,
-            "broken": shards.iter().find_map(|shard| shard.broken.clone()),
-            "full": shards.iter().any(|shard| shard.full),
-            "damaged_rows": shards.iter().map(|shard| shard.damaged).sum::<usize>(),
-            "damaged_partitions": shards.iter().map(|shard| shard.damaged_partitions).sum::<usize>(),
-            // Nodes of release 5feb7bb compare this with their own setting.
-            "reclaim": true,
-            "tombstones": shards.iter().map(|shard| shard.tombstones).sum::<u64>(),
-            "reclaim_blocked_by": blocking,
-            "holes": shards.iter().map(|shard| shard.holes).sum::<usize>(),
-        },
-        "memory": service.memory.json(),
-        "audits": {
-            "oldest_ms": shards.iter().map(|shard| shard.audits.oldest_ms).max(),
-            "verified_ms": shards.iter().filter_map(|shard| shard.audits.verified_ms).max(),
-            "pairs": shards.iter().map(|shard| shard.audits.pairs).sum::<usize>(),
-            "missing": shards.iter().map(|shard| shard.audits.missing).sum::<usize>(),
-            "different": shards.iter().map(|shard| shard.audits.different).sum::<usize>(),
-            "interval_ms": shards.iter().map(|shard| shard.audits.interval_ms).max(),
-        },
-        "latency": latency,
-        "conflicts": conflicts_json(&tallies, &shards),
-        "load": load::brief_json(service),
-        "machine": service.host.json().await,
-    })
+        clients: api::Clients { http: service.clients(Door::Http), resp: service.clients(Door::Resp) },
+    }
+}
+
+fn store_status(service: &Service, shards: &[Status]) -> api::Store {
+    let stats = service.store.stats();
+    let blocking = shards.iter().flat_map(|shard| &shard.reclaim_blocked_by);
+    let blocking: BTreeSet<String> = blocking.map(|&id| service.cluster.name_of(id)).collect();
+    api::Store {
+        engine: service.store.name().to_owned(),
+        stored_bytes: stats.stored_bytes,
+        batches: stats.batches,
+        syncs: stats.syncs,
+        sync_mean_us: stats.sync_nanos.checked_div(stats.syncs).unwrap_or(0) / 1000,
+        sync_max_us: stats.sync_nanos_max / 1000,
+        broken: shards.iter().find_map(|shard| shard.broken.clone()),
+        full: shards.iter().any(|shard| shard.full),
+        damaged_rows: sum(shards, |shard| shard.damaged as u64),
+        damaged_partitions: sum(shards, |shard| shard.damaged_partitions as u64),
+        // Nodes of release 5feb7bb compare this with their own setting.
+        reclaim: Some(true),
+        tombstones: sum(shards, |shard| shard.tombstones),
+        reclaim_blocked_by: blocking.into_iter().collect(),
+        holes: sum(shards, |shard| shard.holes as u64),
+    }
 }
 
 /// Returns the partitions that are being refilled after data loss, and the homes from which they still need data.
-fn refilling_json(service: &Service, shards: &[Status]) -> Vec<Value> {
+fn refills(service: &Service, shards: &[Status]) -> Vec<api::Refill> {
     let entry = |refilling: &Refilling| {
         let from: Vec<String> = refilling.from.iter().map(|home| service.cluster.name_of(*home)).collect();
-        json!({ "partition": refilling.partition.0, "from": from })
+        api::Refill { partition: refilling.partition.0, from }
     };
     shards.iter().flat_map(|shard| &shard.refilling).map(entry).collect()
 }
 
 /// Returns, for each partition and each of its other homes, how many writes this node was missing at their last comparison.
-fn behind_json(service: &Service, shards: &[Status]) -> Vec<Value> {
-    let entry = |lag: &Lag| {
-        json!({
-            "partition": lag.partition.0,
-            "peer": service.cluster.name_of(lag.peer),
-            "unseen": lag.unseen,
-            "known_for_ms": lag.known_for.as_millis() as u64,
-        })
+fn lags(service: &Service, shards: &[Status]) -> Vec<api::Lag> {
+    let entry = |lag: &Lag| api::Lag {
+        partition: lag.partition.0,
+        peer: service.cluster.name_of(lag.peer),
+        unseen: lag.unseen,
+        known_for_ms: lag.known_for.as_millis() as u64,
     };
     shards.iter().flat_map(|shard| &shard.behind).map(entry).collect()
 }
 
 /// Returns how often keys had siblings, and how many keys in each bucket have siblings now.
-fn conflicts_json(tallies: &[Arc<Tally>], shards: &[Status]) -> Value {
+fn conflicts(tallies: &[Arc<Tally>], shards: &[Status]) -> Conflicts {
     let mut buckets: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
     for conflicts in shards.iter().flat_map(|shard| &shard.conflicts) {
         let [keys, crowded] = buckets.entry(&conflicts.bucket).or_default();
         (*keys, *crowded) = (*keys + conflicts.keys, *crowded + conflicts.crowded);
     }
-    let entry = |(bucket, [keys, crowded]): (&str, [usize; 2])| json!({ "bucket": bucket, "keys": keys, "crowded": crowded });
-    let mut object = tally::conflicts_json(tallies);
-    object["buckets"] = buckets.into_iter().map(entry).collect();
-    object
+    let entry = |(bucket, [keys, crowded]): (&str, [usize; 2])| BucketConflicts {
+        bucket: bucket.to_owned(),
+        keys: keys as u64,
+        crowded: crowded as u64,
+    };
+    Conflicts { buckets: buckets.into_iter().map(entry).collect(), ..tally::conflicts(tallies) }
 }
 
-/// Returns the pacing of background work across all shards: rates are summed, and times are the maximum.
-fn background_json(shards: &[Status]) -> Value {
-    let per_shard =
-        |metric: fn(&AdmissionStatus) -> u64| shards.iter().map(move |shard| metric(&shard.admission));
-    json!({
-        "budget_bytes_per_s": per_shard(|a| a.budget_bytes_per_s).sum::<u64>(),
-        "drawn_bytes_per_s": per_shard(|a| a.drawn_bytes_per_s).sum::<u64>(),
-        "foreground_p99_us": per_shard(|a| a.foreground_p99_us).max(),
-        "limit_us": per_shard(|a| a.limit_us).max(),
-        "sync_p99_us": per_shard(|a| a.sync_p99_us).max(),
-        "waiting": per_shard(|a| a.waiting as u64).sum::<u64>(),
-    })
-}
-
-fn member_json(service: &Service, ring: &Ring, shards: &[Status], member: &Member) -> Value {
+fn member_status(service: &Service, ring: &Ring, shards: &[Status], member: &Member) -> api::Member {
     let is_self = member.id == service.node();
     let statuses: Vec<PeerStatus> = shards
         .iter()
@@ -200,35 +209,30 @@ fn member_json(service: &Service, ring: &Ring, shards: &[Status], member: &Membe
         .copied()
         .collect();
     let (http, resp) = doors_of(service, member);
-    let health = statuses.iter().map(|peer| peer.health).max();
-    json!({
-        "id": member.id.to_string(),
-        "name": member.name,
-        "zone": member.zone,
-        "weight": member.weight,
-        "slots": ring.reads.slots_of(member.id),
-        "peer": ring.peers.get(&member.id).map_or(&member.address, |peer| &peer.address),
-        "http": http,
-        "resp": resp,
-        "self": is_self,
-        "connected": is_self || (!statuses.is_empty() && statuses.iter().all(|peer| peer.connected)),
-        "health": match health {
-            _ if is_self => "up",
-            Some(Health::Up) => "up",
-            Some(Health::Suspect) => "suspect",
-            Some(Health::Down) | None => "down",
-        },
-        "colour": match health {
-            _ if is_self => "green",
-            Some(Health::Up) => "green",
-            Some(Health::Suspect) => "yellow",
-            Some(Health::Down) | None => "red",
-        },
-        "without_rounds": ring.without_rounds.contains(&member.id),
-        "degraded": statuses.iter().any(|peer| peer.degraded),
-        "p50_us": statuses.iter().map(|peer| peer.p50_us).max().unwrap_or(0),
-        "p99_us": statuses.iter().map(|peer| peer.p99_us).max().unwrap_or(0),
-    })
+    let worst = if is_self { Some(Health::Up) } else { statuses.iter().map(|peer| peer.health).max() };
+    let (health, colour) = match worst {
+        Some(Health::Up) => (api::Health::Up, Colour::Green),
+        Some(Health::Suspect) => (api::Health::Suspect, Colour::Yellow),
+        Some(Health::Down) | None => (api::Health::Down, Colour::Red),
+    };
+    api::Member {
+        id: member.id.to_string(),
+        name: member.name.clone(),
+        zone: member.zone.clone(),
+        weight: member.weight,
+        slots: ring.reads.slots_of(member.id),
+        peer: ring.peers.get(&member.id).map_or(&member.address, |peer| &peer.address).clone(),
+        http,
+        resp,
+        is_self,
+        connected: is_self || (!statuses.is_empty() && statuses.iter().all(|peer| peer.connected)),
+        health,
+        colour,
+        without_rounds: ring.without_rounds.contains(&member.id),
+        degraded: statuses.iter().any(|peer| peer.degraded),
+        p50_us: statuses.iter().map(|peer| peer.p50_us).max().unwrap_or(0),
+        p99_us: statuses.iter().map(|peer| peer.p99_us).max().unwrap_or(0),
+    }
 }
 
 /// Returns the addresses of a member's HTTP and Redis doors. The latter is `None` if unknown.
@@ -244,27 +248,30 @@ pub(super) fn doors_of(service: &Service, member: &Member) -> (String, Option<St
 
 /// `GET /v1/cluster/load`: returns this node's client requests per partition over the last minute or two, and the large collections that
 /// change often.
-pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Load>, Problem> {
     input::query(&parts.uri, &[])?;
     let layout = service.layout();
     let (window, requests) = service.load.recent(Instant::now());
-    let partitions = requests.iter().enumerate().filter(|(_, asked)| asked.all() > 0).map(|(at, asked)| {
+    let partitions = requests.iter().enumerate().filter(|(_, count)| count.all() > 0).map(|(at, count)| {
         let homes = layout.homes(PartitionId(at as u16)).iter();
         let homes: Vec<String> = homes.map(|home| service.cluster.name_of(*home)).collect();
-        json!({ "partition": at, "reads": asked.reads, "writes": asked.writes, "homes": homes })
+        PartitionLoad { partition: at as u16, reads: count.reads, writes: count.writes, homes }
     });
-    Ok(Json(json!({
-        "node": service.node().to_string(),
-        "name": service.name,
-        "window_ms": window.as_millis() as u64,
-        "imbalance": imbalance_of(&layout, &requests),
-        "partitions": partitions.collect::<Vec<_>>(),
-        "busy": busy::json(&service, &parts.headers).await,
-    })))
+    Ok(Json(Load {
+        node: service.node().to_string(),
+        name: service.name.clone(),
+        window_ms: window.as_millis() as u64,
+        imbalance: imbalance_of(&layout, &requests),
+        partitions: partitions.collect(),
+        busy: busy::collections(&service, &parts.headers).await,
+    }))
 }
 
 /// `GET /v1/ring/{bucket}/{key}`: returns the key's homes, and what each one stores.
-pub(crate) async fn ring(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn ring(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Placement>, Problem> {
     let key = input::key_of(&parts.uri, RING)?;
     let call = Call::new(REQUEST_MS, request::Request::Locate(key.clone()));
     let located = match service.shards.call(call).await {
@@ -273,42 +280,37 @@ pub(crate) async fn ring(State(service): State<Arc<Service>>, parts: Parts) -> R
     };
     let name = |node: NodeId| service.cluster.name_of(node);
     let homes = located.homes.iter().map(|(node, stored)| {
-        let mut home = json!({ "node": node.to_string(), "name": name(*node) });
-        match stored {
-            Ok(record) => {
-                home["holds"] =
-                    record.as_ref().map_or(Value::Null, |record| record_json(record, located.now_ms))
-            }
-            Err(error) => home["error"] = error.clone().into(),
-        }
-        home
+        let reply = match stored {
+            Ok(record) => HomeReply::Holds(record.as_ref().map(|record| describe(record, located.now_ms))),
+            Err(error) => HomeReply::Error(error.clone()),
+        };
+        Home { node: node.to_string(), name: name(*node), reply }
     });
-    let homes: Vec<Value> = homes.collect();
     let fallbacks =
-        located.fallbacks.iter().map(|&node| json!({ "node": node.to_string(), "name": name(node) }));
-    let mut object = json!({ "bucket": key.bucket() });
-    output::put_key(&mut object, key.key());
-    object["partition"] = located.partition.0.into();
-    object["homes"] = homes.into();
-    object["fallbacks"] = fallbacks.collect();
-    Ok(Json(object))
+        located.fallbacks.iter().map(|&node| NodeName { node: node.to_string(), name: name(node) });
+    Ok(Json(Placement {
+        key: key_name(&key),
+        partition: located.partition.0,
+        homes: homes.collect(),
+        fallbacks: fallbacks.collect(),
+    }))
 }
 
-fn record_json(record: &Record, now_ms: u64) -> Value {
+fn describe(record: &Record, now_ms: u64) -> ring::Record {
     let siblings = record.siblings().iter().map(|sibling| {
         let elements = elements_of(sibling).filter(|_| sibling.is_live(now_ms));
         let bytes = sibling
             .live_value(now_ms)
             .map(|value| value.len() as u64)
             .or(elements.map(|elements| elements.bytes()));
-        json!({
-            "id": sibling.dot.to_string(),
-            "time": crate::keys::written_at(sibling),
-            "bytes": bytes,
-            "deleted": bytes.is_none(),
-        })
+        ring::Sibling {
+            id: sibling.dot.to_string(),
+            time: crate::keys::written_at(sibling),
+            bytes,
+            deleted: bytes.is_none(),
+        }
     });
-    json!({ "etag": format!("{:016x}", record.tag()), "siblings": siblings.collect::<Vec<_>>() })
+    ring::Record { etag: format!("{:016x}", record.tag()), siblings: siblings.collect() }
 }
 
 /// `GET /livez`: shows only that the process is alive.

@@ -3,21 +3,20 @@
 
 use crate::service::Service;
 use crate::telemetry::load::Requests;
+use gramme_api::traffic::{HotPartition, LoadSummary};
 use gramme_core::{Layout, NodeId, PartitionId};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// Returns the summary for the status.
-pub(super) fn brief_json(service: &Service) -> Value {
+pub(super) fn summary(service: &Service) -> LoadSummary {
     let (window, counts) = service.load.recent(Instant::now());
-    let mut brief = brief(&service.layout(), &counts, |node| service.cluster.name_of(node));
-    brief["window_ms"] = (window.as_millis() as u64).into();
-    brief
+    let summary = summarize(&service.layout(), &counts, |node| service.cluster.name_of(node));
+    LoadSummary { window_ms: window.as_millis() as u64, ..summary }
 }
 
 /// Builds the summary. For each node, `carries` counts the requests to partitions of which it is a home.
-fn brief(layout: &Layout, count: &[Requests], name_of: impl Fn(NodeId) -> String) -> Value {
+fn summarize(layout: &Layout, count: &[Requests], name_of: impl Fn(NodeId) -> String) -> LoadSummary {
     let mut carries: BTreeMap<NodeId, u64> = layout.members().iter().map(|member| (member.id, 0)).collect();
     let mut order: Vec<usize> = (0..count.len()).filter(|&at| count[at].all() > 0).collect();
     for &at in &order {
@@ -31,13 +30,10 @@ fn brief(layout: &Layout, count: &[Requests], name_of: impl Fn(NodeId) -> String
     let hottest = order.into_iter().take(HOTTEST).map(|at| {
         let homes = layout.homes(PartitionId(at as u16)).iter();
         let homes: Vec<String> = homes.map(|home| name_of(*home)).collect();
-        json!({ "partition": at, "requests": count[at].all(), "homes": homes })
+        HotPartition { partition: at as u16, requests: count[at].all(), homes }
     });
-    json!({
-        "requests": count.iter().map(|count| count.all()).sum::<u64>(),
-        "carries": carries,
-        "hottest": hottest.collect::<Vec<_>>(),
-    })
+    let requests = count.iter().map(|count| count.all()).sum();
+    LoadSummary { requests, carries, hottest: hottest.collect(), window_ms: 0 }
 }
 
 /// How many partitions a summary lists. A partition that is hot in the cluster is among the hottest of some node.
@@ -48,6 +44,7 @@ const HOTTEST: usize = 8;
 mod tests {
     use super::*;
     use gramme_core::Member;
+    use serde_json::json;
 
     #[test]
     fn what_each_home_carries_is_told_with_the_hottest_partitions() {
@@ -63,7 +60,7 @@ mod tests {
         let mut counts = vec![Requests { reads: 0, writes: 0 }; 16];
         counts[4] = Requests { reads: 7, writes: 2 };
         counts[9] = Requests { reads: 90, writes: 0 };
-        let summary = brief(&layout, &counts, |node| format!("n{}", node.0));
+        let summary = json!(summarize(&layout, &counts, |node| format!("n{}", node.0)));
         assert_eq!(summary["requests"], 99);
         assert_eq!(summary["carries"], json!({ "n1": 99, "n2": 99, "n3": 99 }));
         let hottest = summary["hottest"].as_array().unwrap();

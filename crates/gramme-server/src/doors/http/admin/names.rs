@@ -1,12 +1,15 @@
-//! Resolves node ids to names. A node that is about to join, or has left, is in no layout, so its self-reported name is used.
+//! Names nodes and keys in responses. A node that is about to join, or has left, is in no layout, so its self-reported name is used.
 
 use crate::doors::http::failed;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
-use gramme_core::NodeId;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use gramme_api::layout::NodeName;
+use gramme_api::ring::KeyName;
 use gramme_core::limits::REQUEST_MS;
+use gramme_core::{Key, NodeId};
 use gramme_node::request::{Request, Response};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// All nodes that this node knows, by id.
@@ -43,19 +46,24 @@ impl Names {
         }
     }
 
-    /// Returns `{"node": id, "name": name}`. If the name is not known, the id takes its place.
-    pub(crate) fn json(&self, node: NodeId) -> Value {
-        let id = node.to_string();
-        let name = self.0.get(&node).map_or(&id, |known| &known.name);
-        json!({ "node": id, "name": name })
+    /// Returns a node's id and name. If the name is not known, the id takes its place.
+    pub(crate) fn get(&self, node: NodeId) -> NodeName {
+        let name = self.0.get(&node).map_or_else(|| node.to_string(), |known| known.name.clone());
+        NodeName { node: node.to_string(), name }
     }
 
-    pub(crate) fn all<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<Value> {
-        nodes.into_iter().map(|node| self.json(*node)).collect()
+    pub(crate) fn all<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<NodeName> {
+        nodes.into_iter().map(|node| self.get(*node)).collect()
     }
 
     /// Returns the address at which clients reach a node, if it is known.
     pub(crate) fn http(&self, node: NodeId) -> Option<&str> {
         self.0.get(&node).map(|known| &*known.http).filter(|http| !http.is_empty())
     }
+}
+
+pub(super) fn key_name(key: &Key) -> KeyName {
+    let text = std::str::from_utf8(key.key()).ok().map(str::to_owned);
+    let key_base64 = text.is_none().then(|| STANDARD.encode(key.key()));
+    KeyName { bucket: key.bucket().to_owned(), key: text, key_base64 }
 }

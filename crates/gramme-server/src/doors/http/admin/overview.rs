@@ -18,7 +18,9 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
-use serde_json::Value;
+use gramme_api::status::{Member, Status};
+use gramme_api::{Verbatim, overview};
+use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -36,13 +38,14 @@ pub(crate) struct Overview {
 struct CachedBody(Mutex<Option<(Instant, Bytes)>>);
 
 impl CachedBody {
-    async fn get_or_refresh(&self, gather: impl Future<Output = Value>) -> Response<Body> {
+    async fn get_or_refresh(&self, gather: impl Future<Output = impl Serialize>) -> Response<Body> {
         // If a refresh is in progress for another client, wait here and share its result.
         let mut latest = self.0.lock().await;
         let text = match &*latest {
             Some((at, text)) if at.elapsed() < CACHE_TTL => text.clone(),
             _ => {
-                let text = Bytes::from(gather.await.to_string());
+                let text =
+                    Bytes::from(serde_json::to_vec(&gather.await).expect("responses have only string keys"));
                 *latest = Some((Instant::now(), text.clone()));
                 text
             }
@@ -63,26 +66,25 @@ pub(crate) async fn overview(
     Ok(cached.status.get_or_refresh(gather(&service)).await)
 }
 
-async fn gather(service: &Service) -> Value {
-    let own_status = cluster::status_json(service).await;
+async fn gather(service: &Service) -> overview::Overview {
+    let own_status = cluster::local_status(service).await;
     let ring = service.cluster.ring();
-    let members = own_status["members"].as_array().map_or(&[][..], Vec::as_slice);
+
     let reports = futures_util::future::join_all(
-        members.iter().map(|member| member_status(service, &own_status, member)),
+        own_status.members.iter().map(|member| member_status(service, &own_status, member)),
     );
-    let (reports, change): (Vec<StatusResult>, Value) = tokio::join!(reports, change::gather(service));
+    let (reports, change) = tokio::join!(reports, change::gather(service));
     health::overview(own_status, &reports, change, Layouts { reads: &ring.reads, newest: &ring.newest })
 }
 
 /// Returns the status of a member.
-async fn member_status(service: &Service, own_status: &Value, member: &Value) -> StatusResult {
-    if member["self"] == true {
-        return Ok(own_status.clone());
+async fn member_status(service: &Service, own_status: &Status, member: &Member) -> StatusResult {
+    if member.is_self {
+        return Ok(own_status.clone().into());
     }
-    let address = member["http"].as_str().unwrap_or_default();
-    let id = member["id"].as_str().unwrap_or_default();
-    let status = fetch::get(service, id, address, "/v1/cluster/status").await?;
-    if status["node"]["id"] != member["id"] || status["cluster"] != own_status["cluster"] {
+    let status: Verbatim<Status> =
+        fetch::get(service, &member.id, &member.http, "/v1/cluster/status").await?;
+    if status.node.id != member.id || status.cluster != own_status.cluster {
         return Err("another node answers there".into());
     }
     Ok(status)

@@ -1,7 +1,7 @@
 //! Handles `GET /v1/cluster/plan`: what committing the staged changes would do. The plan is exact, and the same on every node. The data
 //! volume and duration are this node's estimates, based on its own store size and background work budget.
 
-use super::changes::{decree_json, settled_json};
+use super::changes::{layout_id, layout_number};
 use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
@@ -9,30 +9,34 @@ use crate::service::Service;
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
+use gramme_api::layout::NodeName;
+use gramme_api::plan::{self as api, Estimate, Move, PlannedLayout, Zones};
 use gramme_core::layout::plan::{Plan, Share};
 use gramme_core::limits::{RECORD_COST_BYTES, REQUEST_MS};
 use gramme_core::paxos::Decree;
 use gramme_core::{Layout, NodeId};
 use gramme_node::request::{Planned, Request, Response, Status};
 use gramme_storage::Engine;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) async fn plan(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn plan(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<api::Plan>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(Json(report(&service).await?))
 }
 
-/// Returns the plan as the JSON response body.
-pub(crate) async fn report(service: &Service) -> Result<Value, Problem> {
+/// Returns the plan for the staged changes.
+pub(crate) async fn report(service: &Service) -> Result<api::Plan, Problem> {
     let planned = match service.call(REQUEST_MS, Request::Plan).await {
         Response::Planned(planned) => planned,
         other => return Err(failed(other)),
     };
     let keys = super::repair::keys(service).await?;
     let own = LocalStats::new(service.store.stats().stored_bytes, keys, &service.statuses().await);
-    Ok(plan_json(&planned, own))
+    Ok(describe(&planned, own))
 }
 
 /// This node's statistics, on which the estimate is based. The estimate assumes that all other nodes are similar.
@@ -57,68 +61,68 @@ impl LocalStats {
     }
 }
 
-fn plan_json(planned: &Planned, own: LocalStats) -> Value {
+fn describe(planned: &Planned, own: LocalStats) -> api::Plan {
     let plan = &planned.plan;
     let last = plan.last();
     let slots = last.n() * last.partitions();
     let mut shares: Vec<&Share> = plan.shares().iter().collect();
     shares.sort_by_key(|share| &share.name);
-    json!({
-        "hash": plan.hash().to_string(),
-        "after": decree_json(planned.after),
-        "versions": versions_json(plan, planned.after),
-        "n": last.n(),
-        "partitions": last.partitions(),
-        "shares": shares.into_iter().map(|share| share_json(share, last, slots)).collect::<Vec<_>>(),
-        "replicas": plan.moves().len(),
-        "moves": moves_json(plan),
-        "estimate": estimate_json(plan, own),
-        "zones": { "before": planned.zones.0, "after": planned.zones.1, "of": last.n().min(zones(last)) },
-        "live_homes_kept": planned.live_homes_kept,
-        "warnings": plan.warnings().iter().map(ToString::to_string).collect::<Vec<_>>(),
-    })
+    api::Plan {
+        hash: plan.hash().to_string(),
+        after: layout_number(planned.after),
+        versions: versions(plan, planned.after),
+        n: last.n() as u64,
+        partitions: last.partitions() as u64,
+        shares: shares.into_iter().map(|share| describe_share(share, last, slots)).collect(),
+        replicas: plan.moves().len() as u64,
+        moves: moves(plan),
+        estimate: estimate(plan, own),
+        zones: Zones { before: planned.zones.0, after: planned.zones.1, possible: last.n().min(zones(last)) },
+        live_homes_kept: planned.live_homes_kept as u64,
+        warnings: plan.warnings().iter().map(ToString::to_string).collect(),
+    }
 }
 
 /// Returns the layouts that a commit creates, in order, and how many replicas each moves.
-fn versions_json(plan: &Plan, after: Decree) -> Vec<Value> {
+fn versions(plan: &Plan, after: Decree) -> Vec<PlannedLayout> {
     let entry = |layout: &Layout| {
         let decree = Decree { version: layout.version(), ..after };
-        let mut object = settled_json((decree, layout.hash()));
-        object["replicas"] = plan.moves().iter().filter(|one| one.version == layout.version()).count().into();
-        object
+        let replicas = plan.moves().iter().filter(|one| one.version == layout.version()).count();
+        PlannedLayout { id: layout_id((decree, layout.hash())), replicas }
     };
     plan.chain().iter().map(entry).collect()
 }
 
-fn share_json(share: &Share, last: &Layout, slots: usize) -> Value {
+fn describe_share(share: &Share, last: &Layout, slots: usize) -> api::Share {
     let percent = |count: usize| (count as f64 * 1000.0 / slots as f64).round() / 10.0;
     let member = last.member(share.node);
-    json!({
-        "node": share.node.to_string(),
-        "name": share.name,
-        "zone": member.map(|member| &member.zone),
-        "weight": member.map(|member| member.weight),
-        "slots_before": share.before,
-        "slots_after": share.after,
-        "percent_before": percent(share.before),
-        "percent_after": percent(share.after),
-    })
+    api::Share {
+        node: share.node.to_string(),
+        name: share.name.clone(),
+        zone: member.map(|member| member.zone.clone()),
+        weight: member.map(|member| member.weight),
+        slots_before: share.before,
+        slots_after: share.after,
+        percent_before: percent(share.before),
+        percent_after: percent(share.after),
+    }
 }
 
-fn moves_json(plan: &Plan) -> Vec<Value> {
+fn moves(plan: &Plan) -> Vec<Move> {
     let name = |id: NodeId| {
         let share = plan.shares().iter().find(|share| share.node == id);
         share.map_or_else(|| id.to_string(), |share| share.name.clone())
     };
-    let node = |id: NodeId| json!({ "node": id.to_string(), "name": name(id) });
+    let node = |id: NodeId| NodeName { node: id.to_string(), name: name(id) };
     let mut moved: Vec<((NodeId, NodeId), usize)> = plan.moved().into_iter().collect();
     moved.sort_by_cached_key(|((from, to), _)| (name(*from), name(*to)));
-    let entry = |((from, to), replicas): ((NodeId, NodeId), usize)| json!({ "from": node(from), "to": node(to), "replicas": replicas });
+    let entry =
+        |((from, to), replicas): ((NodeId, NodeId), usize)| Move { from: node(from), to: node(to), replicas };
     moved.into_iter().map(entry).collect()
 }
 
 /// Returns the estimate. Numbers that this node cannot estimate are null.
-fn estimate_json(plan: &Plan, own: LocalStats) -> Value {
+fn estimate(plan: &Plan, own: LocalStats) -> Estimate {
     let mut receivers: BTreeMap<NodeId, u64> = BTreeMap::new();
     plan.moves().iter().for_each(|one| *receivers.entry(one.to).or_default() += 1);
     // A new home fetches a full copy from each old home.
@@ -130,13 +134,13 @@ fn estimate_json(plan: &Plan, own: LocalStats) -> Value {
     let sending = work.and_then(|work| if work == 0 { Some(0) } else { work.checked_div(bytes_per_s) });
     let most = receivers.values().max().copied().unwrap_or(0);
     let seconds = sending.map(|seconds| seconds + (most * PARTITION_MS).div_ceil(1000));
-    json!({
-        "bytes": bytes,
-        "bytes_per_replica": own.bytes_per_replica,
-        "receivers": receivers.len(),
-        "bytes_per_s": bytes_per_s,
-        "seconds": seconds,
-    })
+    Estimate {
+        bytes,
+        bytes_per_replica: own.bytes_per_replica,
+        receivers: receivers.len(),
+        bytes_per_s,
+        seconds,
+    }
 }
 
 /// The minimum time to fetch a partition, however small: the node queries each home, and syncs what it receives.
@@ -153,6 +157,7 @@ mod tests {
     use gramme_core::layout::plan::{min_zones, plan};
     use gramme_core::layout::staged::{Change, Staged};
     use gramme_core::{Member, Stamp};
+    use serde_json::{Value, json};
 
     fn member(id: u64) -> Member {
         Member {
@@ -178,10 +183,10 @@ mod tests {
     #[test]
     fn a_plan_tells_shares_moves_and_what_it_is_likely_to_take() {
         let planned = a_fourth_joins();
-        let body = plan_json(
+        let body = json!(describe(
             &planned,
             LocalStats { bytes_per_replica: Some(1000), keys_per_replica: 2, bytes_per_s: 100 },
-        );
+        ));
         assert_eq!(body["hash"], planned.plan.hash().to_string());
         assert_eq!(body["after"], json!({ "version": 1, "lineage": 0 }));
         assert_eq!(body["replicas"], 48);
@@ -218,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_node_that_holds_nothing_estimates_nothing() {
-        let body = plan_json(&a_fourth_joins(), LocalStats::new(5000, 7, &[]));
+        let body = json!(describe(&a_fourth_joins(), LocalStats::new(5000, 7, &[])));
         assert_eq!((&body["estimate"]["bytes"], &body["estimate"]["seconds"]), (&Value::Null, &Value::Null));
     }
 }

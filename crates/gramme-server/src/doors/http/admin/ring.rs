@@ -11,10 +11,10 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
+use gramme_api::ring::{MemberShare, Ring, RingMember};
 use gramme_core::gossip::user::Right;
 use gramme_core::{Layout, Member, PartitionId};
 use md5::{Digest, Md5};
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// `GET /v1/cluster/ring`. Without the `metrics` permission, returns only what a client needs to find a key's homes.
@@ -24,25 +24,27 @@ pub(crate) async fn ring(
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
     let layout = service.layout();
-    let is_brief =
-        !admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics));
+    let is_detailed =
+        admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics));
     let members = layout.members().iter().map(|member| {
         let (http, resp) = cluster::doors_of(&service, member);
-        let mut entry =
-            if is_brief { json!({ "id": member.id.to_string() }) } else { share_of(&layout, member) };
-        entry["http"] = http.into();
-        entry["resp"] = resp.into();
-        entry
+        RingMember {
+            id: member.id.to_string(),
+            share: is_detailed.then(|| share_of(&layout, member)),
+            http,
+            resp,
+        }
     });
-    let mut ring = json!({ "version": layout.version(), "partitions": layout.partitions() });
-    if !is_brief {
-        ring["hash"] = layout.hash().to_string().into();
-        ring["n"] = layout.n().into();
-    }
-    ring["members"] = members.collect();
-    ring["homes"] = homes_of(&layout);
+    let ring = Ring {
+        version: layout.version(),
+        partitions: layout.partitions(),
+        hash: is_detailed.then(|| layout.hash().to_string()),
+        n: is_detailed.then(|| layout.n()),
+        members: members.collect(),
+        homes: homes_of(&layout),
+    };
 
-    let text = ring.to_string();
+    let text = serde_json::to_string(&ring).expect("responses have only string keys");
     let tag = tag_of(&text);
     let is_known = !Conditions::for_read(&parts.headers).none_matches(KeyState::tagged(tag));
     let mut response = Response::new(if is_known { Body::empty() } else { Body::from(text) });
@@ -57,27 +59,26 @@ pub(crate) async fn ring(
 }
 
 /// Describes a member, including how many partitions it stores, and its fair share by weight.
-fn share_of(layout: &Layout, member: &Member) -> Value {
+fn share_of(layout: &Layout, member: &Member) -> MemberShare {
     let slots = (layout.n() * layout.partitions()) as f64;
     let weights: u64 = layout.members().iter().map(|member| u64::from(member.weight)).sum();
     // A member can be a home of a partition only once.
     let fair = (slots * f64::from(member.weight) / weights as f64).min(layout.partitions() as f64);
-    json!({
-        "id": member.id.to_string(),
-        "name": member.name,
-        "zone": member.zone,
-        "weight": member.weight,
-        "slots": layout.slots_of(member.id),
-        "fair": fair,
-    })
+    MemberShare {
+        name: member.name.clone(),
+        zone: member.zone.clone(),
+        weight: member.weight,
+        slots: layout.slots_of(member.id),
+        fair,
+    }
 }
 
 /// Returns the homes of each partition, as indexes into the member list.
-fn homes_of(layout: &Layout) -> Value {
+fn homes_of(layout: &Layout) -> Vec<Vec<usize>> {
     let index_of = |id| layout.members().binary_search_by_key(id, |member| member.id).ok();
     let home_indexes =
         |at| layout.homes(PartitionId(at as u16)).iter().filter_map(index_of).collect::<Vec<_>>();
-    (0..layout.partitions()).map(home_indexes).collect::<Vec<_>>().into()
+    (0..layout.partitions()).map(home_indexes).collect()
 }
 
 fn tag_of(text: &str) -> u64 {

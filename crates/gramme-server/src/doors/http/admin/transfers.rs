@@ -9,21 +9,26 @@ use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
+use gramme_api::layout::NodeName;
+use gramme_api::transfers::{self as api, Pending, Transfers};
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{self, Call, Incoming, Outgoing, Response, TransfersStatus};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// `GET`: returns the progress of the transfers.
-pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+pub(crate) async fn get(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Transfers>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(Json(own(&service).await?))
 }
 
 /// Returns this node's transfers, in the format of the `GET` response.
-pub(crate) async fn own(service: &Service) -> Result<Value, Problem> {
+pub(crate) async fn own(service: &Service) -> Result<Transfers, Problem> {
     query_shards(service, request::Request::Transfers).await
 }
 
@@ -31,7 +36,7 @@ pub(crate) async fn own(service: &Service) -> Result<Value, Problem> {
 pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Transfers>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let paused = paused(&input::object(body, EXAMPLE).await?)?;
@@ -47,7 +52,7 @@ fn paused(object: &Map<String, Value>) -> Result<bool, Problem> {
 }
 
 /// Queries every shard, and combines the replies.
-async fn query_shards(service: &Service, request: request::Request) -> Result<Value, Problem> {
+async fn query_shards(service: &Service, request: request::Request) -> Result<Transfers, Problem> {
     let mut shards = Vec::new();
     for shard in 0..service.shards.count() {
         let call = Call::new(REQUEST_MS, request.clone());
@@ -57,52 +62,52 @@ async fn query_shards(service: &Service, request: request::Request) -> Result<Va
         }
     }
     let names = Names::collect(service).await?;
-    Ok(to_json(service.node(), &service.name, &shards, &names))
+    Ok(combine(service.node(), &service.name, &shards, &names))
 }
 
-fn to_json(node: NodeId, name: &str, shards: &[TransfersStatus], names: &Names) -> Value {
+fn combine(node: NodeId, name: &str, shards: &[TransfersStatus], names: &Names) -> Transfers {
     let mut incoming: Vec<&Incoming> = shards.iter().flat_map(|shard| &shard.incoming).collect();
     incoming.sort_by_key(|one| one.partition);
     let mut outgoing: Vec<&Outgoing> = shards.iter().flat_map(|shard| &shard.outgoing).collect();
     outgoing.sort_by_key(|one| one.partition);
-    json!({
-        "node": node.to_string(),
-        "name": name,
-        "paused": shards.iter().any(|shard| shard.paused),
-        "arrived": shards.iter().map(|shard| shard.arrived).sum::<usize>(),
-        "bytes": shards.iter().map(|shard| shard.bytes).sum::<u64>(),
-        "bytes_per_s": shards.iter().map(|shard| shard.bytes_per_s).sum::<u64>(),
-        "from": counted(names, incoming.iter().flat_map(|one| &one.pending)),
-        "to": counted(names, outgoing.iter().flat_map(|one| &one.pending)),
-        "incoming": incoming.into_iter().map(|one| incoming_json(names, one)).collect::<Vec<_>>(),
-        "outgoing": outgoing.into_iter().map(|one| outgoing_json(names, one)).collect::<Vec<_>>(),
-    })
+    Transfers {
+        node: node.to_string(),
+        name: name.to_owned(),
+        paused: shards.iter().any(|shard| shard.paused),
+        arrived: shards.iter().map(|shard| shard.arrived as u64).sum(),
+        bytes: shards.iter().map(|shard| shard.bytes).sum(),
+        bytes_per_s: shards.iter().map(|shard| shard.bytes_per_s).sum(),
+        from: counted(names, incoming.iter().flat_map(|one| &one.pending)),
+        to: counted(names, outgoing.iter().flat_map(|one| &one.pending)),
+        incoming: incoming.into_iter().map(|one| describe_incoming(names, one)).collect(),
+        outgoing: outgoing.into_iter().map(|one| describe_outgoing(names, one)).collect(),
+        unknown: Map::new(),
+    }
 }
 
 /// Counts, per node, the partitions that are waiting for it.
-fn counted<'n>(names: &Names, nodes: impl Iterator<Item = &'n NodeId>) -> Vec<Value> {
-    let mut partitions: BTreeMap<NodeId, usize> = BTreeMap::new();
+fn counted<'n>(names: &Names, nodes: impl Iterator<Item = &'n NodeId>) -> Vec<Pending> {
+    let mut partitions: BTreeMap<NodeId, u64> = BTreeMap::new();
     nodes.for_each(|node| *partitions.entry(*node).or_default() += 1);
-    let entry = |(node, partitions): (NodeId, usize)| {
-        let mut object = names.json(node);
-        object["partitions"] = partitions.into();
-        object
+    let entry = |(node, partitions): (NodeId, u64)| {
+        let NodeName { node, name } = names.get(node);
+        Pending { node, name, partitions }
     };
     partitions.into_iter().map(entry).collect()
 }
 
-fn incoming_json(names: &Names, transfer: &Incoming) -> Value {
-    json!({
-        "partition": transfer.partition.0,
-        "done": names.all(&transfer.done),
-        "left": names.all(&transfer.pending),
-        "records": transfer.records,
-        "bytes": transfer.bytes,
-    })
+fn describe_incoming(names: &Names, transfer: &Incoming) -> api::Incoming {
+    api::Incoming {
+        partition: transfer.partition.0,
+        done: names.all(&transfer.done),
+        pending: names.all(&transfer.pending),
+        records: transfer.records,
+        bytes: transfer.bytes,
+    }
 }
 
-fn outgoing_json(names: &Names, transfer: &Outgoing) -> Value {
-    json!({ "partition": transfer.partition.0, "left": names.all(&transfer.pending) })
+fn describe_outgoing(names: &Names, transfer: &Outgoing) -> api::Outgoing {
+    api::Outgoing { partition: transfer.partition.0, pending: names.all(&transfer.pending) }
 }
 
 const EXAMPLE: &str = "{\"paused\": true}";
@@ -112,6 +117,7 @@ const EXAMPLE: &str = "{\"paused\": true}";
 mod tests {
     use super::*;
     use gramme_core::PartitionId;
+    use serde_json::json;
 
     #[test]
     fn what_comes_and_goes_in_all_shards_is_told_together() {
@@ -141,7 +147,7 @@ mod tests {
                 bytes_per_s: 30,
             },
         ];
-        let body = to_json(NodeId(4), "n4", &shards, &names);
+        let body = json!(combine(NodeId(4), "n4", &shards, &names));
         let node = |id: u64| json!({ "node": format!("{id:016x}"), "name": format!("n{id}") });
         let awaited = |id: u64, partitions: usize| json!({ "node": format!("{id:016x}"), "name": format!("n{id}"), "partitions": partitions });
         assert_eq!(

@@ -13,24 +13,28 @@ use axum::Json;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use gramme_api::settings as api;
 use gramme_core::gossip::user::{Grant, TokenHash, User};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 /// `GET /v1/users`: returns all users sorted by name, and whether the cluster accepts clients without a token. With `?tokens=whole`,
 /// includes the full token hashes, for a backup.
-pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
-    let to_json = match input::query(&parts.uri, &["tokens"])?.pop() {
-        None => to_json,
-        Some((_, value)) if value == b"whole" => restore::to_json,
+pub(crate) async fn all(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<api::Users>, Problem> {
+    let describe = match input::query(&parts.uri, &["tokens"])?.pop() {
+        None => describe,
+        Some((_, value)) if value == b"whole" => restore::describe,
         Some(_) => {
             return Err(Problem::bad_request("tokens is whole, or left out: then only their ids are given"));
         }
     };
     let users = &service.cluster.users;
     let is_open = users.anonymous(service.token.as_ref()).is_some();
-    let users: Vec<Value> = users.all().values().map(|known| to_json(&known.name, &known.user)).collect();
-    Ok(Json(json!({ "users": users, "open": is_open })))
+    let users = users.all().values().map(|known| describe(&known.name, &known.user)).collect();
+    Ok(Json(api::Users { users, open: is_open }))
 }
 
 /// `GET /v1/users/{user}`.
@@ -38,10 +42,10 @@ pub(crate) async fn get(
     State(service): State<Arc<Service>>,
     Path(name): Path<String>,
     parts: Parts,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<api::User>, Problem> {
     input::query(&parts.uri, &[])?;
     let known = service.cluster.users.get(&name).ok_or_else(|| user_changes::unknown(&name))?;
-    Ok(Json(to_json(&known.name, &known.user)))
+    Ok(Json(describe(&known.name, &known.user)))
 }
 
 /// `POST /v1/users/{user}`: adds or changes a user as the body specifies, and returns the user. The response includes a new token if the
@@ -50,20 +54,18 @@ pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     Path(name): Path<String>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<api::User>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let change = UserChange::parse(&input::object(body, EXAMPLE).await?)?;
     let new_token = change.token.then(|| tokens::generate(&name));
     let mut user = user_changes::change(&service, &name, |before| {
         let user = change.apply(&name, before, new_token.as_deref())?;
-        let shown = to_json(&name, &user);
+        let shown = describe(&name, &user);
         Ok((Some(user), shown))
     })
     .await?;
-    if let Some(token) = new_token {
-        user["token"] = token.into();
-    }
+    user.token = new_token;
     Ok(Json(user))
 }
 
@@ -168,13 +170,14 @@ impl UserChange {
     }
 }
 
-fn to_json(name: &str, user: &User) -> Value {
-    json!({
-        "user": name,
-        "off": user.is_off,
-        "rights": user.grants.iter().map(grants::text).collect::<Vec<_>>(),
-        "tokens": user.tokens.iter().map(tokens::id).collect::<Vec<_>>(),
-    })
+fn describe(name: &str, user: &User) -> api::User {
+    api::User {
+        name: name.to_owned(),
+        disabled: user.is_off,
+        permissions: user.grants.iter().map(grants::text).collect(),
+        tokens: user.tokens.iter().map(tokens::id).collect(),
+        token: None,
+    }
 }
 
 impl From<UserChangeError> for Problem {
@@ -209,7 +212,7 @@ mod tests {
             let Ok(change) = UserChange::parse(&object) else { return false };
             let before = (!change.add).then(User::default);
             if let Ok(user) = change.apply("ada", before, Some("ada.token")) {
-                assert_eq!(to_json("ada", &user)["tokens"].as_array().unwrap().len(), 1);
+                assert_eq!(describe("ada", &user).tokens.len(), 1);
             }
             true
         });

@@ -1,14 +1,17 @@
-//! Renders ring changes as JSON, in the format of docs/http-ring.md.
+//! Builds the responses about ring changes, as described in docs/http-ring.md.
 
 use super::super::names::Names;
+use gramme_api::layout::{
+    self as api, History, HistoryEntry, JoinRequest, LayoutId, LayoutNumber, Layouts, NodeAddress, NodeName,
+    StagedChange,
+};
 use gramme_core::change::{Progress, Step};
 use gramme_core::paxos::Decree;
 use gramme_core::{LayoutHash, NodeId};
 use gramme_node::request::{Committed, HistoryItem, NodeKnown, RingStatus, StagedItem};
-use serde_json::{Value, json};
 
 /// Returns the ring as `node` knows it.
-pub(super) fn ring_json(node: NodeId, name: &str, status: &RingStatus, mut names: Names) -> Value {
+pub(super) fn layouts(node: NodeId, name: &str, status: &RingStatus, mut names: Names) -> Layouts {
     for item in &status.staged {
         if names.http(item.node).is_none() {
             names.add(item.node, &item.name, "");
@@ -17,24 +20,28 @@ pub(super) fn ring_json(node: NodeId, name: &str, status: &RingStatus, mut names
     for asking in &status.joining {
         names.add(asking.node, &asking.fact.name, &asking.fact.http);
     }
-    json!({
-        "node": node.to_string(),
-        "name": name,
-        "reads": settled_json(status.reads),
-        "target": settled_json(status.target),
-        "head": settled_json(status.head),
-        "waiting": status.waiting,
-        "changing": is_changing(status),
-        "step": step_name(status.step),
-        "awaited": names.all(&status.awaited),
-        "progress": status.progress.iter().map(|(node, progress)| progress_json(&names, *node, *progress)).collect::<Vec<_>>(),
-        "staged": status.staged.iter().map(staged_json).collect::<Vec<_>>(),
-        "asking": status.joining.iter().map(asking_json).collect::<Vec<_>>(),
-        "leaving": status.leaving.iter().map(|node| located_json(&names, *node)).collect::<Vec<_>>(),
-        "is_member": status.is_member,
-        "is_gone": status.is_decommissioned,
-        "contradiction": status.contradiction.map(decree_json),
-    })
+    Layouts {
+        node: node.to_string(),
+        name: name.to_owned(),
+        reads: layout_id(status.reads),
+        target: layout_id(status.target),
+        head: layout_id(status.head),
+        waiting: status.waiting as u64,
+        changing: is_changing(status),
+        step: step(status.step),
+        awaited: names.all(&status.awaited),
+        progress: status
+            .progress
+            .iter()
+            .map(|(node, progress)| node_progress(&names, *node, *progress))
+            .collect(),
+        staged: status.staged.iter().map(staged_change).collect(),
+        joining: status.joining.iter().map(join_request).collect(),
+        leaving: status.leaving.iter().map(|node| node_address(&names, *node)).collect(),
+        is_member: status.is_member,
+        is_gone: status.is_decommissioned,
+        contradiction: status.contradiction.map(layout_number),
+    }
 }
 
 fn is_changing(status: &RingStatus) -> bool {
@@ -42,80 +49,79 @@ fn is_changing(status: &RingStatus) -> bool {
 }
 
 /// Returns all layouts, oldest first.
-pub(super) fn history_json(status: &RingStatus) -> Value {
-    json!({ "layouts": status.history.iter().map(item_json).collect::<Vec<_>>() })
+pub(super) fn history(status: &RingStatus) -> History {
+    History { layouts: status.history.iter().map(history_entry).collect() }
 }
 
 /// Returns the layouts that a commit created, in order.
-pub(super) fn committed_json(committed: &Committed) -> Value {
-    json!({ "layouts": committed.layouts.iter().map(|layout| settled_json(*layout)).collect::<Vec<_>>() })
+pub(super) fn committed(committed: &Committed) -> api::Committed {
+    api::Committed { layouts: committed.layouts.iter().map(|layout| layout_id(*layout)).collect() }
 }
 
-pub(crate) fn settled_json((decree, hash): (Decree, LayoutHash)) -> Value {
-    json!({ "version": decree.version, "lineage": decree.lineage, "hash": hash.to_string() })
+pub(crate) fn layout_id((decree, hash): (Decree, LayoutHash)) -> LayoutId {
+    LayoutId { number: layout_number(decree), hash: hash.to_string() }
 }
 
-pub(crate) fn decree_json(decree: Decree) -> Value {
-    json!({ "version": decree.version, "lineage": decree.lineage })
+pub(crate) fn layout_number(decree: Decree) -> LayoutNumber {
+    LayoutNumber { version: decree.version, lineage: decree.lineage }
 }
 
 /// Returns a node, and the address at which clients reach it.
-fn located_json(names: &Names, node: NodeId) -> Value {
-    let mut object = names.json(node);
-    object["http"] = names.http(node).into();
-    object
+fn node_address(names: &Names, node: NodeId) -> NodeAddress {
+    let http = names.http(node).map(str::to_owned);
+    let NodeName { node, name } = names.get(node);
+    NodeAddress { node, name, http }
 }
 
-fn progress_json(names: &Names, node: NodeId, progress: Progress) -> Value {
-    let mut object = located_json(names, node);
-    object["adopted"] = decree_json(progress.adopted);
-    object["filled"] = decree_json(progress.filled);
-    object["reads"] = decree_json(progress.reads);
-    object["emptied"] = decree_json(progress.emptied);
-    object
+fn node_progress(names: &Names, node: NodeId, progress: Progress) -> api::Progress {
+    api::Progress {
+        address: node_address(names, node),
+        adopted: layout_number(progress.adopted),
+        filled: layout_number(progress.filled),
+        reads: layout_number(progress.reads),
+        emptied: layout_number(progress.emptied),
+    }
 }
 
-fn staged_json(item: &StagedItem) -> Value {
-    json!({
-        "node": item.node.to_string(),
-        "name": item.name,
-        "what": item.description,
-        "at": crate::text::time::iso(item.at_ms),
-        "by": item.by,
-    })
+fn staged_change(item: &StagedItem) -> StagedChange {
+    StagedChange {
+        node: item.node.to_string(),
+        name: item.name.clone(),
+        what: item.description.clone(),
+        at: crate::text::time::iso(item.at_ms),
+        by: item.by.clone(),
+    }
 }
 
-fn asking_json(known: &NodeKnown) -> Value {
-    json!({
-        "node": known.node.to_string(),
-        "name": known.fact.name,
-        "peer": known.fact.address,
-        "http": known.fact.http,
-        "zone": known.fact.zone,
-        "release": known.fact.release,
-        "said_ms_ago": known.age.as_millis() as u64,
-    })
+fn join_request(known: &NodeKnown) -> JoinRequest {
+    JoinRequest {
+        node: known.node.to_string(),
+        name: known.fact.name.clone(),
+        peer: known.fact.address.clone(),
+        http: known.fact.http.clone(),
+        zone: known.fact.zone.clone(),
+        release: known.fact.release.clone(),
+        age_ms: known.age.as_millis() as u64,
+    }
 }
 
-fn item_json(item: &HistoryItem) -> Value {
-    json!({
-        "version": item.decree.version,
-        "lineage": item.decree.lineage,
-        "hash": item.hash.to_string(),
-        "members": item.members,
-        "came": item.added,
-        "went": item.removed,
-        "moved": item.moved,
-        "back_to": Some(item.back_to).filter(|version| *version > 0),
-    })
+fn history_entry(item: &HistoryItem) -> HistoryEntry {
+    HistoryEntry {
+        id: layout_id((item.decree, item.hash)),
+        members: item.members,
+        added: item.added.clone(),
+        removed: item.removed.clone(),
+        moved: item.moved,
+        back_to: Some(item.back_to).filter(|version| *version > 0),
+    }
 }
 
-fn step_name(step: Step) -> &'static str {
+fn step(step: Step) -> api::Step {
     match step {
-        Step::Adopt => "adopt",
-        Step::Fill => "fill",
-        Step::Read => "read",
-        Step::Idle => "rest",
+        Step::Adopt => api::Step::Adopt,
+        Step::Fill => api::Step::Fill,
+        Step::Read => api::Step::Read,
+        Step::Idle => api::Step::Idle,
     }
 }
 
@@ -123,6 +129,7 @@ fn step_name(step: Step) -> &'static str {
 mod tests {
     use super::*;
     use gramme_core::gossip::NodeFact;
+    use serde_json::{Value, json};
     use std::collections::BTreeSet;
     use std::time::Duration;
 
@@ -176,7 +183,7 @@ mod tests {
     fn a_ring_that_changes_tells_how_far_everyone_is_and_who_is_awaited() {
         let mut names = Names::default();
         names.add(NodeId(1), "n1", "h1:0");
-        let body = ring_json(NodeId(1), "n1", &status(), names);
+        let body = json!(layouts(NodeId(1), "n1", &status(), names));
         assert_eq!(body["changing"], true);
         assert_eq!(body["step"], "fill");
         assert_eq!(
@@ -214,7 +221,7 @@ mod tests {
     fn a_ring_at_rest_says_so() {
         let (at, awaited) = ((decree(4), LayoutHash(0xa4)), BTreeSet::new());
         let rest = RingStatus { reads: at, target: at, head: at, awaited, step: Step::Idle, ..status() };
-        let body = ring_json(NodeId(1), "n1", &rest, Names::default());
+        let body = json!(layouts(NodeId(1), "n1", &rest, Names::default()));
         assert_eq!((&body["changing"], &body["step"]), (&json!(false), &json!("rest")));
     }
 
@@ -224,6 +231,6 @@ mod tests {
             "version": 4, "lineage": 0, "hash": "000000000000000000000000000000a4", "members": 3,
             "came": ["n3"], "went": [], "moved": 85, "back_to": null,
         }] });
-        assert_eq!(history_json(&status()), expected);
+        assert_eq!(json!(history(&status())), expected);
     }
 }

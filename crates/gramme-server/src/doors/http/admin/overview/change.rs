@@ -4,87 +4,67 @@
 
 use super::fetch;
 use crate::doors::http::admin::{changes, plan, transfers};
-use crate::doors::http::problem::Problem;
 use crate::service::Service;
-use serde_json::{Value, json};
+use gramme_api::layout::{HistoryEntry, Layouts, NodeAddress};
+use gramme_api::overview::{Change, ChangeState, NodeTransfers, PlanResult};
 use std::collections::BTreeMap;
 
-/// Returns `layout`, `transfers`, `plan` and `history` as described in docs/http-ring.md, or `error` on failure.
-pub(super) async fn gather(service: &Service) -> Value {
+/// Returns the ring change, without the problems that [`crate::telemetry::health`] adds.
+pub(super) async fn gather(service: &Service) -> Change {
     match changes::with_history(service).await {
-        Ok((layout, history)) => describe_change(service, layout, history).await,
-        Err(problem) => error_json(&problem),
+        Ok((layout, history)) => {
+            Change { state: Some(change_state(service, layout, history.layouts).await), ..Change::default() }
+        }
+        Err(problem) => Change { error: Some(problem.detail().to_owned()), ..Change::default() },
     }
 }
 
-async fn describe_change(service: &Service, layout: Value, history: Value) -> Value {
+async fn change_state(service: &Service, layout: Layouts, mut history: Vec<HistoryEntry>) -> ChangeState {
     let nodes = if has_transfers(&layout) { nodes_of(&layout) } else { BTreeMap::new() };
-    let reports = nodes.iter().map(|(id, node)| transfers_of(service, id, node));
+    let reports = nodes.values().map(|node| transfers_of(service, node));
     let plan = async {
-        match is_non_empty(&layout["staged"]) {
-            true => plan::report(service).await.unwrap_or_else(|problem| error_json(&problem)),
-            false => Value::Null,
+        if layout.staged.is_empty() {
+            return None;
         }
+        Some(match plan::report(service).await {
+            Ok(plan) => PlanResult::Planned(Box::new(plan)),
+            Err(problem) => PlanResult::Failed { error: problem.detail().to_owned() },
+        })
     };
     let (transfers, plan) = tokio::join!(futures_util::future::join_all(reports), plan);
-    let history = history["layouts"].as_array().map_or(&[][..], Vec::as_slice);
-    let latest = &history[history.len().saturating_sub(HISTORY_MAX)..];
-    json!({ "layout": layout, "transfers": transfers, "plan": plan, "history": latest })
-}
-
-fn error_json(problem: &Problem) -> Value {
-    json!({ "error": problem.json()["detail"] })
+    history.drain(..history.len().saturating_sub(HISTORY_MAX));
+    ChangeState { layout, transfers, plan, history }
 }
 
 /// Returns whether nodes transfer data because the ring changes, or soon will.
-fn has_transfers(layout: &Value) -> bool {
-    let has_old_data = |node: &Value| node["emptied"] != node["reads"];
-    layout["changing"] == true
-        || is_non_empty(&layout["staged"])
-        || is_non_empty(&layout["leaving"])
-        || layout["progress"].as_array().into_iter().flatten().any(has_old_data)
-}
-
-fn is_non_empty(list: &Value) -> bool {
-    list.as_array().is_some_and(|list| !list.is_empty())
+fn has_transfers(layout: &Layouts) -> bool {
+    layout.changing
+        || !layout.staged.is_empty()
+        || !layout.leaving.is_empty()
+        || layout.progress.iter().any(|node| node.emptied != node.reads)
 }
 
 /// Returns the members whose progress is tracked, and the leaving nodes, by id.
-fn nodes_of(layout: &Value) -> BTreeMap<&str, &Value> {
-    let lists = ["progress", "leaving"].map(|list| layout[list].as_array().into_iter().flatten());
-    let nodes = lists.into_iter().flatten();
-    nodes.filter_map(|node| Some((node["node"].as_str()?, node))).collect()
+fn nodes_of(layout: &Layouts) -> BTreeMap<&str, &NodeAddress> {
+    let nodes = layout.progress.iter().map(|progress| &progress.address).chain(&layout.leaving);
+    nodes.map(|node| (&*node.node, node)).collect()
 }
 
 /// Returns a summary of a node's transfers.
-async fn transfers_of(service: &Service, id: &str, node: &Value) -> Value {
-    let result = match node["http"].as_str() {
-        _ if id == service.node().to_string() => {
-            transfers::own(service).await.map_err(|problem| problem.json()["detail"].to_string())
+async fn transfers_of(service: &Service, node: &NodeAddress) -> NodeTransfers {
+    let result = match &node.http {
+        _ if node.node == service.node().to_string() => {
+            transfers::own(service).await.map_err(|problem| problem.detail().to_owned())
         }
-        Some(http) => fetch::get(service, id, http, "/v1/cluster/transfers").await,
-        None => Err("where it is reached is not known".to_owned()),
+        Some(http) => fetch::get(service, &node.node, http, "/v1/cluster/transfers").await,
+        None => Err("its address is unknown".to_owned()),
     };
-    match result {
-        Ok(report) if report["node"] == id => shortened(report),
-        Ok(_) => node_error(node, "another node answers there"),
-        Err(error) => node_error(node, &error),
-    }
-}
-
-fn node_error(node: &Value, error: &str) -> Value {
-    json!({ "node": node["node"], "name": node["name"], "error": error })
-}
-
-/// Replaces the partition lists with their lengths.
-fn shortened(mut report: Value) -> Value {
-    for (list, count) in [("incoming", "coming"), ("outgoing", "handing_over")] {
-        report[count] = report[list].as_array().map_or(0, Vec::len).into();
-        if let Some(object) = report.as_object_mut() {
-            object.remove(list);
-        }
-    }
-    report
+    let error = match result {
+        Ok(report) if report.node == node.node => return NodeTransfers::Reported(report.summary()),
+        Ok(_) => "another node answers there".to_owned(),
+        Err(error) => error,
+    };
+    NodeTransfers::Failed { node: node.node.clone(), name: node.name.clone(), error }
 }
 
 /// The overview has only the latest layouts; `/v1/cluster/history` has all of them.
@@ -93,16 +73,21 @@ const HISTORY_MAX: usize = 12;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
+
+    fn parse(layout: Value) -> Layouts {
+        serde_json::from_value(layout).unwrap()
+    }
 
     fn layout(emptied: u64) -> Value {
-        let progress = json!([{ "node": "01", "name": "n1", "emptied": emptied, "reads": 5 }]);
+        let progress = json!([{ "node": "01", "name": "n1", "emptied": { "version": emptied }, "reads": { "version": 5 } }]);
         json!({ "changing": false, "staged": [], "leaving": [], "progress": progress })
     }
 
     #[test]
     fn a_ring_at_rest_is_nothing_to_ask_others_about() {
-        assert!(!has_transfers(&layout(5)));
-        assert!(has_transfers(&layout(4)), "somebody still keeps what is others'");
+        assert!(!has_transfers(&parse(layout(5))));
+        assert!(has_transfers(&parse(layout(4))), "somebody still keeps what is others'");
         for (field, value) in [
             ("changing", json!(true)),
             ("staged", json!([{ "node": "04" }])),
@@ -110,7 +95,7 @@ mod tests {
         ] {
             let mut layout = layout(5);
             layout[field] = value;
-            assert!(has_transfers(&layout), "{field}");
+            assert!(has_transfers(&parse(layout)), "{field}");
         }
     }
 
@@ -118,12 +103,6 @@ mod tests {
     fn those_that_count_and_those_that_go_are_asked_once_each() {
         let mut layout = layout(4);
         layout["leaving"] = json!([{ "node": "01", "name": "n1" }, { "node": "09", "name": "n9" }]);
-        assert_eq!(nodes_of(&layout).into_keys().collect::<Vec<_>>(), ["01", "09"]);
-    }
-
-    #[test]
-    fn lists_of_partitions_are_counted() {
-        let report = json!({ "node": "04", "arrived": 3, "incoming": [{}, {}], "outgoing": [] });
-        assert_eq!(shortened(report), json!({ "node": "04", "arrived": 3, "coming": 2, "handing_over": 0 }));
+        assert_eq!(nodes_of(&parse(layout)).into_keys().collect::<Vec<_>>(), ["01", "09"]);
     }
 }

@@ -8,19 +8,26 @@ use axum::body::Body;
 use axum::http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// Sends `GET path` to node `id`, whose HTTP door is at `address` (`host:port`), and returns the JSON response. The error is
+/// Sends `GET path` to node `id`, whose HTTP door is at `address` (`host:port`), and parses the response. The error is
 /// human-readable, and completes the sentence "it cannot be asked:".
 ///
 /// The request carries a proof of cluster membership. It also carries the token, which the other node accepts even if their clocks
 /// disagree.
-pub(super) async fn get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
+pub(super) async fn get<T: DeserializeOwned>(
+    service: &Service,
+    id: &str,
+    address: &str,
+    path: &str,
+) -> Result<T, String> {
     let result = tokio::time::timeout(TIMEOUT, connect_and_get(service, id, address, path)).await;
-    result.map_err(|_| "it does not answer in time".to_owned())?
+    let json = result.map_err(|_| "it does not answer in time".to_owned())??;
+    T::deserialize(&json).map_err(|e| format!("its response cannot be parsed: {e}"))
 }
 
 async fn connect_and_get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {

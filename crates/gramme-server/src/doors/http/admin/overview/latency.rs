@@ -13,8 +13,9 @@ use axum::extract::State;
 use axum::http::Response;
 use axum::http::request::Parts;
 use futures_util::future::join_all;
+use gramme_api::Verbatim;
+use gramme_api::traffic::{ClusterLatency, LatencyHistory};
 use gramme_core::Member;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -22,7 +23,7 @@ use std::time::Instant;
 pub(in crate::doors::http) async fn for_node(
     State(service): State<Arc<Service>>,
     parts: Parts,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<LatencyHistory>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(Json(own(&service)))
 }
@@ -37,21 +38,23 @@ pub(in crate::doors::http) async fn for_cluster(
     let gather = async {
         let members = service.cluster.members();
         let reports = join_all(members.iter().map(|member| for_member(&service, member))).await;
-        json!({ "nodes": reports.into_iter().flatten().collect::<Vec<_>>() })
+        ClusterLatency { nodes: reports.into_iter().flatten().collect() }
     };
     Ok(cached.latency.get_or_refresh(gather).await)
 }
 
-fn own(service: &Service) -> Value {
-    let current = tally::latency_json(&service.metrics.tallies());
-    let samples = service.metrics.latency_history.all_json(Instant::now(), current);
-    json!({ "id": service.node().to_string(), "name": service.name, "looks": samples })
+fn own(service: &Service) -> LatencyHistory {
+    let current = tally::latency(&service.metrics.tallies());
+    let samples = service.metrics.latency_history.samples(Instant::now(), current);
+    LatencyHistory { id: service.node().to_string(), name: service.name.clone(), samples }
 }
 
-async fn for_member(service: &Service, member: &Member) -> Option<Value> {
+async fn for_member(service: &Service, member: &Member) -> Option<Verbatim<LatencyHistory>> {
     if member.id == service.node() {
-        return Some(own(service));
+        return Some(own(service).into());
     }
     let (id, (address, _)) = (member.id.to_string(), cluster::doors_of(service, member));
-    fetch::get(service, &id, &address, "/v1/cluster/latency").await.ok().filter(|report| report["id"] == id)
+    let report: Verbatim<LatencyHistory> =
+        fetch::get(service, &id, &address, "/v1/cluster/latency").await.ok()?;
+    (report.id == id).then_some(report)
 }

@@ -12,11 +12,11 @@ use crate::users::{Users, tokens};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
+use gramme_api::settings as api;
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::limits::{USER_GRANTS_MAX, USER_TOKENS_MAX};
 use gramme_node::Accounts;
 use serde::Deserialize;
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 #[derive(Deserialize)]
@@ -25,7 +25,7 @@ struct Body {
     users: Vec<SavedUser>,
 }
 
-/// A user as [`to_json`] writes it.
+/// A user as [`describe`] writes it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedUser {
@@ -36,20 +36,21 @@ struct SavedUser {
 }
 
 /// Renders a user with the full hashes of its tokens.
-pub(super) fn to_json(name: &str, user: &User) -> Value {
-    json!({
-        "user": name,
-        "off": user.is_off,
-        "rights": user.grants.iter().map(grants::text).collect::<Vec<_>>(),
-        "tokens": user.tokens.iter().map(|hash| tokens::hex(hash)).collect::<Vec<_>>(),
-    })
+pub(super) fn describe(name: &str, user: &User) -> api::User {
+    api::User {
+        name: name.to_owned(),
+        disabled: user.is_off,
+        permissions: user.grants.iter().map(grants::text).collect(),
+        tokens: user.tokens.iter().map(|hash| tokens::hex(hash)).collect(),
+        token: None,
+    }
 }
 
 /// Adds the users in the body that are new to this cluster. Returns the names that were added, and those that were skipped.
 pub(in crate::doors::http) async fn post(
     State(service): State<Arc<Service>>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<api::RestoredUsers>, Problem> {
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
@@ -76,7 +77,7 @@ pub(in crate::doors::http) async fn post(
         let names = if is_new.await? { &mut added } else { &mut kept };
         names.push(name);
     }
-    Ok(Json(json!({ "added": added, "kept": kept })))
+    Ok(Json(api::RestoredUsers { added, kept }))
 }
 
 impl SavedUser {
@@ -142,6 +143,7 @@ const NAMES_MAX: usize = 5;
 mod tests {
     use super::*;
     use crate::damaged::samples;
+    use serde_json::json;
 
     #[test]
     fn damaged_users_of_a_backup_are_refused_or_come_back_as_they_are_shown() {
@@ -157,7 +159,7 @@ mod tests {
         };
         samples(&valid.map(String::into_bytes), &words).damage(|input| {
             let Some(users) = read(input) else { return false };
-            let shown: Vec<Value> = users.iter().map(|(name, user)| to_json(name, user)).collect();
+            let shown: Vec<api::User> = users.iter().map(|(name, user)| describe(name, user)).collect();
             assert_eq!(read(json!({ "users": shown }).to_string().as_bytes()), Some(users));
             true
         });
