@@ -16,11 +16,12 @@ mod verify;
 
 pub(crate) use restore::{Restore, retryable};
 
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use clap::{Args, Subcommand};
+use gramme_api::status::Status;
 use gramme_client::Client;
 use manifest::{BackupDir, Manifest};
-use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
@@ -80,11 +81,11 @@ impl BackupSelector {
 }
 
 /// Returns the cluster's status if the user may back up and restore records. Otherwise the error names the missing permission.
-async fn status(client: &Client) -> Result<Json, Failure> {
+async fn status(client: &Client) -> Result<Status, Failure> {
     // Listing the users needs the same permission: admin.
     match client.users().await {
         Err(error) if error.status() == Some(FORBIDDEN) => Err(error.into()),
-        _ => Ok(client.status().await?),
+        _ => parse(&client.status().await?),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Code that all commands share: errors, output, progress, and finding the nodes.
 
+pub(crate) mod api;
 pub(crate) mod clock;
 pub(crate) mod failure;
 pub(crate) mod nodes;

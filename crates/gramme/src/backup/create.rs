@@ -51,8 +51,8 @@ impl Create {
     async fn create(self, client: Client) -> Result<(), Failure> {
         let status = super::status(&client).await?;
         let backup_dir = BackupDir::create(&self.dir)?;
-        let cluster = status["cluster"].as_str().unwrap_or_default().to_string();
-        let partitions = status["layout"]["partitions"].as_u64().and_then(|count| u16::try_from(count).ok());
+        let cluster = status.cluster;
+        let partitions = u16::try_from(status.layout.partitions).ok().filter(|count| *count > 0);
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };

@@ -12,7 +12,8 @@ use super::BackupSelector;
 use super::manifest::Manifest;
 use super::users::{self, RestoredUsers};
 use super::verify::rows_of;
-use crate::data::keys::{Notation, key_name_from_json, readable};
+use crate::data::keys::{Notation, key_name, readable};
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, print_json, print_line};
@@ -135,8 +136,7 @@ impl Restore {
     /// Checks whether this cluster can merge the backup's records.
     async fn check(&self, client: &Client, manifest: &Manifest) -> Result<(), Failure> {
         let status = super::status(client).await?;
-        let cluster = status["cluster"].as_str().unwrap_or_default();
-        let partitions = status["layout"]["partitions"].as_u64().unwrap_or_default();
+        let (cluster, partitions) = (status.cluster, status.layout.partitions);
         if self.mode() != Back::Joined
             || (cluster == manifest.cluster && partitions == u64::from(manifest.partitions))
         {
@@ -278,7 +278,7 @@ impl Count {
         for failed in response["failed"].as_array().into_iter().flatten() {
             if self.reasons.len() < REASONS_MAX {
                 let detail = failed["problem"]["detail"].as_str().unwrap_or_default();
-                self.reasons.push(format!("{}: {detail}", key_name_from_json(failed)));
+                self.reasons.push(format!("{}: {detail}", key_name(&parse(failed).unwrap_or_default())));
             }
         }
     }

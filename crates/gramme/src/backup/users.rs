@@ -4,9 +4,12 @@
 //! record, and waits until every node requires a token. Protected data is therefore never exposed.
 
 use super::manifest::{BackupDir, Manifest, UsersFile, write_durably};
+use crate::support::api;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::counted;
+use gramme_api::settings::{self, Upgrade, Users};
+use gramme_api::status::Status;
 use gramme_client::{Client, Kind};
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
@@ -105,7 +108,7 @@ pub(super) async fn restore(
     is_full_restore: bool,
 ) -> Result<RestoredUsers, Failure> {
     let saved = read(backup_dir, manifest)?;
-    let is_open = client.users().await?["open"] == true;
+    let is_open = api::parse::<Users>(&client.users().await?)?.open;
     if let Some(warning) = warning(manifest, saved.as_ref(), is_open) {
         eprintln!("{warning}");
     }
@@ -117,11 +120,9 @@ pub(super) async fn restore(
     wait_for_formats(client).await;
     for users in administrators_first(users).chunks(BATCH_SIZE) {
         let response = client.restore_users(users).await.map_err(restore_error)?;
-        for (names, list) in
-            [(&mut restored.added, &response["added"]), (&mut restored.kept, &response["kept"])]
-        {
-            names.extend(list.as_array().into_iter().flatten().filter_map(Json::as_str).map(str::to_string));
-        }
+        let settings::RestoredUsers { added, kept } = api::parse(&response)?;
+        restored.added.extend(added);
+        restored.kept.extend(kept);
     }
     // Wait even if the first node already required a token: an earlier restore may have stopped halfway.
     wait_until_closed(client, nodes).await?;
@@ -168,7 +169,9 @@ fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
 async fn wait_for_formats(client: &Client) {
     for _ in 0..POLLS_MAX {
         match client.upgrade_status().await {
-            Ok(status) if status["level"] == 0 => tokio::time::sleep(PAUSE).await,
+            Ok(json) if api::parse::<Upgrade>(&json).is_ok_and(|status| status.level == 0) => {
+                tokio::time::sleep(PAUSE).await
+            }
             _ => return,
         }
     }
@@ -177,13 +180,12 @@ async fn wait_for_formats(client: &Client) {
 /// Waits until every connected node requires a token. Nodes learn of users from each other, and those that are down learn of them when they
 /// start.
 async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure> {
-    let status = client.status().await?;
-    for member in status["members"].as_array().into_iter().flatten() {
-        let (name, address) = (member["name"].as_str().unwrap_or("a node"), member["http"].as_str());
-        let Some(address) = address.filter(|_| member["connected"] == true) else { continue };
-        let node = nodes.single_node_client(address)?;
+    let status: Status = api::parse(&client.status().await?)?;
+    for member in status.members.iter().filter(|member| member.connected) {
+        let (name, node) = (&member.name, nodes.single_node_client(&member.http)?);
         let mut polls = 0;
-        while node.users().await.is_ok_and(|users| users["open"] == true) {
+        while node.users().await.is_ok_and(|users| api::parse::<Users>(&users).is_ok_and(|users| users.open))
+        {
             polls += 1;
             if polls == POLLS_MAX {
                 return Err(Failure::failed(format!(

@@ -8,8 +8,10 @@ use super::foreground::{Foreground, Latencies, each_key};
 use super::settle::reported_problems;
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::output::{counted, grouped, print_json, print_line};
+use gramme_api::ring::Placement;
 use gramme_client::{Client, Options};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -77,11 +79,12 @@ async fn pending_work(cluster: &TestCluster, client: &Client, writes: u32) -> Ve
         let mut lacking = 0;
         for number in (0..writes).step_by((writes / SAMPLE).max(1) as usize) {
             let response = client.ring(BUCKET, key(number).as_bytes()).await;
-            let all_hold = response.is_ok_and(|ring| {
-                let homes = ring["homes"].as_array().cloned().unwrap_or_default();
-                homes.iter().all(|home| {
-                    home["holds"]["siblings"].as_array().is_some_and(|siblings| siblings.len() == 1)
-                })
+            let placement = response.ok().and_then(|json| parse::<Placement>(&json).ok());
+            let all_hold = placement.is_some_and(|placement| {
+                placement
+                    .homes
+                    .iter()
+                    .all(|home| home.record().is_some_and(|record| record.siblings.len() == 1))
             });
             lacking += u32::from(!all_hold);
         }

@@ -7,10 +7,13 @@
 use super::foreground::{Foreground, Latencies, each_key};
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
+use crate::support::api::{Responses, parse};
 use crate::support::failure::Failure;
 use crate::support::output::{counted, grouped, print_json, print_line};
+use gramme_api::ring::Placement;
+use gramme_api::status::Status;
 use gramme_client::{Client, Options, Write};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -139,14 +142,11 @@ async fn wait_until_reclaimed(
 
 async fn count_leftovers(client: &Client, phase: &str, count: u32) -> Leftovers {
     let mut leftovers = Leftovers::default();
-    for (_, status) in client.statuses().await {
-        let Ok(status) = status else {
-            leftovers.silent += 1;
-            continue;
-        };
-        leftovers.counted += status["store"]["tombstones"].as_u64().unwrap_or(0);
-        let names = status["store"]["reclaim_blocked_by"].as_array().into_iter().flatten();
-        leftovers.waits_for.extend(names.filter_map(Json::as_str).map(str::to_string));
+    let statuses = Responses::<Status>::parse(client.statuses().await);
+    leftovers.silent = statuses.silent.len() as u32;
+    for status in statuses.nodes {
+        leftovers.counted += status.store.tombstones;
+        leftovers.waits_for.extend(status.store.reclaim_blocked_by);
     }
     leftovers.waits_for.sort();
     leftovers.waits_for.dedup();
@@ -154,9 +154,10 @@ async fn count_leftovers(client: &Client, phase: &str, count: u32) -> Leftovers 
     if leftovers.counted == 0 || leftovers.silent > 0 {
         for number in (0..count).step_by((count / SAMPLE).max(1) as usize) {
             let ring = client.ring(BUCKET, key(phase, number).as_bytes()).await;
-            let homes = ring.as_ref().ok().and_then(|ring| ring["homes"].as_array());
+            let homes =
+                ring.ok().and_then(|json| parse::<Placement>(&json).ok()).map(|placement| placement.homes);
             leftovers.stored +=
-                u32::from(homes.is_none_or(|homes| !homes.iter().all(|home| home["holds"].is_null())));
+                u32::from(homes.is_none_or(|homes| homes.iter().any(|home| home.record().is_some())));
         }
     }
     leftovers

@@ -10,10 +10,14 @@ use super::report::{RingChange, Round};
 use super::run::Run;
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
-use crate::cluster::{LayoutNumber, is_done, layout_number};
-use crate::ops::ring_change::coming;
+use crate::cluster::is_done;
+use crate::ops::ring_change::fetch_transfers;
+use crate::support::api::{Responses, parse};
 use crate::support::failure::Failure;
-use gramme_client::{Client, Error, Options};
+use gramme_api::layout::{Committed, LayoutNumber, Layouts};
+use gramme_api::plan::Plan;
+use gramme_api::transfers::TransferSummary;
+use gramme_client::{Client, Options};
 use serde_json::{Value as Json, json};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -99,11 +103,10 @@ pub(super) async fn change(
             }
         }
     }
-    let plan = client.plan().await?;
+    let plan: Plan = parse(&client.plan().await?)?;
     let begun = Instant::now();
-    let committed = client.commit(plan["hash"].as_str().unwrap_or_default(), false).await?;
-    let layouts: Vec<LayoutNumber> =
-        committed["layouts"].as_array().into_iter().flatten().map(layout_number).collect();
+    let committed: Committed = parse(&client.commit(&plan.hash, false).await?)?;
+    let layouts: Vec<LayoutNumber> = committed.layouts.iter().map(|layout| layout.number).collect();
     let mut killed = Vec::new();
     for &layout in layouts.iter().filter(|_| kills == Kills::OneInEachTransfer) {
         let fills = killed.len() % 2 == 0;
@@ -111,7 +114,7 @@ pub(super) async fn change(
             cluster.kill(node).await;
             sleep(options.quarter()).await;
             cluster.restart(node).await?;
-            killed.push(format!("{} (layout {})", TestCluster::name(node), layout.1));
+            killed.push(format!("{} (layout {})", TestCluster::name(node), layout.version));
         }
     }
     let last = layouts.last().copied().unwrap_or_default();
@@ -121,13 +124,18 @@ pub(super) async fn change(
     if let Resize::Shrink(nodes) = resize {
         for &node in nodes {
             let url = cluster.url(node);
-            let is_gone = async || client.layout_of(&url).await.is_ok_and(|layout| layout["is_gone"] == true);
+            let is_gone = async || {
+                client
+                    .layout_of(&url)
+                    .await
+                    .is_ok_and(|layout| parse::<Layouts>(&layout).is_ok_and(|layout| layout.is_gone))
+            };
             wait_until(until, "a node that leaves to hand over its data", is_gone).await?;
             cluster.remove_node(node).await;
         }
     }
-    let moved = plan["replicas"].as_u64().unwrap_or(0);
-    Ok(RingChange { moved, layouts: layouts.len(), took, killed })
+
+    Ok(RingChange { moved: plan.replicas, layouts: layouts.len(), took, killed })
 }
 
 /// Stages a change, and tries again for a while, because the cluster may not know a new node yet.
@@ -152,8 +160,8 @@ async fn node_in_transfer(
     let mut found = None;
     wait_until(until, "a transfer to begin", async || {
         let (layouts, transfers) = fetch_progress(cluster).await;
-        let is_target = layouts.iter().any(|one| layout_number(&one["target"]) == layout);
-        if is_target && transfers.iter().any(|one| coming(one) > 0) {
+        let is_target = layouts.iter().any(|one| one.target.number == layout);
+        if is_target && transfers.iter().any(|one| one.incoming > 0) {
             found = busiest_node(cluster, &transfers, fills);
         }
         found.is_some() || is_done(&layouts, layout)
@@ -163,25 +171,22 @@ async fn node_in_transfer(
 }
 
 /// Returns the node that has the most partitions left to receive, or the source from which it still needs the most.
-fn busiest_node(cluster: &TestCluster, transfers: &[Json], fills: bool) -> Option<usize> {
-    let filling = transfers.iter().max_by_key(|one| coming(one))?;
+fn busiest_node(cluster: &TestCluster, transfers: &[TransferSummary], fills: bool) -> Option<usize> {
+    let filling = transfers.iter().max_by_key(|one| one.incoming)?;
     if fills {
-        return cluster.named(filling["name"].as_str()?);
+        return cluster.named(&filling.name);
     }
-    let from = filling["from"].as_array()?.iter().max_by_key(|one| one["partitions"].as_u64())?;
-    cluster.named(from["name"].as_str()?)
+    let from = filling.from.iter().max_by_key(|one| one.partitions)?;
+    cluster.named(&from.name)
 }
 
 /// Returns the layouts and the transfers that the nodes report.
-async fn fetch_progress(cluster: &TestCluster) -> (Vec<Json>, Vec<Json>) {
+async fn fetch_progress(cluster: &TestCluster) -> (Vec<Layouts>, Vec<TransferSummary>) {
     let Ok(client) = Client::without_asking(&cluster.urls(), Options::default()) else {
         return Default::default();
     };
-    let successes = |all: Vec<(String, Result<Json, Error>)>| {
-        all.into_iter().filter_map(|(_, response)| response.ok()).collect()
-    };
-    let (layouts, transfers) = tokio::join!(client.layouts(), client.transfers());
-    (successes(layouts), successes(transfers))
+    let (layouts, transfers) = tokio::join!(client.layouts(), fetch_transfers(&client));
+    (Responses::parse(layouts).nodes, transfers)
 }
 
 async fn wait_until(

@@ -11,8 +11,10 @@ use super::settle;
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
 use crate::ops::status::versions;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use fastrand::Rng;
+use gramme_api::overview::Overview;
 use gramme_check::{History, Key, judge};
 use gramme_client::{Client, Options};
 use gramme_core::limits::REQUEST_MS;
@@ -116,7 +118,7 @@ impl Run<'_> {
         last.extend(self.counts.judge(&client).await?);
         if !self.options.json
             && let Ok(overview) = client.overview().await
-            && let Some(line) = versions(overview["nodes"].as_array().map_or(&[], Vec::as_slice))
+            && let Some(line) = versions(&parse::<Overview>(&overview)?.nodes)
         {
             eprintln!("{line}");
         }

@@ -7,8 +7,11 @@
 
 use super::load::{place, values_of};
 use super::test_cluster::TestCluster;
-use crate::ops::repair::copies_waiting;
+use crate::support::api::{Responses, parse};
 use crate::support::failure::Failure;
+use gramme_api::repair::Repair;
+use gramme_api::ring::{Home, HomeReply, Placement};
+use gramme_api::status::{Health, Standing, Status};
 use gramme_check::{FinalState, Key};
 use gramme_client::{Client, Error};
 use serde_json::Value as Json;
@@ -67,11 +70,9 @@ pub(super) async fn settle(
 /// Returns which nodes consider which others not to be up.
 async fn suspected(client: &Client) -> Vec<String> {
     let mut problems = Vec::new();
-    for status in client.statuses().await.into_iter().filter_map(|(_, status)| status.ok()) {
-        let members = status["members"].as_array().into_iter().flatten();
-        for member in members.filter(|member| member["self"] != true && member["health"] != "up") {
-            problems
-                .push(format!("{} calls {} {}", status["node"]["name"], member["name"], member["health"]));
+    for status in Responses::<Status>::parse(client.statuses().await).nodes {
+        for member in status.members.iter().filter(|member| member.health != Health::Up) {
+            problems.push(format!("{} calls {} {}", status.node.name, member.name, member.health));
         }
     }
     problems
@@ -79,44 +80,37 @@ async fn suspected(client: &Client) -> Vec<String> {
 
 /// Returns which nodes have replicas whose Merkle trees have not compared equal since the comparison was requested.
 fn unequal_trees(responses: Vec<(String, Result<Json, Error>)>) -> Vec<String> {
-    let problem = |(address, response): (String, Result<Json, Error>)| match response {
-        Ok(status) => match copies_waiting(&status) {
-            0 => None,
-            left => Some(format!("the trees of {left} copies at {} do not agree yet", status["name"])),
-        },
-        Err(error) => Some(format!("{address} does not say how its trees compare: {error}")),
-    };
-    responses.into_iter().filter_map(problem).collect()
+    let Responses { nodes, silent, .. } = Responses::<Repair>::parse(responses);
+    let unequal = nodes
+        .iter()
+        .filter(|node| node.unverified() > 0)
+        .map(|node| format!("the trees of {} copies at {} do not agree yet", node.unverified(), node.name));
+    let silent = silent
+        .iter()
+        .map(|(address, error)| format!("{address} does not say how its trees compare: {error}"));
+    unequal.chain(silent).collect()
 }
 
 /// Returns the problems and pending work that the nodes report. Anything that a release does not report counts as done.
 pub(super) async fn reported_problems(cluster: &TestCluster, client: &Client) -> Vec<String> {
-    let mut problems = Vec::new();
-    let mut responding = 0;
-    for (node, status) in client.statuses().await {
-        let Ok(status) = status else {
-            problems.push(format!("{node} does not answer"));
-            continue;
-        };
-        responding += 1;
-        let own = &status["node"];
-        let name = own["name"].as_str().unwrap_or(&node).to_string();
-        if own["standing"] != "continuous" {
-            problems.push(format!("{name} is {}", own["standing"]));
+    let Responses { nodes, silent, .. } = Responses::<Status>::parse(client.statuses().await);
+    let mut problems: Vec<String> =
+        silent.iter().map(|(node, _)| format!("{node} does not answer")).collect();
+    for Status { node, store, members, .. } in &nodes {
+        let name = &node.name;
+        if node.standing != Standing::Continuous {
+            problems.push(format!("{name} is {}", node.standing));
         }
-        if own["hints"].as_u64().unwrap_or(0) > 0 {
-            problems.push(format!("{name} holds {} hints", own["hints"]));
+        if node.hints > 0 {
+            problems.push(format!("{name} holds {} hints", node.hints));
         }
-        if status["store"]["broken"].is_string() {
-            problems.push(format!("{name}: {}", status["store"]["broken"]));
-        }
+        problems.extend(store.broken.as_ref().map(|error| format!("{name}: {error}")));
         // Count only members that are down, because a suspect one may still have all its data.
-        let members = status["members"].as_array().into_iter().flatten();
-        for member in members.filter(|member| member["self"] != true && member["health"] == "down") {
-            problems.push(format!("{name} thinks {} is {}", member["name"], member["health"]));
+        for member in members.iter().filter(|member| member.health == Health::Down) {
+            problems.push(format!("{name} thinks {} is down", member.name));
         }
     }
-    let all = cluster.members().len();
+    let (responding, all) = (nodes.len(), cluster.members().len());
     if responding < all && problems.is_empty() {
         problems.push(format!("{responding} of {all} nodes answer"));
     }
@@ -153,19 +147,17 @@ async fn differing(client: &Client, keys: &[Key]) -> Vec<Key> {
 async fn homes_agree(client: &Client, key: Key) -> bool {
     let (bucket, name) = place(key);
     let Ok(ring) = client.ring(bucket, name.as_bytes()).await else { return false };
-    let distinct: BTreeSet<Option<Vec<String>>> =
-        ring["homes"].as_array().into_iter().flatten().map(versions).collect();
+    let Ok(placement) = parse::<Placement>(&ring) else { return false };
+    let distinct: BTreeSet<Option<Vec<String>>> = placement.homes.iter().map(versions).collect();
     distinct.len() == 1 && !distinct.contains(&None)
 }
 
 /// Returns the ids of a home's versions, without deleted ones, or `None` if the home did not reply.
-fn versions(home: &Json) -> Option<Vec<String>> {
-    if home["error"].is_string() {
-        return None;
-    }
-    let siblings = home["holds"]["siblings"].as_array().into_iter().flatten();
-    let live = siblings.filter(|sibling| sibling["deleted"] != true);
-    let mut names: Vec<String> = live.map(|sibling| sibling["id"].to_string()).collect();
+fn versions(home: &Home) -> Option<Vec<String>> {
+    let HomeReply::Holds(record) = &home.reply else { return None };
+    let siblings = record.iter().flat_map(|record| &record.siblings);
+    let live = siblings.filter(|sibling| !sibling.deleted);
+    let mut names: Vec<String> = live.map(|sibling| sibling.id.clone()).collect();
     names.sort();
     Some(names)
 }

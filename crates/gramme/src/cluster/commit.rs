@@ -3,11 +3,13 @@
 //! A prefix of the hash is enough. It must match the current plan, so the commit is refused if the plan has changed since the user saw it.
 
 use super::follow::Follow;
-use super::history::layout_label;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{print_json, print_line};
 use clap::Args;
+use gramme_api::layout::{Committed, History};
+use gramme_api::plan::Plan;
 use gramme_client::{Client, Error};
 use gramme_core::Outcome;
 use serde_json::Value as Json;
@@ -76,8 +78,8 @@ struct CommitOptions {
 fn commit(nodes: &Nodes, prefix: &str, options: CommitOptions) -> Result<(), Failure> {
     check_prefix(prefix)?;
     nodes.with_client(|client| async move {
-        check_not_committed(prefix, &client.history().await?)?;
-        let plan = client.plan().await?;
+        check_not_committed(prefix, &parse(&client.history().await?)?)?;
+        let plan = parse(&client.plan().await?)?;
         let hash = full_hash(prefix, &plan)?;
         let committed = client.commit(hash, options.force).await.map_err(commit_failure)?;
         report(&client, committed, options).await
@@ -95,24 +97,24 @@ fn commit_failure(error: Error) -> Failure {
     ))
 }
 
-async fn report(client: &Client, mut committed: Json, options: CommitOptions) -> Result<(), Failure> {
+async fn report(client: &Client, mut response: Json, options: CommitOptions) -> Result<(), Failure> {
+    let committed: Committed = parse(&response)?;
     if !options.json {
         print_line(&render(&committed, options.wait))?;
     }
     if options.wait {
         let completion = Follow::begin(&committed, options.json).until_done(client).await;
-        committed["waited_ms"] = (completion.took.as_millis() as u64).into();
-        committed["unfinished"] = completion.silent.clone().into();
+        response["waited_ms"] = (completion.took.as_millis() as u64).into();
+        response["unfinished"] = completion.silent.clone().into();
         if !options.json {
             print_line(&completion.summary())?;
         }
     }
-    if options.json { print_json(&committed) } else { Ok(()) }
+    if options.json { print_json(&response) } else { Ok(()) }
 }
 
-fn render(committed: &Json, wait: bool) -> String {
-    let numbers: Vec<String> =
-        committed["layouts"].as_array().into_iter().flatten().map(layout_label).collect();
+fn render(committed: &Committed, wait: bool) -> String {
+    let numbers: Vec<String> = committed.layouts.iter().map(|layout| layout.number.to_string()).collect();
     let text = match numbers.as_slice() {
         [one] => format!("committed layout {one}"),
         several => format!("committed layouts {}, to be gone to one after the other", several.join(", ")),
@@ -131,8 +133,8 @@ fn check_prefix(prefix: &str) -> Result<(), Failure> {
 }
 
 /// Returns the plan's full hash, if it starts with this prefix.
-fn full_hash<'p>(prefix: &str, plan: &'p Json) -> Result<&'p str, Failure> {
-    let hash = plan["hash"].as_str().unwrap_or_default();
+fn full_hash<'p>(prefix: &str, plan: &'p Plan) -> Result<&'p str, Failure> {
+    let hash = &plan.hash;
     if hash.starts_with(&prefix.to_ascii_lowercase()) {
         return Ok(hash);
     }
@@ -142,15 +144,14 @@ fn full_hash<'p>(prefix: &str, plan: &'p Json) -> Result<&'p str, Failure> {
 }
 
 /// Rejects a plan that has already been committed.
-fn check_not_committed(prefix: &str, history: &Json) -> Result<(), Failure> {
+fn check_not_committed(prefix: &str, history: &History) -> Result<(), Failure> {
     let prefix = prefix.to_ascii_lowercase();
-    let has_prefix =
-        |layout: &&Json| layout["hash"].as_str().is_some_and(|hash| hash.starts_with(prefix.as_str()));
-    match history["layouts"].as_array().into_iter().flatten().find(has_prefix) {
+
+    match history.layouts.iter().find(|layout| layout.id.hash.starts_with(&prefix)) {
         None => Ok(()),
         Some(layout) => Err(Failure::failed(format!(
             "that plan was committed already, as layout {}: see `gramme cluster history` and `gramme status`",
-            layout_label(layout)
+            layout.id.number
         ))),
     }
 }
@@ -162,11 +163,12 @@ const DIGITS_MAX: usize = 32;
 #[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
     use serde_json::json;
 
     #[test]
     fn a_plan_that_was_committed_is_told_by_its_number() {
-        let history = json!({ "layouts": [{ "hash": "8f3c01d2aa", "version": 3, "lineage": 0 }] });
+        let history = fixture(&json!({ "layouts": [{ "hash": "8f3c01d2aa", "version": 3, "lineage": 0 }] }));
         let again = check_not_committed("8F3C01D2", &history).unwrap_err();
         let again = again.message();
         assert!(again.starts_with("that plan was committed already, as layout 3:"), "{again}");
@@ -175,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_hash_may_be_given_by_its_beginning_if_it_is_that_of_the_plan_as_it_stands() {
-        let plan = json!({ "hash": "8f3c01d2000000000000000000000000" });
+        let plan = fixture(&json!({ "hash": "8f3c01d2000000000000000000000000" }));
         for prefix in ["8f3c01d2", "8F3C01D200", "8f3c01d2000000000000000000000000"] {
             assert!(check_prefix(prefix).is_ok());
             assert_eq!(full_hash(prefix, &plan).unwrap(), "8f3c01d2000000000000000000000000");
@@ -189,9 +191,10 @@ mod tests {
 
     #[test]
     fn what_was_committed_is_told_by_its_numbers() {
-        let one = json!({ "layouts": [{ "version": 5, "lineage": 0 }] });
+        let one = fixture(&json!({ "layouts": [{ "version": 5, "lineage": 0 }] }));
         assert_eq!(render(&one, true), "committed layout 5");
-        let several = json!({ "layouts": [{ "version": 5, "lineage": 1 }, { "version": 6, "lineage": 1 }] });
+        let several =
+            fixture(&json!({ "layouts": [{ "version": 5, "lineage": 1 }, { "version": 6, "lineage": 1 }] }));
         assert_eq!(
             render(&several, true),
             "committed layouts 5 of lineage 1, 6 of lineage 1, to be gone to one after the other"

@@ -1,16 +1,14 @@
 //! Polls all nodes until a ring change is complete. Nodes that do not respond are skipped: the others know whether the change has to wait
 //! for them.
 
-use crate::ops::ring_change::{arrived, coming, describe_change, names};
-use crate::ops::status::word;
+use crate::ops::ring_change::{describe_change, fetch_transfers};
+use crate::support::api::Responses;
 use crate::support::progress::Steps;
+use gramme_api::layout::{Committed, LayoutNumber, Layouts, Progress};
+use gramme_api::transfers::TransferSummary;
 use gramme_client::Client;
-use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// A layout's lineage and version. The tuples sort in layout order.
-pub(crate) type LayoutNumber = (u64, u64);
 
 /// Tracks the progress of one ring change.
 pub(super) struct Follow {
@@ -21,8 +19,8 @@ pub(super) struct Follow {
 
 impl Follow {
     /// Starts tracking a change. With `quiet`, nothing is printed.
-    pub(super) fn begin(committed: &Json, quiet: bool) -> Follow {
-        let versions = committed["layouts"].as_array().into_iter().flatten().map(layout_number).collect();
+    pub(super) fn begin(committed: &Committed, quiet: bool) -> Follow {
+        let versions = committed.layouts.iter().map(|layout| layout.number).collect();
         Follow { versions, steps: Steps::begin(PROGRESS_MAX, quiet) }
     }
 
@@ -30,17 +28,14 @@ impl Follow {
     pub(super) async fn until_done(mut self, client: &Client) -> Completion {
         let mut silent_polls = 0;
         loop {
-            let (layouts, transfers) = tokio::join!(client.layouts(), client.transfers());
-            let successful = |responses: Vec<(String, Result<Json, _>)>| -> Vec<Json> {
-                responses.into_iter().filter_map(|(_, response)| response.ok()).collect()
-            };
-            let (layouts, transfers) = (successful(layouts), successful(transfers));
+            let (layouts, transfers) = tokio::join!(client.layouts(), fetch_transfers(client));
+            let layouts = Responses::<Layouts>::parse(layouts).nodes;
             let is_done = is_done(&layouts, self.versions.last().copied().unwrap_or_default());
             let (busy, silent) = leaving(&layouts);
             silent_polls = if is_done && busy.is_empty() { silent_polls + 1 } else { 0 };
             if silent_polls > 0 && (silent.is_empty() || silent_polls >= SILENT_POLLS_MAX) {
-                let gone = layouts.iter().filter(|layout| layout["is_gone"] == true);
-                let gone = gone.map(|layout| word(&layout["name"])).collect();
+                let gone = layouts.iter().filter(|layout| layout.is_gone);
+                let gone = gone.map(|layout| layout.name.clone()).collect();
                 return Completion { took: self.steps.end(), gone, silent };
             }
             let message = layouts.iter().find_map(|layout| describe_change(layout, &transfers));
@@ -86,28 +81,27 @@ impl Completion {
 }
 
 /// Returns the removed nodes that are still handing over data: those that respond, and those that do not.
-fn leaving(layouts: &[Json]) -> (Vec<String>, Vec<String>) {
-    let members = layouts.iter().filter(|layout| layout["is_member"] == true);
-    let all: BTreeSet<String> = members.flat_map(|layout| names(&layout["leaving"])).collect();
-    all.into_iter().partition(|name| layouts.iter().any(|layout| layout["name"] == name.as_str()))
+fn leaving(layouts: &[Layouts]) -> (Vec<String>, Vec<String>) {
+    let members = layouts.iter().filter(|layout| layout.is_member);
+    let all: BTreeSet<String> =
+        members.flat_map(|layout| &layout.leaving).map(|node| node.name.clone()).collect();
+    all.into_iter().partition(|name| layouts.iter().any(|layout| layout.name == *name))
 }
 
 /// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node.
-pub(crate) fn is_done(layouts: &[Json], last: LayoutNumber) -> bool {
-    let is_settled = |layout: &&Json| {
-        layout["changing"] == false && layout["waiting"] == 0 && layout_number(&layout["reads"]) >= last
-    };
-    let mut members = layouts.iter().filter(|layout| layout["is_member"] == true).peekable();
-    members.peek().is_some() && members.all(|layout| is_settled(&layout))
+pub(crate) fn is_done(layouts: &[Layouts], last: LayoutNumber) -> bool {
+    let is_settled =
+        |layout: &Layouts| !layout.changing && layout.waiting == 0 && layout.reads.number >= last;
+    let mut members = layouts.iter().filter(|layout| layout.is_member).peekable();
+    members.peek().is_some() && members.all(is_settled)
 }
 
 /// Returns the combined progress of all members, from 0 to [`PROGRESS_MAX`]. Receiving data is nearly all of the work.
-fn total_progress(layouts: &[Json], transfers: &[Json], versions: &[LayoutNumber]) -> u64 {
+fn total_progress(layouts: &[Layouts], transfers: &[TransferSummary], versions: &[LayoutNumber]) -> u64 {
     let (mut done, mut total) = (0.0, 0.0);
-    for layout in layouts.iter().filter(|layout| layout["is_member"] == true) {
-        let own = transfers.iter().find(|transfer| transfer["node"] == layout["node"]);
-        let progress =
-            layout["progress"].as_array().into_iter().flatten().find(|entry| entry["node"] == layout["node"]);
+    for layout in layouts.iter().filter(|layout| layout.is_member) {
+        let own = transfers.iter().find(|transfer| transfer.node == layout.node);
+        let progress = layout.progress.iter().find(|entry| entry.address.node == layout.node);
         for version in versions {
             total += 1.0;
             done += progress.map_or(0.0, |progress| node_progress(progress, own, *version));
@@ -117,23 +111,17 @@ fn total_progress(layouts: &[Json], transfers: &[Json], versions: &[LayoutNumber
 }
 
 /// Returns one node's progress towards one layout, from 0 to 1.
-fn node_progress(progress: &Json, transfers: Option<&Json>, version: LayoutNumber) -> f64 {
-    let has = |step: &str| layout_number(&progress[step]) >= version;
-    if has("reads") {
+fn node_progress(progress: &Progress, transfers: Option<&TransferSummary>, version: LayoutNumber) -> f64 {
+    if progress.reads >= version {
         1.0
-    } else if has("filled") {
+    } else if progress.filled >= version {
         0.95
-    } else if has("adopted") {
-        let (received, pending) = transfers.map_or((0, 0), |transfer| (arrived(transfer), coming(transfer)));
+    } else if progress.adopted >= version {
+        let (received, pending) = transfers.map_or((0, 0), |transfer| (transfer.arrived, transfer.incoming));
         0.05 + 0.9 * received as f64 / (received + pending).max(1) as f64
     } else {
         0.0
     }
-}
-
-/// Reads the number of a layout from JSON.
-pub(crate) fn layout_number(decree: &Json) -> LayoutNumber {
-    (decree["lineage"].as_u64().unwrap_or(0), decree["version"].as_u64().unwrap_or(0))
 }
 
 const PROGRESS_MAX: u64 = 1000;
@@ -142,24 +130,25 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
 
-    fn decree(version: u64) -> Json {
-        json!({ "version": version, "lineage": 0 })
+    fn decree(version: u64) -> LayoutNumber {
+        LayoutNumber { version, lineage: 0 }
     }
 
-    fn member(node: &str, adopted: u64, filled: u64, reads: u64, changing: bool) -> Json {
-        json!({
+    fn member(node: &str, adopted: u64, filled: u64, reads: u64, changing: bool) -> Layouts {
+        fixture(&json!({
             "node": node, "name": node, "is_member": true, "changing": changing, "waiting": 0, "reads": decree(reads),
             "progress": [{ "node": node, "adopted": decree(adopted), "filled": decree(filled), "reads": decree(reads) }],
-        })
+        }))
     }
 
     /// Operators stop a machine as soon as they read "done".
     #[test]
     fn a_removed_node_is_waited_for_until_it_has_handed_over_what_it_has() {
-        let member = |leaving: Json| json!({ "name": "n2", "is_member": true, "leaving": leaving });
-        let removed = json!({ "name": "n1", "is_member": false, "is_gone": false, "leaving": [] });
+        let member = |leaving: Json| fixture(&json!({ "name": "n2", "is_member": true, "leaving": leaving }));
+        let removed = fixture(&json!({ "name": "n1", "is_member": false, "is_gone": false, "leaving": [] }));
         let n1 = || json!([{ "node": "01", "name": "n1" }]);
         let name = || vec!["n1".to_string()];
         assert_eq!(leaving(&[member(n1()), removed]), (name(), Vec::new()));
@@ -176,22 +165,22 @@ mod tests {
     #[test]
     fn it_is_done_when_every_member_reads_by_it_and_waits_for_nobody() {
         let done = member("a", 6, 6, 6, false);
-        assert!(is_done(&[done.clone(), member("b", 6, 6, 6, false)], (0, 6)));
-        assert!(!is_done(&[done.clone(), member("b", 6, 6, 6, true)], (0, 6)), "somebody is awaited");
-        assert!(!is_done(&[done.clone(), member("b", 5, 5, 5, false)], (0, 6)), "it has not heard of it");
+        assert!(is_done(&[done.clone(), member("b", 6, 6, 6, false)], decree(6)));
+        assert!(!is_done(&[done.clone(), member("b", 6, 6, 6, true)], decree(6)), "somebody is awaited");
+        assert!(!is_done(&[done.clone(), member("b", 5, 5, 5, false)], decree(6)), "it has not heard of it");
         let mut guest = member("c", 1, 1, 1, true);
-        guest["is_member"] = false.into();
-        assert!(is_done(&[done, guest.clone()], (0, 6)), "a node that is no member is not waited for");
-        assert!(!is_done(&[guest], (0, 6)));
-        assert!(!is_done(&[], (0, 6)), "nobody answers");
+        guest.is_member = false;
+        assert!(is_done(&[done, guest.clone()], decree(6)), "a node that is no member is not waited for");
+        assert!(!is_done(&[guest], decree(6)));
+        assert!(!is_done(&[], decree(6)), "nobody answers");
     }
 
     #[test]
     fn the_way_is_that_of_all_members_through_all_versions() {
-        let versions = [(0, 5), (0, 6)];
+        let versions = [decree(5), decree(6)];
         assert_eq!(total_progress(&[member("a", 4, 4, 4, true)], &[], &versions), 0);
         assert_eq!(total_progress(&[member("a", 6, 6, 6, false)], &[], &versions), 1000);
-        let half = json!({ "node": "a", "arrived": 10, "incoming": vec![0; 10] });
+        let half = fixture(&json!({ "node": "a", "arrived": 10, "coming": 10 }));
         assert_eq!(total_progress(&[member("a", 5, 4, 4, true)], &[half], &versions), 250);
         assert_eq!(total_progress(&[], &[], &versions), 0);
     }

@@ -1,11 +1,11 @@
 //! `gramme cluster history`: lists all committed layouts.
 
-use crate::ops::status::word;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{lines, print_json, print_line, table};
 use clap::Args;
-use serde_json::Value as Json;
+use gramme_api::layout;
 
 #[derive(Args)]
 #[command(after_help = "Example:\n  gramme cluster history")]
@@ -21,42 +21,32 @@ impl History {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             let history = client.history().await?;
-            if self.json { print_json(&history) } else { print_line(&render(&history)) }
+            if self.json { print_json(&history) } else { print_line(&render(&parse(&history)?)) }
         })
     }
 }
 
-fn render(history: &Json) -> String {
+fn render(history: &layout::History) -> String {
     let mut rows = table(["LAYOUT", "HASH", "MEMBERS", "CAME", "WENT", "MOVED", "RETURNS TO"]);
-    for layout in history["layouts"].as_array().into_iter().flatten() {
-        let names = |list: &str| {
-            let names: Vec<String> = layout[list].as_array().into_iter().flatten().map(word).collect();
-            if names.is_empty() { "-".to_string() } else { names.join(", ") }
-        };
+    let names = |names: &[String]| if names.is_empty() { "-".to_string() } else { names.join(", ") };
+    for entry in &history.layouts {
         rows.add_row([
-            layout_label(layout),
-            word(&layout["hash"]),
-            word(&layout["members"]),
-            names("came"),
-            names("went"),
-            word(&layout["moved"]),
-            layout["back_to"].as_u64().map_or_else(|| "-".to_string(), |version| version.to_string()),
+            entry.id.number.to_string(),
+            entry.id.hash.clone(),
+            entry.members.to_string(),
+            names(&entry.added),
+            names(&entry.removed),
+            entry.moved.to_string(),
+            entry.back_to.map_or_else(|| "-".to_string(), |version| version.to_string()),
         ]);
     }
     lines(&rows)
 }
 
-/// Returns the number of a layout as text.
-pub(crate) fn layout_label(decree: &Json) -> String {
-    match decree["lineage"].as_u64() {
-        None | Some(0) => word(&decree["version"]),
-        Some(lineage) => format!("{} of lineage {lineage}", decree["version"]),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
     use serde_json::json;
 
     #[test]
@@ -68,6 +58,6 @@ mod tests {
         let expected = "LAYOUT          HASH  MEMBERS  CAME        WENT  MOVED  RETURNS TO\n\
             1               aa    3        n1, n2, n3  -     0      -\n\
             2 of lineage 1  bb    3        -           n3    85     1";
-        assert_eq!(render(&history), expected);
+        assert_eq!(render(&fixture(&history)), expected);
     }
 }

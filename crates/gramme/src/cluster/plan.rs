@@ -1,12 +1,12 @@
 //! `gramme cluster plan`: summarizes what committing the staged changes would do.
 
-use crate::ops::status::word;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
 use clap::Args;
+use gramme_api::plan;
 use gramme_server::figures::{bytes, span};
-use serde_json::Value as Json;
 
 #[derive(Args)]
 #[command(
@@ -24,64 +24,59 @@ impl Plan {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             let plan = client.plan().await?;
-            if self.json { print_json(&plan) } else { print_line(&render(&plan)) }
+            if self.json { print_json(&plan) } else { print_line(&render(&parse(&plan)?)) }
         })
     }
 }
 
-fn render(plan: &Json) -> String {
-    let list = |name: &str| plan[name].as_array().map_or(&[][..], Vec::as_slice);
+fn render(plan: &plan::Plan) -> String {
     let mut shares = table(["NODE", "ZONE", "WEIGHT", "PARTITIONS", "SHARE", "THEN", "SHARE"]);
-    for share in list("shares") {
-        let percent = |name: &str| format!("{:.1}%", share[name].as_f64().unwrap_or(0.0));
+    for share in &plan.shares {
         shares.add_row([
-            word(&share["name"]),
-            share["zone"].as_str().unwrap_or("-").to_string(),
-            share["weight"].as_u64().map_or_else(|| "goes".to_string(), |weight| weight.to_string()),
-            word(&share["slots_before"]),
-            percent("percent_before"),
-            word(&share["slots_after"]),
-            percent("percent_after"),
+            share.name.clone(),
+            share.zone.as_deref().unwrap_or("-").to_string(),
+            share.weight.map_or_else(|| "goes".to_string(), |weight| weight.to_string()),
+            share.slots_before.to_string(),
+            format!("{:.1}%", share.percent_before),
+            share.slots_after.to_string(),
+            format!("{:.1}%", share.percent_after),
         ]);
     }
     let mut text = format!(
         "plan {}, {} after layout {}\n{}\n",
-        word(&plan["hash"]),
-        counted(list("versions").len() as u64, "layout", "layouts, one after the other,"),
-        plan["after"]["version"],
+        plan.hash,
+        counted(plan.versions.len() as u64, "layout", "layouts, one after the other,"),
+        plan.after.version,
         lines(&shares)
     );
-    if !list("moves").is_empty() {
+    if !plan.moves.is_empty() {
         let mut moves = table(["FROM", "TO", "PARTITIONS"]);
-        for transfer in list("moves") {
-            moves.add_row(
-                [&transfer["from"]["name"], &transfer["to"]["name"], &transfer["replicas"]].map(word),
-            );
+        for transfer in &plan.moves {
+            moves.add_row([&transfer.from.name, &transfer.to.name, &transfer.replicas.to_string()]);
         }
         text.push_str(&format!("\n{}\n", lines(&moves)));
     }
     text.push_str(&format!("\n{}\n{}\n", cost(plan), safety(plan)));
-    for warning in list("warnings") {
-        text.push_str(&format!("warning  {}\n", word(warning)));
+    for warning in &plan.warnings {
+        text.push_str(&format!("warning  {warning}\n"));
     }
-    text.push_str(&format!("commit it: gramme cluster commit {}", word(&plan["hash"])));
+    text.push_str(&format!("commit it: gramme cluster commit {}", plan.hash));
     text
 }
 
-fn cost(plan: &Json) -> String {
-    let number = |json: &Json| json.as_u64().unwrap_or(0);
-    let (replicas, estimate) = (number(&plan["replicas"]), &plan["estimate"]);
+fn cost(plan: &plan::Plan) -> String {
+    let (replicas, estimate) = (plan.replicas, &plan.estimate);
     if replicas == 0 {
         return "no copy moves".to_string();
     }
-    let total = number(&plan["n"]) * number(&plan["partitions"]);
+    let total = plan.n * plan.partitions;
     let moved = format!("{} of {} copies of partitions move", grouped(replicas), grouped(total));
-    let Some(size) = estimate["bytes"].as_u64() else {
+    let Some(size) = estimate.bytes else {
         return format!("{moved}; the queried node has no data from which to estimate the size");
     };
-    let time = match estimate["seconds"].as_u64() {
+    let time = match estimate.seconds {
         Some(seconds) => {
-            let rate = bytes(number(&estimate["bytes_per_s"]));
+            let rate = bytes(estimate.bytes_per_s);
             format!("in about {} at the {rate}/s that there is now for background work", span(seconds))
         }
         None => "at a rate that is not known".to_string(),
@@ -89,23 +84,24 @@ fn cost(plan: &Json) -> String {
     format!("{moved}; nodes fetch about {}, {time}", bytes(size))
 }
 
-fn safety(plan: &Json) -> String {
-    let zones = &plan["zones"];
+fn safety(plan: &plan::Plan) -> String {
+    let zones = &plan.zones;
     format!(
         "no partition has fewer than {} on the way, or is in fewer than {} of {} zones in the end ({} before)",
-        counted(plan["live_homes_kept"].as_u64().unwrap_or(0), "live home", "live homes"),
-        zones["after"],
-        zones["of"],
-        zones["before"],
+        counted(plan.live_homes_kept, "live home", "live homes"),
+        zones.after,
+        zones.possible,
+        zones.before,
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
 
-    fn plan() -> Json {
+    fn plan() -> plan::Plan {
         let share = |name: &str, weight: Json, slots: [u64; 2], percent: [f64; 2]| {
             json!({
                 "name": name, "zone": if weight.is_null() { Json::Null } else { json!("a") }, "weight": weight,
@@ -113,7 +109,7 @@ mod tests {
                 "percent_before": percent[0], "percent_after": percent[1],
             })
         };
-        json!({
+        fixture(&json!({
             "hash": "8f3c0000000000000000000000000000", "after": { "version": 4, "lineage": 0 },
             "versions": [{ "version": 5 }], "n": 3, "partitions": 256,
             "shares": [
@@ -126,7 +122,7 @@ mod tests {
             "estimate": { "bytes": 41_943_040, "bytes_per_s": 20_971_520, "seconds": 2 },
             "zones": { "before": 3, "after": 2, "of": 3 }, "live_homes_kept": 2,
             "warnings": ["mind the gap"],
-        })
+        }))
     }
 
     #[test]
@@ -150,14 +146,14 @@ mod tests {
     #[test]
     fn what_cannot_be_estimated_is_not() {
         let mut plan = plan();
-        plan["estimate"] = json!({ "bytes": null, "bytes_per_s": 0, "seconds": null });
+        plan.estimate = plan::Estimate::default();
         assert!(cost(&plan).ends_with("the queried node has no data from which to estimate the size"));
-        plan["estimate"]["bytes"] = 1024.into();
+        plan.estimate.bytes = Some(1024);
         assert_eq!(
             cost(&plan),
             "192 of 768 copies of partitions move; nodes fetch about 1.0 KiB, at a rate that is not known"
         );
-        plan["replicas"] = 0.into();
+        plan.replicas = 0;
         assert_eq!(cost(&plan), "no copy moves");
     }
 }

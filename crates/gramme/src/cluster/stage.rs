@@ -1,11 +1,12 @@
 //! `gramme cluster join`, `leave`, `replace`, `weight`, `zone` and `clear`: edit the staged changes. A staged change reaches all nodes
 //! within moments, but takes effect only after `gramme cluster commit`. `abort` returns to the layout before a committed change.
 
-use crate::ops::status::word;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, lines, print_json, print_line, table};
 use clap::Args;
+use gramme_api::layout::Layouts;
 use gramme_client::{Client, Error};
 use serde_json::{Value as Json, json};
 use std::future::Future;
@@ -171,33 +172,33 @@ impl StageOptions {
     fn execute<F: Future<Output = Result<Json, Error>>>(
         self,
         operation: impl FnOnce(Client) -> F,
-        render: impl Fn(&Json) -> String,
+        render: impl Fn(&Layouts) -> String,
     ) -> Result<(), Failure> {
         self.nodes.with_client(|client| async move {
             let layout = operation(client).await?;
-            if self.json { print_json(&layout) } else { print_line(&render(&layout)) }
+            if self.json { print_json(&layout) } else { print_line(&render(&parse(&layout)?)) }
         })
     }
 }
 
 /// Renders the result of `leave`. Marking an already removed node as lost takes effect without a commit.
-fn render_leave(layout: &Json, node: &str) -> String {
-    let staged = layout["staged"].as_array().map_or(&[][..], Vec::as_slice);
-    if staged.iter().any(|change| change["name"] == node || change["node"] == node) {
+fn render_leave(layout: &Layouts, node: &str) -> String {
+    let staged = &layout.staged;
+    if staged.iter().any(|change| change.name == node || change.node == node) {
         return render(layout);
     }
     format!("{node} was removed already, and is given up now: no node waits for it any more")
 }
 
 /// Renders the list of staged changes.
-fn render(layout: &Json) -> String {
-    let staged = layout["staged"].as_array().map_or(&[][..], Vec::as_slice);
+fn render(layout: &Layouts) -> String {
+    let staged = &layout.staged;
     if staged.is_empty() {
         return "nothing is staged".to_string();
     }
     let mut rows = table(["NODE", "CHANGE", "STAGED", "AT"]);
     for change in staged {
-        rows.add_row([&change["name"], &change["what"], &change["at"], &change["by"]].map(word));
+        rows.add_row([&change.name, &change.what, &change.at, &change.by]);
     }
     format!(
         "{}, and not done before a commit:\n{}\nsee what it would do: gramme cluster plan",
@@ -206,30 +207,31 @@ fn render(layout: &Json) -> String {
     )
 }
 
-fn render_abort(layout: &Json) -> String {
+fn render_abort(layout: &Layouts) -> String {
     format!(
         "layout {} returns to what layout {} says; follow it with `gramme status`",
-        layout["head"]["version"], layout["reads"]["version"]
+        layout.head.number.version, layout.reads.number.version
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
 
     #[test]
     fn what_is_staged_is_told_with_the_next_step() {
-        let layout = json!({ "staged": [
+        let layout = fixture(&json!({ "staged": [
             { "name": "n4", "what": "joins", "at": "2026-11-22T17:48:05.123Z", "by": "n1" },
             { "name": "n3", "what": "leaves", "at": "2026-11-22T17:49:00.000Z", "by": "n2" },
-        ] });
+        ] }));
         let expected = "2 changes are staged, and not done before a commit:\n\
             NODE  CHANGE  STAGED                    AT\n\
             n4    joins   2026-11-22T17:48:05.123Z  n1\n\
             n3    leaves  2026-11-22T17:49:00.000Z  n2\n\
             see what it would do: gramme cluster plan";
         assert_eq!(render(&layout), expected);
-        assert_eq!(render(&json!({ "staged": [] })), "nothing is staged");
+        assert_eq!(render(&Layouts::default()), "nothing is staged");
         assert_eq!(render_leave(&layout, "n3"), expected);
         assert!(render_leave(&layout, "n1").starts_with("n1 was removed already, and is given up now"));
     }

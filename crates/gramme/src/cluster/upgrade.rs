@@ -1,10 +1,11 @@
 //! `gramme cluster upgrade`: shows which release each node runs, and enables the newest release's formats.
 
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{lines, print_json, print_line, table};
 use clap::Args;
-use serde_json::Value as Json;
+use gramme_api::settings::{self, NodeRelease};
 use std::io::{BufRead, IsTerminal};
 
 #[derive(Args)]
@@ -25,13 +26,14 @@ pub(super) struct Upgrade {
 impl Upgrade {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.with_client(|client| async move {
-            let status = client.upgrade_status().await?;
+            let response = client.upgrade_status().await?;
+            let status: settings::Upgrade = parse(&response)?;
             if !self.json {
                 print_line(&render(&status))?;
             }
-            let is_done = status["level"].as_u64() >= status["newest"].as_u64();
+            let is_done = status.level >= status.newest;
             if is_done || !self.yes && (self.json || !confirm()?) {
-                return if self.json { print_json(&status) } else { Ok(()) };
+                return if self.json { print_json(&response) } else { Ok(()) };
             }
             let status = client.upgrade().await?;
             if self.json { print_json(&status) } else { print_line("done: the cluster uses the new formats") }
@@ -39,18 +41,18 @@ impl Upgrade {
     }
 }
 
-fn render(status: &Json) -> String {
+fn render(status: &settings::Upgrade) -> String {
     let mut rows = table(["NODE", "RELEASE", "FORMATS", "STATE"]);
-    let mut nodes: Vec<&Json> = status["nodes"].as_array().into_iter().flatten().collect();
-    nodes.sort_by_key(|node| node["name"].as_str());
+    let mut nodes: Vec<&NodeRelease> = status.nodes.iter().collect();
+    nodes.sort_by_key(|node| &node.name);
     for node in nodes {
-        let level = node["level"].as_u64().map_or("unknown".to_string(), |level| level.to_string());
-        let state = if node["up"] == true { "up" } else { "down" };
-        let text = |field: &str| node[field].as_str().unwrap_or("unknown").to_string();
-        rows.add_row([text("name"), text("release"), level, state.to_string()]);
+        let level = node.level.map_or("unknown".to_string(), |level| level.to_string());
+        let state = if node.up { "up" } else { "down" };
+
+        rows.add_row([&node.name, node.release.as_deref().unwrap_or("unknown"), &level, state]);
     }
-    let (level, newest) = (&status["level"], &status["newest"]);
-    let summary = match level.as_u64() >= newest.as_u64() {
+    let (level, newest) = (status.level, status.newest);
+    let summary = match level >= newest {
         true => format!("The cluster uses formats {level}, the newest that this release knows."),
         false => format!("The cluster uses formats {level}, and this release knows {newest}."),
     };
@@ -72,13 +74,14 @@ fn confirm() -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
 
     #[test]
     fn the_screen_names_each_node_with_its_release() {
         let node = |name: &str, up: bool, level: Json| json!({ "name": name, "up": up, "release": "0.1.0", "level": level });
         let nodes = [node("n2", false, Json::Null), node("n1", true, json!(1))];
-        let screen = render(&json!({ "level": 0, "newest": 1, "nodes": nodes }));
+        let screen = render(&fixture(&json!({ "level": 0, "newest": 1, "nodes": nodes })));
         let rows = "n1    0.1.0    1        up\nn2    0.1.0    unknown  down\n";
         assert!(screen.contains(rows), "{screen}");
         assert!(screen.ends_with("uses formats 0, and this release knows 1."), "{screen}");

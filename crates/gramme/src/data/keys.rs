@@ -5,9 +5,9 @@ use crate::support::failure::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use gramme_api::ring::KeyName;
 use gramme_server::escapes::needs_escape;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
-use serde_json::Value as Json;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
@@ -78,10 +78,10 @@ pub(crate) fn readable(key: &[u8]) -> String {
 }
 
 /// Returns a human-readable `bucket/key` from a JSON object in a node's response.
-pub(crate) fn key_name_from_json(json: &Json) -> String {
-    let text = json["key"].as_str().map(|key| key.as_bytes().to_vec());
-    let key = text.or_else(|| STANDARD.decode(json["key_base64"].as_str()?).ok());
-    format!("{}/{}", json["bucket"].as_str().unwrap_or("-"), readable(&key.unwrap_or_default()))
+pub(crate) fn key_name(name: &KeyName) -> String {
+    let text = name.key.clone().map(String::into_bytes);
+    let key = text.or_else(|| STANDARD.decode(name.key_base64.as_ref()?).ok());
+    format!("{}/{}", name.bucket, readable(&key.unwrap_or_default()))
 }
 
 /// Formats a bucket and a key as shell arguments, ready to paste after a command's flags.
@@ -104,6 +104,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
     use serde_json::json;
 
     #[test]
@@ -120,8 +121,8 @@ mod tests {
     fn names_in_messages_stay_on_one_line() {
         assert_eq!(readable("ärmel".as_bytes()), "ärmel");
         assert_eq!(readable(b"a\nb\xff"), "a%0Ab%FF");
-        assert_eq!(key_name_from_json(&json!({ "bucket": "b", "key": "a\u{1b}[31m" })), "b/a%1B[31m");
-        assert_eq!(key_name_from_json(&json!({ "bucket": "b", "key_base64": "AP8=" })), "b/%00%FF");
+        assert_eq!(key_name(&fixture(&json!({ "bucket": "b", "key": "a\u{1b}[31m" }))), "b/a%1B[31m");
+        assert_eq!(key_name(&fixture(&json!({ "bucket": "b", "key_base64": "AP8=" }))), "b/%00%FF");
     }
 
     #[test]

@@ -5,9 +5,12 @@ use super::GlobalOptions;
 use super::control::{Request, send_request};
 use super::grow::check_zone;
 use super::ready::client;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::runtime;
 use crate::support::output::{print_json, print_line};
+use gramme_api::layout::History;
+use gramme_api::status::Addresses;
 use gramme_client::Error;
 use serde_json::{Value as Json, json};
 use std::time::{Duration, Instant};
@@ -36,7 +39,7 @@ pub(super) fn remove(options: &GlobalOptions, node: usize) -> Result<(), Failure
     let reply = send_request(options, Request::Remove(node))?;
     let name = reply["name"].as_str().unwrap_or_default();
     let membership = runtime()?.block_on(was_member(&node_urls(&reply), name));
-    if !membership.map_err(Failure::from)? {
+    if !membership? {
         return forget(options, node);
     }
     let change = json!({ "change": "leave", "node": reply["name"] });
@@ -52,12 +55,12 @@ pub(super) fn remove(options: &GlobalOptions, node: usize) -> Result<(), Failure
 }
 
 /// Returns whether a node is a member, or was one in any layout that the cluster remembers.
-async fn was_member(urls: &[String], name: &str) -> Result<bool, Error> {
+async fn was_member(urls: &[String], name: &str) -> Result<bool, Failure> {
     let client = client(urls)?;
-    let (status, history) = (client.status().await?, client.history().await?);
-    let members = status["members"].as_array().into_iter().flatten().map(|member| &member["name"]);
-    let layouts = history["layouts"].as_array().into_iter().flatten();
-    let joined = layouts.flat_map(|layout| layout["came"].as_array().into_iter().flatten());
+    let status: Addresses = parse(&client.status().await?)?;
+    let history: History = parse(&client.history().await?)?;
+    let members = status.members.iter().map(|member| &member.name);
+    let joined = history.layouts.iter().flat_map(|layout| &layout.added);
     Ok(members.chain(joined).any(|other| other == name))
 }
 

@@ -1,8 +1,9 @@
 //! Waits for a node to start, by polling its `/readyz` until it returns 200. A starting node is not listening yet, or returns 503.
 //! Meanwhile the caller watches the node's process. A node that is asking to join serves no requests yet, but counts as started.
 
+use crate::support::api::parse;
+use gramme_api::layout::Layouts;
 use gramme_client::{Client, Options};
-use serde_json::Value as Json;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,7 +22,7 @@ pub(crate) async fn ready(http: &str) {
 /// Waits until the node serves requests, or is asking to join.
 pub(crate) async fn ready_or_joining(http: &str) {
     let joining = async {
-        while fetch_layout(http).await.is_none_or(|layout| layout["is_member"] != false) {
+        while fetch_layout(http).await.is_none_or(|layout| layout.is_member) {
             sleep(LAYOUT_POLL_INTERVAL).await;
         }
     };
@@ -33,15 +34,15 @@ pub(crate) async fn ready_or_joining(http: &str) {
 
 /// Waits until the node has been removed from its cluster, and has handed over all its data.
 pub(super) async fn gone(http: &str) {
-    while fetch_layout(http).await.is_none_or(|layout| layout["is_gone"] != true) {
+    while fetch_layout(http).await.is_none_or(|layout| !layout.is_gone) {
         sleep(LAYOUT_POLL_INTERVAL).await;
     }
 }
 
 /// Returns the layout as the node at `http` sees it, or `None` if the node does not respond.
-async fn fetch_layout(http: &str) -> Option<Json> {
+async fn fetch_layout(http: &str) -> Option<Layouts> {
     let client = client(&[format!("http://{http}")]).ok()?;
-    client.layout().await.ok()
+    parse(&client.layout().await.ok()?).ok()
 }
 
 /// Returns a client that knows only these nodes.

@@ -6,6 +6,7 @@ mod clocks;
 mod disk;
 mod ring;
 
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{lines, print_json, print_line, table};
@@ -13,7 +14,7 @@ use clap::Args;
 use clocks::Reading;
 use gramme_client::{Client, Kind};
 use gramme_server::figures::counted;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -76,9 +77,9 @@ impl Doctor {
     }
 
     async fn examine(&self, client: &Client) -> Result<(Vec<Finding>, BTreeMap<String, Reading>), Failure> {
-        let overview = client.overview().await?;
+        let overview = parse(&client.overview().await?)?;
         // Continue without the bucket settings if they cannot be read: they only produce informational findings.
-        let buckets = client.buckets().await.unwrap_or(Json::Null);
+        let buckets = client.buckets().await.ok().and_then(|json| parse(&json).ok()).unwrap_or_default();
         let mut readings = BTreeMap::new();
         for node in client.nodes() {
             readings.extend(clocks::read(client, &node).await);

@@ -1,11 +1,15 @@
 //! `gramme repair`: shows whether the replicas of each partition agree, and starts audits manually. It queries every member about its own
 //! replicas. The command only watches, so an audit continues if it exits.
 
-use crate::data::keys::key_name_from_json;
+use crate::data::keys::key_name;
+use crate::support::api::{Responses, silent_json};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
 use clap::{Args, Subcommand};
+use gramme_api::Verbatim;
+use gramme_api::repair::{self, Comparison, Partition, Verification};
+use gramme_api::status::Standing;
 use gramme_client::{Client, Error};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -73,7 +77,7 @@ impl Repair {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Status(args) => args.nodes.clone().with_client(|client| async move {
-                let reports = RepairReports::of(client.repairs().await)?;
+                let reports = RepairReports::new(client.repairs().await)?;
                 if args.json { print_json(&reports.json()) } else { print_line(&reports.screen()) }
             }),
             Action::Now(now) => {
@@ -89,7 +93,7 @@ impl Repair {
 impl Now {
     async fn watch(&self, client: &Client) -> Result<(), Failure> {
         let deadline = Instant::now() + Duration::from_secs(self.wait);
-        let mut reports = RepairReports::of(client.repair_now().await)?;
+        let mut reports = RepairReports::new(client.repair_now().await)?;
         let mut shown = None;
         loop {
             let remaining = reports.waiting();
@@ -101,7 +105,7 @@ impl Now {
                 break;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            reports = RepairReports::of(client.repairs().await)?;
+            reports = RepairReports::new(client.repairs().await)?;
         }
         if self.json {
             return print_json(&reports.json());
@@ -120,12 +124,13 @@ impl Now {
 
 impl Verify {
     async fn watch(&self, client: &Client) -> Result<(), Failure> {
-        let mut reports = RepairReports::of(client.repair_verify(self.bucket.as_deref()).await)?;
+        let mut reports = RepairReports::new(client.repair_verify(self.bucket.as_deref()).await)?;
         let mut shown = 0;
         while reports.verifying() {
             tokio::time::sleep(POLL_INTERVAL).await;
-            reports = RepairReports::of(client.repairs().await)?;
-            let (done, total) = (reports.verify_total("done"), reports.verify_total("of"));
+            reports = RepairReports::new(client.repairs().await)?;
+            let (done, total) =
+                (reports.verify_total(|verify| verify.done), reports.verify_total(|verify| verify.total));
             if !self.json && done > shown {
                 eprintln!("{} of {} partitions read", grouped(done), grouped(total));
                 shown = done;
@@ -135,7 +140,8 @@ impl Verify {
             return print_json(&reports.json());
         }
         print_line(&reports.render_verify())?;
-        let (corrupt, failed) = (reports.verify_total("corrupt"), reports.verify_total("failed"));
+        let (corrupt, failed) =
+            (reports.verify_total(|verify| verify.corrupt), reports.verify_total(|verify| verify.failed));
         if corrupt + failed == 0 && reports.silent.is_empty() {
             return Ok(());
         }
@@ -149,64 +155,46 @@ impl Verify {
 /// The repair status of all nodes.
 struct RepairReports {
     /// The responses, by node name.
-    nodes: BTreeMap<String, Json>,
+    nodes: BTreeMap<String, Verbatim<repair::Repair>>,
     /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
 
 impl RepairReports {
-    fn of(responses: Vec<(String, Result<Json, Error>)>) -> Result<RepairReports, Failure> {
-        let mut reports = RepairReports { nodes: BTreeMap::new(), silent: Vec::new() };
-        let mut first_error = None;
-        for (address, response) in responses {
-            match response {
-                Ok(status) => {
-                    let name = status["name"].as_str().unwrap_or(&address).to_string();
-                    reports.nodes.insert(name, status);
-                }
-                Err(error) => {
-                    reports.silent.push((address, error.to_string()));
-                    first_error.get_or_insert(error);
-                }
-            }
-        }
-        match first_error {
-            Some(error) if reports.nodes.is_empty() => Err(error.into()),
-            _ => Ok(reports),
-        }
+    fn new(responses: Vec<(String, Result<Json, Error>)>) -> Result<RepairReports, Failure> {
+        let Responses { nodes, silent, .. } =
+            Responses::<Verbatim<repair::Repair>>::parse(responses).at_least_one()?;
+        Ok(RepairReports {
+            nodes: nodes.into_iter().map(|status| (status.name.clone(), status)).collect(),
+            silent,
+        })
     }
 
     fn json(&self) -> Json {
-        let silent: Vec<Json> =
-            self.silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason })).collect();
-        json!({ "nodes": self.nodes.values().collect::<Vec<_>>(), "silent": silent })
+        json!({ "nodes": self.nodes.values().collect::<Vec<_>>(), "silent": silent_json(&self.silent) })
     }
 
     /// Returns how many replicas have not been verified as equal since the last audit was requested.
     fn waiting(&self) -> u64 {
-        self.nodes.values().map(copies_waiting).sum()
+        self.nodes.values().map(|status| status.unverified()).sum()
     }
 
     fn verifying(&self) -> bool {
-        self.nodes.values().any(|status| status["verify"]["running"] == true)
+        self.nodes.values().any(|status| status.verify.as_ref().is_some_and(|verify| verify.running))
     }
 
-    fn verify_total(&self, field: &str) -> u64 {
-        self.nodes.values().filter_map(|status| status["verify"][field].as_u64()).sum()
+    fn verify_total(&self, count: fn(&Verification) -> u64) -> u64 {
+        self.nodes.values().filter_map(|status| status.verify.as_ref()).map(count).sum()
     }
 
     fn render_verify(&self) -> String {
         let mut rows = table(["NODE", "PARTITIONS", "KEYS", "UNREADABLE", "WRONG TREES", "NOT READ"]);
         for (name, status) in &self.nodes {
-            let count = |field: &str| grouped(status["verify"][field].as_u64().unwrap_or(0));
-            rows.add_row([
-                name.clone(),
-                count("done"),
-                count("keys"),
-                count("corrupt"),
-                count("mismatches"),
-                count("failed"),
-            ]);
+            let Verification { done, keys, corrupt, mismatches, failed, .. } =
+                status.verify.clone().unwrap_or_default();
+            rows.add_row(
+                [name.clone()].into_iter().chain([done, keys, corrupt, mismatches, failed].map(grouped)),
+            );
         }
         self.with_silent(lines(&rows))
     }
@@ -224,9 +212,8 @@ impl RepairReports {
         ]);
         let mut remarks = Vec::new();
         for (name, status) in &self.nodes {
-            let mut by_peer: BTreeMap<&str, Vec<&Json>> = BTreeMap::new();
-            peers(status)
-                .for_each(|peer| by_peer.entry(peer["name"].as_str().unwrap_or("-")).or_default().push(peer));
+            let mut by_peer: BTreeMap<&str, Vec<&Comparison>> = BTreeMap::new();
+            status.comparisons().for_each(|peer| by_peer.entry(&peer.name).or_default().push(peer));
             for (peer, copies) in by_peer {
                 rows.add_row(copies_row(name, peer, &copies));
             }
@@ -242,33 +229,27 @@ impl RepairReports {
     }
 }
 
-/// Returns how many of one node's replicas have not been verified as equal since the last audit was requested.
-pub(crate) fn copies_waiting(status: &Json) -> u64 {
-    let requested_ms_ago = status["asked_ms"].as_u64().unwrap_or(u64::MAX);
-    let stale = |peer: &&Json| peer["verified_ms"].as_u64().is_none_or(|ago| ago > requested_ms_ago);
-    peers(status).filter(stale).count() as u64
-}
-
-fn copies_row(name: &str, peer: &str, copies: &[&Json]) -> [String; 8] {
-    let max = |field: &str| copies.iter().filter_map(|copy| copy[field].as_u64()).max();
-    let count = |field: &str| copies.iter().filter(|copy| copy[field].is_u64()).count() as u64;
-    let age = |field: &str| max(field).map_or_else(|| "-".to_string(), span);
+fn copies_row(name: &str, peer: &str, copies: &[&Comparison]) -> [String; 8] {
+    let count =
+        |filter: fn(&Comparison) -> bool| grouped(copies.iter().filter(|copy| filter(copy)).count() as u64);
+    let oldest = |age: fn(&Comparison) -> Option<u64>| {
+        copies.iter().filter_map(|copy| age(copy)).max().map_or_else(|| "-".to_string(), span)
+    };
     [
         name.to_string(),
         peer.to_string(),
         grouped(copies.len() as u64),
-        grouped(copies.iter().filter_map(|copy| copy["unseen"].as_u64()).sum()),
-        age("unseen_ms"),
-        age("verified_ms"),
-        grouped(copies.len() as u64 - count("verified_ms")),
-        grouped(count("differs_ms")),
+        grouped(copies.iter().map(|copy| copy.unseen).sum()),
+        oldest(|copy| copy.unseen_ms),
+        oldest(|copy| copy.verified_ms),
+        count(|copy| copy.verified_ms.is_none()),
+        count(|copy| copy.differs_ms.is_some()),
     ]
 }
 
-fn remark(name: &str, status: &Json) -> Vec<String> {
-    let count_partitions = |filter: &dyn Fn(&Json) -> bool| {
-        let partitions = status["partitions"].as_array().into_iter().flatten();
-        partitions.filter(|partition| filter(partition)).count() as u64
+fn remark(name: &str, status: &repair::Repair) -> Vec<String> {
+    let partitions = |filter: fn(&Partition) -> bool| {
+        status.partitions.iter().filter(|partition| filter(partition)).count() as u64
     };
     let mut remarks = Vec::new();
     let mut add = |count: u64, one: &str, many: &str, text: &str| {
@@ -276,27 +257,19 @@ fn remark(name: &str, status: &Json) -> Vec<String> {
             remarks.push(format!("{name}: {} {text}", counted(count, one, many)));
         }
     };
-    let refilling = count_partitions(&|partition| partition["standing"] == "unproven");
-    add(refilling, "partition", "partitions", "refilled from the other homes, or not yet trusted");
+    let unproven = partitions(|partition| partition.standing == Standing::Unproven);
     add(
-        count_partitions(&|partition| partition["keys"].is_null()),
-        "hash tree",
-        "hash trees",
-        "still to be built",
+        unproven,
+        "partition is",
+        "partitions are",
+        "being refilled from the other homes, or not yet trusted",
     );
-    let damaged = status["damaged_rows"].as_u64().unwrap_or(0);
-    let keys: Vec<String> =
-        status["damaged_keys"].as_array().into_iter().flatten().map(key_name_from_json).collect();
+    add(partitions(|partition| partition.keys.is_none()), "Merkle tree", "Merkle trees", "still to be built");
+    let keys: Vec<String> = status.damaged_keys.iter().map(key_name).collect();
     let key_list = if keys.is_empty() { String::new() } else { format!(": {}", keys.join(", ")) };
-    add(damaged, "row", "rows", &format!("cannot be read and wait to be mended, or written again{key_list}"));
-    let audits = status["audits_waiting"].as_u64().unwrap_or(0);
-    add(audits, "copy", "copies", "found different, and waiting for an audit");
+    add(status.damaged_rows, "row", "rows", &format!("cannot be read until repaired or rewritten{key_list}"));
+    add(status.audits_waiting, "replica differs and is", "replicas differ and are", "waiting for an audit");
     remarks
-}
-
-fn peers(status: &Json) -> impl Iterator<Item = &Json> {
-    let partitions = status["partitions"].as_array().into_iter().flatten();
-    partitions.flat_map(|partition| partition["peers"].as_array().into_iter().flatten())
 }
 
 fn span(ms: u64) -> String {
@@ -324,7 +297,7 @@ mod tests {
 
     fn reports(status: Json) -> RepairReports {
         let responses = vec![("http://h:1".to_string(), Ok(status))];
-        RepairReports::of(responses).unwrap_or_else(|_| panic!("a node answered"))
+        RepairReports::new(responses).unwrap_or_else(|_| panic!("a node answered"))
     }
 
     #[test]
@@ -340,7 +313,7 @@ mod tests {
         let expected = "NODE  PEER  PARTITIONS  UNSEEN  MISSING FOR  OLDEST AUDIT  NOT AUDITED  DIFFERENT\n\
             n1    n2    1           0       -            100 ms        0            0\n\
             n1    n3    1           3       -            -             1            0\n\
-            n1: 1 row cannot be read and wait to be mended, or written again: carts/ann";
+            n1: 1 row cannot be read until repaired or rewritten: carts/ann";
         assert_eq!(screen, expected);
     }
 }

@@ -1,11 +1,12 @@
 //! `gramme ring`: shows a key's homes, and what each of them stores. Homes that show the same version store the same data.
 
 use crate::data::keys::{Notation, readable};
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, lines, print_json, print_line, table};
 use clap::Args;
-use serde_json::Value as Json;
+use gramme_api::ring::{Home, HomeReply, Placement};
 use std::ffi::OsString;
 
 #[derive(Args)]
@@ -38,52 +39,56 @@ impl Ring {
         gramme_core::Key::new(&bucket, &key).map_err(|error| Failure::usage(error.to_string()))?;
         self.nodes.clone().with_client(|client| async move {
             let placement = client.ring(&bucket, &key).await?;
-            if self.json { print_json(&placement) } else { print_line(&render(&bucket, &key, &placement)) }
+            if self.json {
+                print_json(&placement)
+            } else {
+                print_line(&render(&bucket, &key, &parse(&placement)?))
+            }
         })
     }
 }
 
-fn render(bucket: &str, key: &[u8], placement: &Json) -> String {
+fn render(bucket: &str, key: &[u8], placement: &Placement) -> String {
     let mut homes = table(["HOME", "ID", "VERSION", "HOLDS"]);
-    let listed = placement["homes"].as_array().map_or(&[][..], Vec::as_slice);
-    for home in listed {
-        homes.add_row([word(&home["name"]), word(&home["node"]), version(home), holds(home)]);
+    for home in &placement.homes {
+        homes.add_row([&*home.name, &home.node, version(home), &holds(home)]);
     }
     let mut text =
-        format!("{bucket}/{} is in partition {}\n{}", readable(key), placement["partition"], lines(&homes));
-    let versions: Vec<String> = listed.iter().filter(|home| home["error"].is_null()).map(version).collect();
+        format!("{bucket}/{} is in partition {}\n{}", readable(key), placement.partition, lines(&homes));
+    let versions: Vec<&str> = placement
+        .homes
+        .iter()
+        .filter(|home| matches!(home.reply, HomeReply::Holds(_)))
+        .map(version)
+        .collect();
     if versions.windows(2).any(|pair| pair[0] != pair[1]) {
         text.push_str("\nthe homes hold different versions: reading the key repairs them");
     }
-    let fallbacks: Vec<String> =
-        placement["fallbacks"].as_array().into_iter().flatten().map(|node| word(&node["name"])).collect();
+    let fallbacks: Vec<&str> = placement.fallbacks.iter().map(|node| &*node.name).collect();
     if !fallbacks.is_empty() {
         text.push_str(&format!("\nfallbacks, in order: {}", fallbacks.join(", ")));
     }
     text
 }
 
-fn version(home: &Json) -> String {
-    match home["holds"]["etag"].as_str() {
-        Some(etag) => etag.to_string(),
-        None => "-".to_string(),
-    }
+fn version(home: &Home) -> &str {
+    home.record().map_or("-", |record| &record.etag)
 }
 
-fn holds(home: &Json) -> String {
-    if let Some(error) = home["error"].as_str() {
+fn holds(home: &Home) -> String {
+    if let HomeReply::Error(error) = &home.reply {
         return format!("did not answer: {error}");
     }
-    let Some(siblings) = home["holds"]["siblings"].as_array() else {
-        return "nothing".to_string();
-    };
+    let siblings = home.record().into_iter().flat_map(|record| &record.siblings);
     let each: Vec<String> = siblings
-        .iter()
-        .map(|sibling| match sibling["bytes"].as_u64() {
-            // A counter that was created by an increment has no timestamp.
-            Some(bytes) if sibling["time"].is_null() => counted(bytes, "byte", "bytes"),
-            Some(bytes) => format!("{} of {}", counted(bytes, "byte", "bytes"), word(&sibling["time"])),
-            None => format!("a deletion of {}", word(&sibling["time"])),
+        .map(|sibling| {
+            let what = sibling
+                .bytes
+                .map_or_else(|| "a deletion".to_string(), |bytes| counted(bytes, "byte", "bytes"));
+            match &sibling.time {
+                Some(time) => format!("{what} of {time}"),
+                None => what,
+            }
         })
         .collect();
     match each.as_slice() {
@@ -93,13 +98,10 @@ fn holds(home: &Json) -> String {
     }
 }
 
-fn word(json: &Json) -> String {
-    json.as_str().map_or_else(|| json.to_string(), str::to_string)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
     use serde_json::json;
 
     #[test]
@@ -124,6 +126,6 @@ mod tests {
                         n4    0d  -        did not answer: no connection\n\
                         the homes hold different versions: reading the key repairs them\n\
                         fallbacks, in order: n5";
-        assert_eq!(render("carts", b"u42", &placement), expected);
+        assert_eq!(render("carts", b"u42", &fixture(&placement)), expected);
     }
 }

@@ -1,149 +1,143 @@
 //! Describes a ring change in words, based on what the nodes report (`/v1/cluster/layout`, `/v1/cluster/transfers`).
 
-use crate::cluster::layout_label;
-use crate::ops::status::word;
+use crate::support::api::Responses;
 use crate::support::output::counted;
-use serde_json::Value as Json;
+use gramme_api::layout::Layouts;
+use gramme_api::transfers::{TransferSummary, Transfers};
+use gramme_client::Client;
 use std::collections::BTreeSet;
 
-/// Describes the change in progress, given one node's layout and all nodes' transfers. Returns `None` if the ring is not changing.
-pub(crate) fn describe_change(layout: &Json, transfers: &[Json]) -> Option<String> {
+/// Fetches the transfers of all nodes that respond.
+pub(crate) async fn fetch_transfers(client: &Client) -> Vec<TransferSummary> {
+    Responses::parse(client.transfers().await).nodes.into_iter().map(Transfers::summary).collect()
+}
+
+/// Describes the change in progress, given one node's layout and the transfers of the nodes that responded. Returns `None` if the ring is
+/// not changing.
+pub(crate) fn describe_change(layout: &Layouts, transfers: &[TransferSummary]) -> Option<String> {
     Some(change_parts(layout, transfers)?.join(", "))
 }
 
 /// Like [`describe_change`], but in parts: the layouts, the partitions transferred so far (if any must move), and the rest.
-pub(crate) fn change_parts(layout: &Json, transfers: &[Json]) -> Option<Vec<String>> {
-    if layout["changing"] != true {
+pub(crate) fn change_parts(layout: &Layouts, transfers: &[TransferSummary]) -> Option<Vec<String>> {
+    if !layout.changing {
         return None;
     }
     // If the node knows of a new layout but has not started moving to it, show that layout.
-    let to = if layout["target"] == layout["reads"] { &layout["head"] } else { &layout["target"] };
-    let mut parts = vec![if layout["reads"] == *to {
-        format!("reads go by layout {} here", layout_label(to))
+    let to = if layout.target == layout.reads { &layout.head } else { &layout.target };
+    let mut parts = vec![if layout.reads == *to {
+        format!("reads go by layout {} here", to.number)
     } else {
-        format!("layout {} -> {}", layout_label(&layout["reads"]), layout_label(to))
+        format!("layout {} -> {}", layout.reads.number, to.number)
     }];
     let (received, total) = partitions(transfers);
     if total > 0 {
         parts.push(format!("{received} of {} there", counted(total, "partition is", "partitions are")));
     }
     let silent = silent_sources(transfers);
-    let awaited = names(&layout["awaited"]);
     if !silent.is_empty() {
         let does = if silent.len() == 1 { "does" } else { "do" };
-        parts.push(format!("waiting for {}, which {does} not answer", silent.join(", ")));
-    } else if !awaited.is_empty() {
-        parts.push(format!("waiting for {}", awaited.join(", ")));
+        parts.push(format!("waiting for {}, which {does} not answer", join(silent)));
+    } else if !layout.awaited.is_empty() {
+        parts.push(format!("waiting for {}", join(layout.awaited.iter().map(|node| &node.name))));
     }
-    let paused: Vec<String> =
-        transfers.iter().filter(|node| node["paused"] == true).map(|node| word(&node["name"])).collect();
+    let paused = join(transfers.iter().filter(|node| node.paused).map(|node| &node.name));
     if !paused.is_empty() {
-        parts.push(format!("paused at {}", paused.join(", ")));
+        parts.push(format!("paused at {paused}"));
     }
-    let waiting = layout["waiting"].as_u64().unwrap_or(0);
-    if waiting > 0 {
-        parts.push(format!("{} in line", counted(waiting, "layout waits", "layouts wait")));
+    if layout.waiting > 0 {
+        parts.push(format!("{} in line", counted(layout.waiting, "layout waits", "layouts wait")));
     }
     Some(parts)
 }
 
 /// Returns the nodes that do not respond although others still have to fetch data from them. The change is really waiting for these, not
 /// for the fetching nodes.
-fn silent_sources(transfers: &[Json]) -> Vec<String> {
-    let responding: BTreeSet<&str> = transfers
-        .iter()
-        .filter(|node| node["error"].is_null())
-        .filter_map(|node| node["name"].as_str())
-        .collect();
-    let sources = transfers.iter().filter(|node| coming(node) > 0).flat_map(|node| names(&node["from"]));
-    let silent: BTreeSet<String> = sources.filter(|name| !responding.contains(name.as_str())).collect();
-    silent.into_iter().collect()
+fn silent_sources(transfers: &[TransferSummary]) -> BTreeSet<&String> {
+    let sources = transfers.iter().filter(|node| node.incoming > 0).flat_map(|node| &node.from);
+    sources
+        .map(|source| &source.name)
+        .filter(|name| transfers.iter().all(|node| node.name != **name))
+        .collect()
 }
 
 /// Returns suggestions for what the operator may want to do about the ring.
-pub(crate) fn remarks(layout: &Json) -> Vec<String> {
-    let list = |name: &str| layout[name].as_array().map_or(&[][..], Vec::as_slice);
-    let staged: BTreeSet<&str> = list("staged").iter().filter_map(|change| change["node"].as_str()).collect();
-    let is_staged = |node: &&Json| node["node"].as_str().is_some_and(|id| staged.contains(id));
-    let mut remarks: Vec<String> = list("asking")
-        .iter()
-        .filter(|node| !is_staged(node))
-        .map(|node| format!("{0} asks to join: gramme cluster join {0}", word(&node["name"])))
+pub(crate) fn remarks(layout: &Layouts) -> Vec<String> {
+    let mut remarks: Vec<String> = layout
+        .unstaged_joins()
+        .map(|node| format!("{0} asks to join: gramme cluster join {0}", node.name))
         .collect();
-    if !staged.is_empty() {
-        let summary = counted(list("staged").len() as u64, "change is staged", "changes are staged");
+    if !layout.staged.is_empty() {
+        let summary = counted(layout.staged.len() as u64, "change is staged", "changes are staged");
         remarks.push(format!("{summary}: gramme cluster plan"));
     }
-    let leaving = names(&layout["leaving"]);
-    if !leaving.is_empty() {
-        remarks.push(format!("still handing over what they have: {}", leaving.join(", ")));
+    if !layout.leaving.is_empty() {
+        remarks.push(format!(
+            "still handing over what they have: {}",
+            join(layout.leaving.iter().map(|node| &node.name))
+        ));
     }
     remarks.extend(non_member_notice(layout));
     remarks
 }
 
 /// Returns a message if the node that reported this layout is not a member.
-pub(crate) fn non_member_notice(layout: &Json) -> Option<String> {
-    let name = word(&layout["name"]);
-    if layout["is_gone"] == true {
+pub(crate) fn non_member_notice(layout: &Layouts) -> Option<String> {
+    let name = &layout.name;
+    if layout.is_gone {
         return Some(format!("{name} was removed and has handed over all it had: it may be stopped"));
     }
-    (layout["is_member"] == false).then(|| format!("{name} was asked, and is no member: it serves nobody"))
+    (!layout.is_member).then(|| format!("{name} was asked, and is no member: it serves nobody"))
 }
 
 /// Returns how many partitions have arrived at their new homes, and how many must move in total, over all nodes.
-pub(crate) fn partitions(transfers: &[Json]) -> (u64, u64) {
-    let received: u64 = transfers.iter().map(arrived).sum();
-    (received, received + transfers.iter().map(coming).sum::<u64>())
+pub(crate) fn partitions(transfers: &[TransferSummary]) -> (u64, u64) {
+    let received: u64 = transfers.iter().map(|node| node.arrived).sum();
+    (received, received + transfers.iter().map(|node| node.incoming).sum::<u64>())
 }
 
-/// Returns how many of its incoming partitions a node has received.
-pub(crate) fn arrived(transfers: &Json) -> u64 {
-    transfers["arrived"].as_u64().unwrap_or(0)
-}
-
-/// Returns how many partitions a node still has to receive.
-pub(crate) fn coming(transfers: &Json) -> u64 {
-    // The overview has a count of these partitions, while a single node's response lists them.
-    let counted = transfers["coming"].as_u64();
-    counted.unwrap_or_else(|| transfers["incoming"].as_array().map_or(0, |incoming| incoming.len() as u64))
-}
-
-pub(crate) fn names(nodes: &Json) -> Vec<String> {
-    nodes.as_array().into_iter().flatten().map(|node| word(&node["name"])).collect()
+fn join<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
     use serde_json::json;
 
-    fn layout(reads: u64, target: u64, head: u64) -> Json {
+    fn layout(reads: u64, target: u64, head: u64) -> Layouts {
         let number = |version: u64| json!({ "version": version, "lineage": 0 });
-        json!({
+        fixture(&json!({
             "name": "n1", "reads": number(reads), "target": number(target), "head": number(head), "waiting": 0,
             "changing": reads != head, "awaited": [{ "node": "03", "name": "n3" }], "staged": [], "asking": [],
             "leaving": [], "is_gone": false, "contradiction": null,
-        })
+        }))
     }
 
     #[test]
     fn a_change_is_told_by_what_is_there_and_who_is_awaited() {
-        let node = |name: &str, arrived: u64, pending: usize, paused: bool| json!({ "name": name, "arrived": arrived, "incoming": vec![0; pending], "paused": paused });
+        let node = |name: &str, arrived: u64, pending: u64, paused: bool| TransferSummary {
+            name: name.to_owned(),
+            arrived,
+            incoming: pending,
+            paused,
+            ..Default::default()
+        };
         let transfers = [node("n3", 7, 40, false), node("n4", 30, 8, true)];
         assert_eq!(
             describe_change(&layout(4, 5, 5), &transfers).as_deref(),
             Some("layout 4 -> 5, 37 of 85 partitions are there, waiting for n3, paused at n4")
         );
         let mut queued = layout(4, 4, 6);
-        queued["waiting"] = 2.into();
+        queued.waiting = 2;
         assert_eq!(
             describe_change(&queued, &[]).as_deref(),
             Some("layout 4 -> 6, waiting for n3, 2 layouts wait in line")
         );
         assert_eq!(describe_change(&layout(5, 5, 5), &transfers), None);
         let mut awaits = layout(5, 5, 5);
-        awaits["changing"] = true.into();
+        awaits.changing = true;
         assert_eq!(
             describe_change(&awaits, &[]).as_deref(),
             Some("reads go by layout 5 here, waiting for n3")
@@ -153,22 +147,19 @@ mod tests {
     #[test]
     fn a_dead_node_from_which_a_new_one_fetches_is_named_instead_of_the_new_one() {
         let from = json!([{ "name": "n1", "partitions": 167 }, { "name": "n2", "partitions": 3 }]);
-        let filling = json!({ "name": "n3", "arrived": 25, "incoming": vec![0; 167], "from": from });
-        let others = json!({ "name": "n2", "arrived": 0, "incoming": [], "from": [] });
-        let dead = json!({ "name": "n1", "error": "connection refused" });
-        for transfers in [vec![filling.clone(), others.clone()], vec![dead, filling, others]] {
-            let description = describe_change(&layout(4, 5, 5), &transfers).unwrap_or_default();
-            assert!(description.ends_with("waiting for n1, which does not answer"), "{description}");
-        }
+        let filling = json!({ "name": "n3", "arrived": 25, "coming": 167, "from": from });
+        let transfers = [fixture(&filling), fixture(&json!({ "name": "n2" }))];
+        let description = describe_change(&layout(4, 5, 5), &transfers).unwrap_or_default();
+        assert!(description.ends_with("waiting for n1, which does not answer"), "{description}");
     }
 
     #[test]
     fn a_node_that_asks_to_join_is_named_with_what_to_do_until_it_is_staged() {
         let mut layout = layout(5, 5, 5);
-        layout["asking"] = json!([{ "node": "04", "name": "n4" }, { "node": "05", "name": "n5" }]);
-        layout["staged"] = json!([{ "node": "05", "name": "n5", "what": "joins" }]);
-        layout["leaving"] = json!([{ "node": "09", "name": "n9" }]);
-        layout["is_member"] = false.into();
+        layout.joining = fixture(&json!([{ "node": "04", "name": "n4" }, { "node": "05", "name": "n5" }]));
+        layout.staged = fixture(&json!([{ "node": "05", "name": "n5", "what": "joins" }]));
+        layout.leaving = fixture(&json!([{ "node": "09", "name": "n9" }]));
+
         assert_eq!(
             remarks(&layout),
             [

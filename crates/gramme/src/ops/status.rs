@@ -3,13 +3,19 @@
 
 pub(crate) mod load;
 
-use crate::ops::ring_change::{describe_change, non_member_notice, partitions, remarks};
+use crate::ops::ring_change::{describe_change, fetch_transfers, non_member_notice, partitions, remarks};
 use crate::ops::top::latency::Histogram;
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, lines, print_json, print_line, table};
 use clap::Args;
-use gramme_client::{Client, Error};
+use gramme_api::Verbatim;
+use gramme_api::layout::Layouts;
+use gramme_api::overview::{NodeOverview, Overview, Problem, State};
+use gramme_api::status::Status as NodeStatus;
+use gramme_api::transfers::TransferSummary;
+use gramme_client::Client;
 use gramme_server::figures::{bytes, span};
 use load::Load;
 use serde_json::{Value as Json, json};
@@ -33,10 +39,11 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
-            let mut overview = client.overview().await?;
+            let mut response = client.overview().await?;
+            let overview: Overview = parse(&response)?;
             if self.load {
                 let load = Load::from_responses(client.loads().await)?;
-                let nodes = overview["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+                let nodes = &overview.nodes;
                 return if self.json {
                     print_json(&load.json(nodes))
                 } else {
@@ -52,30 +59,29 @@ impl Status {
                 lines.extend(outside);
                 return print_line(&render(&overview, &lines));
             }
-            overview["ring"] = ring.json();
-            print_json(&overview)
+            response["ring"] = ring.json();
+            print_json(&response)
         })
     }
 }
 
 /// The ring as the queried node sees it and, during a change, the transfers of all nodes.
 enum RingStatus {
-    Known { layout: Json, transfers: Vec<Json> },
-    Unknown(Error),
+    Known { layout: Box<Verbatim<Layouts>>, transfers: Vec<TransferSummary> },
+    Unknown(String),
 }
 
 impl RingStatus {
     async fn fetch(client: &Client) -> RingStatus {
-        match client.layout().await {
-            Err(error) => RingStatus::Unknown(error),
-            Ok(layout) if layout["changing"] == true => {
-                let responses = client.transfers().await.into_iter();
-                RingStatus::Known {
-                    layout,
-                    transfers: responses.filter_map(|(_, response)| response.ok()).collect(),
-                }
+        let response = client.layout().await.map_err(|error| error.to_string());
+        match response.and_then(|json| {
+            parse::<Verbatim<Layouts>>(&json).map_err(|failure| failure.message().to_owned())
+        }) {
+            Ok(layout) => {
+                let transfers = if layout.changing { fetch_transfers(client).await } else { Vec::new() };
+                RingStatus::Known { layout: Box::new(layout), transfers }
             }
-            Ok(layout) => RingStatus::Known { layout, transfers: Vec::new() },
+            Err(error) => RingStatus::Unknown(error),
         }
     }
 
@@ -85,7 +91,7 @@ impl RingStatus {
                 let (received, total) = partitions(transfers);
                 json!({ "layout": layout, "partitions_there": received, "partitions": total })
             }
-            RingStatus::Unknown(error) => json!({ "error": error.to_string() }),
+            RingStatus::Unknown(error) => json!({ "error": error }),
         }
     }
 
@@ -104,8 +110,11 @@ impl RingStatus {
 }
 
 /// Fetches the layouts of the nodes that reported that they are not members.
-pub(crate) async fn non_member_layouts(client: &Client) -> Vec<Json> {
-    let requests = client.outside().into_iter().map(|node| async move { client.layout_of(&node).await.ok() });
+pub(crate) async fn non_member_layouts(client: &Client) -> Vec<Layouts> {
+    let requests = client
+        .outside()
+        .into_iter()
+        .map(|node| async move { parse::<Layouts>(&client.layout_of(&node).await.ok()?).ok() });
     let mut layouts = Vec::new();
     for layout in requests {
         layouts.extend(layout.await);
@@ -113,21 +122,19 @@ pub(crate) async fn non_member_layouts(client: &Client) -> Vec<Json> {
     layouts
 }
 
-fn render(overview: &Json, ring: &[String]) -> String {
-    let (own_status, nodes) =
-        (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
-    let layout = &own_status["layout"];
-    let zones: BTreeSet<&str> = nodes.iter().filter_map(|node| node["described"]["zone"].as_str()).collect();
+fn render(overview: &Overview, ring: &[String]) -> String {
+    let (local, nodes) = (&overview.local, &overview.nodes);
+    let zones: BTreeSet<&String> = nodes.iter().map(|node| &node.described.zone).collect();
     let mut text = format!(
         "{:<10}{}\ncluster {}  v{}   {}, {}, {} partitions, N={}\n",
-        word(&overview["verdict"]["level"]).to_uppercase(),
-        word(&overview["verdict"]["sentence"]),
-        word(&own_status["cluster"]),
-        word(&own_status["version"]),
+        overview.verdict.level.as_str().to_uppercase(),
+        overview.verdict.sentence,
+        local.cluster,
+        local.version,
         counted(zones.len() as u64, "zone", "zones"),
         counted(nodes.len() as u64, "node", "nodes"),
-        layout["partitions"],
-        layout["n"],
+        local.layout.partitions,
+        local.layout.n,
     );
     let mut rows = table([
         "NODE",
@@ -143,26 +150,24 @@ fn render(overview: &Json, ring: &[String]) -> String {
         "UPTIME",
     ]);
     for node in nodes {
-        let metric = |section: &str, key: &str, display: fn(u64) -> String| {
-            node["says"][section][key].as_u64().map_or_else(|| "-".to_string(), display)
-        };
-        let star = if node["described"]["self"] == true { "*" } else { "" };
+        let status = node.status.as_deref();
+        let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_string());
+        let metric = |format: fn(&NodeStatus) -> String| or_dash(status.map(format));
+        let star = if node.described.is_self { "*" } else { "" };
+        // Hide the latency of a node that is down, because it would be stale.
+        let p99_us = Some(node.described.p99_us).filter(|us| *us > 0 && node.state != State::Down);
         rows.add_row([
-            format!("{}{star}", word(&node["name"])),
-            word(&node["described"]["zone"]),
-            format!("{} {}", word(&node["colour"]), word(&node["state"])),
-            format!("{:.1}%", node["share"].as_f64().unwrap_or(0.0) * 100.0),
-            metric("store", "stored_bytes", bytes),
-            memory_percent(&node["says"]).map_or_else(|| "-".to_string(), |percent| format!("{percent}%")),
-            metric("node", "hints", |hints| hints.to_string()),
-            metric("node", "in_flight", |calls| calls.to_string()),
-            // Hide the latency of a node that is down, because it would be stale.
-            node["described"]["p99_us"]
-                .as_u64()
-                .filter(|us| *us > 0 && node["state"] != "down")
-                .map_or_else(|| "-".to_string(), micros),
-            metric("store", "sync_mean_us", micros),
-            metric("node", "uptime_ms", |ms| span(ms / 1000)),
+            format!("{}{star}", node.name),
+            node.described.zone.clone(),
+            format!("{} {}", node.colour, node.state),
+            format!("{:.1}%", node.share * 100.0),
+            metric(|status| bytes(status.store.stored_bytes)),
+            or_dash(status.and_then(|status| Some(format!("{}%", status.memory.as_ref()?.percent()?)))),
+            metric(|status| status.node.hints.to_string()),
+            metric(|status| status.node.in_flight.to_string()),
+            or_dash(p99_us.map(micros)),
+            metric(|status| micros(status.store.sync_mean_us)),
+            metric(|status| span(status.node.uptime_ms / 1000)),
         ]);
     }
     text.push_str(&lines(&rows));
@@ -177,15 +182,11 @@ fn render(overview: &Json, ring: &[String]) -> String {
         text.push_str(&format!("\nbucket {bucket}: {keys} several values: gramme ls {bucket} --conflicts"));
     }
     ring.iter().for_each(|line| text.push_str(&format!("\n{line}")));
-    for problem in overview["change"]["problems"].as_array().into_iter().flatten() {
-        text.push_str(&format!(
-            "\nwarning  the ring: {}: {}",
-            word(&problem["what"]),
-            word(&problem["remedy"])
-        ));
+    for problem in &overview.change.problems {
+        text.push_str(&format!("\nwarning  the ring: {problem}"));
     }
-    for problem in node_problems(overview) {
-        text.push_str(&format!("\nwarning  {}: {}", problem.subject, problem.sentence));
+    for NodeProblem { subject, problem, .. } in node_problems(overview) {
+        text.push_str(&format!("\nwarning  {subject}: {problem}"));
     }
     text.push_str(
         "\n* the queried node. P99: the 99th percentile latency of its last few thousand requests to each node",
@@ -193,55 +194,49 @@ fn render(overview: &Json, ring: &[String]) -> String {
     text
 }
 
-/// Returns the percentage of its memory limit that a node uses. Nodes of earlier releases do not report it.
-pub(crate) fn memory_percent(status: &Json) -> Option<u64> {
-    let memory = &status["memory"];
-    memory["used_bytes"].as_u64()?.saturating_mul(100).checked_div(memory["limit_bytes"].as_u64()?)
-}
-
 /// A problem of a node, or of several nodes that are down together.
 pub(crate) struct NodeProblem<'a> {
     /// The node; `None` for an outage.
-    pub(crate) node: Option<&'a Json>,
-    pub(crate) subject: String,
-    /// What is wrong, and what to do.
-    pub(crate) sentence: String,
+    pub(crate) node: Option<&'a NodeOverview>,
+    pub(crate) subject: &'a str,
+    pub(crate) problem: &'a Problem,
 }
 
 /// Returns the outages, and then the problems of the nodes that are in none of them.
-pub(crate) fn node_problems(overview: &Json) -> Vec<NodeProblem<'_>> {
-    let sentence = |problem: &Json| format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
-    let mut problems = Vec::new();
-    for outage in overview["outages"].as_array().into_iter().flatten() {
-        problems.push(NodeProblem {
-            node: None,
-            subject: word(&outage["subject"]),
-            sentence: sentence(outage),
-        });
-    }
-    for node in overview["nodes"].as_array().into_iter().flatten().filter(|node| node["in_outage"] != true) {
-        for problem in node["problems"].as_array().into_iter().flatten() {
-            let subject = word(&node["name"]);
-            problems.push(NodeProblem { node: Some(node), subject, sentence: sentence(problem) });
-        }
-    }
-    problems
+pub(crate) fn node_problems(overview: &Overview) -> Vec<NodeProblem<'_>> {
+    let outages = overview.outages.iter().flatten().map(|outage| NodeProblem {
+        node: None,
+        subject: &outage.subject,
+        problem: &outage.problem,
+    });
+    let nodes = overview.nodes.iter().filter(|node| !node.in_outage).flat_map(|node| {
+        node.problems.iter().map(move |problem| NodeProblem {
+            node: Some(node),
+            subject: &node.name,
+            problem,
+        })
+    });
+    outages.chain(nodes).collect()
+}
+
+/// Returns the statuses of the nodes that responded.
+pub(crate) fn statuses(nodes: &[NodeOverview]) -> impl Iterator<Item = &NodeStatus> + Clone {
+    nodes.iter().filter_map(|node| node.status.as_deref())
 }
 
 /// Returns the number of keys with several values, for each bucket that has any.
-pub(crate) fn conflicts(nodes: &[Json]) -> BTreeMap<String, u64> {
+pub(crate) fn conflicts(nodes: &[NodeOverview]) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
-    for report in nodes.iter().flat_map(|node| node["says"]["conflicts"]["buckets"].as_array()).flatten() {
-        *counts.entry(word(&report["bucket"])).or_default() += report["keys"].as_u64().unwrap_or(0);
+    for report in statuses(nodes).flat_map(|status| &status.conflicts.buckets) {
+        *counts.entry(report.bucket.clone()).or_default() += report.keys;
     }
     counts
 }
 
 /// Describes how many siblings reads have found (section 6.3 of the paper), if there were any reads.
-pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
-    let reads = |index: usize| -> u64 {
-        nodes.iter().filter_map(|node| node["says"]["conflicts"]["versions"][index].as_u64()).sum()
-    };
+pub(crate) fn versions(nodes: &[NodeOverview]) -> Option<String> {
+    let reads =
+        |index: usize| -> u64 { statuses(nodes).map(|status| status.conflicts.versions[index]).sum() };
     let (one, two, more) = (reads(0), reads(1), reads(2) + reads(3));
     let total = one + two + more;
     let percent = |part: u64| 100.0 * part as f64 / total as f64;
@@ -256,17 +251,11 @@ pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
 }
 
 /// Describes the window in which a crash could lose a buffered write, if there were any such writes.
-fn buffered(nodes: &[Json]) -> Option<String> {
+fn buffered(nodes: &[NodeOverview]) -> Option<String> {
     let mut all = Histogram::default();
-    let known = nodes.iter().filter_map(|node| Histogram::read(&node["says"]["latency"]["buffered"]));
-    known.for_each(|histogram| all.merge(&histogram));
+    statuses(nodes).for_each(|status| all.merge(&Histogram::new(&status.latency.buffered)));
     let (p999, longest) = (micros(all.quantile_us(0.999)?), micros(all.quantile_us(1.0)?));
     Some(format!("99.9% of buffered writes were on disk within {p999} of their answer, all within {longest}"))
-}
-
-/// Returns a JSON value as text, without quotes.
-pub(crate) fn word(json: &Json) -> String {
-    json.as_str().map_or_else(|| json.to_string(), str::to_string)
 }
 
 fn micros(us: u64) -> String {
@@ -276,6 +265,7 @@ fn micros(us: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
 
     #[test]
     fn a_healthy_cluster_fits_one_screen() {
@@ -306,7 +296,7 @@ mod tests {
             n1    z1    green up  33.3%  1.5 MiB  42%     0      2          1.5 ms  0.8 ms  1 min\n\
             n2    z2    green up  33.3%  1.5 MiB  42%     0      2          3.0 ms  0.8 ms  1 min\n\
             * the queried node. P99: the 99th percentile latency of its last few thousand requests to each node";
-        assert_eq!(render(&overview, &[]), expected);
+        assert_eq!(render(&fixture(&overview), &[]), expected);
 
         overview["change"] =
             json!({ "problems": [{ "what": "it waits for n3", "remedy": "start it again" }] });
@@ -318,7 +308,7 @@ mod tests {
         }
         overview["nodes"][2]["says"] = Json::Null;
         overview["nodes"][2]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
-        let output = render(&overview, &["n4 asks to join: gramme cluster join n4".to_string()]);
+        let output = render(&fixture(&overview), &["n4 asks to join: gramme cluster join n4".to_string()]);
         let buffered =
             "\n99.9% of buffered writes were on disk within 5.4 ms of their answer, all within 12 ms\n";
         assert!(output.contains(buffered), "{output}");
@@ -339,7 +329,7 @@ mod tests {
             "nodes": [node("n1", true), node("n2", true), node("n3", false)],
             "outages": [{ "subject": "zone a", "what": "all its 2 nodes are down", "remedy": "start them" }],
         });
-        let output = render(&overview, &[]);
+        let output = render(&fixture(&overview), &[]);
         let warnings: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("warning  ")).collect();
         assert_eq!(
             warnings,

@@ -17,6 +17,7 @@ mod terminal;
 mod view;
 
 use crate::ops::status::load::Load;
+use crate::support::api::parse;
 use crate::support::clock::now_ms;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
@@ -128,7 +129,10 @@ impl Watch {
 
     fn update(&mut self, result: Result<Snapshot, Error>) {
         let at = self.started.elapsed();
-        match result {
+        let parsed = result.map_err(|error| error.to_string()).and_then(|(overview, load)| {
+            Ok((parse(&overview).map_err(|failure| failure.message().to_owned())?, load))
+        });
+        match parsed {
             Ok((overview, load)) => {
                 self.view = Some(View::next(self.view.as_ref(), overview, at));
                 if load.is_some() {
@@ -136,7 +140,7 @@ impl Watch {
                 }
                 (self.responded_ms, self.last_error) = (now_ms(), None);
             }
-            Err(error) => self.last_error = Some(error.to_string()),
+            Err(error) => self.last_error = Some(error),
         }
     }
 

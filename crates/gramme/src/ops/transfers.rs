@@ -1,11 +1,13 @@
 //! `gramme transfers`: shows the data that nodes receive and hand over during a ring change, and pauses or resumes these transfers.
 
-use crate::ops::ring_change::{arrived, coming};
-use crate::ops::status::word;
+use crate::support::api::{Responses, parse, silent_json};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
 use clap::{Args, Subcommand};
+use gramme_api::layout::Layouts;
+use gramme_api::status::Status;
+use gramme_api::transfers::{self, Pending};
 use gramme_client::{Client, Error};
 use gramme_server::figures::{bytes, span};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
@@ -73,7 +75,7 @@ impl TransferOptions {
         self.nodes.clone().with_client(|client| async move {
             let reports = TransferReports::from_responses(
                 client.pause_transfers(paused).await?,
-                &client.statuses().await,
+                client.statuses().await,
             )?;
             let missed = counted(reports.silent.len() as u64, "node", "nodes");
             let all_responded = reports.silent.is_empty();
@@ -91,8 +93,8 @@ impl TransferOptions {
 
 async fn poll(client: &Client) -> Result<TransferReports, Failure> {
     let (transfers, statuses, layout) = tokio::join!(client.transfers(), client.statuses(), client.layout());
-    let changing = layout.is_ok_and(|layout| layout["changing"] == true);
-    Ok(TransferReports { changing, ..TransferReports::from_responses(transfers, &statuses)? })
+    let changing = layout.is_ok_and(|layout| parse::<Layouts>(&layout).is_ok_and(|layout| layout.changing));
+    Ok(TransferReports { changing, ..TransferReports::from_responses(transfers, statuses)? })
 }
 
 /// Polls the nodes every second. On a terminal it shows progress bars. Otherwise it prints the table, or a line of JSON, whenever that
@@ -129,18 +131,18 @@ struct Bars {
 impl Bars {
     fn show(&mut self, reports: &TransferReports) {
         for (name, bar) in &self.nodes {
-            if reports.nodes.iter().all(|node| node.name != *name) {
+            if reports.nodes.iter().all(|node| node.report.name != *name) {
                 bar.set_message("does not answer");
             }
         }
         for node in &reports.nodes {
-            let bar = self.nodes.entry(node.name.clone()).or_insert_with(|| {
+            let bar = self.nodes.entry(node.report.name.clone()).or_insert_with(|| {
                 let style = ProgressStyle::with_template("{prefix:12} {bar:32} {pos}/{len}  {msg}");
                 let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
-                self.all.add(ProgressBar::new(0).with_style(style).with_prefix(node.name.clone()))
+                self.all.add(ProgressBar::new(0).with_style(style).with_prefix(node.report.name.clone()))
             });
-            bar.set_length(node.arrived + node.pending);
-            bar.set_position(node.arrived);
+            bar.set_length(node.report.arrived + node.pending());
+            bar.set_position(node.report.arrived);
             bar.set_message(node.message());
         }
     }
@@ -158,11 +160,7 @@ struct TransferReports {
 
 /// One node's transfers.
 struct Node {
-    name: String,
-    report: Json,
-    arrived: u64,
-    pending: u64,
-    bytes_per_s: u64,
+    report: transfers::Transfers,
     /// The estimated bytes still to transfer, assuming replicas of average size.
     remaining_bytes: Option<u64>,
 }
@@ -170,36 +168,24 @@ struct Node {
 impl TransferReports {
     fn from_responses(
         responses: Vec<(String, Result<Json, Error>)>,
-        statuses: &[(String, Result<Json, Error>)],
+        statuses: Vec<(String, Result<Json, Error>)>,
     ) -> Result<TransferReports, Failure> {
-        let size = replica_bytes(statuses.iter().filter_map(|(_, status)| status.as_ref().ok()));
-        let mut reports = TransferReports { nodes: Vec::new(), silent: Vec::new(), changing: false };
-        let mut first_error = None;
-        for (address, response) in responses {
-            match response {
-                Ok(report) => reports.nodes.push(Node::from_report(report, size)),
-                Err(error) => {
-                    reports.silent.push((address, error.to_string()));
-                    first_error.get_or_insert(error);
-                }
-            }
-        }
-        reports.nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        match first_error {
-            Some(error) if reports.nodes.is_empty() => Err(error.into()),
-            _ => Ok(reports),
-        }
+        let size = replica_bytes(&Responses::parse(statuses).nodes);
+        let Responses { nodes, silent, .. } = Responses::parse(responses).at_least_one()?;
+        let mut nodes: Vec<Node> = nodes.into_iter().map(|report| Node::new(report, size)).collect();
+        nodes.sort_by(|a, b| a.report.name.cmp(&b.report.name));
+        Ok(TransferReports { nodes, silent, changing: false })
     }
 
     fn json(&self) -> Json {
         let node = |node: &Node| {
-            let mut report = node.report.clone();
+            let mut report = json!(node.report);
             report["left_bytes"] = node.remaining_bytes.into();
             report["left_s"] = node.remaining_s().into();
             report
         };
-        let silent = self.silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason }));
-        json!({ "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(), "silent": silent.collect::<Vec<_>>() })
+
+        json!({ "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(), "silent": silent_json(&self.silent) })
     }
 
     fn render(&self) -> String {
@@ -224,7 +210,7 @@ impl TransferReports {
         let text = silent.fold(lines(&rows), |text, line| text + &line);
         if !self.changing || self.nodes.iter().any(|node| node.state() != "idle") {
             text
-        } else if self.nodes.iter().all(|node| node.arrived == 0) {
+        } else if self.nodes.iter().all(|node| node.report.arrived == 0) {
             text + "\nthe ring is changing: data moves as soon as every node knows the new layout"
         } else {
             text + "\nthe ring is changing: all data is there, and reads go over to the new layout"
@@ -233,32 +219,27 @@ impl TransferReports {
 }
 
 impl Node {
-    fn from_report(report: Json, replica_bytes: Option<u64>) -> Node {
-        let incoming = report["incoming"].as_array().map_or(&[][..], Vec::as_slice);
+    fn new(report: transfers::Transfers, replica_bytes: Option<u64>) -> Node {
         // Each home sends its whole copy of a partition.
-        let copies: usize =
-            incoming.iter().filter_map(|partition| Some(partition["left"].as_array()?.len())).sum();
-        let remaining_bytes = replica_bytes.map(|bytes| bytes * copies as u64);
-        Node {
-            name: word(&report["name"]),
-            arrived: arrived(&report),
-            pending: coming(&report),
-            bytes_per_s: report["bytes_per_s"].as_u64().unwrap_or(0),
-            remaining_bytes,
-            report,
-        }
+        let copies: usize = report.incoming.iter().map(|partition| partition.pending.len()).sum();
+        Node { remaining_bytes: replica_bytes.map(|bytes| bytes * copies as u64), report }
+    }
+
+    /// Returns how many partitions the node still has to receive.
+    fn pending(&self) -> u64 {
+        self.report.incoming.len() as u64
     }
 
     fn remaining_s(&self) -> Option<u64> {
-        match self.pending {
+        match self.pending() {
             0 => None,
-            _ => self.remaining_bytes?.checked_div(self.bytes_per_s),
+            _ => self.remaining_bytes?.checked_div(self.report.bytes_per_s),
         }
     }
 
     fn state(&self) -> &'static str {
-        let handing_over = self.report["outgoing"].as_array().is_some_and(|outgoing| !outgoing.is_empty());
-        match (self.report["paused"] == true, self.pending > 0, handing_over) {
+        let handing_over = !self.report.outgoing.is_empty();
+        match (self.report.paused, self.pending() > 0, handing_over) {
             (true, ..) => "paused",
             (_, true, _) => "filling",
             (_, false, true) => "handing over",
@@ -267,34 +248,31 @@ impl Node {
     }
 
     fn row(&self) -> [String; 8] {
-        let outgoing = self.report["outgoing"].as_array().map_or(0, Vec::len) as u64;
-        let total = self.arrived + self.pending;
+        let outgoing = self.report.outgoing.len() as u64;
+        let total = self.report.arrived + self.pending();
         [
-            self.name.clone(),
+            self.report.name.clone(),
             if total == 0 {
                 "-".to_string()
             } else {
-                format!("{} {}/{total}", bar(self.arrived, total), self.arrived)
+                format!("{} {}/{total}", bar(self.report.arrived, total), self.report.arrived)
             },
-            bytes(self.report["bytes"].as_u64().unwrap_or(0)),
-            if self.bytes_per_s == 0 { "-".to_string() } else { format!("{}/s", bytes(self.bytes_per_s)) },
+            bytes(self.report.bytes),
+            if self.report.bytes_per_s == 0 {
+                "-".to_string()
+            } else {
+                format!("{}/s", bytes(self.report.bytes_per_s))
+            },
             self.remaining_s().map_or_else(|| "-".to_string(), |seconds| format!("about {}", span(seconds))),
-            self.awaited("from"),
+            awaited(&self.report.from),
             match outgoing {
                 0 => "-".to_string(),
                 // All homes have these partitions, and the node is about to delete them.
-                count if self.awaited("to") == "-" => grouped(count),
-                count => format!("{}, to {}", grouped(count), self.awaited("to")),
+                count if self.report.to.is_empty() => grouped(count),
+                count => format!("{}, to {}", grouped(count), awaited(&self.report.to)),
             },
             self.state().to_string(),
         ]
-    }
-
-    /// Lists the nodes in the report's `field`, each with its number of partitions.
-    fn awaited(&self, field: &str) -> String {
-        let describe = |node: &Json| format!("{} ({})", word(&node["name"]), node["partitions"]);
-        let all: Vec<String> = self.report[field].as_array().into_iter().flatten().map(describe).collect();
-        if all.is_empty() { "-".to_string() } else { all.join(", ") }
     }
 
     /// Returns the message next to the node's progress bar.
@@ -309,16 +287,16 @@ impl Node {
 }
 
 /// Returns the average size of a replica, over all nodes that have any.
-fn replica_bytes<'s>(statuses: impl Iterator<Item = &'s Json>) -> Option<u64> {
-    let (mut stored, mut homes) = (0, 0);
-    for status in statuses {
-        let count = status["node"]["homes"].as_u64().unwrap_or(0);
-        if count > 0 {
-            stored += status["store"]["stored_bytes"].as_u64().unwrap_or(0);
-            homes += count;
-        }
-    }
-    stored.checked_div(homes)
+fn replica_bytes(statuses: &[Status]) -> Option<u64> {
+    let homes = statuses.iter().filter(|status| status.node.homes > 0);
+    let stored: u64 = homes.clone().map(|status| status.store.stored_bytes).sum();
+    stored.checked_div(homes.map(|status| status.node.homes).sum())
+}
+
+/// Lists nodes, each with its number of partitions.
+fn awaited(nodes: &[Pending]) -> String {
+    let all: Vec<String> = nodes.iter().map(|node| format!("{} ({})", node.name, node.partitions)).collect();
+    if all.is_empty() { "-".to_string() } else { all.join(", ") }
 }
 
 fn bar(done: u64, total: u64) -> String {
@@ -346,7 +324,7 @@ mod tests {
         });
         let status = json!({ "node": { "homes": 64 }, "store": { "stored_bytes": 64 * 8192 } });
         let responses = vec![("http://h:4".to_string(), Ok(n4)), ("http://h:1".to_string(), Ok(n1))];
-        TransferReports::from_responses(responses, &[("http://h:1".to_string(), Ok(status))])
+        TransferReports::from_responses(responses, vec![("http://h:1".to_string(), Ok(status))])
             .unwrap_or_else(|failure| panic!("{}", failure.message()))
     }
 
@@ -367,7 +345,8 @@ mod tests {
     fn a_change_that_moves_no_data_at_the_moment_is_not_taken_for_none() {
         let idle = |arrived: u64| {
             let idle = json!({ "name": "n1", "arrived": arrived, "incoming": [], "outgoing": [] });
-            let reports = TransferReports::from_responses(vec![("http://h:1".to_string(), Ok(idle))], &[]);
+            let reports =
+                TransferReports::from_responses(vec![("http://h:1".to_string(), Ok(idle))], Vec::new());
             reports.unwrap_or_else(|failure| panic!("{}", failure.message()))
         };
         assert!(idle(0).render().ends_with("idle"));

@@ -1,9 +1,11 @@
 //! `gramme user`: shows, adds, changes and removes users.
 
+use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{lines, print_json, print_line, table};
 use clap::{Args, Subcommand};
+use gramme_api::settings::{self, Users};
 use gramme_client::Client;
 use serde_json::{Value as Json, json};
 
@@ -147,10 +149,11 @@ impl User {
 fn change(nodes: &Nodes, user: &str, request: Json, json: bool) -> Result<(), Failure> {
     nodes.with_client(|client| async move {
         let changed = client.change_user(user, &request).await?;
-        match changed["token"].as_str() {
+        let user: settings::User = parse(&changed)?;
+        match &user.token {
             // Only the token goes to stdout, so that it can be redirected straight into a token file.
             Some(token) if !json => {
-                eprintln!("{}\nKeep the token: nobody can read it again.", describe(&changed));
+                eprintln!("{}\nKeep the token: nobody can read it again.", describe(&user));
                 print_line(token)
             }
             _ => show(&changed, json),
@@ -159,16 +162,16 @@ fn change(nodes: &Nodes, user: &str, request: Json, json: bool) -> Result<(), Fa
 }
 
 fn show(user: &Json, json: bool) -> Result<(), Failure> {
-    if json { print_json(user) } else { print_line(&describe(user)) }
+    if json { print_json(user) } else { print_line(&describe(&parse(user)?)) }
 }
 
-fn describe(user: &Json) -> String {
-    let off = if user["off"] == true { " (off)" } else { "" };
+fn describe(user: &settings::User) -> String {
+    let off = if user.disabled { " (off)" } else { "" };
     format!(
         "user    {}{off}\nrights  {}\ntokens  {}",
-        text(&user["user"]),
-        join_list(&user["rights"]),
-        join_list(&user["tokens"])
+        user.name,
+        join_list(&user.permissions),
+        join_list(&user.tokens)
     )
 }
 
@@ -178,9 +181,9 @@ async fn list_users(client: &Client, json: bool) -> Result<(), Failure> {
         return print_json(&users["users"]);
     }
     let mut rows = table(["USER", "RIGHTS", "TOKENS"]);
-    for user in users["users"].as_array().into_iter().flatten() {
-        let off = if user["off"] == true { " (off)" } else { "" };
-        rows.add_row([text(&user["user"]) + off, join_list(&user["rights"]), join_list(&user["tokens"])]);
+    for user in parse::<Users>(&users)?.users {
+        let off = if user.disabled { " (off)" } else { "" };
+        rows.add_row([format!("{}{off}", user.name), join_list(&user.permissions), join_list(&user.tokens)]);
     }
     match rows.is_empty() {
         true => print_line("there are no users: add one with `gramme user add NAME admin`"),
@@ -188,11 +191,6 @@ async fn list_users(client: &Client, json: bool) -> Result<(), Failure> {
     }
 }
 
-fn text(json: &Json) -> String {
-    json.as_str().unwrap_or_default().to_string()
-}
-
-fn join_list(list: &Json) -> String {
-    let words: Vec<&str> = list.as_array().into_iter().flatten().filter_map(Json::as_str).collect();
+fn join_list(words: &[String]) -> String {
     if words.is_empty() { "none".to_string() } else { words.join(" ") }
 }

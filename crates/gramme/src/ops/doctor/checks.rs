@@ -3,10 +3,12 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, memory_percent, node_problems, word};
+use crate::ops::status::{NodeProblem, node_problems};
+use gramme_api::overview::{self, NodeOverview, Overview, State};
+use gramme_api::settings::{Buckets, Quorum};
+use gramme_api::status::{Colour, Health, Pressure, Status};
 use gramme_core::bucket::Level;
 use gramme_server::figures::{bytes, counted};
-use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 use Verdict::{Bad, Ok as Fine, Warn};
@@ -15,15 +17,15 @@ pub(super) type CheckResults = Vec<(Verdict, String)>;
 
 /// Runs all checks on the response from `/v1/cluster/overview`, in the order in which an operator would. A check that finds nothing wrong
 /// produces one line that says so.
-pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, Reading>) -> Vec<Finding> {
-    let (own_status, nodes) =
-        (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
-    let status: Vec<(&str, &Json)> = nodes
-        .iter()
-        .filter(|node| node["says"].is_object())
-        .filter_map(|node| Some((node["name"].as_str()?, &node["says"])))
-        .collect();
-    let for_each_node = |check: fn(&str, &Json) -> CheckResults| -> CheckResults {
+pub(super) fn all(
+    overview: &Overview,
+    buckets: &Buckets,
+    readings: &BTreeMap<String, Reading>,
+) -> Vec<Finding> {
+    let (own_status, nodes) = (&overview.local, &overview.nodes);
+    let status: Vec<(&str, &Status)> =
+        nodes.iter().filter_map(|node| Some((&*node.name, node.status.as_deref()?))).collect();
+    let for_each_node = |check: fn(&str, &Status) -> CheckResults| -> CheckResults {
         status.iter().flat_map(|(name, status)| check(name, status)).collect()
     };
     let checks: [(&'static str, CheckResults, &str); 15] = [
@@ -32,7 +34,7 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
             node_problems(overview).into_iter().map(problem).collect(),
             "every node answers and serves",
         ),
-        ("homes", homes(&overview["verdict"]), ""),
+        ("homes", homes(&overview.verdict), ""),
         ("links", links(&status), "the nodes that answer reach each other"),
         ("versions", versions(&status), "the nodes that answer run one version with one layout"),
         ("clocks", vec![clocks::judge(readings)], ""),
@@ -45,8 +47,8 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
             layout(own_status, nodes.len() as u64),
             "copies are spread over the nodes and zones that there are",
         ),
-        ("ring", ring::change(&overview["change"]), "nothing keeps the ring from changing"),
-        ("plan", ring::plan(&overview["change"]), "no staged change has warnings"),
+        ("ring", ring::change(&overview.change), "nothing keeps the ring from changing"),
+        ("plan", ring::plan(&overview.change), "no staged change has warnings"),
         (
             "quorums",
             quorums(own_status, buckets),
@@ -68,34 +70,33 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
 
 /// Converts a problem that `gramme status` warns about, such as with a node's hints, tombstones, audits or rows.
 fn problem(problem: NodeProblem<'_>) -> (Verdict, String) {
-    let is_bad = problem.node.is_none_or(|node| node["colour"] == "red" || node["state"] == "full");
-    (if is_bad { Bad } else { Warn }, format!("{}: {}", problem.subject, problem.sentence))
+    let is_bad = problem.node.is_none_or(|node| node.colour == Colour::Red || node.state == State::Full);
+    (if is_bad { Bad } else { Warn }, format!("{}: {}", problem.subject, problem.problem))
 }
 
 /// Returns the verdict of `gramme status`, which says whether every partition has a quorum of live homes.
-fn homes(verdict: &Json) -> CheckResults {
-    let level = match verdict["level"].as_str() {
-        Some("critical") => Bad,
-        Some("degraded") => Warn,
+fn homes(verdict: &overview::Verdict) -> CheckResults {
+    let level = match verdict.level {
+        overview::Level::Critical => Bad,
+        overview::Level::Degraded => Warn,
         _ => Fine,
     };
-    vec![(level, word(&verdict["sentence"]))]
+    vec![(level, verdict.sentence.clone())]
 }
 
 /// Finds nodes that we can reach, but that cannot reach each other.
-fn links(status: &[(&str, &Json)]) -> CheckResults {
+fn links(status: &[(&str, &Status)]) -> CheckResults {
     let responding: BTreeSet<&str> = status.iter().map(|(name, _)| *name).collect();
     let mut results = CheckResults::new();
     for (name, status) in status {
-        for peer in status["members"].as_array().into_iter().flatten() {
-            let other = word(&peer["name"]);
-            let is_down = peer["health"] == "down";
-            if is_down && responding.contains(&*other) {
+        for peer in &status.members {
+            let other = &*peer.name;
+            if peer.health == Health::Down && responding.contains(other) {
                 results.push((
                     Bad,
                     format!(
                         "{name} does not reach {other}, which answers us: look at the network between them, at {}",
-                        word(&peer["peer"])
+                        peer.peer
                     ),
                 ));
             }
@@ -104,36 +105,41 @@ fn links(status: &[(&str, &Json)]) -> CheckResults {
     results
 }
 
-fn versions(status: &[(&str, &Json)]) -> CheckResults {
-    let group_by = |key: &dyn Fn(&Json) -> String| {
+fn versions(status: &[(&str, &Status)]) -> CheckResults {
+    let group_by = |key: &dyn Fn(&Status) -> String| {
         let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         status.iter().for_each(|(name, status)| names.entry(key(status)).or_default().push(name));
         names
     };
-    let describe = |names: &BTreeMap<String, Vec<&str>>, prefix: &str| {
-        let each: Vec<String> =
-            names.iter().map(|(value, names)| format!("{} {prefix}{value}", names.join(", "))).collect();
+    let describe = |names: &BTreeMap<String, Vec<&str>>, verb: &str| {
+        let each: Vec<String> = names
+            .iter()
+            .map(|(value, names)| {
+                let ending = if names.len() == 1 { "s" } else { "" };
+                format!("{} {verb}{ending} {value}", names.join(", "))
+            })
+            .collect();
         each.join("; ")
     };
     let mut results = CheckResults::new();
-    let versions = group_by(&|status| word(&status["version"]));
+    let versions = group_by(&|status| format!("v{}", status.version));
     if versions.len() > 1 {
-        let message = format!("{}: bring all to one version", describe(&versions, "run v"));
+        let message = format!("{}: bring all to one version", describe(&versions, "run"));
         results.push((Warn, message));
     }
-    let layouts = group_by(&|status| word(&status["layout"]["version"]));
+    let layouts = group_by(&|status| format!("layout {}", status.layout.version));
     if layouts.len() > 1 {
         let message = format!(
             "{}: if that lasts for over a minute, look at the links between them",
-            describe(&layouts, "use layout ")
+            describe(&layouts, "use")
         );
         results.push((Warn, message));
     }
     results
 }
 
-fn syncs(name: &str, status: &Json) -> CheckResults {
-    let us = status["node"]["background"]["sync_p99_us"].as_u64().unwrap_or(0);
+fn syncs(name: &str, status: &Status) -> CheckResults {
+    let us = status.node.background.sync_p99_us;
     let verdict = match us {
         0..SYNC_WARN_US => return CheckResults::new(),
         SYNC_WARN_US..SYNC_BAD_US => Warn,
@@ -146,50 +152,51 @@ fn syncs(name: &str, status: &Json) -> CheckResults {
     vec![(verdict, message)]
 }
 
-fn space(name: &str, status: &Json) -> CheckResults {
-    if status["store"]["engine"] == "memory" {
+fn space(name: &str, status: &Status) -> CheckResults {
+    if status.store.engine == "memory" {
         let message = format!(
             "{name} keeps everything in memory and loses it when it ends: set storage.engine = \"log\" for what is to last"
         );
         return vec![(Warn, message)];
     }
-    let metric = |key: &str| status["machine"][key].as_u64();
-    let (Some(free), Some(bytes)) = (metric("disk_free_bytes"), metric("disk_bytes")) else {
+    let machine = &status.machine;
+    let (Some(free), Some(bytes)) = (machine.disk_free_bytes, machine.disk_bytes) else {
         return CheckResults::new();
     };
-    let judged = judge_space(name, free, bytes, metric("disk_reserve_bytes").unwrap_or(0));
+    let judged = judge_space(name, free, bytes, machine.disk_reserve_bytes);
     if judged.0 == Fine { CheckResults::new() } else { vec![judged] }
 }
 
 /// Reports the node that is closest to its memory limit. The `nodes` check says what to do about it.
-fn memory(statuses: &[(&str, &Json)]) -> CheckResults {
-    let measured =
-        statuses.iter().filter_map(|(name, status)| Some((memory_percent(status)?, name, &status["memory"])));
-    let fullest = measured.max_by_key(|(percent, _, memory)| (memory["pressure"] != "normal", *percent));
+fn memory(statuses: &[(&str, &Status)]) -> CheckResults {
+    let measured = statuses.iter().filter_map(|(name, status)| {
+        let memory = status.memory.as_ref()?;
+        Some((memory.percent()?, name, memory))
+    });
+    let fullest = measured.max_by_key(|(percent, _, memory)| (memory.pressure != Pressure::Normal, *percent));
     let Some((percent, name, memory)) = fullest else { return CheckResults::new() };
-    let verdict = match memory["pressure"].as_str() {
-        Some("normal") => Fine,
-        Some("high") => Warn,
+    let verdict = match memory.pressure {
+        Pressure::Normal => Fine,
+        Pressure::High => Warn,
         _ => Bad,
     };
-    let limit = bytes(memory["limit_bytes"].as_u64().unwrap_or(0));
-    let source = word(&memory["limit_source"]);
+    let limit = bytes(memory.limit_bytes);
+    let source = &memory.limit_source;
     vec![(
         verdict,
         format!("the fullest node, {name}, uses {percent}% of its limit of {limit}, which {source} sets"),
     )]
 }
 
-fn files(name: &str, status: &Json) -> CheckResults {
-    let Some(max) = status["machine"]["files_max"].as_u64() else { return CheckResults::new() };
+fn files(name: &str, status: &Status) -> CheckResults {
+    let Some(max) = status.machine.files_max else { return CheckResults::new() };
     let judged = judge_files(name, Some(max));
     if judged.0 == Fine { CheckResults::new() } else { vec![judged] }
 }
 
 /// Checks whether there are enough copies, in enough zones.
-fn layout(status: &Json, members: u64) -> CheckResults {
-    let layout = &status["layout"];
-    let n = layout["n"].as_u64().unwrap_or(1);
+fn layout(status: &Status, members: u64) -> CheckResults {
+    let n = status.layout.n;
     if n == 1 {
         let message = "N=1 keeps one copy of each key, which is lost with its disk: for data that must last make a cluster of three nodes with N=3";
         return vec![(Warn, message.to_string())];
@@ -203,9 +210,8 @@ fn layout(status: &Json, members: u64) -> CheckResults {
         );
         results.push((Fine, message));
     }
-    let spread = &layout["spread"];
-    let zones = spread["zones"].as_u64().unwrap_or(1);
-    let in_one_zone = spread["in_one_zone"].as_u64().unwrap_or(0);
+    let spread = &status.layout.spread;
+    let (zones, in_one_zone) = (spread.zones, spread.in_one_zone);
     if zones > 1 && in_one_zone > 0 {
         let message = format!(
             "all copies of {} lie in one zone, and are lost with it: have nodes of more weight in the other zones",
@@ -213,10 +219,10 @@ fn layout(status: &Json, members: u64) -> CheckResults {
         );
         results.push((Bad, message));
     }
-    for (zone, partitions) in spread["majorities"].as_object().into_iter().flatten().filter(|_| zones > 1) {
+    for (zone, partitions) in spread.majorities.iter().filter(|_| zones > 1) {
         let message = format!(
             "zone {zone} has most copies of {}, which cannot be read or written at quorum without it: spread nodes evenly over three zones or more",
-            counted(partitions.as_u64().unwrap_or(0), "partition", "partitions")
+            counted(*partitions, "partition", "partitions")
         );
         results.push((Warn, message));
     }
@@ -229,15 +235,14 @@ fn layout(status: &Json, members: u64) -> CheckResults {
 }
 
 /// Finds buckets in which a read may miss an acknowledged write. That is the operator's choice, so it is only informational.
-fn quorums(status: &Json, buckets: &Json) -> CheckResults {
-    let n = status["layout"]["n"].as_u64().unwrap_or(1) as usize;
-    let level = |json: &Json| Level::parse(&word(json))?.resolve(n).ok();
-    let buckets = buckets["buckets"].as_array().into_iter().flatten();
-    let weak = buckets.filter_map(|bucket| {
-        let (r, w) = (level(&bucket["r"])?, level(&bucket["w"])?);
+fn quorums(status: &Status, buckets: &Buckets) -> CheckResults {
+    let n = status.layout.n as usize;
+    let level = |quorum: &Quorum| Level::parse(&quorum.to_string())?.resolve(n).ok();
+    let weak = buckets.buckets.iter().filter_map(|bucket| {
+        let (r, w) = (level(&bucket.r)?, level(&bucket.w)?);
         let message = format!(
             "bucket {} has R={r} and W={w} of N={n}: a read may miss a write just acknowledged, unless it says what it has seen (Gramme-Min)",
-            word(&bucket["bucket"])
+            bucket.bucket
         );
         (r + w <= n).then_some((Fine, message))
     });
@@ -245,7 +250,7 @@ fn quorums(status: &Json, buckets: &Json) -> CheckResults {
 }
 
 /// Finds keys with several values. Applications resolve those, so this is only informational.
-fn conflicts(nodes: &[Json]) -> CheckResults {
+fn conflicts(nodes: &[NodeOverview]) -> CheckResults {
     let describe = |(bucket, keys): (String, u64)| {
         let keys = counted(keys, "key", "keys");
         let message =
@@ -255,12 +260,10 @@ fn conflicts(nodes: &[Json]) -> CheckResults {
     crate::ops::status::conflicts(nodes).into_iter().map(describe).collect()
 }
 
-fn doors(name: &str, status: &Json) -> CheckResults {
-    let open = status["machine"]["open_doors"].as_array().into_iter().flatten();
-    open.map(|door| {
-        (Warn, format!("{name}: {}: guard it, or be sure that only friends reach that address", word(door)))
-    })
-    .collect()
+fn doors(name: &str, status: &Status) -> CheckResults {
+    let warn =
+        |door| (Warn, format!("{name}: {door}: guard it, or be sure that only friends reach that address"));
+    status.machine.open_doors.iter().map(warn).collect()
 }
 
 const SYNC_WARN_US: u64 = 50_000;
@@ -268,7 +271,8 @@ const SYNC_BAD_US: u64 = 500_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
 
     fn status(index: usize) -> Json {
         let member = |other: usize| {
@@ -302,7 +306,7 @@ mod tests {
         let mut overview = json!({ "asked": status(0), "nodes": [node(0), node(1), node(2), node(3)] });
         change(&mut overview["nodes"][1]);
         let reading = |index: usize| (format!("n{index}"), Reading { ahead_ms: 0.0, uncertain_ms: 1.0 });
-        let findings = all(&overview, &json!({ "buckets": [] }), &(0..4).map(reading).collect());
+        let findings = all(&fixture(&overview), &Buckets::default(), &(0..4).map(reading).collect());
         let problems = findings.into_iter().filter(|finding| finding.verdict != Fine);
         problems.map(|finding| (finding.check, finding.verdict, finding.message)).collect()
     }
@@ -332,10 +336,10 @@ mod tests {
                     node["says"]["members"][2]["health"] = "down".into();
                 },
             ),
-            ("versions", Warn, "n0, n2, n3 run v0.1.0; n1 run v0.2.0: bring all", |node| {
+            ("versions", Warn, "n0, n2, n3 run v0.1.0; n1 runs v0.2.0: bring all", |node| {
                 node["says"]["version"] = "0.2.0".into();
             }),
-            ("versions", Warn, "n1 use layout 2: if that lasts", |node| {
+            ("versions", Warn, "n1 uses layout 2: if that lasts", |node| {
                 node["says"]["layout"]["version"] = 2.into();
             }),
             ("syncs", Warn, "syncs of n1 takes 60 ms", |node| {
@@ -370,7 +374,7 @@ mod tests {
     #[test]
     fn layouts_that_lose_too_much_with_a_node_or_a_zone_are_told() {
         let with = |n: u64, members: u64, spread: Json| {
-            layout(&json!({ "layout": { "n": n, "spread": spread } }), members)
+            layout(&fixture(&json!({ "layout": { "n": n, "spread": spread } })), members)
         };
         let spread = |zones: u64, in_one_zone: u64, majorities: Json| json!({ "zones": zones, "in_one_zone": in_one_zone, "majorities": majorities });
         for (results, verdict, expected) in [
@@ -395,8 +399,8 @@ mod tests {
     #[test]
     fn a_bucket_whose_reads_may_miss_writes_is_worth_a_remark() {
         let bucket = |r: Json, w: Json| json!({ "bucket": "carts", "r": r, "w": w });
-        let own_status = status(0);
-        let check = |r: Json, w: Json| quorums(&own_status, &json!({ "buckets": [bucket(r, w)] }));
+        let own_status = fixture(&status(0));
+        let check = |r: Json, w: Json| quorums(&own_status, &fixture(&json!({ "buckets": [bucket(r, w)] })));
         assert_eq!(check("quorum".into(), "quorum".into()), []);
         assert_eq!(check("one".into(), "all".into()), []);
         let weak = check(1.into(), "one".into());

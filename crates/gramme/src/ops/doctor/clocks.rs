@@ -2,6 +2,8 @@
 //! half the round trip.
 
 use super::Verdict;
+use crate::support::api::parse;
+use gramme_api::status::Status;
 use gramme_client::Client;
 use gramme_core::limits::CLOCK_AHEAD_MS_MAX;
 use std::collections::BTreeMap;
@@ -32,10 +34,11 @@ pub(super) async fn read(client: &Client, node: &str) -> Option<(String, Reading
         let (sent_ms, sent) = (wall_ms(), Instant::now());
         let Ok(status) = client.status_of(node).await else { break };
         let round_trip_ms = sent.elapsed().as_secs_f64() * 1000.0;
-        let Some(time_ms) = status["machine"]["time_ms"].as_u64() else { break };
+        let Ok(status) = parse::<Status>(&status) else { break };
+        let Some(time_ms) = status.machine.time_ms else { break };
         let reading = Reading::new(time_ms, sent_ms, round_trip_ms);
         if best.as_ref().is_none_or(|(_, best)| reading.uncertain_ms < best.uncertain_ms) {
-            best = Some((status["node"]["name"].as_str().unwrap_or(node).to_string(), reading));
+            best = Some((status.node.name, reading));
         }
     }
     best

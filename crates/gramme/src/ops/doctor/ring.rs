@@ -2,80 +2,73 @@
 
 use super::Verdict;
 use super::checks::CheckResults;
-use crate::ops::status::word;
+use gramme_api::layout::{JoinRequest, Layouts};
+use gramme_api::overview::{Change, PlanResult};
 use gramme_server::figures::span;
-use serde_json::Value as Json;
-use std::collections::BTreeSet;
 
 use Verdict::{Bad, Warn};
 
 /// Finds two layouts with the same number, a change that is waiting for a node that is down, paused transfers, nodes that have long been
 /// asking to join, and removed nodes that can be stopped.
-pub(super) fn change(change: &Json) -> CheckResults {
-    if let Some(error) = change["error"].as_str() {
+pub(super) fn change(change: &Change) -> CheckResults {
+    if let Some(error) = &change.error {
         let message = format!("the queried node cannot report on ring changes: {error}: look at its log");
         return vec![(Warn, message)];
     }
-    let layout = &change["layout"];
-    let is_bad = !layout["contradiction"].is_null();
-    let problems = change["problems"].as_array().into_iter().flatten().enumerate().map(|(index, problem)| {
+    let Some(layout) = change.state.as_ref().map(|state| &state.layout) else { return CheckResults::new() };
+    let is_bad = layout.contradiction.is_some();
+    let problems = change.problems.iter().enumerate().map(|(index, problem)| {
         // The worst problem comes first.
         let verdict = if is_bad && index == 0 { Bad } else { Warn };
-        (verdict, format!("{}: {}", word(&problem["what"]), word(&problem["remedy"])))
+        (verdict, problem.to_string())
     });
     problems.chain(waiting_to_join(layout)).chain(gone(layout)).collect()
 }
 
 /// Finds problems with the staged plan that an operator should know about before committing it.
-pub(super) fn plan(change: &Json) -> CheckResults {
-    let plan = &change["plan"];
-    if let Some(error) = plan["error"].as_str() {
-        let message = format!(
-            "what is staged cannot be planned: {error}: stage something else, or gramme cluster clear"
-        );
-        return vec![(Warn, message)];
-    }
-    let warnings = plan["warnings"].as_array().into_iter().flatten();
-    let warn = |warning: &Json| {
-        let message = format!(
-            "committing what is staged: {}: see gramme cluster plan, and stage more or clear it",
-            word(warning)
-        );
-        (Warn, message)
+pub(super) fn plan(change: &Change) -> CheckResults {
+    let warn = |warning| {
+        (
+            Warn,
+            format!(
+                "the staged changes have a warning: {warning}: see gramme cluster plan, then stage more changes or clear them"
+            ),
+        )
     };
-    warnings.map(warn).collect()
+    match change.state.as_ref().and_then(|state| state.plan.as_ref()) {
+        None => CheckResults::new(),
+        Some(PlanResult::Planned(plan)) => plan.warnings.iter().map(warn).collect(),
+        Some(PlanResult::Failed { error }) => vec![(
+            Warn,
+            format!(
+                "the staged changes cannot be planned: {error}: stage other changes, or run gramme cluster clear"
+            ),
+        )],
+    }
 }
 
 /// Finds nodes that have long been asking to join, but have no staged change.
-fn waiting_to_join(layout: &Json) -> CheckResults {
-    let staged: BTreeSet<&str> = layout["staged"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|change| change["node"].as_str())
-        .collect();
-    let is_overdue = |node: &&Json| {
-        node["said_ms_ago"].as_u64().is_some_and(|ms| ms >= JOIN_WAIT_WARN_MS)
-            && node["node"].as_str().is_none_or(|id| !staged.contains(id))
-    };
-    let message = |node: &Json| {
-        let asked_s = node["said_ms_ago"].as_u64().unwrap_or(0) / 1000;
+fn waiting_to_join(layout: &Layouts) -> CheckResults {
+    let message = |node: &JoinRequest| {
         format!(
             "{0} has asked to join for {1}, and keeps nothing until it is a member: gramme cluster join {0}, or stop it if it is not to join",
-            word(&node["name"]),
-            span(asked_s)
+            node.name,
+            span(node.age_ms / 1000)
         )
     };
-    let asking = layout["asking"].as_array().into_iter().flatten();
-    asking.filter(is_overdue).map(|node| (Warn, message(node))).collect()
+    layout
+        .unstaged_joins()
+        .filter(|node| node.age_ms >= JOIN_WAIT_WARN_MS)
+        .map(|node| (Warn, message(node)))
+        .collect()
 }
 
 /// Finds a node that was removed, but is still running.
-pub(super) fn gone(layout: &Json) -> CheckResults {
-    if layout["is_gone"] != true {
+pub(super) fn gone(layout: &Layouts) -> CheckResults {
+    if !layout.is_gone {
         return CheckResults::new();
     }
-    let message = format!("{} was removed and has handed over all it had: stop it", word(&layout["name"]));
+    let message = format!("{} was removed and has handed over all it had: stop it", layout.name);
     vec![(Warn, message)]
 }
 
@@ -85,7 +78,12 @@ const JOIN_WAIT_WARN_MS: u64 = 600_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
+
+    fn change(json: &Json) -> CheckResults {
+        super::change(&fixture(json))
+    }
 
     fn change_report(contradiction: Json, problems: &[&str]) -> Json {
         let problems: Vec<Json> =
@@ -129,14 +127,14 @@ mod tests {
 
     #[test]
     fn a_plan_is_told_by_its_warnings() {
-        let check = |report: Json| plan(&json!({ "plan": report }));
+        let check = |report: Json| plan(&fixture(&json!({ "layout": {}, "plan": report })));
         assert_eq!(
             (check(Json::Null), check(json!({ "warnings": [] }))),
             (CheckResults::new(), CheckResults::new())
         );
         let warned = check(json!({ "warnings": ["nobody can stand in for one that fails"] }));
         assert!(
-            matches!(&*warned, [(Warn, message)] if message.starts_with("committing what is staged: nobody can stand in")),
+            matches!(&*warned, [(Warn, message)] if message.starts_with("the staged changes have a warning: nobody")),
             "{warned:?}"
         );
         assert!(
@@ -146,6 +144,9 @@ mod tests {
 
     #[test]
     fn an_overview_without_a_change_has_nothing_to_find() {
-        assert_eq!((change(&Json::Null), plan(&Json::Null)), (CheckResults::new(), CheckResults::new()));
+        assert_eq!(
+            (change(&json!({})), plan(&Change::default())),
+            (CheckResults::new(), CheckResults::new())
+        );
     }
 }

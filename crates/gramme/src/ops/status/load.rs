@@ -1,9 +1,11 @@
 //! `gramme status --load`: shows where client requests go. Each node reports its own clients' requests per partition. Every request is
 //! counted by exactly one node, so the reports can be summed.
 
-use super::word;
+use crate::support::api::{Responses, silent_json};
 use crate::support::failure::Failure;
 use crate::support::output::{lines, table};
+use gramme_api::overview::NodeOverview;
+use gramme_api::traffic::{self, BusyCollection};
 use gramme_client::Error;
 use gramme_server::figures::grouped;
 use gramme_server::load::imbalance;
@@ -37,9 +39,9 @@ pub(crate) struct Share {
 
 /// The cluster's client requests in the last minute or two.
 pub(crate) struct Load {
-    rates: BTreeMap<u64, Rate>,
+    rates: BTreeMap<u16, Rate>,
     /// Large collections that change often, the busiest first.
-    busy: Vec<Json>,
+    busy: Vec<BusyCollection>,
     /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
@@ -47,41 +49,30 @@ pub(crate) struct Load {
 impl Load {
     /// Adds up the reports of the nodes.
     pub(crate) fn from_responses(responses: Vec<(String, Result<Json, Error>)>) -> Result<Load, Failure> {
-        let mut load = Load { rates: BTreeMap::new(), busy: Vec::new(), silent: Vec::new() };
-        let queried = responses.len();
-        for (address, response) in responses {
-            match response {
-                Ok(report) => load.add(&report),
-                Err(error) => load.silent.push((address, error.to_string())),
-            }
+        let Responses { nodes, silent, .. } = Responses::parse(responses);
+        if let (true, Some((address, reason))) = (nodes.is_empty(), silent.first()) {
+            return Err(Failure::failed(format!("{address}: {reason}")));
         }
-        let weight =
-            |key: &Json| key["bytes"].as_f64().unwrap_or(0.0) * key["changes_per_s"].as_f64().unwrap_or(0.0);
+        let mut load = Load { rates: BTreeMap::new(), busy: Vec::new(), silent };
+        nodes.into_iter().for_each(|report| load.add(report));
+        let weight = |collection: &BusyCollection| collection.bytes as f64 * collection.changes_per_s;
         load.busy.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
-        match load.silent.first() {
-            Some((address, reason)) if load.silent.len() == queried => {
-                Err(Failure::failed(format!("{address}: {reason}")))
-            }
-            _ => Ok(load),
-        }
+        Ok(load)
     }
 
-    fn add(&mut self, report: &Json) {
+    fn add(&mut self, report: traffic::Load) {
         // Use at least one second: the window of a node that has just started is too short for a rate.
-        let seconds = (report["window_ms"].as_f64().unwrap_or(0.0) / 1000.0).max(1.0);
-        for partition in report["partitions"].as_array().into_iter().flatten() {
-            let Some(number) = partition["partition"].as_u64() else { continue };
-            let rate = self.rates.entry(number).or_default();
-            rate.reads += partition["reads"].as_f64().unwrap_or(0.0) / seconds;
-            rate.writes += partition["writes"].as_f64().unwrap_or(0.0) / seconds;
-            rate.homes = partition["homes"].as_array().into_iter().flatten().map(word).collect();
+        let seconds = (report.window_ms as f64 / 1000.0).max(1.0);
+        for partition in report.partitions {
+            let rate = self.rates.entry(partition.partition).or_default();
+            rate.reads += partition.reads as f64 / seconds;
+            rate.writes += partition.writes as f64 / seconds;
+            rate.homes = partition.homes;
         }
-        for key in report["busy"].as_array().into_iter().flatten() {
+        for collection in report.busy {
             // If nodes disagree about who is up, two of them may report the same key.
-            let is_same =
-                |other: &Json| ["bucket", "key", "key_base64"].iter().all(|name| key[name] == other[name]);
-            if !self.busy.iter().any(is_same) {
-                self.busy.push(key.clone());
+            if self.busy.iter().all(|other| other.key != collection.key) {
+                self.busy.push(collection);
             }
         }
     }
@@ -92,16 +83,16 @@ impl Load {
     }
 
     /// Returns the share of each member of an overview, in the same order.
-    pub(crate) fn shares(&self, members: &[Json]) -> Vec<Share> {
+    pub(crate) fn shares(&self, members: &[NodeOverview]) -> Vec<Share> {
         let carried: f64 = self.rates.values().map(|rate| rate.total() * rate.homes.len() as f64).sum();
         let fraction = |value: f64, total: f64| if total > 0.0 { value / total } else { 0.0 };
-        let share = |member: &Json| {
-            let name = word(&member["name"]);
+        let share = |member: &NodeOverview| {
+            let name = member.name.clone();
             let rate_where = |matches: &dyn Fn(&Rate) -> bool| {
                 sum(self.rates.values().filter(|rate| matches(rate)).map(Rate::total))
             };
             Share {
-                owns: member["share"].as_f64().unwrap_or(0.0),
+                owns: member.share,
                 primary: fraction(rate_where(&|rate| rate.homes.first() == Some(&name)), self.total()),
                 carries: fraction(rate_where(&|rate| rate.homes.contains(&name)), carried),
                 name,
@@ -111,13 +102,13 @@ impl Load {
     }
 
     /// Returns the large collections that change often, busiest first, as the nodes report them.
-    pub(crate) fn busy(&self) -> &[Json] {
+    pub(crate) fn busy(&self) -> &[BusyCollection] {
         &self.busy
     }
 
     /// Returns the partitions with the most requests, the busiest first.
-    pub(crate) fn hottest(&self) -> Vec<(u64, &Rate)> {
-        let mut rates: Vec<(u64, &Rate)> =
+    pub(crate) fn hottest(&self) -> Vec<(u16, &Rate)> {
+        let mut rates: Vec<(u16, &Rate)> =
             self.rates.iter().map(|(partition, rate)| (*partition, rate)).collect();
         rates.sort_by(|a, b| b.1.total().total_cmp(&a.1.total()));
         rates.truncate(HOTTEST);
@@ -125,14 +116,16 @@ impl Load {
     }
 
     /// Returns the fraction of members whose load differs from their fair share by more than 15 %.
-    pub(crate) fn imbalance(&self, shares: &[Share], members: &[Json]) -> f64 {
-        let weight = |member: &Json| member["described"]["weight"].as_f64().unwrap_or(1.0);
-        let loads: Vec<(f64, f64)> =
-            shares.iter().zip(members).map(|(share, member)| (share.carries, weight(member))).collect();
+    pub(crate) fn imbalance(&self, shares: &[Share], members: &[NodeOverview]) -> f64 {
+        let loads: Vec<(f64, f64)> = shares
+            .iter()
+            .zip(members)
+            .map(|(share, member)| (share.carries, f64::from(member.described.weight)))
+            .collect();
         imbalance(&loads)
     }
 
-    pub(super) fn json(&self, members: &[Json]) -> Json {
+    pub(super) fn json(&self, members: &[NodeOverview]) -> Json {
         let shares = self.shares(members);
         let nodes = shares.iter().map(
             |share| json!({ "name": share.name, "owns": share.owns, "primary": share.primary, "carries": share.carries }),
@@ -140,17 +133,17 @@ impl Load {
         let partitions = self.hottest().into_iter().map(|(partition, rate)| {
             json!({ "partition": partition, "reads_per_s": rate.reads, "writes_per_s": rate.writes, "homes": rate.homes })
         });
-        let silent = self.silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason }));
+
         json!({
             "requests_per_s": self.total(),
             "imbalance": self.imbalance(&shares, members),
             "nodes": nodes.collect::<Vec<_>>(),
             "hottest": partitions.collect::<Vec<_>>(),
-            "silent": silent.collect::<Vec<_>>(),
+            "silent": silent_json(&self.silent),
         })
     }
 
-    pub(super) fn render(&self, members: &[Json]) -> String {
+    pub(super) fn render(&self, members: &[NodeOverview]) -> String {
         let shares = self.shares(members);
         let percent = |part: f64| format!("{:.1}%", part * 100.0);
         let mut nodes = table(["NODE", "OWNS", "PRIMARY", "CARRIES"]);
@@ -207,11 +200,14 @@ const HOTTEST: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
 
     #[test]
     fn what_nodes_tell_is_added_up_to_each_nodes_share_and_the_hottest_partitions() {
-        let members: Vec<Json> = (0..4)
-            .map(|index| json!({ "name": format!("n{index}"), "share": 0.25, "described": { "weight": 1 } }))
+        let members: Vec<NodeOverview> = (0..4)
+            .map(|index| {
+                fixture(&json!({ "name": format!("n{index}"), "share": 0.25, "described": { "weight": 1 } }))
+            })
             .collect();
         let report = |window_ms: u64, partitions: Json| {
             Ok(json!({ "window_ms": window_ms, "partitions": partitions }))

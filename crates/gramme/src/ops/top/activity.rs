@@ -2,7 +2,9 @@
 
 use super::view::View;
 use crate::ops::status::load::Load;
-use crate::ops::status::word;
+use crate::ops::status::statuses;
+use gramme_api::overview::NodeOverview;
+use gramme_api::status::Status;
 use gramme_server::figures::{counted, grouped, span};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -28,39 +30,33 @@ pub(super) struct Activity {
 
 impl Activity {
     pub(super) fn from_view(view: &View) -> Activity {
-        let status: Vec<&Json> = view.nodes().iter().map(|node| &node["says"]).collect();
-        let metrics = |section: &str, key: &str| -> Vec<u64> {
-            status.iter().filter_map(|status| status[section][key].as_u64()).collect()
-        };
-        let sum = |section: &str, key: &str| metrics(section, key).iter().sum::<u64>();
+        let all = || statuses(view.nodes());
+        let sum = |metric: fn(&Status) -> u64| all().map(metric).sum::<u64>();
         let refilled = view.nodes().iter().filter_map(|node| {
-            let partitions = node["says"]["refilling"].as_array()?.len() as u64;
-            (partitions > 0).then(|| (word(&node["name"]), partitions))
+            let partitions = node.status.as_ref()?.refilling.len() as u64;
+            (partitions > 0).then(|| (node.name.clone(), partitions))
         });
         // Skip nodes that are being filled for a new layout: what they lack is on its way, and not a sign of trouble.
-        let filled = status.iter().filter(|status| status["node"]["filling"].as_u64().unwrap_or(0) == 0);
-        let lags = filled.flat_map(|status| status["behind"].as_array().into_iter().flatten());
-        let waits = status
-            .iter()
-            .flat_map(|status| status["store"]["reclaim_blocked_by"].as_array().into_iter().flatten());
+        let lags = all().filter(|status| status.node.filling == 0).flat_map(|status| &status.behind);
+        let audits_missing = sum(|status| status.audits.missing);
         Activity {
-            hints: sum("node", "hints"),
-            hint_oldest_ms: metrics("node", "hint_oldest_ms").into_iter().max().unwrap_or(0),
+            hints: sum(|status| status.node.hints),
+            hint_oldest_ms: all().map(|status| status.node.hint_oldest_ms).max().unwrap_or(0),
             refilled: refilled.collect(),
             // Nodes of release 5feb7bb report only `oldest_ms`, which counts from their start if there has been no audit.
-            audit_oldest_ms: match status.iter().any(|status| !status["audits"]["pairs"].is_null()) {
-                true => metrics("audits", "verified_ms").into_iter().max(),
-                false => metrics("audits", "oldest_ms").into_iter().max(),
+            audit_oldest_ms: match all().any(|status| status.audits.pairs.is_some()) {
+                true => all().filter_map(|status| status.audits.verified_ms).max(),
+                false => all().map(|status| status.audits.oldest_ms).max(),
             },
-            audits_begin_ms: metrics("audits", "interval_ms")
-                .into_iter()
+            audits_begin_ms: all()
+                .map(|status| status.audits.interval_ms)
                 .max()
-                .filter(|_| sum("audits", "missing") > 0),
-            audits_missing: sum("audits", "missing"),
-            audits_different: sum("audits", "different"),
-            unseen: lags.filter_map(|lag| lag["unseen"].as_u64()).sum(),
-            tombstones: sum("store", "tombstones"),
-            waits_for: waits.map(word).collect(),
+                .filter(|_| audits_missing > 0),
+            audits_missing,
+            audits_different: sum(|status| status.audits.different),
+            unseen: lags.map(|lag| lag.unseen).sum(),
+            tombstones: sum(|status| status.store.tombstones),
+            waits_for: all().flat_map(|status| &status.store.reclaim_blocked_by).cloned().collect(),
         }
     }
 
@@ -122,7 +118,7 @@ impl Activity {
 }
 
 /// Describes the partition with the most requests, and how evenly the nodes carry the load.
-pub(super) fn load_sentence(load: &Load, members: &[Json]) -> String {
+pub(super) fn load_sentence(load: &Load, members: &[NodeOverview]) -> String {
     let hottest = load.hottest();
     let Some((partition, rate)) = hottest.first().filter(|(_, rate)| rate.total() > 0.0) else {
         return "no requests in the last minute or two".to_string();
@@ -139,6 +135,7 @@ pub(super) fn load_sentence(load: &Load, members: &[Json]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::api::fixture;
     use std::time::Duration;
 
     fn activity_with(status: Json) -> Activity {
@@ -147,7 +144,7 @@ mod tests {
             { "name": "n1", "says": { "node": { "hints": 2, "hint_oldest_ms": 1_000 }, "audits": { "oldest_ms": 9_000 } } },
             { "name": "n2", "says": null },
         ] });
-        Activity::from_view(&View::next(None, overview, Duration::ZERO))
+        Activity::from_view(&View::next(None, fixture(&overview), Duration::ZERO))
     }
 
     fn sentences(activity: &Activity) -> Vec<String> {
@@ -181,7 +178,7 @@ mod tests {
             "audits": audits(512),
         });
         let overview = json!({ "nodes": [{ "name": "n0", "says": status }] });
-        let activity = Activity::from_view(&View::next(None, overview, Duration::ZERO));
+        let activity = Activity::from_view(&View::next(None, fixture(&overview), Duration::ZERO));
         let expected = "audits: none yet; the first within 5 min; 512 not yet done, 0 left a difference";
         assert_eq!(sentences(&activity)[2..], [expected]);
     }

@@ -1,9 +1,9 @@
 //! Describes the large collections that change often.
 
-use crate::data::keys::key_name_from_json;
+use crate::data::keys::key_name;
 use crate::ops::status::load::Load;
+use gramme_api::traffic::BusyCollection;
 use gramme_server::figures::{bytes, counted};
-use serde_json::Value as Json;
 
 /// Returns a line for each of the busiest collections. Only the first has a label.
 pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {
@@ -11,22 +11,22 @@ pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {
     labels.zip(load.busy().iter().take(SHOWN_MAX).map(sentence)).collect()
 }
 
-fn sentence(key: &Json) -> String {
-    let (element, elements) = match key["type"].as_str() {
-        Some("hash") => ("field", "fields"),
-        Some("list") => ("item", "items"),
-        Some("stream") => ("entry", "entries"),
+fn sentence(collection: &BusyCollection) -> String {
+    let (element, elements) = match collection.kind.as_str() {
+        "hash" => ("field", "fields"),
+        "list" => ("item", "items"),
+        "stream" => ("entry", "entries"),
         _ => ("member", "members"),
     };
-    let mut name = key_name_from_json(key);
+    let mut name = key_name(&collection.key);
     if let Some((end, _)) = name.char_indices().nth(NAME_MAX) {
         name.replace_range(end.., "…");
     }
     format!(
         "{name}: {} ({}), {} a second",
-        counted(key["elements"].as_u64().unwrap_or(0), element, elements),
-        bytes(key["bytes"].as_u64().unwrap_or(0)),
-        counted(key["changes_per_s"].as_f64().unwrap_or(0.0).round() as u64, "change", "changes"),
+        counted(collection.elements, element, elements),
+        bytes(collection.bytes),
+        counted(collection.changes_per_s.round() as u64, "change", "changes"),
     )
 }
 

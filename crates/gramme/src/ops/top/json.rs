@@ -4,6 +4,7 @@ use super::activity::Activity;
 use super::ring;
 use super::view::{Rate, View};
 use crate::ops::status::load::Load;
+use gramme_api::overview::NodeOverview;
 use gramme_server::time::iso;
 use serde_json::{Value as Json, json};
 
@@ -12,41 +13,42 @@ pub(super) fn response_line(view: &View, load: Option<&Load>, time_ms: u64) -> J
     let overview = &view.overview;
     let shares = load.map(|load| load.shares(view.nodes())).unwrap_or_default();
     let nodes = view.nodes().iter().zip(&view.rows).enumerate().map(|(index, (node, row))| {
-        let status = &node["says"];
+        let status = node.status.as_deref();
+        let memory = status.and_then(|status| status.memory.as_ref());
         let silent = row.silent_for(view.at);
         json!({
-            "name": node["name"],
-            "zone": node["described"]["zone"],
-            "weight": node["described"]["weight"],
-            "state": node["state"],
-            "colour": node["colour"],
+            "name": node.name,
+            "zone": node.described.zone,
+            "weight": node.described.weight,
+            "state": node.state,
+            "colour": node.colour,
             "silent_ms": silent.map(|(time, _)| time.as_millis() as u64),
             "get": row.rates.as_ref().map(|rates| rate(&rates[0])),
             "put": row.rates.as_ref().map(|rates| rate(&rates[1])),
-            "hints": status["node"]["hints"],
-            "tombstones": status["store"]["tombstones"],
-            "owns": node["share"],
+            "hints": status.map(|status| status.node.hints),
+            "tombstones": status.map(|status| status.store.tombstones),
+            "owns": node.share,
             "carries": shares.get(index).map(|share| share.carries),
-            "stored_bytes": status["store"]["stored_bytes"],
-            "disk_bytes": status["machine"]["disk_bytes"],
-            "disk_free_bytes": status["machine"]["disk_free_bytes"],
-            "memory_used_bytes": status["memory"]["used_bytes"],
-            "memory_limit_bytes": status["memory"]["limit_bytes"],
-            "problems": node["problems"],
+            "stored_bytes": status.map(|status| status.store.stored_bytes),
+            "disk_bytes": status.map(|status| status.machine.disk_bytes),
+            "disk_free_bytes": status.map(|status| status.machine.disk_free_bytes),
+            "memory_used_bytes": memory.map(|memory| memory.used_bytes),
+            "memory_limit_bytes": memory.map(|memory| memory.limit_bytes),
+            "problems": node.problems,
         })
     });
     let all = view.totals();
     json!({
         "time": iso(time_ms),
-        "asked": overview["asked"]["node"]["name"],
-        "cluster": overview["asked"]["cluster"],
-        "verdict": overview["verdict"],
-        "outages": overview["outages"],
+        "asked": overview.local.node.name,
+        "cluster": overview.local.cluster,
+        "verdict": overview.verdict,
+        "outages": overview.outages,
         "get": all.as_ref().map(|rates| rate(&rates[0])),
         "put": all.as_ref().map(|rates| rate(&rates[1])),
         "nodes": nodes.collect::<Vec<_>>(),
         "going_on": Activity::from_view(view).json(),
-        "change": ring::json(&overview["change"]),
+        "change": ring::json(&overview.change),
         "load": load.map(|load| load_json(load, view.nodes())),
     })
 }
@@ -65,7 +67,7 @@ fn rate(rate: &Rate) -> Json {
     })
 }
 
-fn load_json(load: &Load, members: &[Json]) -> Json {
+fn load_json(load: &Load, members: &[NodeOverview]) -> Json {
     let hottest = load.hottest().into_iter().next().map(|(partition, rate)| {
         json!({ "partition": partition, "reads_per_s": rate.reads, "writes_per_s": rate.writes, "homes": rate.homes })
     });

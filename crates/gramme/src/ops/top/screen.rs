@@ -8,9 +8,10 @@ use super::ring;
 use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};
 use crate::ops::status::load::Load;
-use crate::ops::status::{node_problems, word};
+use crate::ops::status::node_problems;
+use gramme_api::overview::{Level, NodeOverview};
+use gramme_api::status::{Colour, Pressure, Status};
 use gramme_server::figures::{bytes, counted, grouped, span};
-use serde_json::Value as Json;
 use std::time::Duration;
 
 pub(super) struct Frame<'a> {
@@ -54,18 +55,17 @@ pub(super) fn screen(frame: &Frame<'_>, size: Size) -> Vec<Line> {
 
 fn head(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
     let overview = &frame.view.overview;
-    let (verdict, asked) = (&overview["verdict"], &overview["asked"]);
+    let (verdict, local) = (&overview.verdict, &overview.local);
     let age = span(frame.now.saturating_sub(frame.view.at).as_secs());
     let (paint, level, sentence) = match frame.last_error {
         Some(error) => (Style::Bad, "silent".to_string(), format!("no answer for {age}: {error}")),
         None => {
-            let level = word(&verdict["level"]);
-            let paint = match level.as_str() {
-                "healthy" => Style::Good,
-                "degraded" => Style::Warn,
+            let paint = match verdict.level {
+                Level::Healthy => Style::Good,
+                Level::Degraded => Style::Warn,
                 _ => Style::Bad,
             };
-            (paint, level, word(&verdict["sentence"]))
+            (paint, verdict.level.to_string(), verdict.sentence.clone())
         }
     };
     let when = match frame.last_error {
@@ -74,10 +74,7 @@ fn head(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
     };
     let second = format!(
         "{when}, seen from {}; cluster {}, N={}, {} partitions",
-        word(&asked["node"]["name"]),
-        word(&asked["cluster"]),
-        asked["layout"]["n"],
-        asked["layout"]["partitions"],
+        local.node.name, local.cluster, local.layout.n, local.layout.partitions,
     );
     let mut lines = labelled(paint, &format!("{:<10}", level.to_uppercase()), &sentence, columns);
     lines.push(Line::new(Style::Dim, second));
@@ -146,8 +143,8 @@ fn table(frame: &Frame<'_>, listed: usize, columns: usize) -> Vec<Line> {
     lines
 }
 
-fn weight(node: &Json) -> f64 {
-    node["described"]["weight"].as_f64().unwrap_or(1.0)
+fn weight(node: &NodeOverview) -> f64 {
+    node.described.weight.into()
 }
 
 fn has_load(load: Option<&Load>) -> bool {
@@ -156,9 +153,9 @@ fn has_load(load: Option<&Load>) -> bool {
 
 /// Chooses the nodes to list. If not all fit, those with problems take priority.
 fn chosen(view: &View, listed: usize) -> Vec<usize> {
-    let rank = |index: &usize| match view.nodes()[*index]["colour"].as_str() {
-        Some("green") => 2,
-        Some("yellow") => 1,
+    let rank = |index: &usize| match view.nodes()[*index].colour {
+        Colour::Green => 2,
+        Colour::Yellow => 1,
         _ => 0,
     };
     let mut order: Vec<usize> = (0..view.nodes().len()).collect();
@@ -171,23 +168,23 @@ fn chosen(view: &View, listed: usize) -> Vec<usize> {
 /// A node, with everything that the table shows about it.
 struct Member<'a> {
     row: &'a Row,
-    node: &'a Json,
+    node: &'a NodeOverview,
     carries: Option<f64>,
     fair: f64,
 }
 
 impl Member<'_> {
-    fn metric(&self, section: &str, key: &str) -> Option<u64> {
-        self.node["says"][section][key].as_u64()
+    fn metric<T>(&self, metric: fn(&Status) -> T) -> Option<T> {
+        self.node.status.as_deref().map(metric)
     }
 
     fn state(&self, now: Duration) -> Cell {
-        let paint = match self.node["colour"].as_str() {
-            Some("green") => Style::Good,
-            Some("yellow") => Style::Warn,
+        let paint = match self.node.colour {
+            Colour::Green => Style::Good,
+            Colour::Yellow => Style::Warn,
             _ => Style::Bad,
         };
-        let state = word(&self.node["state"]);
+        let state = self.node.state.to_string();
         (
             paint,
             match self.row.silent_for(now) {
@@ -207,10 +204,13 @@ impl Member<'_> {
 
     /// Shows how much of its memory limit the node uses.
     fn memory(&self) -> Cell {
-        let Some(percent) = crate::ops::status::memory_percent(&self.node["says"]) else { return no_value() };
-        let paint = match self.node["says"]["memory"]["pressure"].as_str() {
-            Some("normal") => Style::Plain,
-            Some("high") => Style::Warn,
+        let Some(memory) = self.node.status.as_ref().and_then(|status| status.memory.as_ref()) else {
+            return no_value();
+        };
+        let Some(percent) = memory.percent() else { return no_value() };
+        let paint = match memory.pressure {
+            Pressure::Normal => Style::Plain,
+            Pressure::High => Style::Warn,
             _ => Style::Bad,
         };
         (paint, format!("{percent}%"))
@@ -218,8 +218,10 @@ impl Member<'_> {
 
     /// Shows the free disk space, highlighted at the same multiples of the reserve as in `gramme doctor`.
     fn free(&self) -> Cell {
-        let Some(free) = self.metric("machine", "disk_free_bytes") else { return no_value() };
-        let reserve = self.metric("machine", "disk_reserve_bytes").unwrap_or(0);
+        let Some(free) = self.metric(|status| status.machine.disk_free_bytes).flatten() else {
+            return no_value();
+        };
+        let reserve = self.metric(|status| status.machine.disk_reserve_bytes).unwrap_or(0);
         let paint = match free {
             _ if free <= reserve => Style::Bad,
             _ if free <= reserve.saturating_mul(4) => Style::Warn,
@@ -240,7 +242,7 @@ fn columns_of(frame: &Frame<'_>, members: &[Member<'_>]) -> Vec<Column> {
     let blank = || plain(String::new());
     let mut columns = vec![
         column("NODE", true, 0, plain("all".to_string()), &|member| plain(truncate(&member.row.name))),
-        column("ZONE", true, 7, blank(), &|member| plain(truncate(&word(&member.node["described"]["zone"])))),
+        column("ZONE", true, 7, blank(), &|member| plain(truncate(&member.node.described.zone))),
         column("STATE", true, 0, blank(), &|member| member.state(frame.now)),
     ];
     for (operation, name) in [(0, "GET/S"), (1, "PUT/S")] {
@@ -263,18 +265,21 @@ fn columns_of(frame: &Frame<'_>, members: &[Member<'_>]) -> Vec<Column> {
         Some(value) => (paint, grouped(value)),
         None => no_value(),
     };
-    let stored: u64 = members.iter().filter_map(|member| member.metric("store", "stored_bytes")).sum();
+    let stored: u64 =
+        members.iter().filter_map(|member| member.metric(|status| status.store.stored_bytes)).sum();
     columns.extend([
         column("HINTS", false, 2, count_cell(Some(activity.hints), Style::Warn), &|member| {
-            count_cell(member.metric("node", "hints"), Style::Warn)
+            count_cell(member.metric(|status| status.node.hints), Style::Warn)
         }),
         column("TOMBSTONES", false, 5, count_cell(Some(activity.tombstones), Style::Plain), &|member| {
-            count_cell(member.metric("store", "tombstones"), Style::Plain)
+            count_cell(member.metric(|status| status.store.tombstones), Style::Plain)
         }),
         column("LOAD", false, 1, blank(), &|member| member.load()),
         column("FAIR", false, 4, blank(), &|member| plain(percent(member.fair))),
         column("STORED", false, 9, plain(bytes(stored)), &|member| {
-            member.metric("store", "stored_bytes").map_or_else(no_value, |stored| plain(bytes(stored)))
+            member
+                .metric(|status| status.store.stored_bytes)
+                .map_or_else(no_value, |stored| plain(bytes(stored)))
         }),
         column("FREE", false, 4, blank(), &|member| member.free()),
         column("MEM", false, 3, blank(), &|member| member.memory()),
@@ -317,14 +322,13 @@ fn truncate(name: &str) -> String {
 /// Returns the problems and their remedies, the worst first.
 fn problem_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
     let mut problems: Vec<(Style, String, String)> = Vec::new();
-    for problem in frame.view.overview["change"]["problems"].as_array().into_iter().flatten() {
-        let sentence = format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
-        problems.push((Style::Warn, "the ring: ".to_string(), sentence));
+    for problem in &frame.view.overview.change.problems {
+        problems.push((Style::Warn, "the ring: ".to_string(), problem.to_string()));
     }
     for problem in node_problems(&frame.view.overview) {
-        let is_bad = problem.node.is_none_or(|node| node["colour"] == "red");
+        let is_bad = problem.node.is_none_or(|node| node.colour == Colour::Red);
         let paint = if is_bad { Style::Bad } else { Style::Warn };
-        problems.push((paint, format!("{}: ", problem.subject), problem.sentence));
+        problems.push((paint, format!("{}: ", problem.subject), problem.problem.to_string()));
     }
     problems.sort_by_key(|(paint, _, _)| *paint != Style::Bad);
     problems.iter().flat_map(|(paint, name, sentence)| labelled(*paint, name, sentence, columns)).collect()
@@ -332,7 +336,7 @@ fn problem_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
 
 /// Returns the lines on background activity, and the table's legend.
 fn activity_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
-    let mut sentences = ring::sentences(&frame.view.overview["change"]);
+    let mut sentences = ring::sentences(&frame.view.overview.change);
     sentences.extend(Activity::from_view(frame.view).sentences());
     if let Some(load) = frame.load {
         sentences.push(("load", load_sentence(load, frame.view.nodes())));
@@ -383,7 +387,8 @@ const LEGEND: &str = "P99: 99th percentile of latency since the last update, in 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
 
     fn node(name: &str, colour: &str, status: Json) -> Json {
         let state = if status.is_null() { "down" } else { "up" };
@@ -426,7 +431,7 @@ mod tests {
             node("n0", "green", node_status(10_000, 100, 0)),
             node("n1", "green", node_status(6_000, 3_000, 10)),
         ]);
-        View::next(Some(&View::next(None, first, at(0))), second, at(1))
+        View::next(Some(&View::next(None, fixture(&first), at(0))), fixture(&second), at(1))
     }
 
     fn load() -> Load {
@@ -497,7 +502,7 @@ mod tests {
         });
         let mut response = overview(nodes.collect());
         response["nodes"][37]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
-        let screen = text(&View::next(None, response, at(0)), at(12), None, 80, 24);
+        let screen = text(&View::next(None, fixture(&response), at(0)), at(12), None, 80, 24);
         let lines = screen.join("\n");
         assert_eq!(screen.len(), 24, "{lines}");
         assert!(lines.contains("n37   down >12 s"), "{lines}");
@@ -526,7 +531,7 @@ mod tests {
             "level": "degraded",
             "sentence": "1 of 2 nodes up; requests at quorum go on, but no further node may fail",
         });
-        let screen = text(&View::next(None, response, at(0)), at(0), None, 60, 16);
+        let screen = text(&View::next(None, fixture(&response), at(0)), at(0), None, 60, 16);
         let expected = [
             "DEGRADED  1 of 2 nodes up; requests at quorum go on, but no",
             "          further node may fail",
@@ -546,13 +551,13 @@ mod tests {
         let number = |version: u64| json!({ "version": version, "lineage": 0 });
         response["change"] = json!({
             "layout": {
-                "changing": true, "reads": number(4), "target": number(5), "head": number(5), "waiting": 0,
+                "changing": true, "reads": number(4), "target": number(5), "head": number(5), "waiting": 0, "is_member": true,
                 "awaited": [{ "name": "n3" }], "staged": [], "asking": [], "leaving": [],
             },
             "transfers": [{ "name": "n4", "arrived": 48, "coming": 16, "handing_over": 0, "bytes_per_s": 2 << 20 }],
             "problems": [{ "what": "n3 is down", "remedy": "start it again" }],
         });
-        let screen = text(&View::next(None, response, at(0)), at(0), None, 100, 30).join("\n");
+        let screen = text(&View::next(None, fixture(&response), at(0)), at(0), None, 100, 30).join("\n");
         assert!(
             screen.contains("ring     layout 4 -> 5 [#########...] 48 of 64 partitions are there, 2.0 MiB/s, waiting for n3"),
             "{screen}"

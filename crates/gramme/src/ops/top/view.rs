@@ -4,14 +4,15 @@
 //! uptimes. Arrival times would be wrong, because a node caches its response for a second, and another client may have requested it first.
 
 use super::latency::Histogram;
-use serde_json::Value as Json;
+use gramme_api::overview::{NodeOverview, Overview};
+use gramme_api::status::Status;
 use std::time::Duration;
 
 /// An overview, and the data derived from it.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     /// The node's response, as described in docs/http-operators.md.
-    pub(super) overview: Json,
+    pub(super) overview: Overview,
     /// When the response arrived, relative to the first request.
     pub(super) at: Duration,
     pub(super) rows: Vec<Row>,
@@ -46,18 +47,18 @@ struct Counters {
 
 impl View {
     /// Returns the view of an overview that arrived at time `at`.
-    pub(super) fn next(before: Option<&View>, overview: Json, at: Duration) -> View {
-        let rows = overview["nodes"].as_array().into_iter().flatten().map(|node| {
-            let name = node["name"].as_str().unwrap_or_default();
+    pub(super) fn next(before: Option<&View>, overview: Overview, at: Duration) -> View {
+        let rows = overview.nodes.iter().map(|node| {
+            let name = &*node.name;
             let earlier = before.and_then(|view| view.rows.iter().find(|row| row.name == name));
-            row(name, earlier, &node["says"], at)
+            row(name, earlier, node.status.as_deref(), at)
         });
         View { rows: rows.collect(), overview, at }
     }
 
     /// Returns the nodes of the overview, in the order of the rows.
-    pub(super) fn nodes(&self) -> &[Json] {
-        self.overview["nodes"].as_array().map_or(&[], Vec::as_slice)
+    pub(super) fn nodes(&self) -> &[NodeOverview] {
+        &self.overview.nodes
     }
 
     /// Returns the total gets and puts of all nodes, or `None` if no node has rates.
@@ -83,9 +84,9 @@ impl Row {
     }
 }
 
-fn row(name: &str, before: Option<&Row>, status: &Json, at: Duration) -> Row {
+fn row(name: &str, before: Option<&Row>, status: Option<&Status>, at: Duration) -> Row {
     let name = name.to_string();
-    let Some(now) = Counters::read(status) else {
+    let Some(now) = status.map(Counters::new) else {
         let (heard, counters) = before.map_or((None, None), |row| (row.heard, row.counters.clone()));
         return Row { name, heard, is_responding: false, rates: None, counters };
     };
@@ -102,12 +103,9 @@ fn row(name: &str, before: Option<&Row>, status: &Json, at: Duration) -> Row {
 }
 
 impl Counters {
-    fn read(status: &Json) -> Option<Counters> {
-        let latency = |operation: &str| Histogram::read(&status["latency"][operation]).unwrap_or_default();
-        Some(Counters {
-            uptime_ms: status["node"]["uptime_ms"].as_u64()?,
-            latency: [latency("get"), latency("put")],
-        })
+    fn new(status: &Status) -> Counters {
+        let latency = [Histogram::new(&status.latency.get), Histogram::new(&status.latency.put)];
+        Counters { uptime_ms: status.node.uptime_ms, latency }
     }
 
     fn rates(&self, earlier: &Counters) -> [Rate; 2] {
@@ -132,7 +130,8 @@ const STALE_MS_MAX: u64 = 3000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::support::api::fixture;
+    use serde_json::{Value as Json, json};
 
     fn node_status(uptime_ms: u64, gets: Json, puts: Json) -> Json {
         json!({ "node": { "uptime_ms": uptime_ms }, "latency": { "get": gets, "put": puts } })
@@ -141,7 +140,7 @@ mod tests {
     fn poll(before: Option<&View>, at_s: u64, statuses: &[Json]) -> View {
         let node = |(index, status): (usize, &Json)| json!({ "name": format!("n{index}"), "says": status });
         let nodes: Vec<Json> = statuses.iter().enumerate().map(node).collect();
-        View::next(before, json!({ "nodes": nodes }), Duration::from_secs(at_s))
+        View::next(before, fixture(&json!({ "nodes": nodes })), Duration::from_secs(at_s))
     }
 
     fn per_s(view: &View, node: usize) -> Option<[f64; 2]> {
