@@ -133,7 +133,7 @@ fn node_overview(member: &Member<'_>, cluster: &Cluster<'_>, slots: u64) -> Node
 /// Returns the verdict for a queried node that was removed, and therefore knows nothing about the cluster.
 fn removed(name: &str) -> Verdict {
     let sentence = format!(
-        "{name} was removed from this cluster and sees nothing of it any more: ask a member; to come back it needs an empty directory and a new node.id"
+        "{name} was removed from this cluster and no longer sees it: query a member instead; to rejoin, it needs an empty directory and a new node.id"
     );
     Verdict { level: Level::Critical, sentence }
 }

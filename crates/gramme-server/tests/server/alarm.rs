@@ -88,7 +88,7 @@ fn two_layouts_under_one_number_are_a_problem_that_the_overview_tells() {
     until(|| {
         let change = cluster.get(0, "/v1/cluster/overview").is(200).json()["change"].take();
         let problem = change["problems"][0]["what"].as_str().unwrap_or_default().to_owned();
-        problem.starts_with("two layouts bear the number 2")
+        problem.starts_with("two different layouts have the number 2")
     })
     .unwrap();
     cluster.put(0, "/v1/kv/b/k", b"writes go on").is(204);

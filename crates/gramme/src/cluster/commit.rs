@@ -117,7 +117,7 @@ fn render(committed: &Committed, wait: bool) -> String {
     let numbers: Vec<String> = committed.layouts.iter().map(|layout| layout.number.to_string()).collect();
     let text = match numbers.as_slice() {
         [one] => format!("committed layout {one}"),
-        several => format!("committed layouts {}, to be gone to one after the other", several.join(", ")),
+        several => format!("committed layouts {}, which take effect one after the other", several.join(", ")),
     };
     if wait { text } else { text + "; follow it with `gramme status` or `gramme transfers --watch`" }
 }
@@ -139,7 +139,7 @@ fn full_hash<'p>(prefix: &str, plan: &'p Plan) -> Result<&'p str, Failure> {
         return Ok(hash);
     }
     Err(Failure::failed(format!(
-        "{prefix} is not the plan, which is {hash} as things stand: look at it with `gramme cluster plan` before you commit it"
+        "{prefix} is not the plan, which is {hash} now: review it with `gramme cluster plan` before you commit it"
     )))
 }
 
@@ -197,7 +197,7 @@ mod tests {
             fixture(&json!({ "layouts": [{ "version": 5, "lineage": 1 }, { "version": 6, "lineage": 1 }] }));
         assert_eq!(
             render(&several, true),
-            "committed layouts 5 of lineage 1, 6 of lineage 1, to be gone to one after the other"
+            "committed layouts 5 of lineage 1, 6 of lineage 1, which take effect one after the other"
         );
     }
 }

@@ -40,7 +40,7 @@ impl Follow {
             }
             let message = layouts.iter().find_map(|layout| describe_change(layout, &transfers));
             let message = message.unwrap_or_else(|| match busy.is_empty() && silent.is_empty() {
-                true => "not every node has heard of it yet".to_string(),
+                true => "not all nodes know of the change yet".to_string(),
                 false => {
                     let names: Vec<String> = busy.into_iter().chain(silent).collect();
                     format!("{} still hands over what it has", names.join(", "))
@@ -73,7 +73,7 @@ impl Completion {
         }
         for name in &self.silent {
             text.push_str(&format!(
-                "\n{name} does not answer, and has not handed over all it had: start it again, or give it up with `gramme cluster leave {name} --lost`"
+                "\n{name} does not answer, and has not handed over all it had: start it again, or declare it lost with `gramme cluster leave {name} --lost`"
             ));
         }
         text
@@ -158,7 +158,7 @@ mod tests {
             Completion { took: Duration::from_secs(2), gone: name(), silent: vec!["n5".to_string()] };
         let expected = "done after 2.0 s\n\
             n1 has handed over all it had: it may be stopped\n\
-            n5 does not answer, and has not handed over all it had: start it again, or give it up with `gramme cluster leave n5 --lost`";
+            n5 does not answer, and has not handed over all it had: start it again, or declare it lost with `gramme cluster leave n5 --lost`";
         assert_eq!(completion.summary(), expected);
     }
 

@@ -67,7 +67,7 @@ fn render(plan: &plan::Plan) -> String {
 fn cost(plan: &plan::Plan) -> String {
     let (replicas, estimate) = (plan.replicas, &plan.estimate);
     if replicas == 0 {
-        return "no copy moves".to_string();
+        return "no replicas move".to_string();
     }
     let total = plan.n * plan.partitions;
     let moved = format!("{} of {} copies of partitions move", grouped(replicas), grouped(total));
@@ -77,9 +77,9 @@ fn cost(plan: &plan::Plan) -> String {
     let time = match estimate.seconds {
         Some(seconds) => {
             let rate = bytes(estimate.bytes_per_s);
-            format!("in about {} at the {rate}/s that there is now for background work", span(seconds))
+            format!("in about {} at the current background rate of {rate}/s", span(seconds))
         }
-        None => "at a rate that is not known".to_string(),
+        None => "at an unknown rate".to_string(),
     };
     format!("{moved}; nodes fetch about {}, {time}", bytes(size))
 }
@@ -87,7 +87,7 @@ fn cost(plan: &plan::Plan) -> String {
 fn safety(plan: &plan::Plan) -> String {
     let zones = &plan.zones;
     format!(
-        "no partition has fewer than {} on the way, or is in fewer than {} of {} zones in the end ({} before)",
+        "every partition keeps at least {} during the change, and then spans at least {} of {} zones ({} before)",
         counted(plan.live_homes_kept, "live home", "live homes"),
         zones.after,
         zones.possible,
@@ -136,8 +136,8 @@ mod tests {
             FROM  TO  PARTITIONS\n\
             n1    n4  64\n\
             \n\
-            192 of 768 copies of partitions move; nodes fetch about 40 MiB, in about 2 s at the 20 MiB/s that there is now for background work\n\
-            no partition has fewer than 2 live homes on the way, or is in fewer than 2 of 3 zones in the end (3 before)\n\
+            192 of 768 copies of partitions move; nodes fetch about 40 MiB, in about 2 s at the current background rate of 20 MiB/s\n\
+            every partition keeps at least 2 live homes during the change, and then spans at least 2 of 3 zones (3 before)\n\
             warning  mind the gap\n\
             commit it: gramme cluster commit 8f3c0000000000000000000000000000";
         assert_eq!(render(&plan()), expected);
@@ -151,9 +151,9 @@ mod tests {
         plan.estimate.bytes = Some(1024);
         assert_eq!(
             cost(&plan),
-            "192 of 768 copies of partitions move; nodes fetch about 1.0 KiB, at a rate that is not known"
+            "192 of 768 copies of partitions move; nodes fetch about 1.0 KiB, at an unknown rate"
         );
         plan.replicas = 0;
-        assert_eq!(cost(&plan), "no copy moves");
+        assert_eq!(cost(&plan), "no replicas move");
     }
 }

@@ -187,7 +187,7 @@ fn render_leave(layout: &Layouts, node: &str) -> String {
     if staged.iter().any(|change| change.name == node || change.node == node) {
         return render(layout);
     }
-    format!("{node} was removed already, and is given up now: no node waits for it any more")
+    format!("{node} was already removed, and is now declared lost: no node waits for it any more")
 }
 
 /// Renders the list of staged changes.
@@ -201,7 +201,7 @@ fn render(layout: &Layouts) -> String {
         rows.add_row([&change.name, &change.what, &change.at, &change.by]);
     }
     format!(
-        "{}, and not done before a commit:\n{}\nsee what it would do: gramme cluster plan",
+        "{}, and not yet committed:\n{}\nsee what it would do: gramme cluster plan",
         counted(staged.len() as u64, "change is staged", "changes are staged"),
         lines(&rows)
     )
@@ -209,7 +209,7 @@ fn render(layout: &Layouts) -> String {
 
 fn render_abort(layout: &Layouts) -> String {
     format!(
-        "layout {} returns to what layout {} says; follow it with `gramme status`",
+        "layout {} reverts to layout {}; follow it with `gramme status`",
         layout.head.number.version, layout.reads.number.version
     )
 }
@@ -225,7 +225,7 @@ mod tests {
             { "name": "n4", "what": "joins", "at": "2026-11-22T17:48:05.123Z", "by": "n1" },
             { "name": "n3", "what": "leaves", "at": "2026-11-22T17:49:00.000Z", "by": "n2" },
         ] }));
-        let expected = "2 changes are staged, and not done before a commit:\n\
+        let expected = "2 changes are staged, and not yet committed:\n\
             NODE  CHANGE  STAGED                    AT\n\
             n4    joins   2026-11-22T17:48:05.123Z  n1\n\
             n3    leaves  2026-11-22T17:49:00.000Z  n2\n\
@@ -233,6 +233,6 @@ mod tests {
         assert_eq!(render(&layout), expected);
         assert_eq!(render(&Layouts::default()), "nothing is staged");
         assert_eq!(render_leave(&layout, "n3"), expected);
-        assert!(render_leave(&layout, "n1").starts_with("n1 was removed already, and is given up now"));
+        assert!(render_leave(&layout, "n1").starts_with("n1 was already removed, and is now declared lost"));
     }
 }

@@ -114,7 +114,7 @@ impl Now {
         match reports.waiting() {
             0 => Ok(()),
             remaining => Err(Failure::failed(format!(
-                "{} could not be compared within {} s, and will be: look at `gramme repair status`",
+                "{} could not be compared within {} s; the comparison continues: see `gramme repair status`",
                 counted(remaining, "copy", "copies"),
                 self.wait
             ))),
@@ -146,7 +146,7 @@ impl Verify {
             return Ok(());
         }
         Err(Failure::failed(
-            "not everything could be read: what is damaged is mended from its other homes; look at the disks"
+            "some data could not be read: damaged rows are repaired from their other homes; check the disks"
                 .to_string(),
         ))
     }

@@ -26,7 +26,7 @@ pub(crate) fn change_parts(layout: &Layouts, transfers: &[TransferSummary]) -> O
     // If the node knows of a new layout but has not started moving to it, show that layout.
     let to = if layout.target == layout.reads { &layout.head } else { &layout.target };
     let mut parts = vec![if layout.reads == *to {
-        format!("reads go by layout {} here", to.number)
+        format!("reads use layout {} here", to.number)
     } else {
         format!("layout {} -> {}", layout.reads.number, to.number)
     }];
@@ -73,7 +73,7 @@ pub(crate) fn remarks(layout: &Layouts) -> Vec<String> {
     }
     if !layout.leaving.is_empty() {
         remarks.push(format!(
-            "still handing over what they have: {}",
+            "still handing over their data: {}",
             join(layout.leaving.iter().map(|node| &node.name))
         ));
     }
@@ -87,7 +87,7 @@ pub(crate) fn non_member_notice(layout: &Layouts) -> Option<String> {
     if layout.is_gone {
         return Some(format!("{name} was removed and has handed over all it had: it may be stopped"));
     }
-    (!layout.is_member).then(|| format!("{name} was asked, and is no member: it serves nobody"))
+    (!layout.is_member).then(|| format!("{name} was queried, but is not a member and serves no clients"))
 }
 
 /// Returns how many partitions have arrived at their new homes, and how many must move in total, over all nodes.
@@ -138,10 +138,7 @@ mod tests {
         assert_eq!(describe_change(&layout(5, 5, 5), &transfers), None);
         let mut awaits = layout(5, 5, 5);
         awaits.changing = true;
-        assert_eq!(
-            describe_change(&awaits, &[]).as_deref(),
-            Some("reads go by layout 5 here, waiting for n3")
-        );
+        assert_eq!(describe_change(&awaits, &[]).as_deref(), Some("reads use layout 5 here, waiting for n3"));
     }
 
     #[test]
@@ -165,8 +162,8 @@ mod tests {
             [
                 "n4 asks to join: gramme cluster join n4",
                 "1 change is staged: gramme cluster plan",
-                "still handing over what they have: n9",
-                "n1 was asked, and is no member: it serves nobody",
+                "still handing over their data: n9",
+                "n1 was queried, but is not a member and serves no clients",
             ]
         );
     }

@@ -85,7 +85,7 @@ impl TransferOptions {
             }
             let verb = if paused { "pause" } else { "resume" };
             Err(Failure::failed(format!(
-                "{missed} did not answer: give the order again with `gramme transfers {verb}` once they do"
+                "{missed} did not answer: run `gramme transfers {verb}` again later"
             )))
         })
     }
@@ -213,7 +213,7 @@ impl TransferReports {
         } else if self.nodes.iter().all(|node| node.report.arrived == 0) {
             text + "\nthe ring is changing: data moves as soon as every node knows the new layout"
         } else {
-            text + "\nthe ring is changing: all data is there, and reads go over to the new layout"
+            text + "\nthe ring is changing: all data has arrived, and reads are switching to the new layout"
         }
     }
 }
@@ -353,7 +353,9 @@ mod tests {
         let begun = TransferReports { changing: true, ..idle(0) };
         assert!(begun.render().ends_with("data moves as soon as every node knows the new layout"));
         let nearly_done = TransferReports { changing: true, ..idle(64) };
-        assert!(nearly_done.render().ends_with("all data is there, and reads go over to the new layout"));
+        assert!(
+            nearly_done.render().ends_with("all data has arrived, and reads are switching to the new layout")
+        );
     }
 
     #[test]

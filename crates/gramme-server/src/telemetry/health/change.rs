@@ -46,9 +46,9 @@ fn blocked(layout: &Layouts, names: &[String]) -> Problem {
         format!("gramme cluster leave {first} --lost (or replace {first} NEW), plan and commit")
     };
     problem(
-        format!("it cannot go on changing as long as {} {be} down", names.join(", ")),
+        format!("the change is blocked while {} {be} down", names.join(", ")),
         format!(
-            "start it again; if it is lost for good, {lost}; gramme cluster abort goes back to the layout before"
+            "start it again; if it is lost for good, {lost}; gramme cluster abort returns to the previous layout"
         ),
     )
 }
@@ -61,9 +61,9 @@ fn unfinished(change: &ChangeState, blockers: &[String]) -> Option<Problem> {
     });
     let name = silent.find(|name| is_leaving(&change.layout, name) && !blockers.contains(name))?;
     Some(problem(
-        format!("{name} was removed, and does not answer before it has handed over all it had"),
+        format!("{name} was removed, and does not answer, but still has data to hand over"),
         format!(
-            "start it again, and stop it when it is named no more; if it is lost for good, gramme cluster leave {name} --lost"
+            "start it again, and stop it once this warning is gone; if it is lost for good, gramme cluster leave {name} --lost"
         ),
     ))
 }
@@ -76,8 +76,8 @@ fn is_leaving(layout: &Layouts, name: &str) -> bool {
 fn contradiction(layout: &Layouts) -> Option<Problem> {
     let version = layout.contradiction?.version;
     Some(problem(
-        format!("two layouts bear the number {version}, so that nothing can be committed any more"),
-        "ask each node for its history (gramme cluster history --node URL) to see who follows which; reads and writes go on; do not stop or empty a node before that is known",
+        format!("two different layouts have the number {version}, so nothing can be committed"),
+        "check each node's history (gramme cluster history --node URL) to see which layout it follows, and do not stop or wipe any node until you know; reads and writes continue",
     ))
 }
 
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn the_node_that_holds_it_up_is_named_with_every_way_on() {
         let stuck = problem_lines(true, "down", false, Json::Null);
-        assert!(stuck[0].starts_with("it cannot go on changing as long as n3 is down"), "{stuck:?}");
+        assert!(stuck[0].starts_with("the change is blocked while n3 is down"), "{stuck:?}");
         for remedy in ["start it again", "leave n3 --lost", "replace n3 NEW", "abort"] {
             assert!(stuck[0].contains(remedy), "{stuck:?}");
         }
@@ -150,7 +150,7 @@ mod tests {
         let change = fixture(change);
         let described = [health("01", "down"), health("02", "up"), health("04", "up")];
         let found = problems(&change, &described);
-        assert!(found[0].what.ends_with("as long as n1 is down"), "{found:?}");
+        assert!(found[0].what.ends_with("while n1 is down"), "{found:?}");
         assert!(blocked_by(&change, &described[1..]).is_empty());
     }
 
@@ -166,7 +166,7 @@ mod tests {
             })
         };
         for (changing, expected) in
-            [(true, "as long as n1 is down"), (false, "n1 was removed, and does not answer")]
+            [(true, "while n1 is down"), (false, "n1 was removed, and does not answer")]
         {
             let found =
                 problems(&fixture(change(changing)), &[fixture(json!({ "id": "01", "health": "down" }))]);
@@ -181,6 +181,6 @@ mod tests {
     fn two_layouts_under_one_number_are_told_before_all_else() {
         let found = problem_lines(true, "down", true, json!({ "version": 5, "lineage": 0 }));
         assert_eq!(found.len(), 3);
-        assert!(found[0].starts_with("two layouts bear the number 5"), "{found:?}");
+        assert!(found[0].starts_with("two different layouts have the number 5"), "{found:?}");
     }
 }

@@ -74,10 +74,10 @@ fn clock(status: &Status) -> Option<Problem> {
     (off_ms > CLOCKS_AGREE_MS).then(|| {
         problem(
             format!(
-                "its clock is {} {direction} what most nodes' clocks say; it goes by theirs",
+                "its clock is {} {direction} most other nodes' clocks, so it uses their time",
                 span(off_ms / 1000)
             ),
-            "set its clock right, and keep a time service running there",
+            "correct its clock, and run a time service (chrony, ntpd) there",
         )
     })
 }
@@ -88,19 +88,19 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
     Some(match member.state {
         State::Up | State::Filling | State::Suspect | State::Unknown(_) => return None,
         State::Down if cluster.leaving.contains(member.name) => problem(
-            "it is down, and has yet to leave",
+            "it is down, and has not finished leaving",
             format!("start it again; if it is lost for good, gramme cluster leave {} --lost", member.name),
         ),
         State::Down if has_fallbacks => problem(
             "it is down; other nodes take its place, and keep what it misses as hints",
-            "start it again, and they hand them over; if its disk is lost, start it with an empty directory, and it is refilled; if the machine is gone for good, replace it (gramme cluster replace)",
+            "start it again to receive the hints; if its disk is lost, start it with an empty directory, and it is refilled; if the machine is gone for good, replace it (gramme cluster replace)",
         ),
         State::Down => problem(
-            "it is down; with as many nodes as copies, no other node takes its place",
+            "it is down; the cluster has only N nodes, so there is no fallback for it",
             "start it again, and it fetches what it missed from the others; if its disk is lost, start it with an empty directory, and it is refilled; if the machine is gone for good, replace it (gramme cluster replace)",
         ),
         State::CutOff => problem(
-            "its HTTP door answers, but the asked node does not reach it as a peer",
+            "it responds over HTTP, but the queried node cannot reach it as a peer",
             "look at the network between their peer addresses",
         ),
         State::NoAnswer => no_answer(member),
@@ -108,11 +108,11 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
         State::Stopping => problem("it is shutting down", "start it again when you are done with it"),
         State::Slow if cluster.is_slow => problem(
             "it answers over ten times slower than usual, as most nodes do",
-            "look at the load of the machines, and at the network between them",
+            "check the load on the machines, and the network between them",
         ),
         State::Slow => problem(
-            "it is over ten times slower than its neighbours, or fails where they do not: it is read last, coordinates nothing and still gets every write",
-            "look at its disk, its load and its network",
+            "it is over ten times slower than its neighbours, or fails where they do not: reads try it last and it coordinates nothing, but it still gets every write",
+            "check its disk, its load and its network",
         ),
         State::DiskStalls => {
             problem("its own syncs take over ten times as long as usual", "look at its disk")
@@ -128,8 +128,8 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
         // Full memory is reported separately.
         State::Full if !status.ok()?.store.full => return None,
         State::Full => problem(
-            "its disk has no room: it takes only reads and deletes",
-            "delete what you can spare, or make room on the disk",
+            "its disk is full: it accepts only reads and deletes",
+            "delete keys, or free up disk space",
         ),
     })
 }
@@ -139,11 +139,11 @@ fn no_answer(member: &Member<'_>) -> Problem {
     let http = &member.described.http;
     let reason = member.status.as_ref().err().map_or("it does not answer", String::as_str);
     problem(
-        format!("the asked node reaches it as a peer, but not its HTTP door at {http}: {reason}"),
+        format!("the queried node reaches it as a peer, but not over HTTP at {http}: {reason}"),
         if reason.contains("certificate") {
             "give it a certificate for the address at which the others reach it (gramme cluster cert renew --host); docs/membership.md has the steps for a machine with another address"
         } else {
-            "see that listen.http there is an address that the others can use; if the machine got another address and the node listens everywhere, set listen.advertise there"
+            "check that the other nodes can reach its listen.http; if the machine's address has changed and the node listens on all interfaces, set its listen.advertise"
         },
     )
 }
@@ -155,14 +155,17 @@ fn unproven(status: &Status) -> Problem {
             format!(
                 "it has lost data, so reads do not count its \"not found\" until it is refilled: {lacking}"
             ),
-            "wait, and keep the nodes up that it is refilled from",
+            "wait, and keep those nodes running",
         )
     } else if status.node.trust != Trust::Proving {
-        problem("it has just started, and asks the others what they remember of it", "wait a moment")
+        problem(
+            "it has just started, and is checking with the other nodes that it has lost no data",
+            "wait a moment",
+        )
     } else {
         problem(
             "its store is new, and not every other member has answered it yet",
-            "start the members that are down; a machine that never started is not waited for, once most others are there",
+            "start the members that are down; a member that has never started is skipped once a majority has answered",
         )
     }
 }
@@ -199,7 +202,7 @@ fn damaged_rows(status: &Status, copies: u64) -> Option<Problem> {
         )
     } else {
         problem(
-            format!("{rows} cannot be read; other nodes answer for them, and they are mended from there"),
+            format!("{rows} cannot be read; other replicas serve them, and will repair them"),
             "look at the disk",
         )
     })
@@ -241,7 +244,7 @@ fn hints(status: &Status) -> Option<Problem> {
     if node.hint_alarm {
         return Some(problem(
             format!(
-                "it keeps {} of at most {} for nodes that are away; beyond that it keeps nothing more for them",
+                "it keeps {} of at most {} of hints for unreachable nodes; beyond that it refuses new hints",
                 bytes(used),
                 bytes(max)
             ),
@@ -251,7 +254,7 @@ fn hints(status: &Status) -> Option<Problem> {
     (old_ms >= HINTS_OLD_MS).then(|| {
         problem(
             format!(
-                "it has kept {} for {} for nodes that are away",
+                "it has kept {} for {} for unreachable nodes",
                 counted(node.hints, "hint", "hints"),
                 span(old_ms / 1000)
             ),
@@ -276,7 +279,7 @@ fn lag(status: &Status) -> Option<Problem> {
             counted(unseen, "write", "writes"),
             span(longest.known_for_ms / 1000)
         ),
-        format!("see that it and {peer} reach each other; it fetches them by itself"),
+        format!("check that it and {peer} can reach each other; anti-entropy then fetches the writes"),
     ))
 }
 
@@ -295,7 +298,7 @@ fn tombstones(status: &Status, reported: &BTreeSet<&str>) -> Option<Problem> {
             blocking.join(" and ")
         ),
         format!(
-            "they go once it is up and has taken what it missed; if {first} is lost for good, replace it (gramme cluster replace)"
+            "they are removed once that node is up and has caught up; if {first} is lost for good, replace it (gramme cluster replace)"
         ),
     ))
 }
@@ -316,11 +319,8 @@ fn audits(status: &Status) -> Option<Problem> {
     let is_overdue = oldest_ms > AUDITS_OVERDUE * status.audits.interval_ms.max(60_000);
     is_overdue.then(|| {
         problem(
-            format!(
-                "some of its partitions were last found the same at another home {} ago",
-                span(oldest_ms / 1000)
-            ),
-            "`gramme repair status` says where",
+            format!("some of its partitions last passed an audit {} ago", span(oldest_ms / 1000)),
+            "`gramme repair status` shows with which nodes",
         )
     })
 }
@@ -417,7 +417,7 @@ mod tests {
     fn audits_that_are_long_overdue_are_worth_a_word() {
         let status = |oldest_ms: u64| json!({ "audits": { "oldest_ms": oldest_ms, "interval_ms": 300_000 } });
         assert_eq!(audits(&fixture(status(1_200_000))), None);
-        let expected = "some of its partitions were last found the same at another home 2 h ago";
+        let expected = "some of its partitions last passed an audit 2 h ago";
         assert_eq!(what(audits(&fixture(status(7_200_000)))).as_deref(), Some(expected));
     }
 
@@ -448,7 +448,7 @@ mod tests {
         let many = what(hints(&fixture(status(true, 60_000)))).unwrap();
         assert!(many.starts_with("it keeps 900 MiB of at most 1.0 GiB"), "{many}");
         let old = what(hints(&fixture(status(false, 7_200_000))));
-        assert_eq!(old.as_deref(), Some("it has kept 7 hints for 2 h for nodes that are away"));
+        assert_eq!(old.as_deref(), Some("it has kept 7 hints for 2 h for unreachable nodes"));
     }
 
     #[test]

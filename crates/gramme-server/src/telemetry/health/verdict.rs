@@ -64,7 +64,8 @@ pub(super) fn verdict(layouts: Layouts<'_>, members: &[Member<'_>], outages: &[O
     let without_quorum = reads.below(quorum).max(if is_newest_read { newest.below(quorum) } else { 0 });
     if without_quorum > 0 {
         let consequence = if up < quorum {
-            "; too few for a quorum: only requests for fewer answers, as r=1 and w=1, go on".to_owned()
+            "; too few for a quorum: only requests with a lower quorum, such as r=1 and w=1, succeed"
+                .to_owned()
         } else if live_zones.len() < quorum {
             ": too few for a quorum, so reads at quorum fail; writes go on".to_owned()
         } else {

@@ -38,7 +38,7 @@ pub(super) fn all(
         ("links", links(&status), "the nodes that answer reach each other"),
         ("versions", versions(&status), "the nodes that answer run one version with one layout"),
         ("clocks", vec![clocks::judge(readings)], ""),
-        ("syncs", for_each_node(syncs), "syncs are quick wherever they were measured"),
+        ("syncs", for_each_node(syncs), "syncs are fast on all nodes that measured them"),
         ("space", for_each_node(space), "the disks have room"),
         ("memory", memory(&status), "no node reports its memory, as earlier releases do not"),
         ("files", for_each_node(files), "the nodes may open enough files"),
@@ -49,13 +49,9 @@ pub(super) fn all(
         ),
         ("ring", ring::change(&overview.change), "nothing keeps the ring from changing"),
         ("plan", ring::plan(&overview.change), "no staged change has warnings"),
-        (
-            "quorums",
-            quorums(own_status, buckets),
-            "every bucket reads and writes so that a read meets every write",
-        ),
-        ("conflicts", conflicts(nodes), "the nodes have met no key with several values since they started"),
-        ("doors", for_each_node(doors), "no door is open to other machines without a token or TLS"),
+        ("quorums", quorums(own_status, buckets), "every bucket has R + W > N"),
+        ("conflicts", conflicts(nodes), "the nodes have seen no key with siblings since they started"),
+        ("doors", for_each_node(doors), "no port is open to other machines without a token or TLS"),
     ];
     checks
         .into_iter()
@@ -95,7 +91,7 @@ fn links(status: &[(&str, &Status)]) -> CheckResults {
                 results.push((
                     Bad,
                     format!(
-                        "{name} does not reach {other}, which answers us: look at the network between them, at {}",
+                        "{name} does not reach {other}, although both respond to us: check the network between them, at {}",
                         peer.peer
                     ),
                 ));
@@ -124,13 +120,13 @@ fn versions(status: &[(&str, &Status)]) -> CheckResults {
     let mut results = CheckResults::new();
     let versions = group_by(&|status| format!("v{}", status.version));
     if versions.len() > 1 {
-        let message = format!("{}: bring all to one version", describe(&versions, "run"));
+        let message = format!("{}: upgrade them all to the same version", describe(&versions, "run"));
         results.push((Warn, message));
     }
     let layouts = group_by(&|status| format!("layout {}", status.layout.version));
     if layouts.len() > 1 {
         let message = format!(
-            "{}: if that lasts for over a minute, look at the links between them",
+            "{}: if that lasts for over a minute, check the network between them",
             describe(&layouts, "use")
         );
         results.push((Warn, message));
@@ -146,7 +142,7 @@ fn syncs(name: &str, status: &Status) -> CheckResults {
         _ => Bad,
     };
     let message = format!(
-        "one in a hundred syncs of {name} takes {} ms or more, and writes wait for them: give its data directory a faster disk, or one of its own",
+        "1% of the syncs of {name} take {} ms or more, and writes wait for them: give its data directory a faster disk, or one of its own",
         us / 1000
     );
     vec![(verdict, message)]
@@ -155,7 +151,7 @@ fn syncs(name: &str, status: &Status) -> CheckResults {
 fn space(name: &str, status: &Status) -> CheckResults {
     if status.store.engine == "memory" {
         let message = format!(
-            "{name} keeps everything in memory and loses it when it ends: set storage.engine = \"log\" for what is to last"
+            "{name} keeps everything in memory and loses it when it stops: set storage.engine = \"log\" for durability"
         );
         return vec![(Warn, message)];
     }
@@ -198,13 +194,13 @@ fn files(name: &str, status: &Status) -> CheckResults {
 fn layout(status: &Status, members: u64) -> CheckResults {
     let n = status.layout.n;
     if n == 1 {
-        let message = "N=1 keeps one copy of each key, which is lost with its disk: for data that must last make a cluster of three nodes with N=3";
+        let message = "N=1 keeps one copy of each key, which is lost with its disk: for durability, create a cluster of three nodes with N=3";
         return vec![(Warn, message.to_string())];
     }
     let mut results = CheckResults::new();
     if members <= n {
         let message = format!(
-            "with N={n} and {} no other node takes the writes of one that is down, and it fetches them when it is back: from {} on, each write has {n} copies meanwhile too",
+            "with N={n} and {} no other node takes the writes of one that is down, so it catches up when it is back: with {} or more, a fallback keeps {n} copies of each write meanwhile",
             counted(members, "node", "nodes"),
             counted(n + 1, "node", "nodes")
         );
@@ -214,7 +210,7 @@ fn layout(status: &Status, members: u64) -> CheckResults {
     let (zones, in_one_zone) = (spread.zones, spread.in_one_zone);
     if zones > 1 && in_one_zone > 0 {
         let message = format!(
-            "all copies of {} lie in one zone, and are lost with it: have nodes of more weight in the other zones",
+            "all copies of {} are in one zone, and would be lost with it: add nodes or weight in the other zones",
             counted(in_one_zone, "partition", "partitions")
         );
         results.push((Bad, message));
@@ -241,7 +237,7 @@ fn quorums(status: &Status, buckets: &Buckets) -> CheckResults {
     let weak = buckets.buckets.iter().filter_map(|bucket| {
         let (r, w) = (level(&bucket.r)?, level(&bucket.w)?);
         let message = format!(
-            "bucket {} has R={r} and W={w} of N={n}: a read may miss a write just acknowledged, unless it says what it has seen (Gramme-Min)",
+            "bucket {} has R={r} and W={w} of N={n}: a read may miss a write just acknowledged, unless it sends that write's context (Gramme-Min)",
             bucket.bucket
         );
         (r + w <= n).then_some((Fine, message))
@@ -261,8 +257,14 @@ fn conflicts(nodes: &[NodeOverview]) -> CheckResults {
 }
 
 fn doors(name: &str, status: &Status) -> CheckResults {
-    let warn =
-        |door| (Warn, format!("{name}: {door}: guard it, or be sure that only friends reach that address"));
+    let warn = |door| {
+        (
+            Warn,
+            format!(
+                "{name}: {door}: protect it, or make sure that only trusted clients can reach that address"
+            ),
+        )
+    };
     status.machine.open_doors.iter().map(warn).collect()
 }
 
@@ -331,18 +333,18 @@ mod tests {
             (
                 "links",
                 Bad,
-                "n1 does not reach n2, which answers us: look at the network between them, at p:2",
+                "n1 does not reach n2, although both respond to us: check the network between them, at p:2",
                 |node| {
                     node["says"]["members"][2]["health"] = "down".into();
                 },
             ),
-            ("versions", Warn, "n0, n2, n3 run v0.1.0; n1 runs v0.2.0: bring all", |node| {
+            ("versions", Warn, "n0, n2, n3 run v0.1.0; n1 runs v0.2.0: upgrade", |node| {
                 node["says"]["version"] = "0.2.0".into();
             }),
             ("versions", Warn, "n1 uses layout 2: if that lasts", |node| {
                 node["says"]["layout"]["version"] = 2.into();
             }),
-            ("syncs", Warn, "syncs of n1 takes 60 ms", |node| {
+            ("syncs", Warn, "syncs of n1 take 60 ms", |node| {
                 node["says"]["node"]["background"]["sync_p99_us"] = 60_000.into();
             }),
             ("space", Warn, "n1 keeps everything in memory", |node| {
@@ -359,7 +361,7 @@ mod tests {
             ("files", Warn, "n1 may open 1024 files", |node| {
                 node["says"]["machine"]["files_max"] = 1024.into();
             }),
-            ("doors", Warn, "n1: listen.http is open: guard it", |node| {
+            ("doors", Warn, "n1: listen.http is open: protect it", |node| {
                 node["says"]["machine"]["open_doors"] = json!(["listen.http is open"]);
             }),
         ];
@@ -384,7 +386,7 @@ mod tests {
                 Fine,
                 "with N=3 and 3 nodes no other node takes the writes",
             ),
-            (with(3, 4, spread(2, 2, json!({}))), Bad, "all copies of 2 partitions lie in one zone"),
+            (with(3, 4, spread(2, 2, json!({}))), Bad, "all copies of 2 partitions are in one zone"),
             (with(3, 4, spread(2, 0, json!({ "a": 9 }))), Warn, "zone a has most copies of 9 partitions"),
             (with(3, 4, spread(1, 16, json!({ "a": 16 }))), Fine, "all nodes are in one zone"),
         ] {

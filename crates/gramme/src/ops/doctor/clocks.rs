@@ -56,16 +56,19 @@ pub(super) fn judge(readings: &BTreeMap<String, Reading>) -> (Verdict, String) {
         if readings.len() == 1 { 0.0 } else { fastest.1.uncertain_ms + slowest.1.uncertain_ms };
     let at_least_ms = skew_ms - uncertain_ms;
     let description = format!("{} is {} ms ahead of {}", fastest.0, skew_ms.round(), slowest.0);
-    let because = "`lww` buckets and expiry go by them";
+    let because = "`lww` buckets and expiry depend on the clocks";
     if at_least_ms > CLOCK_AHEAD_MS_MAX as f64 {
         (
             Verdict::Bad,
             format!(
-                "{description}, more than nodes accept of each other: run a time service (chrony, ntpd) on both"
+                "{description}, more than nodes accept from each other: run a time service (chrony, ntpd) on both"
             ),
         )
     } else if at_least_ms > SKEW_MS {
-        (Verdict::Warn, format!("{description}: run a time service (chrony, ntpd) on both, for {because}"))
+        (
+            Verdict::Warn,
+            format!("{description}: run a time service (chrony, ntpd) on both, because {because}"),
+        )
     } else if readings.len() == 1 {
         (Verdict::Ok, "one node answers: there is nothing to compare its clock with".to_string())
     } else {

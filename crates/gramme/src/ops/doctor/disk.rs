@@ -69,7 +69,7 @@ fn measure(dir: &Path) -> std::io::Result<Vec<Duration>> {
 
 fn judge_syncs(durations: &[Duration], in_memory: bool) -> (Verdict, String) {
     let (Some(&median), Some(&longest)) = (durations.get(durations.len() / 2), durations.last()) else {
-        return (Verdict::Bad, "not one sync ended: look at the disk".to_string());
+        return (Verdict::Bad, "no sync completed: check the disk".to_string());
     };
     let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
     let summary = format!(
@@ -81,7 +81,7 @@ fn judge_syncs(durations: &[Duration], in_memory: bool) -> (Verdict, String) {
     );
     if in_memory {
         let message =
-            format!("{summary}; this is memory: put the data directory on a disk, or a power cut takes it");
+            format!("{summary}; this is memory: put the data directory on a disk, or a power cut erases it");
         (Verdict::Bad, message)
     } else if median > SYNC_BAD {
         (

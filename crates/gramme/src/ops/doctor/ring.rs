@@ -51,7 +51,7 @@ pub(super) fn plan(change: &Change) -> CheckResults {
 fn waiting_to_join(layout: &Layouts) -> CheckResults {
     let message = |node: &JoinRequest| {
         format!(
-            "{0} has asked to join for {1}, and keeps nothing until it is a member: gramme cluster join {0}, or stop it if it is not to join",
+            "{0} has asked to join for {1}, and stores nothing until it is a member: run gramme cluster join {0}, or stop it",
             node.name,
             span(node.age_ms / 1000)
         )

@@ -157,7 +157,7 @@ impl Load {
         }
         let unbalanced = (self.imbalance(&shares, members) * members.len() as f64).round() as usize;
         let mut text = format!(
-            "{} requests/s to {} partitions; {unbalanced} of {} nodes have over 15 % more or less load than their share\n{}",
+            "{} requests/s to {} partitions; {unbalanced} of {} nodes are more than 15 % off their fair share of the load\n{}",
             grouped(self.total().round() as u64),
             self.rates.len(),
             members.len(),
@@ -183,7 +183,7 @@ impl Load {
             text.push_str(&format!("\nwarning  {node}: {reason}"));
         }
         text.push_str(
-            "\nof the last minute or two; PRIMARY: to partitions of which it is the first home; CARRIES: of all homes' load",
+            "\nover the last minute or two. PRIMARY: requests to partitions whose first home it is; CARRIES: its share of all replicas' load",
         );
         text
     }
@@ -221,7 +221,7 @@ mod tests {
             ),
         ];
         let load = Load::from_responses(responses).unwrap_or_else(|failure| panic!("{}", failure.message()));
-        let expected = "100 requests/s to 2 partitions; 4 of 4 nodes have over 15 % more or less load than their share\n\
+        let expected = "100 requests/s to 2 partitions; 4 of 4 nodes are more than 15 % off their fair share of the load\n\
             NODE  OWNS   PRIMARY  CARRIES\n\
             n0    25.0%  80.0%    40.0%\n\
             n1    25.0%  0.0%     40.0%\n\
@@ -231,7 +231,7 @@ mod tests {
             PARTITION  REQUESTS/S  OF ALL  READS/S  WRITES/S  HOMES\n\
             3          80.0        80.0%   70.0     10.0      n0, n1\n\
             5          20.0        20.0%   0.0      20.0      n2, n3\n\
-            of the last minute or two; PRIMARY: to partitions of which it is the first home; CARRIES: of all homes' load";
+            over the last minute or two. PRIMARY: requests to partitions whose first home it is; CARRIES: its share of all replicas' load";
         assert_eq!(load.render(&members), expected);
         assert_eq!(load.json(&members)["imbalance"], 1.0);
     }

@@ -63,7 +63,7 @@ impl Activity {
     /// Returns pairs of a label and a sentence.
     pub(super) fn sentences(&self) -> Vec<(&'static str, String)> {
         let hints = match self.hints {
-            0 => "none is kept for another node".to_string(),
+            0 => "none are stored".to_string(),
             hints => {
                 let oldest = span(self.hint_oldest_ms / 1000);
                 format!("{} to hand over, the oldest kept for {oldest}", grouped(hints))
@@ -79,7 +79,7 @@ impl Activity {
             }
         };
         let mut audits = match (self.audit_oldest_ms, self.audits_begin_ms) {
-            (Some(ms), _) => format!("the oldest is of {} ago", span(ms / 1000)),
+            (Some(ms), _) => format!("the oldest was {} ago", span(ms / 1000)),
             (None, Some(ms)) => format!("none yet; the first within {}", span(ms / 1000)),
             (None, None) => "no node reported any".to_string(),
         };
@@ -125,7 +125,7 @@ pub(super) fn load_sentence(load: &Load, members: &[NodeOverview]) -> String {
     };
     let unbalanced = (load.imbalance(&load.shares(members), members) * members.len() as f64).round() as usize;
     format!(
-        "partition {partition} is the hottest: {:.1}% of requests, at {}; {unbalanced} of {} have over 15 % more or less load than their share",
+        "partition {partition} is the hottest: {:.1}% of requests, at {}; {unbalanced} of {} are more than 15 % off their fair share of the load",
         rate.total() / load.total() * 100.0,
         rate.homes.join(", "),
         counted(members.len() as u64, "node", "nodes"),
@@ -163,7 +163,7 @@ mod tests {
         let expected = [
             "hints: 1,202 to hand over, the oldest kept for 1 min",
             "refills: n0 still lacks 1 partition",
-            "audits: the oldest is of 3 min ago; 3 not yet done, 1 left a difference",
+            "audits: the oldest was 3 min ago; 3 not yet done, 1 left a difference",
             "unseen: 5 writes are on the way to some home",
             "tombstones: 7 in all, some wait for n2",
         ];
@@ -190,9 +190,9 @@ mod tests {
         }));
         let quiet = Activity { hints: 0, ..activity };
         let expected = [
-            "hints: none is kept for another node",
+            "hints: none are stored",
             "refills: no node is being refilled",
-            "audits: the oldest is of 9 s ago",
+            "audits: the oldest was 9 s ago",
         ];
         assert_eq!(sentences(&quiet), expected);
     }

@@ -38,7 +38,7 @@ fn handing_over(transfers: &[TransferSummary]) -> Option<String> {
         format!("{} {}", node.name, counted(node.outgoing, "partition", "partitions"))
     };
     let busy: Vec<String> = transfers.iter().filter(|node| node.outgoing > 0).map(describe).collect();
-    (!busy.is_empty()).then(|| format!("former homes hand over: {}", busy.join(", ")))
+    (!busy.is_empty()).then(|| format!("former homes are handing over: {}", busy.join(", ")))
 }
 
 /// Returns the ring change as JSON, or `null` if the queried node reports nothing.
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn what_former_homes_keep_is_told_until_it_is_gone() {
         let node = |count: u64| json!([{ "name": "n1", "arrived": 0, "coming": 0, "handing_over": count }]);
-        assert_eq!(sentences(&change(false, node(3)))[0].1, "former homes hand over: n1 3 partitions");
+        assert_eq!(sentences(&change(false, node(3)))[0].1, "former homes are handing over: n1 3 partitions");
         assert_eq!(sentences(&change(false, node(0))).len(), 1);
         assert_eq!((sentences(&Change::default()), json(&Change::default())), (Vec::new(), Json::Null));
     }

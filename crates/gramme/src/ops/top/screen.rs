@@ -466,10 +466,10 @@ mod tests {
             "n0    z1    up       102  0.4   12     12      0    -    -      -      0           3  10.0%  50.0%  2.0 MiB  5.0 GiB  42%",
             "n1    z1    up     2,040  0.4   12     12    1.0  1.6  1.6    1.6      0           3  90.0%  50.0%  2.0 MiB  5.0 GiB  42%",
             "",
-            "hints    none is kept for another node",
+            "hints    none are stored",
             "refills  no node is being refilled",
-            "audits   the oldest is of 1 min ago",
-            "load     partition 7 is the hottest: 90.0% of requests, at n1; 2 of 2 nodes have over 15 % more or less load than their share",
+            "audits   the oldest was 1 min ago",
+            "load     partition 7 is the hottest: 90.0% of requests, at n1; 2 of 2 nodes are more than 15 % off their fair share of the load",
             LEGEND,
         ];
         assert_eq!(text(&busy(), at(3), None, 130, 40), expected);
@@ -486,7 +486,7 @@ mod tests {
         let whole = text(&view, at(3), None, 60, 24).join(" ");
         let whole: Vec<&str> = whole.split_whitespace().collect();
         assert!(
-            whole.join(" ").contains("2 of 2 nodes have over 15 % more or less load than their share"),
+            whole.join(" ").contains("2 of 2 nodes are more than 15 % off their fair share of the load"),
             "{whole:?}"
         );
         let head = |columns: usize| text(&view, at(3), None, columns, 24)[3].split_whitespace().count();

@@ -39,7 +39,9 @@ async fn connect_and_get(service: &Service, id: &str, address: &str, path: &str)
         let named = peer.map_or(address, |(_, peer)| &peer.address);
         match tls.connect(named, connect().await?).await {
             Ok(secured) => return send_get(secured, service, address, path).await,
-            Err(e) if tls.is_required() => return Err(format!("TLS with its HTTP door fails: {e}")),
+            Err(e) if tls.is_required() => {
+                return Err(format!("the TLS handshake on its HTTP port failed: {e}"));
+            }
             Err(_) => {}
         }
     }
