@@ -234,7 +234,7 @@ fn the_users_of_a_backup_come_back_and_nobody_who_was_removed_does() {
     assert!(
         request_as(&to, 0, &admin, "POST", "/v1/users", &wrong)
             .problem(400)
-            .contains("a token of x is no SHA-256")
+            .contains("a token of x is not a hexadecimal SHA-256")
     );
 }
 

@@ -264,7 +264,7 @@ fn resolve(address: &str) -> Result<SocketAddr, Failure> {
 
 fn read_result(file: &Path) -> Result<Report, Failure> {
     let invalid = |reason: String| {
-        Failure::usage(format!("{} is no result of gramme bench --json: {reason}", file.display()))
+        Failure::usage(format!("{} is not a result of gramme bench --json: {reason}", file.display()))
     };
     let text = fs::read_to_string(file).map_err(|e| invalid(e.to_string()))?;
     let json: Json = serde_json::from_str(&text).map_err(|e| invalid(e.to_string()))?;

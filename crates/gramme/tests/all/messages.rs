@@ -66,7 +66,7 @@ fn every_failure_is_one_sentence_with_an_exit_code_that_scripts_can_tell_apart()
         (
             &["doctor", "--data", "/nowhere"],
             2,
-            "gramme: /nowhere is no directory: name a node's storage.data_dir",
+            "gramme: /nowhere is not a directory: give a node's storage.data_dir",
         ),
         (
             &["dev", "add", "--dir", "/nowhere"],

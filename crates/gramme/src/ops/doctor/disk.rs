@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub(super) fn examine(dir: &Path) -> Result<Vec<Finding>, Failure> {
     if !dir.is_dir() {
         return Err(Failure::usage(format!(
-            "{} is no directory: name a node's storage.data_dir",
+            "{} is not a directory: give a node's storage.data_dir",
             dir.display()
         )));
     }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_directory_that_is_none_is_refused() {
         let refused = examine(Path::new("/nowhere")).err().map(|failure| failure.message().to_string());
-        assert_eq!(refused.as_deref(), Some("/nowhere is no directory: name a node's storage.data_dir"));
+        assert_eq!(refused.as_deref(), Some("/nowhere is not a directory: give a node's storage.data_dir"));
     }
 
     #[test]

@@ -55,8 +55,9 @@ pub(crate) async fn remove(
     gramme_core::id::check_bucket(&bucket)?;
     let given = input::query(&parts.uri, &["after"])?.pop();
     let from = given.map_or(b"0".to_vec(), |(_, text)| text);
-    let from = Cursor::parse(&from, service.partitions())
-        .ok_or_else(|| Problem::bad_request("after is no place in this bucket: send back what next said"))?;
+    let from = Cursor::parse(&from, service.partitions()).ok_or_else(|| {
+        Problem::bad_request("after is not a valid cursor: pass the value of next from the previous response")
+    })?;
     let removed = buckets::remove(&service, &bucket, from).await?;
     Ok(Json(json!({ "deleted": removed.keys, "next": removed.next.map(|next| next.text()) })))
 }
@@ -124,7 +125,7 @@ fn set(
         "ttl" => {
             let ms = integer("seconds, or 0 for ever")?.checked_mul(1000);
             settings.ttl_ms =
-                ms.ok_or_else(|| Problem::bad_request(format!("ttl is {value}: that is beyond time")))?;
+                ms.ok_or_else(|| Problem::bad_request(format!("ttl is {value}: that is too large")))?;
         }
         "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
         "siblings_max" => settings.siblings_max = integer("siblings")?,

@@ -123,7 +123,7 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
             ("anew", _) => return Err(Problem::bad_request("anew is 1 or 0")),
             _ => {
                 return Err(Problem::bad_request(
-                    "overwrite is 1, 0, own to spare what others have written, or look to write nothing",
+                    "overwrite must be 0, 1, own (keep what others have written) or look (a dry run)",
                 ));
             }
         };

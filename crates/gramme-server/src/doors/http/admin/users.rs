@@ -28,7 +28,7 @@ pub(crate) async fn all(
         None => describe,
         Some((_, value)) if value == b"whole" => restore::describe,
         Some(_) => {
-            return Err(Problem::bad_request("tokens is whole, or left out: then only their ids are given"));
+            return Err(Problem::bad_request("tokens must be whole; leave it out to get only the ids"));
         }
     };
     let users = &service.cluster.users;

@@ -55,7 +55,7 @@ pub(in crate::doors::http) async fn post(
     input::query(&parts.uri, &[])?;
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let body: Body = serde_json::from_slice(&body)
-        .map_err(|e| Problem::bad_request(format!("the body is no list of users of a backup: {e}")))?;
+        .map_err(|e| Problem::bad_request(format!("the body is not a backup's list of users: {e}")))?;
     let mut users = body
         .users
         .iter()
@@ -91,7 +91,7 @@ impl SavedUser {
         }
         let hash = |text: &String| {
             tokens::unhex(text.as_bytes())
-                .ok_or_else(|| format!("a token of {name} is no SHA-256 in hexadecimal"))
+                .ok_or_else(|| format!("a token of {name} is not a hexadecimal SHA-256"))
         };
         let user = User {
             is_off: self.off,
