@@ -208,7 +208,7 @@ fn a_node_that_asks_to_join_is_named_once_and_for_ever() {
         "{message}"
     );
     let text = std::fs::read_to_string(&file).unwrap();
-    let id = message["gramme: this node's id is now ".len()..].split(' ').next().unwrap();
+    let id = message["gramme: this node's id is now ".len()..].split([' ', ':']).next().unwrap();
     assert_eq!(text, format!("[node]\nid = \"{id}\"\nname = \"late\"\n"));
     let again = stderr(&start(&["--join", "127.0.0.1:1"]));
     assert!(!again.contains("this node's id") && again.contains("there is no cluster file"), "{again}");
