@@ -26,12 +26,15 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     node.observe(commit.stamp);
     let changes = own_changes(node, from, &mut commit, deadline);
     let (locks, owner) = (&node.0.locks, commit.owner);
-    let is_trusted = commit.again.is_none()
-        && locks.tenures.borrow().get(&owner).is_some_and(|tenure| !tenure.is_doubtful);
+    // A resent change can overtake the original, which must then pass the fence too. Otherwise an addition would count twice.
+    if let Some(tenure) = locks.tenures.borrow_mut().get_mut(&owner) {
+        tenure.is_doubtful |= commit.again.is_some();
+    }
     let mut started = Vec::with_capacity(changes.len());
     for change in &changes {
         let partition = node.partition_of(&change.put.key);
         let holds_lock = locks.table.borrow().holds(partition, &change.put.key, owner);
+        let is_trusted = locks.tenures.borrow().get(&owner).is_some_and(|tenure| !tenure.is_doubtful);
         let begun = if holds_lock && is_trusted {
             Some(begin(node, partition, change.put.clone(), &commit, false).await)
         } else {

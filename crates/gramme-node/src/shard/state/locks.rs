@@ -38,7 +38,7 @@ pub(crate) struct Tenure {
     pub(crate) slow_from: Mono,
     /// When the locks expire, regardless of their executor.
     pub(crate) ends_at: Mono,
-    /// Whether another primary may have granted the same locks meanwhile.
+    /// Whether its changes must pass the fence: another primary may have granted the same locks, or a resent change has arrived.
     pub(crate) is_doubtful: bool,
     /// Holds up a ring change, so that this node is still a home of the keys when the commit arrives.
     _live: Rc<Live>,
