@@ -102,7 +102,10 @@ QUEUES = {
         patience=40,
     ),
 }
-PLAIN_BULLMQ = QUEUES["bullmq"]._replace(sender=["node", PROGRAMS / "with_bullmq.mjs", "flood"])
+PLAIN_BULLMQ = QUEUES["bullmq"]._replace(
+    worker=["node", PROGRAMS / "with_bullmq.mjs", "work", "flood"],
+    sender=["node", PROGRAMS / "with_bullmq.mjs", "flood"],
+)
 
 
 class Redis:

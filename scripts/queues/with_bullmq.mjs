@@ -1,4 +1,5 @@
 // Runs jobs with BullMQ (`node with_bullmq.mjs work`), or sends them: of all kinds (`send`), or plain ones at full speed (`flood`).
+// `work flood` runs more jobs at a time.
 // scripts/queues.py sets NODES, DONE, JOBS, EXACTLY_ONCE, REDELIVER_MS and NODE_PATH.
 
 import { appendFileSync } from 'node:fs';
@@ -10,7 +11,7 @@ const { NODES = '', DONE = '', EXACTLY_ONCE, REDELIVER_MS } = process.env;
 const JOBS = Number(process.env.JOBS);
 const nodes = NODES.split(',');
 // A short run has fewer jobs in flight, so that a debug build keeps up.
-const [SENDERS, CONCURRENCY] = JOBS < 300 ? [3, 4] : [6, 50];
+const [SENDERS, CONCURRENCY] = JOBS < 300 ? [3, 4] : process.argv.includes('flood') ? [12, 200] : [6, 50];
 const BATCH = 10;
 const DELAY_MS = 200;
 // BullMQ counts an error reply to its own bookkeeping as a failed attempt of the job, so jobs that meet faults need several.
