@@ -49,11 +49,11 @@ pub(crate) struct Node {
     requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
-/// Handles requests that are not part of the script; returns `None` for those that are.
+/// A hook that can answer a request in place of the script. It returns `None` to leave the request to the script.
 pub(crate) type Interceptor = dyn Fn(&RecordedRequest) -> Option<Reply> + Send + Sync;
 
 impl Node {
-    /// Starts a node that uses one of `replies` per request, and repeats the last one.
+    /// Starts a node that answers each request with the next of `replies`, and repeats the last one when they run out.
     pub(crate) fn start(replies: impl IntoIterator<Item = Reply>) -> Node {
         Node::with_interceptor(Arc::new(|_| None), replies)
     }

@@ -83,7 +83,7 @@ fn a_member_finds_the_others_through_its_seeds_if_the_cluster_file_knows_them_no
     let seed = cluster.nodes[0].settings.peer.clone();
     let settings = &mut cluster.nodes[2].settings;
     (settings.cluster_file, settings.seeds, settings.shards) = (path, vec![seed], 1);
-    // The others do not know this node's new address either.
+    // Moves this node to a new port, so that the other members cannot reach it at its old address either.
     settings.peer = "127.0.0.1:0".to_owned();
     cluster.restart(2);
     cluster.wait(2, |status| status["members"][0]["connected"] == true);

@@ -5,7 +5,7 @@ use crate::wire::Redis;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
-/// Together, these requests announce more bytes than the node has memory for.
+/// `MANY` requests that each declare a length of `LARGE` add up to more than the node has memory for.
 const MANY: usize = 17;
 const LARGE: usize = 16 << 20;
 
@@ -18,7 +18,8 @@ fn stall_after(at: SocketAddr, prefix: &str) -> Vec<TcpStream> {
     stalled.map(begin).collect()
 }
 
-/// Returns the first line that any stalled client receives. One that blocks others gets its error at once, the rest later.
+/// Returns the first line that any stalled client receives. A client that holds memory which another request is waiting for times out
+/// early; the rest get their error only after the full stall timeout.
 fn first_reply(stalled: &[TcpStream]) -> String {
     let mut answered = None;
     until(|| {

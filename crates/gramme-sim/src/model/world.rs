@@ -1,6 +1,7 @@
-//! The state of a walk: its nodes, the messages between them, and the true history of every write with its full causal past.
+//! The state of a walk (a randomized test of the versioning rules): its nodes, the messages in flight, and the ground truth about every
+//! write, including its full causal history.
 //!
-//! A write is identified by its request id, which is its index. Two attempts at one write count as one.
+//! A write is identified by its request id, which is also its index in `World::writes`. A retry counts as the same write.
 
 mod parts;
 
@@ -28,7 +29,7 @@ pub(super) const KEYS: usize = 2;
 /// The maximum number of writes in one walk. After that, clients stop writing.
 pub(super) const WRITES_MAX: usize = 64 * PAST_WORDS;
 const PAST_WORDS: usize = 4;
-/// How far one node's time may lag behind another's, and the maximum TTL, in ticks. There is one tick for each attempt at a write.
+/// The maximum clock skew between nodes, and the maximum TTL, both in ticks. Time advances by one tick with each write attempt.
 const LAG_MAX: u64 = 4;
 const TTL_MAX: u64 = 24;
 
@@ -41,24 +42,25 @@ pub(super) struct World<'a> {
     pub(super) writes: Vec<Write>,
     pub(super) contexts: Vec<ClientContext>,
     pub(super) tally: Tally,
-    /// Whether clients retry writes, however late. They do in half of the walks.
+    /// Whether clients retry writes, possibly after an arbitrarily long delay. True in half of the walks.
     pub(super) clients_retry: bool,
     /// Whether clients add to counters.
     pub(super) counts: bool,
-    /// Whether clients change sets.
+    /// Whether clients modify collections.
     pub(super) sets: bool,
-    /// The type of those collections.
+    /// The type of collection that clients modify.
     pub(super) kind: Kind,
     pub(super) streams: super::streams::History,
-    /// How many runs a counter keeps; see [`gramme_core::counter`].
+    /// How many runs (sums of one coordinator's consecutive increments) a counter keeps; see [`gramme_core::counter`].
     pub(super) runs_kept: usize,
     /// Whether homes remove tombstones. They do in most walks.
     pub(super) reclaims: bool,
-    /// Whether half of the values expire, and how far each node's time is behind the others'.
+    /// Whether half of the values are written with a TTL. `lags` is how far each node's system clock is behind.
     pub(super) expires: bool,
     lags: [u64; NODES],
     pub(super) broken: Option<(Invariant, String)>,
-    /// The close of an incarnation that is in progress. `finals` has the final sets of the closed incarnations.
+    /// The pending proposal to close an incarnation, that is, to decide which of its writes are valid. `finals` holds the valid writes of
+    /// each incarnation that is already closed.
     pub(super) closing: Option<super::ending::Proposal>,
     pub(super) finals: Vec<(Incarnation, SeenRow)>,
     pub(super) incarnations: u64,
@@ -115,7 +117,7 @@ impl<'a> World<'a> {
         Incarnation(self.incarnations)
     }
 
-    /// Returns the time up to which a node treats values as expired.
+    /// Returns a node's expiry cutoff: the node treats a value as expired if its TTL ended at or before this time.
     pub(super) fn past(&self, at: usize) -> u64 {
         self.ticks.saturating_sub(LAG_MAX + self.lags[at])
     }
@@ -125,7 +127,7 @@ impl<'a> World<'a> {
         self.ticks += TTL_MAX + 2 * LAG_MAX;
     }
 
-    /// Returns what a client reads from these nodes: the joined record, and all writes in its past.
+    /// Returns the result of a client read from these nodes: the merged record, and all writes in its causal history.
     pub(super) fn read(&self, key: usize, nodes: &[usize]) -> (Record, Past) {
         let frontiers: Vec<Frontier> = nodes.iter().map(|&node| self.nodes[node].live.vouched()).collect();
         let replies: Vec<Reply<'_>> = nodes
@@ -138,7 +140,7 @@ impl<'a> World<'a> {
         (merged, past)
     }
 
-    /// Returns all writes that a record knows of.
+    /// Returns a record's causal history: the writes that created its siblings, and all writes that causally precede them.
     pub(super) fn past_of(&self, record: &Record) -> Past {
         let mut past = Past::default();
         for write in writes_of(record) {
@@ -148,7 +150,7 @@ impl<'a> World<'a> {
         past
     }
 
-    /// Lets a client write at a coordinator, with the context that it holds.
+    /// Simulates a client write with the given context, coordinated by node `at`.
     pub(super) fn write(&mut self, at: usize, context: &ClientContext, delete: bool) {
         if self.writes.len() == WRITES_MAX {
             return;
@@ -180,7 +182,7 @@ impl<'a> World<'a> {
         self.writes.len() - 1
     }
 
-    /// Lets a client write the first key without a context.
+    /// Simulates a blind write (one without a context) to the first key.
     pub(super) fn write_blind(&mut self, at: usize) {
         let blind = ClientContext { key: 0, context: Rc::default(), past: Past::default(), from_put: false };
         self.write(at, &blind, false);
@@ -200,7 +202,7 @@ impl<'a> World<'a> {
         self.coordinate(at, number, &local, &context, sibling);
     }
 
-    /// Lets a coordinator store a write in place of what the context covers, and replicate it.
+    /// Stores a write at its coordinator, replacing the versions that the context covers, and replicates it.
     pub(super) fn coordinate(
         &mut self,
         at: usize,
@@ -270,8 +272,9 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Merges a record from another node, as a replica does: it checks the tripwire, refuses void writes, ignores stale ones, joins the
-    /// rest, and updates its seen clock. Returns `false` if it refused the record.
+    /// Merges a record from another node, as a real replica does. The node checks whether the record reveals local data loss (the
+    /// tripwire), refuses void writes (those excluded when their incarnation was frozen or closed), ignores stale copies, merges the rest,
+    /// and updates its seen clock. Returns `false` if it refused the record.
     pub(super) fn merge(&mut self, at: usize, key: usize, record: &Record, stamp: &Frontier) -> bool {
         let mine = self.nodes[at].live.records[key].clone();
         let frontier = self.nodes[at].live.frontier.clone();
@@ -318,7 +321,7 @@ impl<'a> World<'a> {
         true
     }
 
-    /// Prunes the clock of a record that a node has changed, as far as its frontier allows.
+    /// After a node has changed a record, prunes old dots from the record's vector clock, as far as the node's frontier allows.
     fn strip(&mut self, at: usize, after: Record, before: &Record) -> Record {
         let runs = after.clock.span();
         let after = strip_clock(after, before, &self.nodes[at].live.vouched(), 0);
@@ -326,8 +329,9 @@ impl<'a> World<'a> {
         after
     }
 
-    /// Checks that no acknowledged value appears at a home after the home has removed a newer tombstone: in an `lww` bucket, the tombstone
-    /// hid the value wherever both were stored. Values that only the fallback accepted are excluded, since no home knows of them.
+    /// Checks that a deleted value is not resurrected: once a home has removed a tombstone, no older acknowledged value may appear there.
+    /// In an `lww` bucket, the tombstone shadowed that value on every node that stored both. Values that only the fallback accepted are
+    /// exempt, since no home knows of them.
     fn check_hidden(&mut self, at: usize, key: usize, before: &Record) {
         let live = &self.nodes[at].live;
         let is_shown = |s: &Sibling| {
@@ -387,7 +391,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Lets `from` request from `to` all writes that `from` has not seen, or all writes if `from` has lost its data.
+    /// Starts a pull session: `from` asks `to` for the writes that `from` has not seen, or for all writes if `from` has lost its data.
     pub(super) fn pull(&mut self, from: usize, to: usize) {
         let live = &self.nodes[from].live;
         let seen = if live.is_joining() { Rc::default() } else { live.seen.clone() };
@@ -438,7 +442,7 @@ impl<'a> World<'a> {
         self.log(|| format!("node {at} has pulled from node {from}"));
     }
 
-    /// Lets a home report to another what it has durably seen.
+    /// Sends home `to` a report of the writes that home `from` has seen and made durable.
     pub(super) fn report(&mut self, from: usize, to: usize) {
         let node = &self.nodes[from];
         if node.live.is_joining() || node.durable.is_joining() {
@@ -452,8 +456,8 @@ impl<'a> World<'a> {
     pub(super) fn sync(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.durable = node.live.clone();
-        // A record holds a write if it contains that write, or one whose client had seen it. Its clock proves nothing: a home that has
-        // silently lost a key may claim to have seen what it has forgotten.
+        // A write counts as stored if the record contains it, or contains a later write whose client had seen it. The record's vector clock
+        // cannot be trusted for this: after a home silently loses a key, its clock may cover writes that it no longer has.
         let stored = node.durable.records.clone().map(|record| {
             writes_of(&record).fold(Past::default(), |mut past, write| {
                 past.add(write);
@@ -484,7 +488,7 @@ impl<'a> World<'a> {
         self.tally.restarts += 1;
     }
 
-    /// Discards a replica's data, because its disk was lost, replaced with a backup or given up. The replica restarts empty with a new
+    /// Discards a replica's data, because its disk was lost, restored from a backup or abandoned. The replica restarts empty with a new
     /// incarnation. The backup's records are sent to the other homes as late messages.
     pub(super) fn quarantine(&mut self, at: usize, backup: Option<Store>) {
         let mut store = Store::new(self.new_incarnation());
@@ -503,8 +507,8 @@ impl<'a> World<'a> {
         (node.live, node.durable, node.alive) = (store.clone(), store, true);
     }
 
-    /// Destroys the drained hint store, and its incarnation with it. The fallback still knows which incarnations are
-    /// closed.
+    /// Deletes the fallback's hint store once it is drained, which also ends the store's incarnation. The fallback still knows which
+    /// incarnations are closed.
     pub(super) fn drop_hints(&mut self) {
         let closed = self.nodes[FALLBACK].live.closed.clone();
         self.quarantine(FALLBACK, None);
@@ -514,12 +518,12 @@ impl<'a> World<'a> {
     }
 }
 
-/// Returns the writes whose siblings a record has.
+/// Returns the indexes of the writes that created a record's siblings.
 pub(super) fn writes_of(record: &Record) -> impl Iterator<Item = usize> {
     record.siblings().iter().map(writer_of)
 }
 
-/// Returns the write of a sibling.
+/// Returns the index of the write that created a sibling.
 pub(super) fn writer_of(sibling: &Sibling) -> usize {
     sibling.request.0 as usize
 }

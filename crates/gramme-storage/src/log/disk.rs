@@ -20,7 +20,7 @@ pub(super) trait Disk: Send + Sync + 'static {
     fn create(&self, name: &str, len: u64) -> io::Result<Self::File>;
     /// Replaces a file atomically: after a crash it has either the old contents or the new.
     fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
-    /// Removes a file. A crash may bring it back, until `sync_names` has returned.
+    /// Removes a file. The removal is not durable until `sync_names` has returned.
     fn remove(&self, name: &str) -> io::Result<()>;
     fn sync_names(&self) -> io::Result<()>;
     /// Returns the free bytes, if the system reports them.
@@ -47,7 +47,7 @@ pub(super) struct Directory(pub(super) PathBuf);
 static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
 /// The suffix of a temporary file that is being saved.
 pub(super) const NEW: &str = ".new";
-/// A new file is synced in pieces of this length. Syncing it all at once would stall every write of the node.
+/// A new file is synced in chunks of this size, because one large sync would stall all other writes on the node.
 const PIECE_BYTES: u64 = 1 << 20;
 
 impl Disk for Directory {

@@ -114,7 +114,8 @@ fn write_op(w: &mut FrameWriter<'_>, op: &Op, more_follows: bool) {
     }
 }
 
-/// Reads the rest of an operation. For an addition or an edit, any stamp but 0 means that it sets the time to live.
+/// Reads an operation's fields other than its content. For `Add` and `Edit`, the timestamp field is only a flag: a nonzero value means that
+/// the operation sets the TTL.
 fn read_op(r: &mut Source<'_>, value: Option<Bytes>) -> Result<Op, WireError> {
     let stamp = if r.r.remaining() > 0 { r.r.u64()? } else { 0 };
     let sets_ttl = stamp > 0;
@@ -201,7 +202,7 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
     }
     let op = read_op(r, value)?;
     let expires_ms = if r.r.remaining() > 0 { Some(r.r.varint()?).filter(|&at| at > 0) } else { None };
-    // Events of a newer release are skipped.
+    // Unknown event types, which a newer release may send, are skipped.
     let count = if r.r.remaining() > 0 { r.r.varint()?.checked_sub(1) } else { None };
     let events = count.map(|count| r.r.raw(usize::try_from(count).unwrap_or(usize::MAX))).transpose()?;
     let events = events.map(|numbers| numbers.iter().copied().filter_map(Event::from_number).collect());
@@ -347,7 +348,8 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
     }
 }
 
-/// Reads an unknown reason as `Unavailable`. The accompanying outcome still tells the client what it can safely do next.
+/// Reads a failure reason. An unknown one is decoded as `Unavailable`; the accompanying outcome still tells the client what it can safely
+/// do next.
 pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
     let tag = r.r.u8()?;
     let mut detail = Reader::new(r.r.slice()?);
@@ -390,7 +392,7 @@ fn parse_invalid(text: String) -> Reason {
     typed.find(|reason| reason.to_string() == text).unwrap_or(Reason::Invalid(text))
 }
 
-/// Contexts need no signature between peers, since the handshake has authenticated them.
+/// Writes a context without its signature, which is unnecessary because the handshake has already authenticated the peer.
 fn write_context(w: &mut FrameWriter<'_>, context: &Context) {
     w.core(|w| write_clock(w, &context.clock));
     w.u8(context.preferred.is_some().into());
@@ -422,7 +424,7 @@ fn read_context(r: &mut Source<'_>) -> Result<Context, WireError> {
     Ok(Context { clock, preferred, requests })
 }
 
-/// Drops lines beyond the limit: they are only diagnostics, and the receiver would reject more.
+/// Writes at most `EXPLAIN_LINES_MAX` lines. The rest are dropped: they are only diagnostics, and the receiver would reject a longer list.
 fn write_lines(w: &mut FrameWriter<'_>, lines: &[String]) {
     let lines = &lines[..lines.len().min(EXPLAIN_LINES_MAX)];
     w.varint(lines.len() as u64);

@@ -1,7 +1,8 @@
 //! The users in a backup: their names, their permissions and the hashes of their tokens, never the tokens themselves.
 //!
-//! A restore adds the users that the cluster neither has nor has removed. If the cluster is open to everybody, it adds them before any
-//! record, and waits until every node requires a token. Protected data is therefore never exposed.
+//! A restore adds each user from the backup, unless that user already exists in the cluster or was deleted from it. If the cluster does not
+//! require authentication yet, the restore adds the users before any record, and waits until every node requires a token. Protected data is
+//! therefore never exposed.
 
 use super::manifest::{BackupDir, Manifest, UsersFile, write_durably};
 use crate::support::api;
@@ -30,7 +31,7 @@ pub(super) struct SavedUsers {
 #[derive(Debug, Default)]
 pub(super) struct RestoredUsers {
     pub(super) added: Vec<String>,
-    /// The users that the cluster has, or has removed.
+    /// The users that were skipped, because they already exist in the cluster or were deleted from it.
     pub(super) kept: Vec<String>,
 }
 
@@ -60,8 +61,8 @@ pub(super) async fn save(client: &Client, partial: &Path, name: &str) -> Result<
     }))
 }
 
-/// Reads and checks the users of a backup. Returns `None` if the backup has none, because its program or its nodes did
-/// not save them.
+/// Reads and validates the users in a backup. Returns `None` if the backup has no users file, because the CLI or the nodes that made it
+/// were too old to save users.
 pub(super) fn read(backup_dir: &BackupDir, manifest: &Manifest) -> Result<Option<SavedUsers>, Failure> {
     let Some(UsersFile { file, users, checksum }) = &manifest.users else {
         let unnamed = backup_dir.path(&manifest.name).join(FILE);
@@ -99,7 +100,7 @@ fn parse(bytes: &[u8]) -> Result<SavedUsers, String> {
     Ok(saved)
 }
 
-/// Restores the users of a backup. A restore of only some buckets skips them, unless the cluster is open to everybody.
+/// Restores the users in a backup. A restore of selected buckets skips the users, unless the cluster does not require authentication.
 pub(super) async fn restore(
     client: &Client,
     nodes: &Nodes,
@@ -154,7 +155,7 @@ fn warning(manifest: &Manifest, saved: Option<&SavedUsers>, is_open: bool) -> Op
     }
 }
 
-/// Sorts enabled administrators first, because they can continue the restore.
+/// Sorts enabled administrators first: once the cluster requires a token, it takes an administrator to continue the restore.
 fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
     let is_admin = |user: &Json| {
         user["off"] == false
@@ -164,8 +165,8 @@ fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
     users
 }
 
-/// Waits for a cluster that has just started: it can have users only once its nodes know each other's release. If it still cannot, it
-/// reports that when it is sent the users.
+/// Waits until a newly started cluster supports users, which requires its nodes to have learned each other's release. A timeout is not an
+/// error here: the cluster will report the problem when the users are sent to it.
 async fn wait_for_formats(client: &Client) {
     for _ in 0..POLLS_MAX {
         match client.upgrade_status().await {
@@ -177,8 +178,7 @@ async fn wait_for_formats(client: &Client) {
     }
 }
 
-/// Waits until every connected node requires a token. Nodes learn of users from each other, and those that are down learn of them when they
-/// start.
+/// Waits until every connected node requires a token. Users spread by gossip, so a node that is down receives them when it restarts.
 async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure> {
     let status: Status = api::parse(&client.status().await?)?;
     for member in status.members.iter().filter(|member| member.connected) {
@@ -199,7 +199,7 @@ async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure
 }
 
 impl RestoredUsers {
-    /// Returns a sentence about the users, if there were any.
+    /// Returns a summary of how many users were added and skipped, or `None` if there were none.
     pub(super) fn sentence(&self) -> Option<String> {
         let count = |names: &[String]| counted(names.len() as u64, "user", "users");
         let added = format!("{} added", count(&self.added));
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
     use gramme_damage::Samples;
 
-    /// A file as the first release with users in backups writes it.
+    /// A users file as written by the first release that backed up users.
     const GOLDEN: &[u8] = include_bytes!("../../tests/golden/backup-users-1.json");
 
     fn shelf_with(

@@ -14,8 +14,8 @@ impl Disk {
         self.lied.clear();
     }
 
-    /// Makes a lying disk lose its unsynced rows. Returns whether rows were lost that the disk had reported as
-    /// durable.
+    /// Simulates a power failure on a disk that acknowledges syncs without performing them: its unsynced changes are rolled back. Returns
+    /// whether it lost any rows that it had reported as durable.
     pub fn lose_power(&mut self) -> bool {
         let has_lost_rows = !self.lied.is_empty();
         for (key, before) in self.lied.drain(..).rev() {
@@ -43,8 +43,8 @@ impl Disk {
                 self.rewrite_log();
             }
         } else {
-            // After a failed sync, the log may no longer have this row. If both the key and the value are garbled, the next start loses
-            // other rows along with this one.
+            // Leave the log alone in two cases. After a failed sync, it may no longer have this row. And if the key is already garbled,
+            // damaging the value too would make the next restart lose other rows along with this one.
             let may_flip = self.not_synced.is_none() && !self.garbled.contains(&key);
             if let Some(log) = self.log.as_mut().filter(|_| may_flip) {
                 log.flip(&key, self.log_rng.chance(500));
@@ -54,8 +54,8 @@ impl Disk {
         true
     }
 
-    /// Garbles the key of a row in the log, in half of the cases where that is possible. The next start then loses the row, and the log
-    /// reports it.
+    /// Garbles a row's key in the log with a probability of 50%, if that is possible. The row is then lost at the next restart, and the log
+    /// engine reports the loss.
     fn garble_key(&mut self, key: &Bytes) -> bool {
         let log = self.log.as_mut().filter(|_| self.not_synced.is_none() && !self.rotten.contains(key));
         let is_garbled = log.is_some_and(|log| self.log_rng.chance(500) && log.garble_key(key));
@@ -71,7 +71,7 @@ impl Disk {
         self.rewrite_log();
     }
 
-    /// Rewrites the log after the rows were changed from outside.
+    /// Rebuilds the log from `rows`, after a fault has modified them directly.
     fn rewrite_log(&mut self) {
         self.garbled.clear();
         if let Some(log) = &mut self.log {

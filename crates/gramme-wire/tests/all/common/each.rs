@@ -21,7 +21,7 @@ use gramme_wire::{
     TreeRoot,
 };
 
-/// One message of every variant, with every optional part present and absent: the golden files.
+/// Returns the messages in the golden files: one of every variant, with each optional field both present and absent.
 pub(crate) fn one_of_each() -> Vec<(String, Message)> {
     let key = Key::new("carts", b"alice\0\xff").unwrap();
     let other_key = Key::new("carts", b"bob").unwrap();
@@ -635,7 +635,8 @@ pub(super) fn paxos_reply(says: Vote) -> Body {
     Body::Reply(PeerReply::Paxos(Box::new(Reply { decree: decree(), ballot: ballot(), vote: says })))
 }
 
-/// Builds the ended incarnations from each one's id, whether it is closed, and its range of writes.
+/// Builds the table of dead incarnations. Each tuple is an incarnation's id, whether it is closed (or only frozen), and the range of its
+/// valid writes.
 pub(super) fn closed_of(ends: impl IntoIterator<Item = (u64, bool, (u64, u64))>) -> Closed {
     let mut all = Closed::new();
     for (incarnation, closed, run) in ends {

@@ -1,4 +1,4 @@
-//! Builds the responses about ring changes, as described in docs/http-ring.md.
+//! Builds the JSON responses of the ring API (membership changes), as described in docs/http-ring.md.
 
 use super::super::names::Names;
 use gramme_api::layout::{
@@ -10,7 +10,7 @@ use gramme_core::paxos::Decree;
 use gramme_core::{LayoutHash, NodeId};
 use gramme_node::request::{Committed, HistoryItem, NodeKnown, RingStatus, StagedItem};
 
-/// Returns the ring as `node` knows it.
+/// Returns `node`'s view of the ring, including staged changes and the progress of the current one.
 pub(super) fn layouts(node: NodeId, name: &str, status: &RingStatus, mut names: Names) -> Layouts {
     for item in &status.staged {
         if names.http(item.node).is_none() {
