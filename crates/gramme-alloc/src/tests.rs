@@ -10,7 +10,7 @@ fn every_block_is_aligned_and_keeps_its_bytes_when_it_grows() {
         let blocks: Vec<(*mut u8, Layout)> = (1..3000)
             .map(|size| {
                 let layout = Layout::from_size_align(size, align).expect("a small layout");
-                // SAFETY: the layout has a size, and only the block's own bytes are used.
+                // SAFETY: the layout's size is non-zero, and all accesses stay within the block.
                 unsafe {
                     let block =
                         if size % 2 == 0 { ALLOCATOR.alloc(layout) } else { ALLOCATOR.alloc_zeroed(layout) };
@@ -23,7 +23,7 @@ fn every_block_is_aligned_and_keeps_its_bytes_when_it_grows() {
             .collect();
         for (block, layout) in blocks {
             let grown = layout.size() + layout.size() % 100;
-            // SAFETY: the block has this layout, and afterwards the grown one.
+            // SAFETY: the block was allocated with `layout`, and is freed with the layout that it has after `realloc`.
             unsafe {
                 let moved = ALLOCATOR.realloc(block, layout, grown);
                 assert!(is_aligned(moved, align), "{grown} bytes, alignment {align}");
@@ -40,7 +40,7 @@ fn layout(size: usize) -> Layout {
 
 #[test]
 fn the_block_that_was_freed_last_is_handed_out_first() {
-    // SAFETY: each block is freed once, with a layout that has its size.
+    // SAFETY: each block is freed once, with a layout of the same size class.
     unsafe {
         let blocks = [(); 3].map(|()| ALLOCATOR.alloc(layout(100)));
         blocks.iter().for_each(|&block| ALLOCATOR.dealloc(block, layout(100)));
@@ -50,7 +50,7 @@ fn the_block_that_was_freed_last_is_handed_out_first() {
     }
 }
 
-/// Otherwise, each thread that exits would leak its cached blocks.
+/// A thread must free its cached blocks when it exits, or they would leak.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_thread_that_ends_frees_what_it_kept() {
@@ -60,7 +60,7 @@ fn a_thread_that_ends_frees_what_it_kept() {
     };
     let grow = |threads: usize| {
         for _ in 0..threads {
-            // 2 MB in blocks of all kept sizes.
+            // 2 MB in blocks of every size that the thread cache holds.
             let boxes: Vec<Vec<u8>> = (0..4000).map(|n| vec![1; 1 + n * 37 % 1024]).collect();
             std::thread::spawn(move || drop(boxes)).join().expect("it ends");
         }
@@ -83,7 +83,7 @@ fn a_block_counts_as_much_as_mimalloc_takes_for_it() {
     }
 }
 
-/// Other tests allocate some megabytes meanwhile. The blocks here are never written, so they take no RAM.
+/// The count is rounded to GiB because concurrent tests allocate a few megabytes. The blocks here are never written, so they take no RAM.
 #[test]
 fn the_count_follows_blocks_that_are_allocated_grown_and_freed() {
     let gib = || (allocated_bytes() + (1 << 29)) >> 30;

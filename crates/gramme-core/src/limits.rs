@@ -1,7 +1,7 @@
 //! All limits in one place, with checks that keep them consistent. Everything in Gramme that grows has a limit here. At
 //! a limit, nodes refuse or drop work with a clear error.
 //!
-//! Most comments only name what is limited: "Bytes of a value" means that a value has at most so many bytes.
+//! Most comments name only the quantity that is limited: "Bytes of a value" means the maximum size of a value in bytes.
 
 mod rounds;
 
@@ -15,23 +15,24 @@ pub const BUCKET_NAME_BYTES_MAX: usize = 64;
 pub const VALUE_BYTES_DEFAULT_MAX: usize = 1 << 20;
 /// Bytes of a value in any bucket.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a collection: the names and values of its elements, and 20 more for each.
+/// Bytes of a collection, counted as the names and values of its elements plus 20 bytes of overhead per element.
 pub const COLLECTION_BYTES_MAX: u64 = 64 << 20;
 /// Elements of a collection. A home stores or removes them all in one batch when it receives or deletes the whole collection.
 pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
-/// Bytes and elements up to which a stream with consumer groups accepts entries. The rest is reserved for pending entries.
+/// A stream with consumer groups refuses new entries once it reaches this many bytes or elements. The rest of the collection limit is
+/// reserved for the groups' pending entries.
 pub const GROUPED_STREAM_BYTES_MAX: u64 = COLLECTION_BYTES_MAX / 8 * 7;
 pub const GROUPED_STREAM_ELEMENTS_MAX: usize = COLLECTION_ELEMENTS_MAX / 8 * 7;
 /// Bytes of the name of a consumer group, or of a consumer.
 pub const GROUP_NAME_BYTES_MAX: usize = 1024;
-/// How often a consumer's empty reads are recorded, in milliseconds.
+/// The minimum interval between updates of a consumer's last-seen time by reads that return nothing, in milliseconds.
 pub const CONSUMER_SEEN_MS: u64 = 1000;
-/// Bytes of new elements that go to the other homes with a write. If there are more, the homes fetch them page by page.
+/// Bytes of new elements that are sent inline when a write is replicated. Beyond this limit, the other homes fetch them page by page.
 pub const COLLECTION_SENT_BYTES_MAX: usize = 4 << 20;
-/// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
+/// The largest collection, in bytes, that is stored in a single row. Larger ones use one row per element, to limit write amplification.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
-/// Bytes of a collection up to which a fallback stands in for each absent home. A hint holds all elements, so a larger collection gets one
-/// only if too few homes are up for the write's quorum, or for two copies.
+/// The largest collection, in bytes, for which every unreachable home gets a hint on a fallback. A hint holds all elements, so a larger
+/// collection is hinted only if the available homes are too few to meet the write quorum or to store two copies.
 pub const COLLECTION_HINT_BYTES_MAX: usize = 1 << 20;
 /// Returns the time, in milliseconds, that a slow cluster may take to store or remove this many elements and bytes.
 pub fn elements_ms(count: usize, bytes: u64) -> u64 {
@@ -39,16 +40,16 @@ pub fn elements_ms(count: usize, bytes: u64) -> u64 {
 }
 /// Bytes of an element's name in its row's key. A longer name is stored in the row's value.
 pub const ELEMENT_ROW_NAME_BYTES_MAX: usize = 512;
-/// How long a node keeps a state of a large collection that was replaced, or that another node has requested, in milliseconds. Nodes that
-/// are slightly behind or ahead then need only the changes.
+/// How long a node retains a snapshot of a large collection after it was superseded or requested by another node, in milliseconds. This
+/// lets nodes that are slightly behind or ahead transfer only a delta.
 pub const COLLECTION_STATE_MS: u64 = 2 * REQUEST_MS;
-/// Such states per shard. Each takes a few kilobytes, since it shares the rest with the current state.
+/// Retained snapshots per shard. Each takes only a few kilobytes, since it shares most of its data with the current state.
 pub const COLLECTION_STATES_MAX: usize = 8192;
 /// Changed elements that a home sends with its reply to a read. If more have changed, the reader fetches them.
 pub const READ_CHANGES_MAX: usize = 256;
 /// Ranges of a large collection in one fetch request.
 pub const FETCH_RANGES_MAX: usize = 256;
-/// Elements and range checksums, and their bytes, after which a fetch reply ends. Other work runs between two replies.
+/// A fetch reply ends once it reaches this many parts (elements and range checksums) or bytes. Other work runs between replies.
 pub const FETCH_PAGE_PARTS_MAX: usize = 1024;
 pub const FETCH_PAGE_BYTES_MAX: usize = 256 << 10;
 /// The timeout for a fetch reply, in milliseconds. The other node may have to read the collection from disk first.
@@ -56,13 +57,13 @@ pub const FETCH_PAGE_MS: u64 = 5000;
 /// Memory for large collections in each shard, unless its cache is larger. Beyond this limit, a shard evicts the least recently used ones,
 /// and rereads them from disk when needed. A single collection may take more.
 pub const COLLECTION_STATES_BYTES_MIN: u64 = 64 << 20;
-/// Collections that are in use may take this multiple of that memory.
+/// Collections in active use get a higher memory limit: the one above, multiplied by this factor.
 pub const COLLECTIONS_IN_USE_TIMES: u64 = 4;
 /// A collection counts as in use for at least this many milliseconds after a request.
 pub const COLLECTION_IDLE_MS: u64 = 60_000;
 /// The interval at which a home checks for large collections with siblings, and merges them.
 pub const UNITE_MS: u64 = 2000;
-/// Siblings of the maximum size in one record: one for each side of a network partition.
+/// Maximum-size collections that one record may hold as siblings: one for each side of a network partition.
 pub const COLLECTION_SIBLINGS_MAX: usize = 3;
 /// Bytes of a content type.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
@@ -71,23 +72,22 @@ pub const META_BYTES_MAX: usize = 8 << 10;
 /// Metadata entries of one sibling.
 pub const META_ENTRIES_MAX: usize = 64;
 
-/// The longest HTTP response head that proxies accept with their default settings (nginx: one page of memory). A node accepts metadata that
-/// makes the head longer, with a warning.
+/// The largest HTTP response header block that proxies accept by default (nginx: one memory page). Metadata that pushes the headers beyond
+/// this size is accepted, with a warning.
 pub const PROXY_HEAD_BYTES: usize = 4 << 10;
 /// Attempts at a write with several conditions. Each attempt reads the key first, and is retried if another write has changed the key in
 /// the meantime.
 pub const CONDITION_ATTEMPTS_MAX: usize = 4;
 
-/// If a key has more siblings than this, a node counts each put to it and warns.
+/// A put to a key with more siblings than this is counted and triggers a warning.
 pub const SIBLINGS_SOFT_MAX: usize = 16;
-/// Siblings that a put may leave. Coordinators refuse a put that leaves more, unless it leaves fewer than before.
+/// Siblings of a key after a put. Coordinators refuse a put that exceeds this limit, unless it reduces the number of siblings.
 pub const SIBLINGS_MAX: usize = 100;
-/// Bytes of all siblings that a put may leave, as a multiple of the bucket's value limit. Coordinators refuse a put
-/// that leaves more, unless it leaves fewer than before.
+/// The total size of a key's siblings after a put, as a multiple of the bucket's value limit. Coordinators refuse a put that exceeds this
+/// limit, unless it reduces the total size.
 pub const SIBLING_BYTES_VALUES_MAX: usize = 4;
-/// A record remembers the request ids of overwritten siblings, about 36 bytes each, to recognise late retries. It
-/// keeps those of the 16 siblings with the latest stamps and those of the 16 that were overwritten last. A retry of
-/// any other write leaves a false sibling.
+/// To deduplicate late retries, a record remembers the request ids of overwritten siblings, at about 36 bytes each. It keeps two groups:
+/// the 16 with the latest timestamps, and the 16 most recently overwritten. A retry of any other write creates a spurious sibling.
 pub const SPENT_MAX: usize = 16;
 /// The most request ids that a record remembers: the two groups of 16 may have none in common.
 pub const SPENT_KEPT_MAX: usize = 2 * SPENT_MAX;
@@ -96,17 +96,18 @@ pub const SPENT_KEPT_MAX: usize = 2 * SPENT_MAX;
 pub const SPENT_MS_MAX: u64 = 30 * 60 * 1000;
 /// Intervals of one record's clock that a decoder accepts.
 pub const CLOCK_INTERVALS_MAX: usize = 1 << 16;
-/// Ranges in one row of a seen clock. A node stores the row with every record that adds to it, so it must stay small. If a replica has
-/// missed so much that it has more ranges, it forgets the oldest ones above the base. It then claims less than it has seen.
+/// Ranges in one row of a seen clock. The row is rewritten with every record that extends it, so it must stay small. If a replica has
+/// missed so many writes that it exceeds this limit, it drops the oldest ranges above the base (the gapless prefix). Its seen clock then
+/// underreports what it has seen.
 pub const SEEN_RANGES_MAX: usize = 512;
 /// Incarnations in one frontier: one for each that wrote in the partition. A node warns when a frontier is more than
 /// half full. A full frontier takes no new incarnations.
 pub const FRONTIER_ENTRIES_MAX: usize = 4096;
-/// Intervals that a context may carry; headers of a few KiB pass every proxy.
+/// Intervals in a context. This keeps its header to a few KiB, which every proxy accepts.
 pub const CONTEXT_INTERVALS_MAX: usize = 128;
 
-/// Bytes of one frame between peers: more than any record that a coordinator accepts plus one more value of the
-/// largest size, which a concurrent put may add before either coordinator sees the other's.
+/// Bytes of one frame between peers. A frame must hold the largest record that a coordinator accepts plus one maximum-size value, because a
+/// concurrent put can add that value before either coordinator sees the other's write.
 pub const FRAME_BYTES_MAX: usize = 96 << 20;
 const _: () = assert!(
     FRAME_BYTES_MAX
@@ -124,13 +125,13 @@ pub const PEER_QUEUE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// Messages that wait to be sent to one peer.
 pub const PEER_QUEUE_MESSAGES_MAX: usize = 16 << 10;
 
-/// Lines of an explanation that peers pass on with a reply.
+/// Lines of a request's trace (`Gramme-Explain`) that a peer includes in its reply.
 pub const EXPLAIN_LINES_MAX: usize = 1024;
 
 /// Arguments of one Redis command: as many as Redis takes.
 pub const RESP_ARGS_MAX: usize = 1 << 20;
-/// Bytes of one argument of a Redis command: the largest value and a little more, so that a value that is just too
-/// large gets an error which says so.
+/// Bytes of one argument of a Redis command. This is slightly above the value limit, so that a slightly oversized value gets a specific
+/// error about its size.
 pub const RESP_BULK_BYTES_MAX: usize = VALUE_BYTES_MAX + (64 << 10);
 /// Bytes of one inline Redis command, and of any line that announces a count or a length.
 pub const RESP_INLINE_BYTES_MAX: usize = 64 << 10;
@@ -152,15 +153,15 @@ const _: () = assert!(
 );
 /// Bytes of unread replies for all Redis clients together. Beyond this limit, a node disconnects the client with the most.
 pub const UNREAD_BYTES_MAX: usize = 256 << 20;
-/// Concurrent commands that gather more than [`UNREAD_PAUSE_BYTES`] of values; further ones wait. Each reserves memory for the largest
-/// possible reply out of the budget for unread replies.
+/// Concurrent commands that build a reply with more than [`UNREAD_PAUSE_BYTES`] of values; further ones wait. Each reserves memory for the
+/// largest possible reply out of the budget for unread replies.
 pub const GATHERING_MAX: usize = 2;
 const _: () = assert!(
     GATHERING_MAX * RESP_COMMAND_BYTES_MAX <= UNREAD_BYTES_MAX / 2,
     "memory must remain for unread replies"
 );
-/// Bytes that a node still reads and discards from a Redis client, so that the client gets to read why its connection is closing. Redis
-/// accepts values of up to 512 MiB.
+/// Bytes of input that a node drains before it closes a Redis connection, so that the client can still read the error. Clients may be
+/// sending values of up to 512 MiB, which Redis accepts.
 pub const DROPPED_BYTES_MAX: usize = 1 << 30;
 /// Bytes of the pattern of KEYS, SCAN and other commands. A key has up to 1024 bytes, and each may need a character class.
 pub const PATTERN_BYTES_MAX: usize = 64 << 10;
@@ -184,22 +185,24 @@ const _: () = assert!(
 pub const RESULT_ELEMENTS_MAX: usize = 2 * COLLECTION_ELEMENTS_MAX;
 /// Elements that one Redis command may visit. Its shard serves no other client meanwhile.
 pub const COMMAND_VISITS_MAX: usize = 8 * COLLECTION_ELEMENTS_MAX;
-/// Bytes of elements that count as one more visit, where a command compares or copies them.
+/// Bytes per extra visit: a command that compares or copies elements is also charged for their size.
 pub const VISIT_BYTES: usize = 256;
 /// Bytes and elements that one Redis command or transaction may write.
 pub const DRAFT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
 pub const DRAFT_ELEMENTS_MAX: usize = 4 * COLLECTION_ELEMENTS_MAX;
 /// CPU time for one execution of a script, in milliseconds, unless `server.script_ms` allows less.
 pub const SCRIPT_MS: u64 = 5000;
-/// The same in a cluster with nodes that do not support rounds. There the script blocks its shard.
+/// The script time limit while some nodes do not support rounds. In such a cluster, a script blocks its shard.
 pub const LEGACY_SCRIPT_MS: u64 = 20;
-/// Bytes of a script's Lua heap. Its reply, its writes, and the arguments and the reply of each command it calls may each have as many.
+/// Bytes of a script's Lua heap. The same limit applies separately to the script's reply, to its writes, and to the arguments and the reply
+/// of each command that it calls.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
 /// Distinct calls of commands like SCAN and PUBSUB in one script. The script is rerun for each.
 pub const SCRIPT_QUERIES_MAX: usize = 256;
-/// Keys that DBSIZE and INFO count before they estimate.
+/// DBSIZE and INFO count keys exactly up to this number, and estimate beyond it.
 pub const DBSIZE_COUNTED_MAX: u64 = 10_000;
-/// Elements that one command of a script may visit in a cluster without rounds: more than it could within [`LEGACY_SCRIPT_MS`].
+/// Elements that one command of a script may visit in a cluster without rounds. This is more than a command can visit within
+/// [`LEGACY_SCRIPT_MS`].
 pub const LEGACY_SCRIPT_VISITS_MAX: usize = 1 << 18;
 /// Bytes of messages queued for one subscriber. A node disconnects a subscriber with more, as Redis does.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
@@ -208,24 +211,24 @@ pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 pub const SUBSCRIBERS_BYTES_MAX: usize = 256 << 20;
 /// Bytes of the name of a channel, or of a pattern of channels, to which a client subscribes.
 pub const CHANNEL_BYTES_MAX: usize = 1024;
-/// Names under which Sentinel clients have asked one node for the master. It publishes each event under all of them.
+/// Distinct master names that Sentinel clients may look up at one node. The node publishes each event under every such name.
 pub const SENTINEL_NAMES_MAX: usize = 256;
 /// Bytes of such a name.
 pub const SENTINEL_NAME_BYTES_MAX: usize = 256;
 /// Bytes that the subscriptions of all clients of a node take. The node refuses further ones.
 pub const SUBSCRIPTIONS_BYTES_MAX: usize = 128 << 20;
-/// Bytes queued for one peer, beyond which a node drops published messages: writes need the rest.
+/// A node drops pub/sub messages to a peer once this many bytes are queued for it. The rest of the queue is reserved for writes.
 pub const PUBSUB_QUEUE_BYTES_MAX: usize = PEER_QUEUE_BYTES_MAX / 4;
 /// The same for the number of queued frames.
 pub const PUBSUB_QUEUE_FRAMES_MAX: usize = PEER_QUEUE_MESSAGES_MAX / 2;
 /// How long PUBLISH waits for other nodes to report their numbers of receivers, in milliseconds.
 pub const PUBSUB_REPLY_MS: u64 = 100;
-/// The time within which a blocking pop must deliver its element; otherwise another node puts the element back. It exceeds the write
-/// timeout, so that this node can see whether the element was removed.
+/// The deadline for a blocking pop to deliver its element to the client, after which another node puts the element back. It exceeds the
+/// write timeout, so that the popping node has time to learn whether the removal succeeded.
 pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
-/// Bytes of undelivered elements that a shard tracks for other nodes. It does not track any more.
+/// Bytes of popped but undelivered elements that a shard backs up for other nodes. Beyond this limit, elements are not backed up.
 pub const DELIVERIES_BYTES_MAX: usize = 64 << 20;
-/// How long a node watches a key for waiting clients before it asks again, in milliseconds.
+/// How long a watch on a key for waiting clients lasts before the node renews it, in milliseconds.
 pub const WATCH_MS: u64 = 5000;
 /// How long a read over HTTP may wait for a change of its key, in seconds.
 pub const READ_WAIT_S_MAX: u64 = 60;
@@ -242,23 +245,22 @@ pub const PARTITIONS_MAX: usize = 4096;
 pub const PARTITIONS_DEFAULT: usize = 256;
 /// Members of a cluster (the paper, 6.6: a couple of hundred, full membership everywhere).
 pub const MEMBERS_MAX: usize = 256;
-/// Bytes of an encoded layout: its slots take at most two bytes each, its members some hundred.
+/// Bytes of an encoded layout. Each slot takes at most two bytes, and each member a few hundred.
 pub const LAYOUT_BYTES_MAX: usize = 256 << 10;
 /// Layouts that a node remembers: the latest ones, as the history of the ring.
 pub const CHAIN_MAX: usize = 256;
-/// Staged changes of the ring, including those that were withdrawn and those that are done: three for each member,
-/// and some more.
+/// Staged ring changes, including withdrawn and completed ones: three per member, plus headroom.
 pub const STAGED_MAX: usize = 4 * MEMBERS_MAX;
 /// Bytes of a staged change's name.
 pub const STAGED_KEY_BYTES_MAX: usize = 64;
 /// Bytes of a staged change.
 pub const STAGED_BYTES_MAX: usize = 1024;
-/// Bytes of a node's gossiped facts.
+/// Bytes of a node's facts: the information that it gossips about itself.
 pub const FACT_BYTES_MAX: usize = 1536;
 /// Bytes of the entries in one message of gossip. A single entry may be larger.
 pub const GOSSIP_BYTES_MAX: usize = 256 << 10;
-/// Gossip entries that a node can know: layouts, staged changes, two entries for each node that is, was or wants to be
-/// a member (its facts and its progress), levels, users, and the setting of notifications.
+/// Gossip entries that a node can hold. They cover layouts, staged changes, format levels, users, the keyspace notification setting, and
+/// two entries (facts and progress) for each current, former or prospective member.
 pub const GOSSIP_ENTRIES_MAX: usize =
     CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + LEVELS_MAX as usize + 2 * USERS_MAX + 1;
 /// The highest format level that gossip can carry.
@@ -277,9 +279,9 @@ pub const USER_BYTES_MAX: usize = 8 << 10;
 /// Bytes of gossip entries that have arrived and wait until earlier ones are durable. A node drops entries beyond this
 /// limit, and gets them again in a later exchange.
 pub const GOSSIP_WAITING_BYTES_MAX: usize = 4 * GOSSIP_BYTES_MAX;
-/// How far the stamp of a node's facts may be ahead of a peer's system clock. Peers refuse facts with later stamps. The stamp is only
-/// compared with those of the same node's other facts, so a clock that is off by a time zone is harmless. But a node whose clock is years
-/// ahead must not use up the stamps.
+/// How far the timestamp of a node's facts may be ahead of a peer's system clock before the peer refuses them. The timestamp only orders
+/// facts from the same node, so a clock that is off by a time zone is harmless. But a timestamp that is years ahead would outrank that
+/// node's later updates.
 pub const FACT_AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The timeout for an attempt to commit a layout, in milliseconds. Until then the node retries silent members.
 pub const COMMIT_MS: u64 = 8000;
@@ -287,7 +289,7 @@ pub const COMMIT_MS: u64 = 8000;
 pub const COMMIT_RETRY_MS: u64 = 1000;
 /// How long a node may take to store a staged change of the ring durably, in milliseconds.
 pub const STAGE_MS: u64 = 5000;
-/// How many later versions of the layout there must be before nodes forget the entries about a removed node.
+/// Nodes drop the gossip entries about a removed node once its removal is more than this many layout versions old.
 pub const REMOVED_KNOWN_VERSIONS: u64 = 32;
 /// How many peers a node notifies immediately of new gossip.
 pub const GOSSIP_PUSHES: usize = 3;
@@ -323,8 +325,7 @@ pub const HEADER_LINES_MAX: usize = 20;
 pub const IMPORT_BYTES_MAX: usize = 64 << 20;
 /// Keys in one page of a listing.
 pub const LIST_PAGE_KEYS_MAX: usize = 512;
-/// Keys that one call to remove a bucket deletes: some seconds of work. The caller repeats the call until the bucket is
-/// empty.
+/// Keys deleted by one call to remove a bucket, which takes a few seconds. The caller repeats the call until the bucket is empty.
 pub const REMOVED_KEYS_MAX: usize = 4096;
 /// Bytes after which a page of a listing ends. The page includes the row that reaches the limit.
 pub const LIST_PAGE_BYTES_MAX: usize = 1 << 20;
@@ -345,7 +346,7 @@ pub const FALLBACK_AFTER_MS_MIN: u64 = 20;
 pub const FALLBACK_AFTER_MS_MAX: u64 = 150;
 /// A coordinator hedges a read (asks one more home) after the first home's p95, but never earlier than this.
 pub const HEDGE_AFTER_MS_MIN: u64 = 2;
-/// A coordinator hedges a read never later than this.
+/// The upper bound on the delay before a hedged read.
 pub const HEDGE_AFTER_MS_MAX: u64 = 100;
 /// Hedged reads per hundred reads.
 pub const HEDGE_PERCENT_MAX: u64 = 5;
@@ -367,10 +368,10 @@ pub const CLOCK_POLL_MS: u64 = 1000;
 pub const CLOCK_REPORT_VALID_MS: u64 = 10 * CLOCK_POLL_MS;
 /// Two clocks agree on the time if they differ by no more than this. A node reports a clock that differs by more.
 pub const CLOCKS_AGREE_MS: u64 = 5000;
-/// The longest time that a write waits until the node hears the time from a peer. A write waits only if the node has
-/// just connected to its peers, or has heard from none of them for [`FREEZE_MS`].
+/// How long a write may wait for a time report from a peer. A write waits only if the node has just connected to its peers, or has heard
+/// from none of them for [`FREEZE_MS`].
 pub const CLOCK_WAIT_MS: u64 = 150;
-/// A node's hybrid clock does not follow a remote stamp that is further ahead than this.
+/// A node does not advance its hybrid logical clock to a remote timestamp that is further ahead than this.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 500;
 
 /// Hints that one node keeps for others, in MiB, unless its settings say otherwise. Beyond this limit the node refuses
@@ -380,7 +381,8 @@ pub const HINTS_MB: u32 = 1024;
 pub const HINTS_MB_MAX: u32 = 1 << 20;
 /// Bytes of one partition's hint store.
 pub const HINT_STORE_BYTES_MAX: u64 = 256 << 20;
-/// Ranges in one hint store's seen clock. The clock is only in memory and forgets nothing, so a full store refuses new hints.
+/// Ranges in one hint store's seen clock. This clock is kept only in memory and never drops ranges, so at this limit the store refuses new
+/// hints.
 pub const HINT_RANGES_MAX: usize = 1 << 16;
 /// The time between two rounds in which fallbacks offer hints to the homes.
 pub const HANDOFF_MS: u64 = 1000;
@@ -391,7 +393,7 @@ pub const OFFER_MS: u64 = 5000;
 pub const OFFERS_MAX: usize = 8;
 /// Pull sessions from hint stores that one shard runs at a time.
 pub const HINT_PULLS_MAX: usize = 32;
-/// A node raises an alarm when its hints take this percentage of the space that they may take.
+/// A node raises an alarm when its hints reach this percentage of their space limit.
 pub const HINTS_ALARM_PERCENT: u64 = 80;
 /// Bytes that a hint takes beyond its key and its value, roughly.
 pub const HINT_OVERHEAD_BYTES: usize = 256;
@@ -399,14 +401,14 @@ pub const HINT_OVERHEAD_BYTES: usize = 256;
 /// Client connections of one protocol (HTTP or Redis): as many as Redis allows by default, or fewer if the process
 /// may not open enough files.
 pub const CLIENTS_MAX: usize = 10_000;
-/// At the connection limit, a node waits for a new client's request before refusing it. It does so for this many clients at a time, and
-/// refuses the others at once.
+/// At the connection limit, a node waits for a new client's first request before it replies with an error. At most this many connections
+/// wait at a time; further ones are refused immediately.
 pub const REFUSED_MAX: usize = 64;
 /// A node does not start if its process may open fewer files than this.
 pub const FILES_MIN: usize = 256;
 /// A node reserves a quarter of the files that it may open for its store and its peers, but no fewer than this.
 pub const FILES_KEPT_MIN: usize = 128;
-/// A node reserves no more files than this, since a store keeps no more open.
+/// The upper bound on that reserve, since a store never keeps more files open.
 pub const FILES_KEPT_MAX: usize = 1024;
 const _: () =
     assert!(FILES_MIN > FILES_KEPT_MIN + REFUSED_MAX, "clients must find a place on the smallest machine");
@@ -414,8 +416,8 @@ const _: () =
 pub const ARRIVING_BYTES_MAX: usize = IN_FLIGHT_BYTES_MAX;
 const _: () =
     assert!(ARRIVING_BYTES_MAX / 2 > RESP_COMMAND_BYTES_MAX + (1 << 20), "the largest command must fit");
-/// Bytes of the rows in one request of a restore or an import: the largest collection with its siblings, and some small rows. A request
-/// that is larger than the memory for such requests waits until it has all of that.
+/// Bytes of the rows in one restore or import request: enough for the largest collection with its siblings, plus some small rows. A request
+/// that exceeds the memory budget for large requests waits until it can take the whole budget.
 pub const RESTORE_BYTES_MAX: usize =
     COLLECTION_SIBLINGS_MAX * COLLECTION_BYTES_MAX as usize + VALUE_BYTES_MAX;
 const _: () = assert!(RESTORE_BYTES_MAX >= FRAME_BYTES_MAX, "any other record must fit, too");
@@ -430,8 +432,7 @@ pub const LARGE_REQUESTS_BYTES_MAX: usize = 32 << 20;
 pub const ARRIVING_SMALL_BYTES: usize = 32 << 10;
 /// How long a client may be silent in the middle of a request, in milliseconds.
 pub const SILENT_MS: u64 = 30_000;
-/// How long a client may be silent in the middle of a request if others wait for the memory that its request has
-/// taken.
+/// The shorter timeout for a client that stalls in mid-request while other requests are waiting for the memory that it holds.
 pub const SILENT_CONTENDED_MS: u64 = 2000;
 /// Seconds of silence after which the operating system checks whether a client is still there, as with Redis.
 pub const CLIENT_KEEPALIVE_S: u64 = 300;
@@ -454,8 +455,8 @@ pub const UNSYNCED_BYTES_MAX: usize = 128 << 20;
 /// If the engine's queue is full, a shard resubmits its batch after this time.
 pub const BATCH_RETRY_MS: u64 = 5;
 
-/// The fixed cost of merging one record in background work, in bytes: small records saturate a CPU long before a disk or network. A shard
-/// that begins with [`BACKGROUND_BYTES_START`] merges 13,000 small records a second, which takes half a core.
+/// The fixed cost, in bytes, that merging one record charges to the background budget: small records saturate a CPU long before a disk or
+/// network. At the initial budget of [`BACKGROUND_BYTES_START`], a shard merges 13,000 small records a second, which takes half a core.
 pub const RECORD_COST_BYTES: u64 = 1 << 10;
 /// The fixed cost of reading or removing one row, in bytes.
 pub const ROW_COST_BYTES: u64 = 1 << 10;
@@ -479,7 +480,7 @@ pub const GATHER_FROM: usize = 10;
 pub const FULL_RETRY_MS: u64 = 200;
 /// Damaged rows that one shard queues for mending. Further ones are mended when they are next requested.
 pub const DAMAGED_ROWS_MAX: usize = 4096;
-/// The interval between checks for partitions that have damaged rows with unknown keys, with up to 25 % jitter.
+/// The interval between checks for partitions with damaged rows whose keys are unknown, with up to 25 % jitter.
 pub const UNKNOWN_KEYS_MS: u64 = 20_000;
 /// If such a partition is still damaged after this time, the node compares its keys with those of the other homes
 /// again.
@@ -488,26 +489,26 @@ pub const UNKNOWN_KEYS_RETRY_MS: u64 = 30 * 60 * 1000;
 pub const MEND_RETRY_MS: u64 = 500;
 /// The interval at which a home finds out what all homes have seen, and reclaims tombstones, with up to 25 % jitter.
 pub const RECLAIM_MS: u64 = 2000;
-/// In a partition without tombstones, a home does so only once in this many rounds.
+/// In a partition without tombstones, a home runs only one in this many reclaim passes.
 pub const RECLAIM_QUIET_ROUNDS: u32 = 32;
 /// A home first checks a tombstone this long after the delete. It is unlikely that all homes have seen it sooner.
 pub const RECLAIM_DELAY_MS: u64 = 4000;
 /// After this time a home rechecks all records that it could not reclaim, even if the frontier has not advanced.
 pub const RECLAIM_AGAIN_MS: u64 = 60 * 1000;
-/// When a home changes a record, it strips the record's clock if that has more intervals than this.
+/// When a home changes a record, it prunes old dots from the record's clock if the clock has more intervals than this.
 pub const CLOCK_INTERVALS_KEPT: usize = 4;
 /// Bytes that a home reads at a time while reclaiming.
 pub const RECLAIM_SLICE_BYTES: u64 = 256 << 10;
-/// The interval at which a home checks for dead incarnations with holes, with up to 25 % jitter. It acts on a hole only if that is
-/// unchanged at the next check.
+/// The interval at which a home checks dead incarnations for holes (gaps in their sequence numbers), with up to 25 % jitter. It acts on a
+/// hole only if the hole is unchanged at the next check.
 pub const CLOSING_MS: u64 = 4000;
-/// Dead incarnations in one survey of the other nodes.
+/// Dead incarnations in one survey, the request that asks other nodes which writes of those incarnations they have seen.
 pub const SURVEY_MAX: usize = 256;
 /// The timeout for a survey, in milliseconds.
 pub const SURVEY_MS: u64 = 3000;
 /// The interval between comparisons of seen clocks with every peer, with up to 25 % jitter.
 pub const EXCHANGE_MS: u64 = 2500;
-/// After a start, a home waits for the other homes to report what they remember of it, to detect data loss. After this time it stops
+/// At startup, a home detects data loss by asking the other homes what it had previously reported as seen. After this timeout it stops
 /// waiting for those that have not replied.
 pub const CHECK_MS: u64 = 2000;
 /// The interval at which a home persists what the other homes have reported.
@@ -516,7 +517,7 @@ pub const REMEMBER_MS: u64 = 10_000;
 pub const PULL_PAGE_RECORDS_MAX: usize = 128;
 /// Bytes after which a page of a pull session ends. The page includes the record that reaches the limit.
 pub const PULL_PAGE_BYTES_MAX: usize = 256 << 10;
-/// Bytes that the sender of a page reads at most to fill it. The next page has the rest.
+/// Bytes that the sender may scan to fill one page. The scan resumes with the next page.
 pub const PULL_SCAN_BYTES_MAX: usize = 1 << 20;
 /// How long a home waits for one page of a pull session that it has asked for.
 pub const PULL_PAGE_MS: u64 = 5000;
@@ -526,8 +527,8 @@ pub const PULL_LEASE_MS: u64 = 3 * PULL_PAGE_MS;
 pub const PULLS_SERVED_MAX: usize = 32;
 /// Pull sessions in which one shard fetches data at a time.
 pub const PULLS_RUNNING_MAX: usize = 4;
-/// Recent writes of which one shard remembers the dot and the key. If a peer that pulls lacks only such writes, the
-/// shard reads only their keys and not the whole partition.
+/// Entries in a shard's index of recent writes, from dot to key. If a pulling peer lacks only writes in this index, the shard reads just
+/// those keys instead of scanning the whole partition.
 pub const RECENT_DOTS_MAX: usize = 32 << 10;
 /// If a peer that pulls lacks more writes than this, the shard reads the whole partition even if it remembers their
 /// keys.
@@ -537,9 +538,9 @@ pub const PULL_KEYS_MAX: usize = 4096;
 pub const READ_REPAIRS_MAX: usize = 256;
 /// Bytes of read repairs in flight per shard. A single one may be larger.
 pub const READ_REPAIRS_BYTES_MAX: usize = 32 << 20;
-/// If a read finds nothing, the shard also queries the remaining homes after it has replied. It does so for this many reads per second.
+/// After replying to a read that found nothing, a shard also queries the remaining homes, for at most this many reads per second.
 pub const FOLLOW_UP_READS_PER_S: u64 = 1000;
-/// The time between two audits of a partition with another home of it, unless settings say otherwise.
+/// The default interval between audits, which compare a partition's Merkle tree with that of another home.
 pub const AUDIT_MS: u64 = 5 * 60 * 1000;
 /// The time between the two comparisons of an audit. A write that was still on its way to one home at the first
 /// comparison has usually arrived by the second.
@@ -557,19 +558,17 @@ pub const TREE_PAGE_BYTES: usize = 1 << 20;
 /// Bytes of one shard's Merkle trees. The tree of an empty partition takes none, and that of a partition with up to 16,384 keys takes 4
 /// KiB: one MiB for 256 partitions.
 pub const TREE_SHARD_BYTES_MAX: usize = 64 << 20;
-/// The time between two searches for partitions that were quiet since the last search, so that their trees can be
-/// stored.
+/// The interval at which a shard checkpoints the Merkle trees of partitions that have not changed since the previous pass.
 pub const TREE_CHECKPOINT_MS: u64 = 60 * 1000;
 /// The time in which a node rereads all its home partitions once, unless settings say otherwise: a week.
 pub const SCRUB_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// A home removes an expired value no earlier than this after the expiry. Where it must replace the value by a
-/// tombstone, it usually does so within six times this.
+/// The minimum delay between a value's expiry and its removal. If a home must replace the value with a tombstone instead, it usually does
+/// so within six times this delay.
 pub const EXPIRY_AFTER_MS: u64 = 60 * 1000;
 /// If an expired value still cannot be reclaimed after this long, because a home is down, it is replaced with a tombstone, which is
 /// smaller.
 pub const EXPIRY_HELD_BACK_MS: u64 = 10 * 60 * 1000;
 /// Bytes of a file with certificates or a key that the settings name under `[tls]`.
 pub const TLS_FILE_BYTES_MAX: u64 = 1 << 20;
-/// A node of a new cluster waits this long after its start for members that it has never heard from. Then it begins
-/// without them.
+/// How long after startup a node in a new cluster waits for members that it has never heard from, before it proceeds without them.
 pub const BEGIN_WITHOUT_MS: u64 = 5000;

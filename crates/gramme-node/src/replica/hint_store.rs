@@ -18,7 +18,7 @@ pub(crate) struct HintStore {
     /// The wall-clock time of the store's first hint, in milliseconds.
     pub(super) since_ms: u64,
     wanted_by: RefCell<BTreeSet<NodeId>>,
-    /// The homes that have durably seen the whole store, each with the value of [`HintUsage::changes`] at that time.
+    /// The homes that have durably seen every hint in the store. Each maps to the value of [`HintUsage::changes`] when it caught up.
     covered: RefCell<BTreeMap<NodeId, u64>>,
     /// The homes to which the store is being offered now.
     pub(super) offering: RefCell<BTreeSet<NodeId>>,
@@ -52,7 +52,7 @@ impl HintStore {
         self.wanted_by.borrow_mut().extend(homes);
     }
 
-    /// The replica that holds the hints. When this node coordinates as a fallback, it uses the replica's incarnation.
+    /// The replica that holds the hints. When this node coordinates a write as a fallback, the write's dot uses this replica's incarnation.
     pub(crate) fn replica(&self) -> &Rc<Replica> {
         &self.replica
     }
@@ -62,12 +62,12 @@ impl HintStore {
         self.replica.usage()
     }
 
-    /// Notes that a home has durably seen everything that the store held when [`HintUsage::changes`] had this value.
+    /// Records that `home` has durably seen every hint that the store held when [`HintUsage::changes`] was equal to `changes`.
     pub(crate) fn cover(&self, home: NodeId, changes: u64) {
         self.covered.borrow_mut().insert(home, changes);
     }
 
-    /// Returns those of `homes` that may lack something that is in the store now.
+    /// Filters `homes` down to those that may still be missing one of the store's current hints.
     pub(crate) fn not_covered(&self, homes: &[NodeId]) -> Vec<NodeId> {
         let (covered, now) = (self.covered.borrow(), self.usage().changes);
         homes.iter().copied().filter(|home| covered.get(home) != Some(&now)).collect()
@@ -142,7 +142,7 @@ pub(crate) struct HintUsage {
     pub(crate) rows: u64,
     /// The bytes of their keys and values.
     pub(crate) bytes: u64,
-    /// How often a hint was added, changed or removed since the shard opened.
+    /// The number of times that a hint was added, changed or removed since the shard was opened.
     pub(crate) changes: u64,
 }
 

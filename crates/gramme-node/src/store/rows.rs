@@ -25,15 +25,15 @@ pub const KIND_IDENTITY: u8 = 0x01;
 pub const KIND_PEER: u8 = 0x02;
 /// A bucket's settings; node-wide, `rest` = its name.
 pub const KIND_BUCKET: u8 = 0x03;
-/// A home's record of a key: `rest` = the key, joined with its bucket.
+/// A home's record of a key: `rest` = the key, prefixed with its bucket name.
 pub const KIND_DATA: u8 = 0x11;
 /// A hint: a fallback's record of a key, and the homes that it is meant for.
 pub const KIND_HINT: u8 = 0x12;
 /// A row of a replica's seen clock: `rest` = incarnation.
 pub const KIND_SEEN: u8 = 0x13;
-/// A home's live incarnation, and the state of its copy; `rest` empty.
+/// A home's current incarnation, and the state of its replica; `rest` empty.
 pub const KIND_REPLICA: u8 = 0x14;
-/// A hint store's live incarnation: `rest` empty.
+/// A hint store's current incarnation: `rest` empty.
 pub const KIND_HINT_STORE: u8 = 0x15;
 /// The writes that the other homes have reported as durably seen: `rest` empty.
 pub const KIND_MEMBERS: u8 = 0x17;
@@ -42,23 +42,24 @@ pub const KIND_HINTS_SINCE: u8 = 0x1a;
 
 /// The checkpoint of a home's Merkle tree, emptied as soon as the tree changes: `rest` empty.
 pub const KIND_TREE: u8 = 0x1b;
-/// An entry in the due list, which indexes the records that a home may eventually reclaim: `rest` = the time to check it, in Unix seconds
-/// as u32 big-endian, then the key. The row with an empty `rest` is the bookmark: the incarnation up to which the list is complete.
+/// An entry in the due list, the time-ordered queue of records that a home may eventually reclaim: `rest` = when to check the record, in
+/// Unix seconds as u32 big-endian, then its key. The row with an empty `rest` is the bookmark: it names the last incarnation for which the
+/// list is complete.
 pub const KIND_DUE: u8 = 0x1c;
 /// A home's reclaim frontier: `rest` empty.
 pub const KIND_FRONTIER: u8 = 0x1d;
-/// The valid writes of a dead incarnation, stored by every node: `rest` = incarnation.
+/// The set of writes that remain valid from a dead incarnation. Every node stores it: `rest` = incarnation.
 pub const KIND_END: u8 = 0x1e;
-/// The value of [`gramme_storage::LOSS_ROW`] at the last data loss that the partition has handled; `rest` empty. The node-wide row of this
-/// kind holds the same for the Paxos acceptor.
+/// Records the last data loss that the partition has handled, as a copy of the value of [`gramme_storage::LOSS_ROW`]; `rest` empty. The
+/// node-wide row of this kind records the last loss that the Paxos acceptor has handled.
 pub const KIND_LOSS_NOTED: u8 = 0x1f;
 /// A gossip entry about the cluster; node-wide, `rest` = the bytes of its name.
 pub const KIND_CLUSTER: u8 = 0x20;
 /// The Paxos acceptor's promise and accepted value for the next layout; node-wide, `rest` empty.
 pub const KIND_ACCEPTOR: u8 = 0x21;
 
-/// An element of a large collection, whose summary is in the home's record: `rest` = the key's length as u16 big-endian, the key joined
-/// with its bucket, and the element's name.
+/// One element of a large collection; the home's record holds only the collection's summary. `rest` = the key's length as u16 big-endian,
+/// the key prefixed with its bucket name, and the element's name.
 pub const KIND_ELEMENT: u8 = 0x22;
 /// Like [`KIND_ELEMENT`], for a hint.
 pub const KIND_HINT_ELEMENT: u8 = 0x23;
@@ -76,7 +77,7 @@ pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// The name of the element in a row of [`element_row`], which may be shortened.
+/// Extracts the element's name from a row key built by [`element_row`]. A long name is returned in its shortened form.
 pub fn name_in(row: &[u8]) -> &[u8] {
     let rest = &row[3.min(row.len())..];
     let key = rest.first_chunk::<2>().map_or(0, |len| u16::from_be_bytes(*len) as usize);
@@ -98,7 +99,7 @@ pub fn node_row(kind: u8, rest: &[u8]) -> Bytes {
     row(NODE_ROWS, kind, rest)
 }
 
-/// The row key of a [`KIND_DUE`] entry, from the time to check it and the joined key.
+/// Builds the row key of a [`KIND_DUE`] entry. `at_s` is when to check the record, and `key` includes the bucket name.
 pub fn due_row(partition: PartitionId, at_s: u32, key: &[u8]) -> Bytes {
     row(partition.0, KIND_DUE, &[&at_s.to_be_bytes()[..], key].concat())
 }
@@ -132,8 +133,8 @@ pub fn rest(row: &Bytes) -> Bytes {
     row.slice(3.min(row.len())..)
 }
 
-/// Encodes one incarnation's part of a seen clock, as runs of numbers, and the latest stamp of the shard's clock. The
-/// node reads the stamp back at a restart, so that new stamps are greater than every durable one.
+/// Encodes one incarnation's part of a seen clock as ranges of sequence numbers, along with the latest timestamp from the shard's hybrid
+/// logical clock. The node reloads the timestamp on restart, so that new timestamps are greater than any on disk.
 pub fn encode_seen(row: &SeenRow, last_stamp: Stamp) -> Bytes {
     let mut w = Writer::with_capacity(32);
     w.u8(VERSION);
@@ -271,7 +272,7 @@ pub fn encode_incarnation(incarnation: Incarnation) -> Bytes {
     finish_sealed(w)
 }
 
-/// Encodes the due list's bookmark: the home's incarnation up to which the list is complete.
+/// Encodes the due list's bookmark: the home's last incarnation for which the list is complete.
 pub fn encode_bookmark(incarnation: Incarnation) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
@@ -356,7 +357,7 @@ pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
     Ok(tree)
 }
 
-/// Encodes the versions of one element in each large sibling; see [`gramme_core::collection::rows`].
+/// Encodes an element's row: the element's versions in each sibling that is a large collection. See [`gramme_core::collection::rows`].
 pub fn encode_element(name: &[u8], entries: &[&[Version]]) -> Bytes {
     let versions = entries.iter().copied().flatten();
     let mut w = Writer::with_capacity(8 + versions.map(|version| version.value.len() + 32).sum::<usize>());
@@ -388,8 +389,8 @@ fn finish_sealed(mut w: Writer) -> Bytes {
 }
 
 const VERSION: u8 = 1;
-/// The flags of [`encode_tree`]: 1 says that the tree leaves tombstones out, and 2 is always set. Release 5feb7bb also
-/// wrote trees that count tombstones, with `storage.reclaim = false`.
+/// The flags byte of [`encode_tree`]: bit 0 means that the tree excludes tombstones, and bit 1 is always set. With
+/// `storage.reclaim = false`, release 5feb7bb wrote trees that include tombstones.
 const SKIPS_TOMBSTONES: u8 = 3;
 /// The flag of [`encode_bookmark`]: the list has tombstones too. Release 5feb7bb wrote 0 with `storage.reclaim = false`.
 const LISTS_TOMBSTONES: u8 = 1;

@@ -9,8 +9,7 @@ use gramme_core::{Frontier, Key, PartitionId, Seen};
 pub struct Generation {
     /// The number of the generation. The home stores it durably, and it only grows.
     pub number: u64,
-    /// Whether the copy holds everything that the home has ever acknowledged. Only then does the home's "not found"
-    /// count.
+    /// Whether the copy holds every write that the home has ever acknowledged. If not, a "not found" from this home cannot be trusted.
     pub complete: bool,
 }
 
@@ -20,8 +19,8 @@ pub struct Digest {
     pub partition: PartitionId,
     /// The generation of the home's copy.
     pub generation: Generation,
-    /// [`Seen::digest`] of the home's durable seen clock, exclusive-or [`gramme_core::closed::Closed::digest`] of the
-    /// incarnations that it knows to be closed.
+    /// The XOR of two hashes: [`Seen::digest`] of the home's durable seen clock, and [`gramme_core::closed::Closed::digest`] of the
+    /// incarnations that the home knows to be closed.
     pub seen: u64,
 }
 
@@ -30,7 +29,7 @@ pub struct Digest {
 pub struct TimeReport {
     /// The node's wall clock, in Unix milliseconds.
     pub wall_ms: u64,
-    /// The node's estimate of cluster time, if it has ever been sure of it.
+    /// The node's estimate of cluster time, or `None` if it has never had a reliable one.
     pub agreed_ms: Option<u64>,
 }
 
@@ -40,8 +39,7 @@ pub struct Compared {
     pub partition: PartitionId,
     /// The generation of the receiver's copy.
     pub generation: Generation,
-    /// `None` if both homes have durably seen the same writes, and the receiver does not remember that the sender had
-    /// ever seen more.
+    /// `None` if both homes have durably seen the same writes, and the receiver has no record of the sender reporting more in the past.
     pub difference: Option<Difference>,
 }
 
@@ -50,10 +48,11 @@ pub struct Compared {
 pub struct Difference {
     /// What the receiver has durably seen.
     pub seen: Seen,
-    /// [`gramme_core::closed::Closed::digest`] of the incarnations that the receiver knows to be closed. If the sender's digest differs, it
-    /// sends the receiver its own list.
+    /// [`gramme_core::closed::Closed::digest`] of the incarnations that the receiver knows to be closed. If the sender computes a different
+    /// hash, it sends its own list of closed incarnations to the receiver.
     pub closed: u64,
-    /// What the digest's sender reported about itself earlier, if anything. If it has now seen less than that, it has lost data.
+    /// The receiver's record of what the digest's sender has previously reported as seen, if any. A sender whose seen clock is now behind
+    /// this record has lost data.
     pub remembered: Option<Remembered>,
 }
 
@@ -62,17 +61,17 @@ pub struct Difference {
 pub struct Remembered {
     /// The generation of the other home's copy.
     pub generation: u64,
-    /// For each incarnation, the number up to which the other home had durably seen every write.
+    /// For each incarnation, the sequence number up to which the other home had durably seen every write.
     pub bases: Frontier,
 }
 
-/// Which of the sender's stores of a partition a pull session reads.
+/// The store on the sending node from which a pull session reads the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PullSource {
     Home,
     /// The hints that a fallback keeps.
     Hints,
-    /// The data that a former home still keeps. Like hints, it may lack records, so a missing record proves nothing.
+    /// The data that a former home still keeps. Like a hint store, it may be incomplete, so a record's absence does not imply a delete.
     FormerHome,
 }
 
@@ -115,7 +114,7 @@ pub struct TreeRoot {
     pub root: u128,
 }
 
-/// One key of a list page.
+/// One entry in a page of a key listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The key within the bucket.

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 #[derive(Debug)]
 pub(crate) struct Failure {
     exit: u8,
-    /// Empty if stdout's reader has gone away, so that nothing should be printed.
+    /// Empty if nothing should be printed, which is the case after a broken pipe on stdout.
     message: String,
 }
 
@@ -33,7 +33,7 @@ impl Failure {
         Failure { exit: 4, message: message.into() }
     }
 
-    /// A running node's store failed.
+    /// The storage of a running node failed.
     pub(crate) fn store(message: impl Into<String>) -> Failure {
         Failure { exit: gramme_server::run::STORE_FAILED_EXIT as u8, message: message.into() }
     }

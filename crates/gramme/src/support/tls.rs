@@ -1,4 +1,4 @@
-//! TLS for the connections that commands open without the Rust client: to a Redis server, and those of `gramme bench`.
+//! TLS for CLI connections that bypass the Rust client library: connections to a Redis server, and those opened by `gramme bench`.
 
 use crate::support::failure::Failure;
 use rustls::pki_types::CertificateDer;
@@ -7,7 +7,7 @@ use rustls::{ClientConfig, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Returns a client configuration that trusts the CA in this PEM file, or else the system's CAs.
+/// Returns a client configuration that trusts the CA in the PEM file `authority`, or the system's CAs if no file is given.
 pub(crate) fn client_config(authority: Option<&Path>) -> Result<ClientConfig, Failure> {
     let certs = match authority {
         None => rustls_native_certs::load_native_certs().certs,

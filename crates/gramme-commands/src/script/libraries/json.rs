@@ -17,9 +17,10 @@ thread_local! {
 
 #[derive(Clone, Copy)]
 struct Settings {
-    /// Whether an array that is too sparse becomes an object. Otherwise it is an error.
+    /// Whether an excessively sparse array is encoded as an object. If off, encoding it is an error.
     converts_sparse: Switch,
-    /// An array is too sparse if its last index exceeds `sparse_safe`, and its number of elements times this ratio. 0 allows any.
+    /// An array is excessively sparse if its highest index exceeds both `sparse_safe` and its element count times this ratio. A ratio of 0
+    /// disables the check.
     sparse_ratio: usize,
     sparse_safe: usize,
     encode_depth_max: usize,
@@ -56,7 +57,8 @@ impl Settings {
     };
 }
 
-/// Resets the settings after a script. In Redis they would persist, but here that would depend on which thread runs the next script.
+/// Resets the settings after a script. Redis keeps them between scripts, but here they are thread-local, so what the next script saw would
+/// depend on which thread ran it.
 pub(in crate::script) fn reset_settings() {
     SETTINGS.with(|settings| settings.set(Settings::DEFAULT));
 }
@@ -65,7 +67,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     instance(lua, SETTINGS.with(Rc::clone), Rc::new(lua.globals().get("next")?))
 }
 
-/// `next` is Lua's function of that name.
+/// Creates a `cjson` table with the given settings. `next` is Lua's built-in `next` function.
 fn instance(lua: &Lua, settings: Rc<Cell<Settings>>, next: Rc<Function>) -> mlua::Result<Table> {
     let cjson = lua.create_table()?;
     cjson.set("_NAME", "cjson")?;
@@ -108,9 +110,9 @@ fn expect_one(args: &Arguments<'_>) -> mlua::Result<()> {
     if args.count() == 1 { Ok(()) } else { Err(args.invalid(1, "expected 1 argument")) }
 }
 
-/// The setting that one argument of a function changes.
+/// Gives access to the setting that corresponds to one argument of a setter function.
 enum Accessor {
-    /// With its minimum and maximum.
+    /// An integer setting, with its minimum and maximum.
     Integer(fn(&mut Settings) -> &mut usize, i32, i32),
     Switch(fn(&mut Settings) -> &mut Switch),
     SwitchOrNull(fn(&mut Settings) -> &mut Switch),
@@ -134,7 +136,7 @@ const SETTERS: [(&str, &[Accessor]); 7] = [
 ];
 
 impl Accessor {
-    /// Changes the setting unless the argument is nil, and returns it.
+    /// Updates the setting unless the argument is nil, and returns the setting's current value.
     fn apply(&self, settings: &mut Settings, args: &Arguments<'_>, position: usize) -> mlua::Result<Value> {
         match *self {
             Accessor::Integer(field, min, max) => {

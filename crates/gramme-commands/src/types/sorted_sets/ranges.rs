@@ -14,11 +14,11 @@ use gramme_wire::resp::Reply;
 enum By {
     Rank,
     Score,
-    /// Redis defines this only for members with the same score. Here it is always the order of names.
+    /// Lexicographic order. Redis specifies the result only if all members have the same score; Gramme always orders by member name.
     Name,
 }
 
-/// Returns the position at which a range starts, or the one after its end.
+/// Resolves one end of a range to an index: inclusive for the start, exclusive for the end.
 type Bound = Box<dyn Fn(&Elements) -> usize>;
 
 impl By {
@@ -81,7 +81,7 @@ impl Range {
         Ok(Range { by, bounds: by.bounds(low, high)?, is_reversed: false, limit: (0, None) })
     }
 
-    /// Returns the position of the first member, and the one after the last.
+    /// Returns the range as half-open indexes `(start, end)`.
     fn ends(&self, members: &Elements) -> (usize, usize) {
         let [low, high] = self.bounds.each_ref().map(|bound| bound(members));
         (low, high.max(low))
@@ -200,7 +200,7 @@ pub(crate) fn zrangestore(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// Replaces the first key with these members, and returns how many there are.
+/// Overwrites the destination (the command's first key) with these members, and returns their count.
 pub(super) fn store(draft: &mut crate::Draft<'_>, found: Vec<Member>) -> Result<Reply, Reply> {
     let count = found.len() as i64;
     draft.delete(0);

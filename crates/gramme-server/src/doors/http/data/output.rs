@@ -23,7 +23,7 @@ pub(crate) enum Form {
     /// A single value as the body; several values as JSON.
     Plain,
     Json,
-    /// JSON with each value in the exact form.
+    /// JSON with each value in the exact form, which preserves its type, bytes, metadata and expiry (`docs/format/entries.md`).
     Exact,
     /// A single value as the body; several values as parts of one body.
     Multipart,
@@ -57,7 +57,7 @@ pub(crate) fn put(headers: &mut HeaderMap, name: &'static str, text: &str) {
     }
 }
 
-/// Adds the headers with the number of acks, and the request's steps if the client asked for them.
+/// Adds `Gramme-Acks`, and one `Gramme-Explain` header for each step of the request if the client asked for an explanation.
 pub(super) fn put_acks(headers: &mut HeaderMap, acks: Acks, buffered: bool, explain: &[String]) {
     put(headers, "gramme-acks", &format!("{acks}{}", if buffered { "; buffered" } else { "" }));
     for line in explain {
@@ -86,7 +86,7 @@ fn put_value_headers(headers: &mut HeaderMap, sibling: &Sibling) {
     attributes::write(headers, &sibling.meta);
 }
 
-/// Returns all siblings of a record as JSON, each in the form that `to_json` gives it.
+/// Returns all siblings of a record as JSON, using `to_json` to convert each one.
 pub(super) fn json_form<'r, T: Serialize>(
     record: &'r Record,
     context: Option<String>,
@@ -107,8 +107,8 @@ pub(super) fn json_form<'r, T: Serialize>(
     response
 }
 
-/// Returns one sibling as JSON. Its value is `text` if it is UTF-8, or else `base64`. A content type or metadata
-/// that JSON text cannot hold is also given in base64.
+/// Returns one sibling as JSON. The value goes in the `text` field if it is valid UTF-8, and in `base64` otherwise. If the content type or
+/// metadata cannot be represented losslessly in JSON, a base64 copy is added.
 pub(super) fn sibling_json(sibling: &Sibling, now_ms: u64) -> Value {
     let mut object = json!({ "id": sibling.dot.to_string() });
     let is_text = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
@@ -194,7 +194,7 @@ pub(crate) fn put_key(object: &mut Value, key: &[u8]) {
     }
 }
 
-/// Returns the signed token of a context. It is valid for this key only.
+/// Encodes a context as a signed token that is valid only for `key`.
 pub(crate) fn token(service: &crate::service::Service, context: &gramme_core::Context, key: &Key) -> String {
     context.to_token(key, &service.cluster.secret)
 }
