@@ -68,11 +68,6 @@ pub(crate) fn take(class: usize) -> Option<*mut u8> {
         }
         // SAFETY: `keep` has written the address of the next block there, and nobody has used the block since.
         let next = unsafe { first.cast::<*mut u8>().read() };
-        #[cfg(target_arch = "x86_64")]
-        // SAFETY: a prefetch accepts any address. The next call reads that block, which has often left the cache.
-        unsafe {
-            std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(next.cast())
-        };
         lists[class].set(List { first: next, bytes: bytes - size_of(class) });
         Some(first)
     })
