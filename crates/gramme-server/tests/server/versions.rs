@@ -90,9 +90,9 @@ fn options_that_nobody_reads_are_refused_with_a_suggestion() {
         ("GRAMME.PUT k v CONTXT c", "-ERR unknown option of GRAMME.PUT \"CONTXT\": did you mean CONTEXT?"),
         (
             "GRAMME.GET k W 1",
-            "-ERR unknown option of GRAMME.GET \"W\": known are BUCKET, R, PR, MIN, TIMEOUT",
+            "-ERR unknown option of GRAMME.GET \"W\": valid names are BUCKET, R, PR, MIN, TIMEOUT",
         ),
-        ("GRAMME.DEL k EX 5", "-ERR unknown option of GRAMME.DEL \"EX\": known are BUCKET,"),
+        ("GRAMME.DEL k EX 5", "-ERR unknown option of GRAMME.DEL \"EX\": valid names are BUCKET,"),
         ("GRAMME.PUT k v CONTEXT", "-ERR the option CONTEXT of GRAMME.PUT needs a value"),
         ("GRAMME.PUT k v META a", "-ERR the option META of GRAMME.PUT needs a value"),
         (
