@@ -45,6 +45,7 @@ pub mod reclaim;
 pub mod record;
 pub mod ring;
 pub mod seen;
+pub mod size;
 pub mod small_bytes;
 pub mod terms;
 pub mod view;

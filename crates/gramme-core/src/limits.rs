@@ -316,6 +316,8 @@ const _: () = assert!(
 );
 /// Buckets with settings of their own.
 pub const BUCKETS_MAX: usize = 1024;
+/// Buckets whose sizes are counted. With more buckets that have keys, no sizes are reported.
+pub const SIZED_BUCKETS_MAX: usize = 4096;
 
 /// Bytes of one row of a file that is imported; larger than any value.
 pub const ROW_BYTES_MAX: usize = 64 << 20;

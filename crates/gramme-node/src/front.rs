@@ -4,11 +4,13 @@
 //! ```text
 //! events  handles incoming events, and runs the shard's heartbeat
 //! serve   serves requests from peers
+//! sizes   reports the sizes of a partition's buckets
 //! status  reports the state of the shard to administrators
 //! ```
 
 mod events;
 mod serve;
+mod sizes;
 mod status;
 
 use crate::coordinate;
@@ -203,6 +205,7 @@ impl Node {
                 Response::Transfers(Box::new(transfers::status(self)))
             }
             Request::Status => Response::Status(Box::new(self.status())),
+            Request::Sizes(partition) => Response::Sizes(self.partition_sizes(partition)),
             Request::Repair => Response::Repair(Box::new(repair::status(self))),
             Request::RepairNow => Response::Repair(Box::new(repair::now(self))),
             Request::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),

@@ -11,7 +11,7 @@
 //! reclaim        the frontier, and the removal of dead records below it
 //! due            the reclaim queue (`timers`: the values that expire soon)
 //! ended          the final write sets of dead incarnations
-//! trees          the Merkle trees of a shard's partitions (`watched`: one of them)
+//! trees          the Merkle trees and bucket sizes of a shard's partitions (`watched`: one of them)
 //! hints          the hint stores of a shard (`hint_store`: one of them)
 //! load           opens a home's replica at startup
 //! ```
@@ -51,7 +51,7 @@ pub(crate) use put::{Decided, Minted};
 pub(crate) use reclaim::EntryOutcome;
 pub(crate) use sent::Sent;
 pub(crate) use trees::Trees;
-pub(crate) use watched::AuditState;
+pub(crate) use watched::{AuditState, Footprint};
 
 use crate::data_state::{DataState, HomeCopy, Verification};
 use crate::env::Env;
@@ -226,7 +226,7 @@ impl Replica {
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<BatchId, EngineError> {
         if self.role == Role::Home {
-            let others = self.companion_rows(&row, before, after, changed)?;
+            let others = self.companion_rows(&row, before, after, &stored.encoded, changed)?;
             return self.store.append(row, stored, others);
         }
         let is_new = before.encoded.is_empty();
@@ -250,16 +250,18 @@ impl Replica {
         before: &StoredRecord,
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<BatchId, EngineError> {
-        let others = self.companion_rows(&row, before, &Record::new(), changed)?;
+        let others = self.companion_rows(&row, before, &Record::new(), &[], changed)?;
         self.store.remove(row, others)
     }
 
-    /// Updates the Merkle tree and the reclaim queue for a changed record. Returns the rows that belong in the same batch.
+    /// Updates the Merkle tree, the bucket sizes and the reclaim queue for a changed record. `encoded` is `after` as it will be stored.
+    /// Returns the rows that belong in the same batch.
     fn companion_rows(
         &self,
         row: &Bytes,
         before: &StoredRecord,
         after: &Record,
+        encoded: &[u8],
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
         // Check the store first. If it refused the record later, the Merkle tree would already include the change.
@@ -271,7 +273,13 @@ impl Replica {
         others.extend(self.entry_for(row, before.record(), after));
         if let Some(trees) = self.trees.get() {
             let key = Key::from_joined(rows::rest(row)).expect("a row is made of its key");
-            others.extend(trees.changed(self.partition, &key, before.record(), after));
+            let old = Footprint::from_record(&key, before.record(), &before.encoded);
+            others.extend(trees.changed(
+                self.partition,
+                &key,
+                old,
+                Footprint::from_record(&key, after, encoded),
+            ));
         }
         let others = others.into_iter().map(|(row, value)| (row, Some(value)));
         Ok(others.chain(changed_elements(row, before, after)).collect())

@@ -3,6 +3,7 @@
 
 mod repair;
 mod ring;
+mod sizes;
 mod status;
 
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, Verify};
@@ -10,6 +11,7 @@ pub use ring::{
     ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RingStatus, StagedItem,
     TransfersStatus,
 };
+pub use sizes::{BucketSize, PartitionSizes};
 pub use status::{
     AdmissionStatus, AuditsStatus, BucketConflicts, BusyCollection, ClockStatus, Health, HintsStatus, Lag,
     PeerStatus, Refilling, Status,
@@ -77,6 +79,8 @@ pub enum Request {
     Bucket(String),
     /// Set a bucket's settings; shard 0 only.
     SetBucket(String, BucketSettings),
+    /// Report the sizes of the buckets in this node's replica of a partition.
+    Sizes(PartitionId),
     /// Report the status of this node and its peers.
     Status,
     /// Report what each node has published about itself, as far as this node knows; shard 0 only.
@@ -134,6 +138,7 @@ impl Request {
             Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
             Request::Copy(page) => Some(page.partition),
+            Request::Sizes(partition) => Some(*partition),
             _ => None,
         }
     }
@@ -175,6 +180,8 @@ pub enum Response {
     Buckets(Vec<(String, BucketSettings)>),
     /// For `Bucket` and `SetBucket`: the current settings.
     Bucket(BucketSettings),
+    /// For `Sizes`.
+    Sizes(PartitionSizes),
     /// For `Status`.
     Status(Box<Status>),
     /// For `Nodes`: members and other nodes, sorted by id.

@@ -10,3 +10,4 @@ pub mod planted;
 pub mod regression;
 pub mod run;
 pub mod shrink;
+mod sizes;

@@ -4,13 +4,13 @@
 //! for a blind SET. Both cases cover nearly all writes of strings.
 
 use crate::memory::Pressure;
-use crate::replica::{Decided, Minted, Replica, Role, Sent};
+use crate::replica::{Decided, Footprint, Minted, Replica, Role, Sent};
 use crate::store::{BatchId, StoredRecord};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{Mark, RecordPeek, check_record, encode_overwrite, peek_verified};
 use gramme_core::limits::CLOCK_INTERVALS_KEPT;
-use gramme_core::{Context, Key, concat_bytes, merkle};
+use gramme_core::{Context, Key, concat_bytes};
 use gramme_wire::{Op, Put, Reason};
 use std::rc::Rc;
 
@@ -115,8 +115,8 @@ impl Replica {
         self.store.recent().note(new.dot, &row);
         let due = self.entry_after(&row, old, new);
         let checkpoint = self.trees.get().and_then(|trees| {
-            let item = |record: &RecordPeek<'_>| merkle::item_of_one(key, record);
-            trees.changed_items(self.partition, key, old.map_or(0, item), item(new))
+            let footprint = |record: &RecordPeek<'_>| Footprint::from_peek(key, record);
+            trees.changed(self.partition, key, old.map(footprint).unwrap_or_default(), footprint(new))
         });
         let others = seen.into_iter().chain(due).chain(checkpoint).map(|(row, value)| (row, Some(value)));
         let stored = Rc::new(StoredRecord::from_valid_bytes(encoded));

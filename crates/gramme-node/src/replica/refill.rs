@@ -8,6 +8,7 @@ use crate::data_state::{DataState, HomeCopy};
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::replica::seen::forget_oldest_exceptions;
+use crate::replica::watched::TreeState;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA};
 use bytes::Bytes;
@@ -126,6 +127,10 @@ impl Replica {
         // Having pulled everything from the other home, this replica also has whatever that home remembers of it.
         self.verified_by(home);
         if copy.state == DataState::Complete {
+            // The sizes may have included rows that were lost, and have now been counted a second time.
+            if let Some(trees) = self.trees.get().filter(|_| current.state == DataState::Refilling) {
+                trees.with(self.partition, TreeState::recount);
+            }
             current.state = DataState::Complete;
             self.env.probe(Probe::Refilled);
         }

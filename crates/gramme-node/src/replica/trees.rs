@@ -1,16 +1,17 @@
-//! The Merkle trees of a shard's home partitions. A tree is updated in memory together with each record. [`crate::heal::trees`] builds,
-//! compares and checkpoints them.
+//! The Merkle trees of a shard's home partitions. A tree is updated in memory together with each record, and so are the sizes of the
+//! partition's buckets. [`crate::heal::trees`] builds, compares and checkpoints them.
 //!
 //! Invariant: a tree is the sum of the hashes ([`merkle::Item`]) of all records of its partition in their latest state, durable or not.
 
 use crate::by_partition::ByPartition;
 use crate::env::Env;
-use crate::replica::watched::{AuditState, TreeState};
-use crate::store::rows::{self, KIND_TREE};
+use crate::replica::watched::{AuditState, Footprint, TreeState};
+use crate::store::rows::{self, KIND_SIZES, KIND_TREE};
 use bytes::Bytes;
 use gramme_core::limits::TREE_SHARD_BYTES_MAX;
 use gramme_core::merkle::{self, Tree};
-use gramme_core::{Key, NodeId, PartitionId, Record};
+use gramme_core::size::BucketSizes;
+use gramme_core::{Key, NodeId, PartitionId};
 use gramme_storage::EngineError;
 use std::cell::RefCell;
 
@@ -25,7 +26,10 @@ impl Trees {
     pub(crate) async fn watch(&self, env: &Env, partition: PartitionId) -> Result<(), EngineError> {
         let row = rows::row(partition.0, KIND_TREE, &[]);
         let stored = env.engine().get(&row).await?.unwrap_or_default();
-        let watched = TreeState::new(rows::decode_tree(&stored).ok());
+        let watched = match rows::decode_tree(&stored) {
+            Ok(tree) => TreeState::from_checkpoint(load_sizes(env, partition, &tree).await, tree),
+            Err(_) => TreeState::default(),
+        };
         self.partitions.borrow_mut().insert(partition, Box::new(watched));
         Ok(())
     }
@@ -35,25 +39,14 @@ impl Trees {
         self.partitions.borrow_mut().remove(partition);
     }
 
-    /// Updates the tree for a record that is about to change in the current batch. If that invalidates the stored checkpoint, returns the
-    /// checkpoint's row with an empty value, which the caller must add to the same batch.
+    /// Updates the tree and the sizes for a record that is about to change in the current batch. If that invalidates the stored checkpoint,
+    /// returns the checkpoint's row with an empty value, which the caller must add to the same batch.
     pub(crate) fn changed(
         &self,
         partition: PartitionId,
         key: &Key,
-        before: &Record,
-        after: &Record,
-    ) -> Option<(Bytes, Bytes)> {
-        self.changed_items(partition, key, merkle::item(key, before), merkle::item(key, after))
-    }
-
-    /// Like [`Trees::changed`], but takes the record's old and new hash.
-    pub(crate) fn changed_items(
-        &self,
-        partition: PartitionId,
-        key: &Key,
-        before: merkle::Item,
-        after: merkle::Item,
+        before: Footprint,
+        after: Footprint,
     ) -> Option<(Bytes, Bytes)> {
         if before == after {
             return None;
@@ -100,14 +93,29 @@ impl Trees {
         (merkle::DEPTH_MIN..=wanted).rev().find(fits).unwrap_or(merkle::DEPTH_MIN)
     }
 
-    /// Returns up to `rows_max` checkpoint rows for trees whose stored checkpoint is out of date. Skips recently changed partitions, unless
+    /// Returns the rows for up to `trees_max` trees whose stored checkpoint is out of date. Skips recently changed partitions, unless
     /// `even_busy` is set. The caller must add the rows to the current batch immediately, because the trees already count them as stored.
-    pub(crate) fn checkpoints(&self, even_busy: bool, rows_max: usize) -> Vec<(Bytes, Bytes)> {
+    pub(crate) fn checkpoints(&self, even_busy: bool, trees_max: usize) -> Vec<(Bytes, Bytes)> {
         let mut partitions = self.partitions.borrow_mut();
         let due = partitions.iter_mut().filter_map(|(partition, watched)| {
-            let tree = watched.take_checkpoint(even_busy)?;
-            Some((rows::row(partition.0, KIND_TREE, &[]), rows::encode_tree(tree)))
+            let (tree, sizes) = watched.take_checkpoint(even_busy)?;
+            let row = |kind| rows::row(partition.0, kind, &[]);
+            let sizes = sizes.filter(|sizes| tree.keys() > 0 && !sizes.has_overflowed());
+            let sizes = sizes.map(|sizes| (row(KIND_SIZES), rows::encode_sizes(tree.root(), sizes)));
+            Some(sizes.into_iter().chain([(row(KIND_TREE), rows::encode_tree(tree))]))
         });
-        due.take(rows_max).collect()
+        due.take(trees_max).flatten().collect()
     }
+}
+
+/// Reads the bucket sizes that belong to a tree. Nothing ever invalidates their row, which older releases do not know. Instead it names the
+/// root of its tree, and the same root means the same sizes ([`gramme_core::size`]).
+async fn load_sizes(env: &Env, partition: PartitionId, tree: &Tree) -> Option<BucketSizes> {
+    if tree.keys() == 0 {
+        return Some(BucketSizes::default());
+    }
+    // If the row cannot be read, a scan counts again.
+    let stored = env.engine().get(&rows::row(partition.0, KIND_SIZES, &[])).await.ok()??;
+    let (root, sizes) = rows::decode_sizes(&stored).ok()?;
+    (root == tree.root()).then_some(sizes)
 }

@@ -3,20 +3,28 @@
 //! The scan reads the rows from the engine page by page, while writes continue. A write to a key that the scan has passed updates the new
 //! tree immediately. A write to a key ahead of the scan marks it as *touched*: its new hash is recorded, and overrides the one in the page.
 //! So the new tree reflects all writes, however long the scan takes.
+//!
+//! The sizes of the partition's buckets are updated and scanned in the same way, together with the tree.
 
 use crate::env::Mono;
 use bytes::Bytes;
-use gramme_core::merkle::{DEPTH_MAX, Item, Tree};
-use gramme_core::{Key, NodeId};
+use gramme_core::codec::RecordPeek;
+use gramme_core::merkle::{self, DEPTH_MAX, Item, Tree};
+use gramme_core::size::{BucketSizes, Size};
+use gramme_core::{Key, NodeId, Record};
 use std::collections::BTreeMap;
 
 /// The Merkle tree of one partition, with the state of its scans and audits.
 #[derive(Default)]
 pub(crate) struct TreeState {
     tree: Option<Tree>,
+    /// `None` until a scan has read all rows, unless the checkpoint had the sizes.
+    sizes: Option<BucketSizes>,
     scan: Option<Scanning>,
-    /// Whether the stored checkpoint equals `tree`.
+    /// Whether the stored checkpoint equals `tree` and `sizes`.
     checkpointed: bool,
+    /// Whether a checkpoint is stored, equal or not. The next change must clear it.
+    has_checkpoint: bool,
     dirty: bool,
     /// The result of the audits with each other home.
     pub(crate) audits: BTreeMap<NodeId, AuditState>,
@@ -26,7 +34,7 @@ pub(crate) struct TreeState {
     pub(crate) scan_wanted: bool,
     /// The number of rows in the last scan that could not be read or whose values fail their checksums.
     pub(crate) corrupt: u64,
-    /// How many scans built a tree that differed from the incrementally updated one.
+    /// How many scans built a tree, or sizes, that differed from the incrementally updated ones.
     pub(crate) mismatches: u64,
 }
 
@@ -39,17 +47,58 @@ pub(crate) struct AuditState {
     pub(crate) differs_since: Option<Mono>,
 }
 
+/// What one record adds to its partition's tree and to its bucket's size. The default is that of no record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    item: Item,
+    size: Size,
+}
+
+impl Footprint {
+    /// `encoded` is `record` as it is stored.
+    pub(crate) fn from_record(key: &Key, record: &Record, encoded: &[u8]) -> Footprint {
+        Footprint { item: merkle::item(key, record), size: Size::from_record(key, record, encoded) }
+    }
+
+    /// `record` must not be a summary.
+    #[inline]
+    pub(super) fn from_peek(key: &Key, record: &RecordPeek<'_>) -> Footprint {
+        Footprint { item: merkle::item_of_one(key, record), size: Size::from_peek(key, record) }
+    }
+}
+
 struct Scanning {
     tree: Tree,
+    sizes: BucketSizes,
     /// The last key that the scan has added to the new tree.
     cursor: Option<Bytes>,
-    touched: BTreeMap<Bytes, Item>,
+    touched: BTreeMap<Bytes, Footprint>,
+}
+
+impl Scanning {
+    fn change(&mut self, key: &[u8], before: Footprint, after: Footprint) {
+        self.tree.change(key, before.item, after.item);
+        self.sizes.change(key, before.size, after.size);
+    }
 }
 
 impl TreeState {
-    /// Starts with the tree of a checkpoint, or without one.
-    pub(crate) fn new(tree: Option<Tree>) -> TreeState {
-        TreeState { checkpointed: tree.is_some(), tree, ..TreeState::default() }
+    /// Starts from a checkpoint. If that has no sizes, requests a scan.
+    pub(crate) fn from_checkpoint(sizes: Option<BucketSizes>, tree: Tree) -> TreeState {
+        let (tree, scan_wanted) = (Some(tree), sizes.is_none());
+        TreeState {
+            tree,
+            sizes,
+            checkpointed: true,
+            has_checkpoint: true,
+            scan_wanted,
+            ..TreeState::default()
+        }
+    }
+
+    /// The sizes of the partition's buckets, if they have been counted.
+    pub(crate) fn sizes(&self) -> Option<&BucketSizes> {
+        self.sizes.as_ref()
     }
 
     /// The tree, if it has been built.
@@ -57,40 +106,50 @@ impl TreeState {
         self.tree.as_ref()
     }
 
-    /// Updates the trees for a key whose hash has changed. Returns whether the stored checkpoint was valid before this
-    /// change.
-    pub(crate) fn changed(&mut self, key: &Key, before: Item, after: Item) -> bool {
+    /// Updates the trees and sizes for a key that has changed. Returns whether a stored checkpoint must be cleared.
+    pub(crate) fn changed(&mut self, key: &Key, before: Footprint, after: Footprint) -> bool {
         if let Some(tree) = &mut self.tree {
-            tree.change(key.as_bytes(), before, after);
+            tree.change(key.as_bytes(), before.item, after.item);
             self.dirty = true;
+        }
+        if let Some(sizes) = &mut self.sizes {
+            sizes.change(key.as_bytes(), before.size, after.size);
         }
         if let Some(scan) = &mut self.scan {
             if scan.cursor.as_ref().is_some_and(|cursor| key.as_bytes() <= &cursor[..]) {
-                scan.tree.change(key.as_bytes(), before, after);
+                scan.change(key.as_bytes(), before, after);
             } else {
                 scan.touched.insert(Bytes::copy_from_slice(key.as_bytes()), after);
             }
         }
-        std::mem::take(&mut self.checkpointed)
+        self.checkpointed = false;
+        std::mem::take(&mut self.has_checkpoint)
     }
 
     /// Drops a tree that may be wrong. The next scan builds it again.
     pub(crate) fn forget(&mut self) {
-        (self.tree, self.scan, self.checkpointed) = (None, None, false);
+        (self.tree, self.sizes, self.scan) = (None, None, None);
+        (self.checkpointed, self.has_checkpoint) = (false, false);
     }
 
-    /// Returns the tree if it should be checkpointed: it differs from the stored checkpoint, and has not changed since the last call.
-    /// `even_busy` waives the second condition.
-    pub(crate) fn take_checkpoint(&mut self, even_busy: bool) -> Option<&Tree> {
+    /// Drops sizes that may be wrong, and requests a scan that counts them again.
+    pub(crate) fn recount(&mut self) {
+        (self.sizes, self.scan, self.scan_wanted) = (None, None, true);
+    }
+
+    /// Returns the tree and the sizes if they should be checkpointed: they differ from the stored checkpoint, and have not changed since
+    /// the last call. `even_busy` waives the second condition.
+    pub(crate) fn take_checkpoint(&mut self, even_busy: bool) -> Option<(&Tree, Option<&BucketSizes>)> {
         let is_busy = std::mem::take(&mut self.dirty) && !even_busy;
         let tree = self.tree.as_ref().filter(|_| !self.checkpointed && !is_busy)?;
-        self.checkpointed = true;
-        Some(tree)
+        (self.checkpointed, self.has_checkpoint) = (true, true);
+        Some((tree, self.sizes.as_ref()))
     }
 
     /// Begins a scan with an empty new tree.
     pub(crate) fn begin_scan(&mut self) {
-        self.scan = Some(Scanning { tree: Tree::new(DEPTH_MAX), cursor: None, touched: BTreeMap::new() });
+        let (tree, sizes) = (Tree::new(DEPTH_MAX), BucketSizes::default());
+        self.scan = Some(Scanning { tree, sizes, cursor: None, touched: BTreeMap::new() });
     }
 
     /// Prepares for the next page by forgetting the touched keys. The caller must then wait until all earlier writes
@@ -101,19 +160,19 @@ impl TreeState {
         }
     }
 
-    /// Adds a page to the new tree. `items` has the hashes of all keys after the previous page, up to and including
+    /// Adds a page to the new tree. `items` has the footprints of all keys after the previous page, up to and including
     /// `last`, in key order. `last` is `None` for the last page.
-    pub(crate) fn add_page(&mut self, items: &[(Bytes, Item)], last: Option<Bytes>) {
+    pub(crate) fn add_page(&mut self, items: &[(Bytes, Footprint)], last: Option<Bytes>) {
         let Some(scan) = &mut self.scan else { return };
         let within = |key: &Bytes| last.as_ref().is_none_or(|last| key <= last);
         let touched = std::mem::take(&mut scan.touched);
         for (key, scanned) in items {
-            scan.tree.change(key, 0, touched.get(key).copied().unwrap_or(*scanned));
+            scan.change(key, Footprint::default(), touched.get(key).copied().unwrap_or(*scanned));
         }
         let is_in_page = |key: &Bytes| items.binary_search_by(|item| item.0.cmp(key)).is_ok();
         for (key, item) in &touched {
             if within(key) && !is_in_page(key) {
-                scan.tree.change(key, 0, *item);
+                scan.change(key, Footprint::default(), *item);
             }
         }
         // Touched keys after `last` need no work here, since a later page shows them.
@@ -121,7 +180,8 @@ impl TreeState {
     }
 
     /// Ends a scan after its last page. The new tree, folded to `depth`, replaces the old one, unless some rows were unreadable
-    /// (`is_intact` is `false`) and an old tree exists. Returns whether the two trees differed.
+    /// (`is_intact` is `false`) and an old tree exists. The new sizes are used only if all rows were readable. Returns whether the two
+    /// trees differed.
     pub(crate) fn end_scan(&mut self, depth: u8, now: Mono, is_intact: bool) -> bool {
         let Some(scan) = self.scan.take() else { return false };
         (self.scanned_at, self.scan_wanted) = (Some(now), false);
@@ -137,7 +197,12 @@ impl TreeState {
             self.checkpointed = false;
             self.tree = Some(built);
         }
-        self.mismatches += u64::from(differed);
+        let mut sizes_differed = false;
+        if is_intact && self.sizes.as_ref() != Some(&scan.sizes) {
+            sizes_differed = self.sizes.as_ref().is_some_and(|old| !old.has_overflowed());
+            (self.sizes, self.checkpointed) = (Some(scan.sizes), false);
+        }
+        self.mismatches += u64::from(differed || sizes_differed);
         differed
     }
 
@@ -149,5 +214,21 @@ impl TreeState {
     /// Drops the new tree of a scan that failed.
     pub(crate) fn scan_failed(&mut self) {
         self.scan = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise a crash would bring back a tree that lacks the write.
+    #[test]
+    fn a_write_clears_the_checkpoint_of_a_tree_that_a_scan_has_replaced() {
+        let mut state = TreeState::from_checkpoint(Some(BucketSizes::default()), Tree::new(3));
+        state.begin_scan();
+        state.add_page(&[], None);
+        state.end_scan(2, Mono(0), true);
+        let written = Footprint { item: 7, size: Size { keys: 1, deleted_last: 0, bytes: 2 } };
+        assert!(state.changed(&Key::new("b", b"k").expect("a valid key"), Footprint::default(), written));
     }
 }

@@ -12,8 +12,9 @@ use gramme_core::collection::{Version, read_versions, write_versions};
 use gramme_core::frontier::{read_frontier, write_frontier};
 use gramme_core::gossip::{Entry, Name, read_entry, write_entry};
 use gramme_core::limits::ELEMENT_ROW_NAME_BYTES_MAX;
-use gramme_core::merkle::{Tree, read_tree, write_tree};
+use gramme_core::merkle::{Item, Tree, read_tree, write_tree};
 use gramme_core::seen::SeenRow;
+use gramme_core::size::BucketSizes;
 use gramme_core::{Frontier, Incarnation, Key, NodeId, PartitionId, Record, SmallBytes, Stamp, concat_bytes};
 use gramme_storage::NODE_ROWS;
 use gramme_wire::Remembered;
@@ -63,6 +64,8 @@ pub const KIND_ACCEPTOR: u8 = 0x21;
 pub const KIND_ELEMENT: u8 = 0x22;
 /// Like [`KIND_ELEMENT`], for a hint.
 pub const KIND_HINT_ELEMENT: u8 = 0x23;
+/// The sizes of a home's buckets, valid while the checkpoint in [`KIND_TREE`] has the root that this row names: `rest` empty.
+pub const KIND_SIZES: u8 = 0x24;
 
 /// The row key of an element of the record in `row`.
 pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {
@@ -361,6 +364,23 @@ pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
     let tree = read_tree(&mut r)?;
     r.end()?;
     Ok(tree)
+}
+
+/// Encodes the sizes of a partition's buckets, and the root of its Merkle tree at that moment.
+pub fn encode_sizes(root: Item, sizes: &BucketSizes) -> Bytes {
+    let mut w = Writer::with_capacity(64);
+    w.u8(VERSION);
+    w.u128(root);
+    sizes.write(&mut w);
+    finish_sealed(w)
+}
+
+/// Decodes the output of [`encode_sizes`].
+pub fn decode_sizes(bytes: &[u8]) -> Result<(Item, BucketSizes), BadBytes> {
+    let mut r = unseal(bytes, VERSION)?;
+    let decoded = (r.u128()?, BucketSizes::read(&mut r)?);
+    r.end()?;
+    Ok(decoded)
 }
 
 /// Encodes an element's row: the element's versions in each sibling that is a large collection. See [`gramme_core::collection::rows`].

@@ -28,5 +28,6 @@ mod ring;
 mod rounds;
 mod sets;
 mod silence;
+mod sizes;
 mod trees;
 mod world;

@@ -14,6 +14,7 @@ use crate::check::history::{History, PutOp};
 use crate::check::{convergence, ring};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
+use crate::harness::sizes;
 use crate::workload::client::Client;
 use crate::workload::counter::{CounterClient, counter_key};
 use crate::workload::fields::{FieldsClient, hash};
@@ -120,6 +121,7 @@ impl<'a> Course<'a> {
             }
         }
         facts.counts = self.world.log.borrow().counts().clone();
+        facts.wrong_sizes = self.wrong_sizes(&asker);
         // Stored Merkle trees do not reflect rows that were damaged or lost silently after the trees were built.
         let has_reliable_disks = !(0..self.plan.knobs.machines()).any(|host| self.has_unreliable_disk(host));
         if self.plan.knobs.audit_ms < SHORT_AUDIT_MS && has_reliable_disks {
@@ -282,6 +284,29 @@ impl<'a> Course<'a> {
         let is_stranger = |dump: &Dump| ring::is_stranger(&chain, first, dump, &dumps, was_lost(dump));
         let strange: Vec<bool> = dumps.iter().map(is_stranger).collect();
         dumps.into_iter().zip(strange).filter(|(_, strange)| !strange).map(|(dump, _)| dump).collect()
+    }
+
+    /// Describes where the bucket sizes in memory differ from the rows on disk. Allows time for scans and writes that are in progress.
+    fn wrong_sizes(&self, asker: &FinalReader<'_>) -> Vec<String> {
+        let differences = |&host: &usize| {
+            let (shards, dump) = (self.cluster.nodes(host), dump(&self.world, host));
+            sizes::differences(&asker.layout, host, &shards, &dump, self.has_unreliable_disk(host))
+        };
+        let loses_rows = |host: usize| {
+            self.plan.faults.iter().any(|timed| match timed.fault {
+                Fault::SilentLoss { host: affected } | Fault::Lies { host: affected, .. } => affected == host,
+                _ => false,
+            })
+        };
+        let deadline_ms = self.now_ms() + RECOUNT_MS;
+        loop {
+            let hosts = asker.hosts.iter().filter(|&&host| !loses_rows(host));
+            let wrong: Vec<String> = hosts.flat_map(differences).collect();
+            if wrong.is_empty() || self.now_ms() >= deadline_ms || self.world.fatal_error().is_some() {
+                return wrong;
+            }
+            self.advance(self.now_ms() + POLL_MS);
+        }
     }
 
     fn counted(&self, event: &str) -> u64 {
@@ -547,6 +572,8 @@ pub struct Facts {
     pub needless_repairs: u64,
     /// A description of each stored Merkle tree that differs from its home's rows.
     pub wrong_trees: Vec<String>,
+    /// A description of each partition whose bucket sizes differ from its home's rows.
+    pub wrong_sizes: Vec<String>,
     /// How often each event had happened by the end of the final reads.
     pub counts: BTreeMap<&'static str, u64>,
     /// The number of keys for which a disk held nothing but tombstones when the faults ended, over all disks.
@@ -602,6 +629,8 @@ const LATE_POLL_MS: u64 = 10_000;
 const POLL_MS: u64 = 1_000;
 /// The time within which a converged cluster answers a read.
 const READ_MS: u64 = 4_000;
+/// The time within which a home has counted its buckets. A scan that has failed is retried after 30 seconds.
+const RECOUNT_MS: u64 = 40_000;
 const READ_ATTEMPTS: usize = 4;
 /// The time from the last read until its repairs are durable and bucket settings have spread.
 const SETTLE_MS: u64 = 6_000;

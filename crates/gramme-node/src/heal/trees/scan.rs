@@ -1,17 +1,18 @@
-//! Scans a partition page by page, to build its Merkle tree if there is no valid checkpoint. A slow periodic scan, the *scrub*, also checks
-//! that all rows are readable, that their checksums match, and that the tree is correct.
+//! Scans a partition page by page, to build its Merkle tree and count its buckets if there is no valid checkpoint. A slow periodic scan,
+//! the *scrub*, also checks that all rows are readable, that their checksums match, and that the tree is correct.
 //!
 //! A shard scans one partition at a time, and each page is charged to the background budget. An unreadable row is counted and skipped, so
 //! it blocks neither the tree nor the other rows.
 
 use crate::env::Mono;
 use crate::probe::{Probe, Work};
+use crate::replica::Footprint;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{ROW_COST_BYTES, TREE_PAGE_BYTES, TREE_PAGE_ROWS};
-use gramme_core::merkle::{FAN_OUT, KEYS_PER_LEAF, item};
+use gramme_core::merkle::{FAN_OUT, KEYS_PER_LEAF};
 use gramme_core::{Key, PartitionId, Record};
 use gramme_storage::{EngineError, Scan};
 use std::time::Duration;
@@ -75,7 +76,10 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
         let page = page(node, partition, after.take()).await?;
         corrupt += page.corrupt.len() as u64;
         is_intact &= page.is_intact;
-        let items: Vec<_> = page.rows.iter().map(|(key, record)| (key.joined(), item(key, record))).collect();
+        let footprint = |((key, record), encoded): (&(Key, Record), &Bytes)| {
+            (key.joined(), Footprint::from_record(key, record, encoded))
+        };
+        let items: Vec<_> = page.rows.iter().zip(&page.encoded).map(footprint).collect();
         let last = page.next.as_ref().map(rows::rest);
         trees.with(partition, |watched| watched.add_page(&items, last));
         if page.next.is_none() {
@@ -108,6 +112,8 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
 pub(crate) struct ScannedPage {
     /// The records that can be read, in order of key.
     pub(crate) rows: Vec<(Key, Record)>,
+    /// The same records as they are stored.
+    encoded: Vec<Bytes>,
     /// Rows that cannot be read, or that hold a value which fails its checksum.
     pub(crate) corrupt: Vec<Bytes>,
     /// False if an unreadable row is missing from `rows`.
@@ -138,6 +144,7 @@ pub(crate) async fn page_within(
     let next = page.rows.last().filter(|_| page.more).map(|last| last.0.clone());
     let mut read = ScannedPage {
         rows: Vec::with_capacity(page.rows.len()),
+        encoded: Vec::with_capacity(page.rows.len()),
         corrupt: Vec::new(),
         is_intact: !page.damaged,
         cost: 0,
@@ -156,6 +163,7 @@ pub(crate) async fn page_within(
                     node.0.store.scanned(&row, &record);
                 }
                 read.rows.push((key, record));
+                read.encoded.push(value);
             }
             None => {
                 // Reads the row through the store, which then remembers it as damaged, so that it is mended.

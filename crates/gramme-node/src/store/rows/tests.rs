@@ -1,6 +1,7 @@
 use super::*;
 use gramme_core::Dot;
 use gramme_core::codec::{checksum32, encode_record};
+use gramme_core::size::Size;
 use gramme_damage::Samples;
 use std::fmt::Debug;
 
@@ -16,6 +17,7 @@ const GOSSIP: &str = "01 03 0300000000000000 0700000000000000 0900000000000000 0
 const BOOKMARK: &str = "01 efcdab8967452301 01 CHECKSUM";
 const ELEMENT: &str = "01 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
 const ELEMENT_OF_SIBLINGS: &str = "01 00 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
+const SIZES: &str = "01 07000000000000000000000000000000 02 01 62 01 00 04 05 6361727473 02 01 ac02 CHECKSUM";
 const INCARNATION: &str = "01 efcdab8967452301 CHECKSUM";
 
 fn golden(text: &str, sum: &str) -> Bytes {
@@ -50,6 +52,15 @@ fn a_stored_element_opens_for_ever() {
     let row = format!("0003 22 0003 01 62 6b {} {LONG_NAME_HASH}", "6e".repeat(512));
     let value = format!("01 8104 {} {}", "6e".repeat(513), &ELEMENT[3..]);
     assert_round_trip(&[b'n'; 513], &[&versions], &row, golden(&value, LONG_NAME_SUM));
+}
+
+#[test]
+fn stored_sizes_open_for_ever() {
+    let mut sizes = BucketSizes::default();
+    sizes.change(b"\x05cartsk", Size::default(), Size { keys: 2, deleted_last: 1, bytes: 300 });
+    sizes.change(b"\x01bk", Size::default(), Size { keys: 1, deleted_last: 0, bytes: 4 });
+    assert_eq!(encode_sizes(7, &sizes), golden(SIZES, SIZES_SUM));
+    assert_eq!(decode_sizes(&golden(SIZES, SIZES_SUM)), Ok((7, sizes)));
 }
 
 #[test]
@@ -235,6 +246,7 @@ fn damaged_rows_are_refused_or_mean_something_that_can_be_stored() {
     let mut tree = Tree::new(2);
     tree.change(b"\x01bk", 0, 7);
     damage(encode_tree(&tree), |b| decode_tree(b), encode_tree);
+    damage(golden(SIZES, SIZES_SUM), |b| decode_sizes(b), |(root, sizes)| encode_sizes(*root, sizes));
 }
 
 /// Encodes a tree as earlier releases did.
@@ -246,6 +258,7 @@ fn tree_with_flags(tree: &Tree, flags: u8) -> Bytes {
     finish_sealed(w)
 }
 
+const SIZES_SUM: &str = "9f72f40e";
 const SEEN_SUM: &str = "75936371";
 const GOSSIP_SUM: &str = "262b9aeb";
 const BOOKMARK_SUM: &str = "f2a0f983";

@@ -1,0 +1,50 @@
+//! Reports the sizes of a partition's buckets, which the home keeps up to date together with its Merkle tree.
+
+use crate::replica::Replica;
+use crate::request::{BucketSize, Health, PartitionSizes};
+use crate::shard::Node;
+use gramme_core::size::{BucketSizes, Size};
+use gramme_core::{NodeId, PartitionId};
+
+impl Node {
+    /// The sizes of the buckets in this node's own rows of a partition, including writes that are not yet durable. `None` if this shard is
+    /// not a home of the partition, or has yet to count its rows.
+    pub fn stored_sizes(&self, partition: PartitionId) -> Option<BucketSizes> {
+        self.0.trees.with(partition, |state| state.sizes().cloned()).flatten()
+    }
+
+    /// The sizes of a partition's buckets, if this node's replica can stand for the partition.
+    pub(super) fn partition_sizes(&self, partition: PartitionId) -> PartitionSizes {
+        let home = self.home(partition).filter(|home| self.is_complete(home) && !self.is_behind(home));
+        let Some(sizes) = home.and_then(|_| self.stored_sizes(partition)) else {
+            return PartitionSizes::Unknown;
+        };
+        if sizes.has_overflowed() {
+            return PartitionSizes::TooManyBuckets;
+        }
+        let visible = |(bucket, size): (&str, Size)| {
+            let keys = size.visible_keys(self.settings(bucket).mode);
+            (keys > 0).then(|| BucketSize { bucket: bucket.to_owned(), keys, bytes: size.bytes })
+        };
+        let buckets = sizes.iter().filter_map(visible).collect();
+        PartitionSizes::Counted {
+            buckets,
+            is_first_home: self.first_usable_home(partition) == Some(self.id()),
+        }
+    }
+
+    /// Whether a replica lacks writes that a reachable home had at their last comparison.
+    fn is_behind(&self, replica: &Replica) -> bool {
+        let (partition, behind) = (replica.partition(), self.0.exchange.behind.borrow());
+        self.co_homes(partition).into_iter().filter(|&peer| self.health(peer) != Health::Down).any(|peer| {
+            behind.get(&(partition, peer)).is_some_and(|behind| !replica.seen().contains(&behind.theirs))
+        })
+    }
+
+    /// The first of a partition's homes that is neither down nor known to be without a complete replica.
+    fn first_usable_home(&self, partition: PartitionId) -> Option<NodeId> {
+        let is_usable =
+            |home: &NodeId| self.health(*home) != Health::Down && !self.0.exchange.is_incomplete(*home);
+        self.live().reads().homes(partition).iter().copied().find(is_usable)
+    }
+}
