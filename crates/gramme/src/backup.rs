@@ -14,7 +14,10 @@ mod list;
 mod local;
 mod location;
 mod manifest;
+mod notice;
 mod prune;
+#[cfg(test)]
+mod races;
 mod restore;
 mod s3;
 mod save;
@@ -46,7 +49,7 @@ pub(crate) struct Backup {
 enum Action {
     /// Copy the records of a running cluster into a directory or an S3 bucket
     #[command(
-        after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with\n`gramme backup prune`. For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_REGION\nor AWS_ENDPOINT_URL."
+        after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with `gramme backup prune`. For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL."
     )]
     Create(create::Create),
     /// Show the backups in a directory, and which of them lack files
@@ -57,7 +60,7 @@ enum Action {
     Verify(verify::Verify),
     /// Delete all but the newest backups
     #[command(
-        after_help = "Examples:\n  gramme backup prune /backups/shop --keep 30 --dry-run\n  gramme backup prune /backups/shop --keep 30\n\nFiles that the remaining backups need are kept. It is safe to interrupt and repeat."
+        after_help = "Examples:\n  gramme backup prune /backups/shop --keep 30 --dry-run\n  gramme backup prune /backups/shop --keep 30\n\nFiles that the remaining backups need are kept. It is safe to interrupt and repeat, and to run during a backup."
     )]
     Prune(prune::Prune),
 }

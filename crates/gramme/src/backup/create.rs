@@ -9,7 +9,7 @@ use super::users;
 use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::output::{counted, grouped, print_json, print_text};
 use crate::support::progress::Progress;
 use clap::Args;
 use gramme_api::settings::Buckets;
@@ -50,11 +50,9 @@ impl Create {
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };
-        let name = backup_dir.begin(&name_of(SystemTime::now()))?;
-        let previous = if self.full { None } else { backup_dir.newest().ok().flatten() };
-        let previous =
-            previous.filter(|previous| previous.cluster == cluster && previous.partitions == partitions);
-        let target = Arc::new(Target { backup_dir, name: name.clone(), cluster: id, partitions, previous });
+        let target =
+            Arc::new(Target::begin(backup_dir, &name_of(SystemTime::now()), id, partitions, self.full)?);
+        let name = target.name.clone();
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&client, &target, &mut progress).await;
         let time = progress.end();
@@ -101,7 +99,7 @@ impl Create {
         };
         let new =
             if written < manifest.bytes() { format!(" ({} new)", grouped(written)) } else { String::new() };
-        print_line(&format!(
+        print_text(&format!(
             "backup {}: {}{users} in {} bytes{new}, in {seconds:.1} s{reused}",
             manifest.name,
             counted(manifest.records(), "record", "records"),

@@ -3,8 +3,9 @@
 use super::local::Local;
 use super::location::Location;
 use super::manifest::Manifest;
+use super::notice::Notices;
 use super::s3::S3;
-use super::storage::{Listing, MANIFEST, PARTIAL, Storage};
+use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage};
 use crate::support::failure::Failure;
 use crate::support::output::counted;
 use bytes::Bytes;
@@ -49,14 +50,21 @@ impl BackupDir {
     }
 
     pub(super) fn manifest(&self, name: &str) -> Result<Manifest, Failure> {
-        let file = format!("{name}/{MANIFEST}");
-        let bytes = self.storage.read(&file)?.ok_or_else(|| {
+        self.manifest_unless_pruned(name)?.ok_or_else(|| {
             let dir = self.storage.location();
             Failure::missing(format!(
                 "there is no backup {name:?} in {dir}: `gramme backup list {dir}` shows those that are there"
             ))
-        })?;
-        Manifest::read(&bytes).map_err(|problem| Failure::failed(format!("{} {problem}", self.path(&file))))
+        })
+    }
+
+    /// Reads the manifest of a listed backup, which a prune may have deleted since.
+    pub(super) fn manifest_unless_pruned(&self, name: &str) -> Result<Option<Manifest>, Failure> {
+        let file = format!("{name}/{MANIFEST}");
+        let Some(bytes) = self.storage.read(&file)? else { return Ok(None) };
+        Manifest::read(&bytes)
+            .map(Some)
+            .map_err(|problem| Failure::failed(format!("{} {problem}", self.path(&file))))
     }
 
     /// Says how many files of a backup are missing or have the wrong size, if any.
@@ -84,13 +92,26 @@ impl BackupDir {
         Err(Failure::failed(format!("too many backups began as {}: try again", self.path(time))))
     }
 
-    /// Completes a backup, unless a concurrent prune has deleted one of its files.
+    /// Completes a backup, unless a concurrent prune has deleted one of its files, or is about to.
     pub(super) fn complete(&self, manifest: &Manifest) -> Result<(), Failure> {
         let text = serde_json::to_vec_pretty(manifest).map_err(std::io::Error::from)?;
         self.storage.publish(&manifest.name, text.into())?;
-        let Some(problem) = self.missing_files(&self.storage.list()?, manifest) else { return Ok(()) };
-        self.storage.remove(&format!("{}/{MANIFEST}", manifest.name))?;
-        Err(Failure::failed(format!("files were deleted during the backup ({problem}): create it again")))
+        // In this order, because a prune removes its notice after the files.
+        let notices = Notices::read(self)?;
+        if let Some(problem) = self.missing_files(&self.storage.list()?, manifest) {
+            self.storage.remove(&format!("{}/{MANIFEST}", manifest.name))?;
+            return Err(Failure::failed(format!(
+                "files were deleted during the backup ({problem}): create it again"
+            )));
+        }
+        // The manifest stays: the files may yet be spared, and another prune may have kept this backup in place of older ones.
+        match manifest.files().find(|(file, _)| notices.contain(file)) {
+            Some((file, _)) => Err(Failure::failed(format!(
+                "a prune is deleting files that this backup needs, such as {}: create it again",
+                self.path(file)
+            ))),
+            None => Ok(()),
+        }
     }
 }
 
@@ -105,7 +126,7 @@ pub(super) fn names(listing: &Listing) -> Vec<&str> {
 
 /// Returns the time in a backup's name, and its number within that second. Returns `None` if Gramme did not choose the name.
 pub(super) fn age(name: &str) -> Option<(&str, u64)> {
-    let name = name.strip_suffix(PARTIAL).unwrap_or(name);
+    let name = name.strip_suffix(PARTIAL).map_or(name, |name| name.trim_end_matches(PRUNED));
     let (time, number) = name.split_once('-').unwrap_or((name, "1"));
     let shape = time.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
     shape.eq(*b"00000000T000000Z").then_some((time, u64::from(number.parse::<u32>().ok()?)))
@@ -153,6 +174,20 @@ pub(super) mod tests {
         let name = backup_dir.begin("20260101T000000Z").unwrap();
         assert!(backup_dir.complete(&manifest(&name)).unwrap_err().message().contains("2 files are missing"));
         assert!(backup_dir.newest().unwrap().is_none());
+    }
+
+    #[test]
+    fn a_local_backup_cannot_be_published_once_a_prune_has_touched_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let backup_dir = in_dir(dir.path());
+        let name = backup_dir.begin("20260101T000000Z").unwrap();
+        for file in ["p0000.rows", "p0001.rows"] {
+            backup_dir.storage.write(&name, file, Bytes::new()).unwrap();
+        }
+        backup_dir.storage.remove(&format!("{name}{PARTIAL}/p0000.rows")).unwrap();
+        assert!(backup_dir.storage.publish(&name, Bytes::new()).is_err());
+        backup_dir.storage.remove(&format!("{name}{PARTIAL}/p0001.rows")).unwrap();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]

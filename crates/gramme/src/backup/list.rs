@@ -6,7 +6,7 @@ use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
 use crate::support::failure::Failure;
-use crate::support::output::{grouped, lines, print_json, print_line, remark, table};
+use crate::support::output::{grouped, lines_hiding, print_json, print_line, remark, table};
 use clap::Args;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ impl List {
         let mut rows = table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER", "STATE"]);
         let (mut all, mut problems) = (Vec::new(), Vec::new());
         for name in names {
-            let manifest = backup_dir.manifest(name);
+            let Some(manifest) = backup_dir.manifest_unless_pruned(name).transpose() else { continue };
             let problem = match &manifest {
                 Ok(manifest) => backup_dir.missing_files(&listing, manifest),
                 Err(failure) => Some(failure.message().to_string()),
@@ -63,7 +63,7 @@ impl List {
         if self.json {
             return print_json(&all.into());
         }
-        print_line(&lines(&rows))?;
+        print_line(&lines_hiding(&rows, &["PARTITIONS", "REUSED", "CLUSTER"]))?;
         problems.iter().for_each(|problem| remark(problem));
         Ok(())
     }

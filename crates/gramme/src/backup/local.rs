@@ -1,6 +1,6 @@
 //! Stores backups in a local directory. A backup is written to `NAME.partial`, and renamed when it is complete.
 
-use super::storage::{Listing, MANIFEST, PARTIAL, Storage};
+use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage};
 use crate::support::failure::Failure;
 use bytes::Bytes;
 use std::fs;
@@ -23,11 +23,29 @@ impl Local {
     fn partial(&self, backup: &str) -> PathBuf {
         self.dir.join(format!("{backup}{PARTIAL}"))
     }
+
+    /// Returns the path at which to delete a file. An unfinished backup is first renamed, so that its `create` cannot complete it any more.
+    fn path_to_delete(&self, file: &str) -> Result<PathBuf, Failure> {
+        let unfinished =
+            file.split_once('/').and_then(|(dir, name)| Some((dir.strip_suffix(PARTIAL)?, name)));
+        let Some((backup, name)) = unfinished.filter(|(backup, _)| !backup.ends_with(PRUNED)) else {
+            return Ok(self.dir.join(file));
+        };
+        let (partial, pruned) = (self.partial(backup), self.partial(&format!("{backup}{PRUNED}")));
+        match fs::rename(&partial, &pruned) {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(Failure::io("cannot delete", &partial, &e)),
+            _ => Ok(pruned.join(name)),
+        }
+    }
 }
 
 impl Storage for Local {
     fn location(&self) -> String {
         self.dir.display().to_string()
+    }
+
+    fn has_references(&self) -> bool {
+        false
     }
 
     fn list(&self) -> Result<Listing, Failure> {
@@ -67,7 +85,7 @@ impl Storage for Local {
     }
 
     fn remove(&self, file: &str) -> Result<(), Failure> {
-        let path = self.dir.join(file);
+        let path = self.path_to_delete(file)?;
         match fs::remove_file(&path) {
             Ok(()) => {}
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),

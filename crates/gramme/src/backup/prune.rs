@@ -1,14 +1,16 @@
 //! `gramme backup prune`: deletes old backups, and what interrupted backups have left behind.
 //!
 //! Invariant: manifests are deleted before any other file, and no file that a remaining manifest names is deleted. So every backup that
-//! `gramme backup list` shows is intact, wherever the command is interrupted.
+//! `gramme backup list` shows is intact, wherever the command is interrupted. [`notice`] protects the backups that are being created meanwhile.
 
 use super::dir::{BackupDir, age, names};
 use super::location::Location;
+use super::manifest::Manifest;
 use super::no_backup_in;
-use super::storage::{Listing, MANIFEST, STARTED};
+use super::notice::{self, Notices};
+use super::storage::{MANIFEST, STARTED};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, print_json, print_line};
+use crate::support::output::{counted, print_json, print_text};
 use crate::support::progress::Steps;
 use clap::Args;
 use serde_json::json;
@@ -31,39 +33,38 @@ pub(super) struct Prune {
 }
 
 #[derive(Debug, Default)]
-struct Plan<'a> {
+pub(super) struct Plan {
     /// The backups that stay, newest first.
-    kept: Vec<&'a str>,
+    kept: Vec<String>,
     /// The backups to delete, newest first.
-    removed: Vec<&'a str>,
+    removed: Vec<String>,
     /// The files to delete, in that order.
-    files: Vec<&'a str>,
+    files: Vec<String>,
+    /// The notices of killed prunes that are no longer needed.
+    obsolete_notices: Vec<String>,
 }
 
 impl Prune {
     pub(super) fn run(self) -> Result<(), Failure> {
         let backup_dir = BackupDir::open(&self.dir)?;
-        let listing = backup_dir.storage.list()?;
-        let Plan { kept, removed, files } = plan(&backup_dir, &listing, self.keep)?;
-        if kept.is_empty() {
+        let mut plan = Plan::make(&backup_dir, self.keep)?;
+        if plan.kept.is_empty() {
             return Err(no_backup_in(&backup_dir));
         }
         if !self.dry_run {
-            let mut steps = Steps::begin(files.len() as u64, self.json);
-            for (done, file) in (0..).zip(&files) {
-                steps.at(done, "deleting files");
-                backup_dir.storage.remove(file)?;
-            }
+            let mut steps = Steps::begin(plan.files.len() as u64, self.json);
+            plan.carry_out(&backup_dir, |done| steps.at(done, "deleting files"))?;
             steps.end();
         }
+        let Plan { kept, removed, files, .. } = plan;
         if self.json {
             return print_json(
                 &json!({ "kept": kept, "removed": removed, "files": files.len(), "dry_run": self.dry_run }),
             );
         }
         let verb = if self.dry_run { "would delete" } else { "deleted" };
-        removed.iter().rev().try_for_each(|name| print_line(&format!("{verb} backup {name}")))?;
-        print_line(&format!(
+        removed.iter().rev().try_for_each(|name| print_text(&format!("{verb} backup {name}")))?;
+        print_text(&format!(
             "{verb} {} and {}, keeping {}",
             counted(removed.len() as u64, "backup", "backups"),
             counted(files.len() as u64, "file", "files"),
@@ -72,43 +73,86 @@ impl Prune {
     }
 }
 
-/// Decides what to delete. Backups that lack files do not count towards `keep`, and those that somebody has renamed always stay.
-fn plan<'a>(backup_dir: &BackupDir, listing: &'a Listing, keep: u32) -> Result<Plan<'a>, Failure> {
-    let mut plan = Plan::default();
-    let mut needed = BTreeSet::new();
-    let mut complete = BTreeMap::<String, u32>::new();
-    // An unfinished backup may still be running. Its files stay until it is too old to be kept anyway.
-    let mut cutoff = None;
-    for name in names(listing).into_iter().rev() {
-        let manifest = backup_dir.manifest(name).map_err(|failure| {
-            Failure::failed(format!(
-                "nothing was deleted, because it is unknown which files backup {name} needs (to give it up, delete its {MANIFEST}): {}",
-                failure.message()
-            ))
-        })?;
-        if age(name).is_some() {
-            let newer = complete.entry(manifest.cluster.clone()).or_default();
-            if *newer == keep {
-                plan.removed.push(name);
-                continue;
+impl Plan {
+    /// Decides what to delete. Backups that lack files, or are about to, do not count towards `keep`. Those that somebody has renamed always
+    /// stay.
+    pub(super) fn make(backup_dir: &BackupDir, keep: u32) -> Result<Plan, Failure> {
+        // As in `BackupDir::complete`, a backup is safe only by the notices and then the files that are seen after its manifest.
+        let listing = backup_dir.storage.list()?;
+        let notices = Notices::read(backup_dir)?;
+        let mut lasting = backup_dir.storage.list()?;
+        let mut plan = Plan { obsolete_notices: notices.obsolete(&lasting), ..Plan::default() };
+        lasting.retain(|file, _| !notices.contain(file));
+
+        let mut needed = BTreeSet::new();
+        let mut complete = BTreeMap::<String, u32>::new();
+        // An unfinished backup may still be running. Its files stay until it is too old to be kept anyway.
+        let mut cutoff = None;
+        for name in names(&listing).into_iter().rev() {
+            let Some(manifest) = read_manifest(backup_dir, name)? else { continue };
+            if age(name).is_some() {
+                let newer = complete.entry(manifest.cluster.clone()).or_default();
+                if *newer == keep {
+                    plan.removed.push(name.to_string());
+                    continue;
+                }
+                *newer += u32::from(backup_dir.missing_files(&lasting, &manifest).is_none());
+                if *newer == keep {
+                    cutoff = cutoff.or(age(name));
+                }
             }
-            *newer += u32::from(backup_dir.missing_files(listing, &manifest).is_none());
-            if *newer == keep {
-                cutoff = cutoff.or(age(name));
+            plan.kept.push(name.to_string());
+            needed.extend(manifest.files().map(|(file, _)| file.to_string()));
+        }
+        for path in listing.keys().filter(|path| !needed.contains(*path)) {
+            let Some((name, file)) = path.split_once('/') else { continue };
+            let is_old = age(name).is_some() && age(name) < cutoff;
+            if is_old && !plan.kept.iter().any(|kept| kept == name) && is_backup_file(file) {
+                plan.files.push(path.clone());
             }
         }
-        plan.kept.push(name);
-        needed.extend(manifest.files().map(|(file, _)| file.to_string()));
+        plan.files.sort_by_key(|file| !file.ends_with(MANIFEST));
+        Ok(plan)
     }
-    for path in listing.keys().filter(|path| !needed.contains(*path)) {
-        let Some((name, file)) = path.split_once('/') else { continue };
-        let is_old = age(name).is_some() && age(name) < cutoff;
-        if is_old && !plan.kept.contains(&name) && is_backup_file(file) {
-            plan.files.push(path);
+
+    /// Deletes the files, and calls `progress` with the number of those that are done.
+    pub(super) fn carry_out(
+        &mut self,
+        backup_dir: &BackupDir,
+        mut progress: impl FnMut(u64),
+    ) -> Result<(), Failure> {
+        let mut own_notice = None;
+        if backup_dir.storage.has_references() && !self.files.is_empty() {
+            own_notice = Some(notice::post(backup_dir, &self.files)?);
+            self.spare_new_backups(backup_dir)?;
         }
+        for (done, file) in (0..).zip(&self.files) {
+            progress(done);
+            backup_dir.storage.remove(file)?;
+        }
+        own_notice.iter().chain(&self.obsolete_notices).try_for_each(|path| backup_dir.storage.remove(path))
     }
-    plan.files.sort_by_key(|file| !file.ends_with(MANIFEST));
-    Ok(plan)
+
+    /// Keeps the files of backups that were completed after the plan was made.
+    fn spare_new_backups(&mut self, backup_dir: &BackupDir) -> Result<(), Failure> {
+        for name in names(&backup_dir.storage.list()?) {
+            let is_known = self.kept.iter().chain(&self.removed).any(|known| known == name);
+            if !is_known && let Some(manifest) = read_manifest(backup_dir, name)? {
+                let needed: BTreeSet<&str> = manifest.files().map(|(file, _)| file).collect();
+                self.files.retain(|file| !needed.contains(file.as_str()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_manifest(backup_dir: &BackupDir, name: &str) -> Result<Option<Manifest>, Failure> {
+    backup_dir.manifest_unless_pruned(name).map_err(|failure| {
+        Failure::failed(format!(
+            "nothing was deleted, because it is unknown which files backup {name} needs (to give it up, delete its {MANIFEST}): {}",
+            failure.message()
+        ))
+    })
 }
 
 /// Whether `gramme backup create` writes files with this name.
@@ -140,14 +184,16 @@ mod tests {
         std::fs::write(dir.path().join(NAMES[0]).join("notes.txt"), "not ours").unwrap();
         for time in ["20250601T000000Z", "20260105T000000Z"] {
             let unfinished = backup_dir.begin(time).unwrap();
-            backup_dir.storage.write(&unfinished, "p0001.rows", Bytes::new()).unwrap();
+            for file in ["p0000.rows", "p0001.rows"] {
+                backup_dir.storage.write(&unfinished, file, Bytes::new()).unwrap();
+            }
         }
         let left = loop {
             let listing = backup_dir.storage.list().unwrap();
             for name in names(&listing) {
                 assert_eq!(backup_dir.missing_files(&listing, &backup_dir.manifest(name).unwrap()), None);
             }
-            match plan(&backup_dir, &listing, 1).unwrap().files.first() {
+            match Plan::make(&backup_dir, 1).unwrap().files.first() {
                 Some(file) => backup_dir.storage.remove(file).unwrap(),
                 None => break listing.into_keys().collect::<Vec<_>>(),
             }
@@ -158,6 +204,7 @@ mod tests {
             "20260104T000000Z/manifest.json",
             "20260104T000000Z/p0000.rows",
             "20260104T000000Z/p0001.rows",
+            "20260105T000000Z.partial/p0000.rows",
             "20260105T000000Z.partial/p0001.rows",
         ];
         assert_eq!(left, expected);
@@ -169,15 +216,14 @@ mod tests {
         let (_dir, backup_dir) = four_backups();
         backup_dir.storage.remove("20260104T000000Z/p0001.rows").unwrap();
         store(&backup_dir, "20260105T000000Z", "other");
-        let listing = backup_dir.storage.list().unwrap();
-        assert_eq!(plan(&backup_dir, &listing, 1).unwrap().removed, [NAMES[1], NAMES[0]]);
+        assert_eq!(Plan::make(&backup_dir, 1).unwrap().removed, [NAMES[1], NAMES[0]]);
     }
 
     #[test]
     fn nothing_is_deleted_while_a_manifest_cannot_be_read() {
         let (dir, backup_dir) = four_backups();
         std::fs::write(dir.path().join(NAMES[3]).join(MANIFEST), "{").unwrap();
-        let refusal = plan(&backup_dir, &backup_dir.storage.list().unwrap(), 1).unwrap_err();
+        let refusal = Plan::make(&backup_dir, 1).unwrap_err();
         assert!(refusal.message().contains(NAMES[3]), "{}", refusal.message());
     }
 }

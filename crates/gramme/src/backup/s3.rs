@@ -111,6 +111,10 @@ impl Storage for S3 {
         format!("s3://{}/{}", self.bucket.name(), self.prefix).trim_end_matches('/').to_string()
     }
 
+    fn has_references(&self) -> bool {
+        true
+    }
+
     fn list(&self) -> Result<Listing, Failure> {
         self.list_pages().map_err(|e| self.failure("list", "", &e))
     }

@@ -3,6 +3,7 @@
 use super::changes::{self, Partition};
 use super::dir::BackupDir;
 use super::manifest::{ChangeFile, Changes, Manifest, Part, Summary};
+use super::notice::Notices;
 use super::verify::rows_of;
 use crate::support::failure::Failure;
 use gramme_core::backup::Head;
@@ -14,7 +15,7 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) cluster: ClusterId,
     pub(super) partitions: u16,
-    /// The newest backup of this cluster, if its manifest can be read.
+    /// The newest backup of this cluster, if its manifest can be read and no prune is deleting its files.
     pub(super) previous: Option<Manifest>,
 }
 
@@ -25,6 +26,23 @@ pub(super) struct Saved {
 }
 
 impl Target {
+    /// Begins a backup at this time. Unless it is `full`, it builds on the newest one.
+    pub(super) fn begin(
+        backup_dir: BackupDir,
+        time: &str,
+        cluster: ClusterId,
+        partitions: u16,
+        full: bool,
+    ) -> Result<Target, Failure> {
+        let notices = Notices::read(&backup_dir)?;
+        let name = backup_dir.begin(time)?;
+        let previous = if full { None } else { backup_dir.newest().ok().flatten() };
+        let previous = previous
+            .filter(|previous| previous.cluster == cluster.to_string() && previous.partitions == partitions)
+            .filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)));
+        Ok(Target { backup_dir, name, cluster, partitions, previous })
+    }
+
     /// Shares the files of a partition that has had no writes. Returns `None` if the partition must be read from the cluster.
     pub(super) fn reuse(&self, partition: u16, seen: &str) -> Option<Saved> {
         self.previous.as_ref()?.part(partition).filter(|part| part.seen.as_deref() == Some(seen))?;

@@ -11,6 +11,9 @@ pub(super) trait Storage: Send + Sync {
     /// Returns the storage's location, for messages.
     fn location(&self) -> String;
 
+    /// Whether new manifests refer to the files of earlier backups, so that a prune must [announce](super::notice) what it deletes.
+    fn has_references(&self) -> bool;
+
     /// Lists the files of all backups, finished or not.
     fn list(&self) -> Result<Listing, Failure>;
 
@@ -39,5 +42,7 @@ pub(super) trait Storage: Send + Sync {
 pub(super) const MANIFEST: &str = "manifest.json";
 /// The suffix of a local directory whose backup is unfinished.
 pub(super) const PARTIAL: &str = ".partial";
+/// Comes before [`PARTIAL`] once a prune has begun to delete the directory.
+pub(super) const PRUNED: &str = ".pruned";
 /// The empty object that reserves a name in S3.
 pub(super) const STARTED: &str = "started";
