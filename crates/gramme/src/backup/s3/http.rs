@@ -51,6 +51,8 @@ pub(super) struct Error {
     /// S3's error code, such as `NoSuchKey`, or empty.
     pub(super) code: String,
     message: String,
+    /// Whether the service's certificate was refused.
+    is_untrusted: bool,
 }
 
 impl Request {
@@ -135,13 +137,14 @@ async fn send_once(pool: &Pool, request: &Request) -> Result<Response, Error> {
     }
     let etag = head.headers.get(ETAG).and_then(|etag| etag.to_str().ok()).map(String::from);
     let response = Response { body: body.into(), etag };
-    // Completing a multipart upload can fail after the status 200 has been sent.
-    if !head.status.is_success() || request.method == Method::POST && response.text().contains("<Error>") {
+    // A write can fail after the status 200 has been sent, as when S3 completes a multipart upload.
+    if !head.status.is_success() || request.method != Method::GET && response.text().contains("<Error>") {
         let text = response.text();
         return Err(Error {
             status: Some(head.status),
             code: element(&text, "Code"),
             message: element(&text, "Message"),
+            is_untrusted: false,
         });
     }
     Ok(response)
@@ -155,34 +158,63 @@ fn element(xml: &str, name: &str) -> String {
 
 impl Error {
     pub(super) fn unexpected(problem: impl fmt::Display) -> Error {
-        Error { status: None, code: String::new(), message: format!("unexpected response: {problem}") }
+        Error {
+            status: None,
+            code: String::new(),
+            message: format!("unexpected response: {problem}"),
+            is_untrusted: false,
+        }
     }
 
     fn broken(error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
-        Error { status: None, code: String::new(), message: cause.to_string() }
+        Error {
+            status: None,
+            code: String::new(),
+            message: cause.to_string(),
+            is_untrusted: is_untrusted(cause),
+        }
     }
 
     fn is_transient(&self) -> bool {
-        self.status.is_none_or(|status| matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504))
+        self.status
+            .map_or(!self.is_untrusted, |status| matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504))
             || ["RequestTimeout", "BadDigest"].contains(&self.code.as_str())
+    }
+}
+
+fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
+    // `source` skips the error that an I/O error wraps.
+    match error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        Some(wrapped) => is_untrusted(wrapped),
+        None => matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))),
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Error { status, code, message } = self;
+        let Error { status, code, message, is_untrusted } = self;
+        if *is_untrusted {
+            return write!(
+                f,
+                "{message}; set AWS_CA_BUNDLE to a PEM file with the service's CA, and use a host name that its certificate lists"
+            );
+        }
         let Some(status) = status.map(|status| status.as_u16()) else {
             return write!(f, "{message}; check that the service is up, and that AWS_ENDPOINT_URL names it");
         };
         let advice = match (status, code.as_str()) {
             (_, "NoSuchBucket") => "create the bucket first",
+            (_, "ExpiredToken" | "InvalidToken") => "renew the credentials and AWS_SESSION_TOKEN",
             (401 | 403, _) => {
                 "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, their permissions, and this machine's clock"
             }
             _ if self.is_transient() => "try again later",
-            _ => "check AWS_REGION and AWS_ENDPOINT_URL",
+            _ => "check AWS_REGION, and the scheme, host and port in AWS_ENDPOINT_URL",
         };
+        if code.is_empty() {
+            return write!(f, "status {status}; {advice}");
+        }
         write!(f, "status {status} {code} ({}); {advice}", message.trim_end_matches('.'))
     }
 }
@@ -220,6 +252,13 @@ mod tests {
     fn throttling_and_an_error_with_status_200_are_retried() {
         let responses = &[(503, ""), (200, "<Error><Code>InternalError</Code></Error>"), (200, "done")];
         assert_eq!(post(responses).unwrap().text(), "done");
+    }
+
+    #[test]
+    fn an_untrusted_certificate_is_not_retried_and_the_error_names_the_setting() {
+        let refusal = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+        let error = Error::broken(&std::io::Error::other(std::io::Error::other(refusal)));
+        assert!(!error.is_transient() && error.to_string().contains("AWS_CA_BUNDLE"), "{error}");
     }
 
     #[test]
