@@ -171,8 +171,11 @@ mod tests {
     #[test]
     fn the_examples_fit_a_terminal() {
         fn check(command: &clap::Command) {
-            for line in command.get_after_help().map(ToString::to_string).unwrap_or_default().lines() {
-                assert!(line.chars().count() <= 100, "gramme {}: {line}", command.get_name());
+            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            // Clap wraps long lines, which is right only for a whole paragraph.
+            let is_prose = |paragraph: &&str| !paragraph.contains('\n') && !paragraph.starts_with(' ');
+            for line in help.split("\n\n").filter(|paragraph| !is_prose(paragraph)).flat_map(str::lines) {
+                assert!(line.chars().count() <= 80, "gramme {}: {line}", command.get_name());
             }
             command.get_subcommands().for_each(check);
         }

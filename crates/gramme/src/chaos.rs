@@ -25,6 +25,7 @@ mod verdict;
 
 use crate::support::failure::Failure;
 use crate::support::nodes::runtime;
+use crate::support::output::remark;
 use clap::{Args, ValueEnum};
 use faults::{Fault, Times};
 use report::Round;
@@ -38,7 +39,7 @@ use verdict::Grade;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme chaos                                    five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis                   transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs\nis then kept."
+    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
 )]
 pub(crate) struct Chaos {
     /// The initial number of nodes [default: 5, 3 for ring, 9 for direct]
@@ -121,8 +122,8 @@ enum Scenario {
 impl Chaos {
     pub(crate) fn run(self) -> Result<(), Failure> {
         if self.keep_tombstones {
-            eprintln!(
-                "gramme: --keep-tombstones has no effect: nodes always remove tombstones that all homes have seen"
+            remark(
+                "gramme: --keep-tombstones has no effect: nodes always remove tombstones that all homes have seen",
             );
         }
         if !self.redis.is_empty() {

@@ -26,7 +26,7 @@ use upgrade::Upgrade;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster init --nodes nodes.toml --out shop\n  gramme cluster show shop/n1/cluster.gramme\n\n  gramme cluster join n4           stage it; nothing is done yet\n  gramme cluster plan              what it would do\n  gramme cluster commit 8f3c01d2   by a prefix of its hash\n\nA new node starts with the cluster file of any member and an id of its own, and asks to join.\nOn one machine, `gramme dev` does all this. `gramme status` shows the cluster's state."
+    after_help = "Examples:\n  gramme cluster init --nodes nodes.toml --out shop\n  gramme cluster show shop/n1/cluster.gramme\n\n  gramme cluster join n4           stage it; nothing is done yet\n  gramme cluster plan              what it would do\n  gramme cluster commit 8f3c01d2   by a prefix of its hash\n\nA new node starts with the cluster file of any member and an id of its own, and asks to join. On one machine, `gramme dev` does all this. `gramme status` shows the cluster's state."
 )]
 pub(crate) struct Cluster {
     #[command(subcommand)]

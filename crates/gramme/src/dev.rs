@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that.\nCtrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
+    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that. Ctrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
 )]
 pub(crate) struct Dev {
     #[command(subcommand)]

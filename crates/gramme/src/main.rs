@@ -21,15 +21,26 @@ use arguments::Arguments;
 use clap::{CommandFactory, FromArgMatches};
 use gramme_alloc as _; // sets the allocator
 use std::process::ExitCode;
-use support::paths;
-use support::verbs;
+use support::output::{remark, stderr_columns};
+use support::{paths, verbs, wrap};
 
 fn main() -> ExitCode {
     let command = paths::check_all(Arguments::command());
     let args = verbs::reorder(&command, std::env::args_os().collect());
-    let arguments = Arguments::from_arg_matches(&command.get_matches_from(args));
-    match arguments.unwrap_or_else(|error| error.exit()).run() {
+    let arguments =
+        command.try_get_matches_from(args).and_then(|matches| Arguments::from_arg_matches(&matches));
+    match arguments.unwrap_or_else(|error| exit(&error)).run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+/// Prints the help or a usage error, and exits. Clap wraps only the help.
+fn exit(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    if error.use_stderr() && text.lines().any(|line| wrap::width(line) > stderr_columns()) {
+        remark(text.trim_end());
+        std::process::exit(error.exit_code());
+    }
+    error.exit()
 }

@@ -16,7 +16,7 @@ use crate::data::keys::{Notation, key_name, readable};
 use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::output::{counted, grouped, print_json, print_text, remark};
 use crate::support::progress::Progress;
 use clap::Args;
 use gramme_api::restore::RestoreReport;
@@ -194,7 +194,7 @@ impl Restore {
                 Err(error) => return Err(error.into()),
             };
             if !self.json && attempt > 1 {
-                eprintln!("some rows could not be stored ({problem}): retrying");
+                remark(&format!("some rows could not be stored ({problem}): retrying"));
             }
             tokio::time::sleep(PAUSE * attempt).await;
         }
@@ -235,16 +235,16 @@ impl Restore {
                 "seconds": seconds,
             }))?;
         } else {
-            print_line(&format!("backup {}: {}, in {seconds:.1} s", manifest.name, self.sentence(count)))?;
+            print_text(&format!("backup {}: {}, in {seconds:.1} s", manifest.name, self.sentence(count)))?;
             if let Some(sentence) = users.sentence() {
-                print_line(&sentence)?;
+                print_text(&sentence)?;
             }
             if self.mode() == Back::Look && count.changed != Some(0) {
-                print_line("Nothing was written: add --yes to overwrite them.")?;
+                print_text("Nothing was written: add --yes to overwrite them.")?;
             }
             if self.mode() == Back::Joined && count.changed < Some(count.read) {
-                eprintln!(
-                    "Values that were overwritten or deleted after the backup were not restored: see --overwrite and --anew."
+                remark(
+                    "Values that were overwritten or deleted after the backup were not restored: see --overwrite and --anew.",
                 );
             }
         }

@@ -9,7 +9,7 @@ use super::manifest::{Manifest, UsersFile};
 use crate::support::api;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::counted;
+use crate::support::output::{counted, remark};
 use gramme_api::settings::{self, Upgrade, Users};
 use gramme_api::status::Status;
 use gramme_client::{Client, Kind};
@@ -47,8 +47,8 @@ pub(super) async fn save(
         Err(error)
             if error.kind() == Kind::Refused && error.status().is_some_and(|s| s == 400 || s == 404) =>
         {
-            eprintln!(
-                "This backup has no users, because a node runs a release that cannot export them: make another backup after the upgrade."
+            remark(
+                "This backup has no users, because a node runs a release that cannot export them: make another backup after the upgrade.",
             );
             return Ok(None);
         }
@@ -112,7 +112,7 @@ pub(super) async fn restore(
     let saved = read(backup_dir, manifest)?;
     let is_open = api::parse::<Users>(&client.users().await?)?.open;
     if let Some(warning) = warning(manifest, saved.as_ref(), is_open) {
-        eprintln!("{warning}");
+        remark(&warning);
     }
     let users = saved.map(|saved| saved.users).unwrap_or_default();
     let mut restored = RestoredUsers::default();

@@ -6,7 +6,7 @@ use super::dir::BackupDir;
 use super::manifest::{Manifest, Part, Summary};
 use super::{BackupSelector, users};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, print_json, print_line};
+use crate::support::output::{counted, print_json, print_text};
 use crate::support::progress::Progress;
 use clap::Args;
 use gramme_core::backup::{HEAD_BYTES, Head, Rows, decode_head};
@@ -45,7 +45,7 @@ impl Verify {
         }
         match &damaged[..] {
             [] if self.json => Ok(()),
-            [] => print_line(&format!(
+            [] => print_text(&format!(
                 "backup {} is sound: {} read and checked",
                 manifest.name,
                 counted(records, "record", "records")

@@ -10,7 +10,7 @@ use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
 use crate::support::api::parse;
 use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::output::{counted, grouped, print_json, print_text};
 use gramme_api::ring::Placement;
 use gramme_client::{Client, Options};
 use serde_json::json;
@@ -124,7 +124,7 @@ impl Results {
             }))?;
             return Ok(verdict.grade);
         }
-        print_line(&format!(
+        print_text(&format!(
             "{} writes in {:.1} s while node {DOWN} was down, {} of them failed\n\
              it served again after {:.1} s, and everything was everywhere {}\n\
              foreground p50 {} us before, {} us while it caught up; p99 {} us before, {} us while it caught up",
@@ -141,7 +141,7 @@ impl Results {
             self.before.percentile(99),
             self.during.percentile(99),
         ))?;
-        print_line(&match verdict.grade {
+        print_text(&match verdict.grade {
             Grade::Kept => "KEPT: within a minute, and p99 within twice its value before".to_string(),
             _ => verdict.to_string(),
         })?;

@@ -9,7 +9,7 @@ use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
 use crate::support::api::{Responses, parse};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::output::{counted, grouped, print_json, print_text};
 use gramme_api::ring::Placement;
 use gramme_api::status::Status;
 use gramme_client::{Client, Options, Write};
@@ -212,14 +212,14 @@ impl Results {
                 self.leftovers.waits_for
             ),
         };
-        print_line(&format!(
+        print_text(&format!(
             "{} deletes under load with all nodes up, {} requests failed: their tombstones were {}",
             grouped(self.deletes.into()),
             self.failed,
             after(self.up)
         ))?;
         if self.up.is_some() {
-            print_line(&format!(
+            print_text(&format!(
                 "as many with node {DOWN} down: {} tombstones were there {:.0} s later, waiting for {}\n\
                  after it had returned they were {}",
                 grouped(self.down_tombstones),
@@ -228,7 +228,7 @@ impl Results {
                 after(self.back)
             ))?;
         }
-        print_line(&match verdict.grade {
+        print_text(&match verdict.grade {
             Grade::Kept => {
                 "KEPT: tombstones were removed in time, kept while a home was down, and removed in time after its return"
                     .to_string()

@@ -10,7 +10,7 @@ use super::proxy::Link;
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
 use crate::support::failure::Failure;
-use crate::support::output::{print_json, print_line};
+use crate::support::output::{lines, print_json, print_line, print_text, table};
 use gramme_bench::processor_time;
 use gramme_client::{Client, Write};
 use serde_json::{Value as Json, json};
@@ -139,20 +139,23 @@ fn print_results([balanced, direct]: &[Results; 2], as_json: bool) -> Result<Gra
         )?;
         return Ok(verdict.grade);
     }
-    print_line(
-        "                          p99.9 of reads, of writes    mean of reads, of writes    server CPU each",
-    )?;
-    let row = |name: &str, cells: [f64; 4], cpu: String| {
-        let [p_reads, p_writes, reads, writes] = cells;
-        print_line(&format!(
-            "{name:<24}  {p_reads:>9.1} ms  {p_writes:>9.1} ms     {reads:>8.2} ms  {writes:>8.2} ms    {cpu:>15}"
-        ))
+    let mut rows =
+        table(["REQUESTS GO TO", "READ P99.9", "WRITE P99.9", "READ MEAN", "WRITE MEAN", "SERVER CPU"]);
+    let mut row = |name: &str, [read_p999, write_p999, read_mean, write_mean]: [f64; 4], cpu: String| {
+        let latencies = [
+            format!("{read_p999:.1} ms"),
+            format!("{write_p999:.1} ms"),
+            format!("{read_mean:.2} ms"),
+            format!("{write_mean:.2} ms"),
+        ];
+        rows.add_row([name.to_string()].into_iter().chain(latencies).chain([cpu]));
     };
-    row("any node", before, format!("{:.0} us", balanced.cpu_us()))?;
-    row("a home of the key", after, format!("{:.0} us", direct.cpu_us()))?;
-    row("the paper: any node", PAPER[0], "-".to_string())?;
-    row("the paper: a home", PAPER[1], "-".to_string())?;
-    print_line(&match verdict.grade {
+    row("any node", before, format!("{:.0} us", balanced.cpu_us()));
+    row("a home of the key", after, format!("{:.0} us", direct.cpu_us()));
+    row("the paper: any node", PAPER[0], "-".to_string());
+    row("the paper: a home", PAPER[1], "-".to_string());
+    print_line(&lines(&rows))?;
+    print_text(&match verdict.grade {
         Grade::Kept => "KEPT: all four figures are lower for clients that know the homes".to_string(),
         _ => verdict.to_string(),
     })?;

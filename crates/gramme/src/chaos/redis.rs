@@ -13,6 +13,7 @@ use super::verdict::Grade;
 use super::{Chaos, faults, settle};
 use crate::support::clock::now_ms;
 use crate::support::failure::Failure;
+use crate::support::output::remark;
 use clients::{Clients, History};
 use fastrand::Rng;
 use gramme_check::redis::{Operation, Verdict, check_strict, check_with_faults, final_reads};
@@ -123,7 +124,7 @@ impl Run<'_> {
         let checked = tokio::task::spawn_blocking(move || checker(&history.operations)).await;
         phase.checked = checked.map_err(|e| Failure::failed(format!("the checker crashed: {e}")))?;
         if !self.options.json {
-            eprintln!("phase {}: {}: {}", self.report.phases.len() + 1, phase.name, phase.verdict());
+            remark(&format!("phase {}: {}: {}", self.report.phases.len() + 1, phase.name, phase.verdict()));
         }
         self.report.phases.push(phase);
         Ok(())

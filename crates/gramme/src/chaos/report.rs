@@ -4,7 +4,7 @@ use super::load::{Class, ClientLog};
 use super::settle::Settled;
 use super::verdict::{Grade, Verdict};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
+use crate::support::output::{counted, grouped, lines, print_json, print_line, print_text, table};
 use gramme_check::{Promise, Violation};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -260,12 +260,16 @@ pub(super) fn print(rounds: &[Round], last: Vec<Violation>, as_json: bool) -> Re
     for (at, round) in rounds.iter().enumerate() {
         shown.add_row(round.row(&(at + 1).to_string()));
     }
-    shown.add_row(total.row(""));
+    let mut last = total.row("all");
+    last[1].clear();
+    shown.add_row(last);
     print_line(&lines(&shown))?;
-    print_line(
-        "\nWRITTEN: writes acknowledged. BACK: replaced or deleted values that came back. GHOSTS: writes that showed and\n\
-         should not exist. GAP: the longest time without success, in ms, of clients that ask one node first, and of those\n\
-         that ask all in turn. P99: ms.",
+    print_text(
+        "\nWRITTEN  acknowledged writes\n\
+         BACK     replaced or deleted values that came back\n\
+         GHOSTS   writes that appeared, but should not exist\n\
+         GAP      the longest time without a success, in ms, for clients that prefer one node, and for those that ask all in turn\n\
+         P99      latency in ms",
     )?;
     for line in total
         .violations
@@ -275,15 +279,15 @@ pub(super) fn print(rounds: &[Round], last: Vec<Violation>, as_json: bool) -> Re
         .chain(total.died.clone())
         .take(PROBLEMS_SHOWN_MAX)
     {
-        print_line(&format!("! {line}"))?;
+        print_text(&format!("! {line}"))?;
     }
     for (at, round) in
         rounds.iter().enumerate().filter(|(_, round)| !round.problems.is_empty() || round.differ > 0)
     {
         let problems = round.problems.join("; ");
-        print_line(&format!("round {}: the homes of {} keys differ; {problems}", at + 1, round.differ))?;
+        print_text(&format!("round {}: the homes of {} keys differ; {problems}", at + 1, round.differ))?;
     }
-    print_line(&match verdict.grade {
+    print_text(&match verdict.grade {
         Grade::Kept => "KEPT: every promise".to_string(),
         _ => verdict.to_string(),
     })?;

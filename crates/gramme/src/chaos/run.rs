@@ -13,6 +13,7 @@ use super::verdict::Grade;
 use crate::ops::status::versions;
 use crate::support::api::parse;
 use crate::support::failure::Failure;
+use crate::support::output::remark;
 use fastrand::Rng;
 use gramme_api::overview::Overview;
 use gramme_check::{History, Key, judge};
@@ -105,7 +106,7 @@ impl Run<'_> {
 
     fn print_progress(&self) {
         if let Some(round) = self.rounds.last().filter(|_| !self.options.json) {
-            eprintln!("round {}: {}: {}", self.rounds.len(), round.description, round.verdict());
+            remark(&format!("round {}: {}: {}", self.rounds.len(), round.description, round.verdict()));
         }
     }
 
@@ -120,7 +121,7 @@ impl Run<'_> {
             && let Ok(overview) = client.overview().await
             && let Some(line) = versions(&parse::<Overview>(&overview)?.nodes)
         {
-            eprintln!("{line}");
+            remark(&line);
         }
         report::print(&self.rounds, last, self.options.json)
     }

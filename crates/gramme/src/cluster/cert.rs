@@ -9,7 +9,7 @@ pub(crate) use authority::{Authority, CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY};
 pub(crate) use files::{Secrecy, write_new};
 
 use crate::support::failure::Failure;
-use crate::support::output::{lines, print_json, print_line, table};
+use crate::support::output::{lines, print_json, print_line, print_text, table};
 use authority::{DAY, now};
 use clap::{Args, Subcommand};
 use gramme_server::figures::span;
@@ -42,7 +42,7 @@ enum Action {
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster cert issue --ca shop/operator --host 10.0.0.4 --host db4.example --out n4\n\nIt writes node.key, node.pem and ca.pem. They are valid for localhost and 127.0.0.1 too."
+    after_help = "Example:\n  gramme cluster cert issue --ca shop/operator --host 10.0.0.4 \\\n    --host db4.example --out n4\n\nIt writes node.key, node.pem and ca.pem. They are valid for localhost and 127.0.0.1 too."
 )]
 struct Issue {
     /// The directory with ca.pem and ca.key
@@ -61,7 +61,7 @@ struct Issue {
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster cert renew --ca shop/operator            all nodes next to shop/operator\n  gramme cluster cert renew --ca shop/operator shop/n1    one\n  gramme cluster cert renew --ca shop/operator --host db.example\n                                                          all, adding a load balancer's name\n\nOnly node.pem changes: copy it to the node, which reads it without a restart."
+    after_help = "Examples:\n  gramme cluster cert renew --ca shop/operator            all nodes in shop\n  gramme cluster cert renew --ca shop/operator shop/n1    one\n  gramme cluster cert renew --ca shop/operator --host db.example\n                                                          all, adding a name\n\nOnly node.pem changes: copy it to the node, which reads it without a restart."
 )]
 struct Renew {
     /// The directory with ca.pem and ca.key
@@ -127,10 +127,10 @@ impl Renew {
         if json {
             return Ok(());
         }
-        print_line("\nCopy each to its node, which reads it without a restart:\n")?;
+        print_text("\nCopy each to its node, which reads it without a restart:\n")?;
         for (path, old) in certs.iter().zip(&old) {
             let host = old.hosts.first().map_or("HOST", String::as_str);
-            print_line(&format!("  scp {} root@{}:/etc/gramme/", path.display(), for_scp(host)))?;
+            print_text(&format!("  scp {} root@{}:/etc/gramme/", path.display(), for_scp(host)))?;
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ pub(super) struct Commit {
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster force-commit 8f3c01d2 --yes-majority-is-lost\n\nFor a cluster that has permanently lost a majority of its members, and cannot reach consensus.\nStage the lost members with `gramme cluster leave NODE --lost` first."
+    after_help = "Example:\n  gramme cluster force-commit 8f3c01d2 --yes-majority-is-lost\n\nFor a cluster that has permanently lost a majority of its members, and cannot reach consensus. Stage the lost members with `gramme cluster leave NODE --lost` first."
 )]
 pub(super) struct ForceCommit {
     /// The hash of the plan, or at least its first 8 digits

@@ -13,7 +13,7 @@ use super::SETTINGS_FILE;
 use super::cert::{check_hosts, merge_hosts, shared_hosts};
 use super::show::{as_json, print};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, print_json, print_line};
+use crate::support::output::{counted, print_json, print_text};
 use clap::Args;
 use directory::Directory;
 use gramme_core::layout::BadLayout;
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its share, relative to the others; 1 if left out"
+    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
 )]
 pub(super) struct Init {
     /// The machines, as IP addresses or names at which they reach each other. Their nodes are named n1, n2 and so on, and use ports 7400 to
@@ -101,12 +101,12 @@ impl Init {
         print(&file)?;
         if is_local || shares_a_machine(&specs) {
             let directory = self.out.join(&specs[0].name);
-            return print_line(&format!(
+            return print_text(&format!(
                 "\nCopy each directory to its node, and start it there, for example\n  gramme server --config {}",
                 directory.join(SETTINGS_FILE).display()
             ));
         }
-        print_line(&steps::to_start(&self.out, &specs))
+        print_text(&steps::to_start(&self.out, &specs))
     }
 
     /// Writes the directories of additional nodes. They become members in the usual way: they ask to join, and an administrator commits the
@@ -145,7 +145,7 @@ impl Init {
         if self.json {
             return print_json(&json!({ "cluster": file.cluster.to_string(), "added": added }));
         }
-        print_line(&steps::to_join(&self.out, &specs))
+        print_text(&steps::to_join(&self.out, &specs))
     }
 
     /// Returns the nodes that the user specified. Generated names skip those in `taken`.

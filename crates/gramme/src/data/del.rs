@@ -11,7 +11,7 @@ use serde_json::json;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme del carts u42\n  gramme del carts u42 --context \"$(gramme get carts u42 --context)\"\n\nWithout --context it deletes the versions that a read sees at that moment. Deleting a missing key\nis not an error."
+    after_help = "Examples:\n  gramme del carts u42\n  gramme del carts u42 --context \"$(gramme get carts u42 --context)\"\n\nWithout --context it deletes the versions that a read sees at that moment. Deleting a missing key is not an error."
 )]
 pub(crate) struct Del {
     #[command(flatten)]

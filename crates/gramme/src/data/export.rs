@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > everything.jsonl     import restores all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects,\nhashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with\n--format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be\nwritten."
+    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > all.jsonl    import restores all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects, hashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with --format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be written."
 )]
 pub(crate) struct Export {
     /// The bucket
@@ -169,35 +169,35 @@ impl Export {
         }
         let destination = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
         let (rows, speed) = (counted(totals.written, "row", "rows"), rate(totals.written, elapsed));
-        eprintln!(
+        remark(&format!(
             "{rows} written{destination} in {:.1} s ({speed}), {} left out",
             elapsed.as_secs_f64(),
             grouped(totals.skipped())
-        );
+        ));
         totals.reasons.iter().for_each(|reason| remark(reason));
         if totals.skipped() > totals.reasons.len() as u64 {
-            eprintln!("... and {} more", grouped(totals.skipped() - totals.reasons.len() as u64));
+            remark(&format!("... and {} more", grouped(totals.skipped() - totals.reasons.len() as u64)));
         }
         if totals.lost_attributes > 0 {
-            eprintln!(
+            remark(&format!(
                 "{} expire or have metadata, which rows cannot represent: --format entries keeps it",
                 counted(totals.lost_attributes, "row", "rows")
-            );
+            ));
         }
         if totals.collections > 0 {
-            eprintln!(
+            remark(&format!(
                 "{} from hashes or sorted sets, and would be imported as strings: --format entries keeps the type",
                 counted(totals.collections, "row is", "rows are")
-            );
+            ));
         }
         if totals.formulas > 0 {
             let formulas = counted(totals.formulas, "formula", "formulas");
-            eprintln!(
+            remark(&format!(
                 "{formulas} prefixed with an apostrophe, so that spreadsheets show text: --verbatim leaves it out"
-            );
+            ));
         }
         if !totals.missing_columns.is_empty() {
-            eprintln!("no row has a column {}", totals.missing_columns.join(" or "));
+            remark(&format!("no row has a column {}", totals.missing_columns.join(" or ")));
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::data::keys::{Notation, shell_arguments};
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{counted, print_line, stdout};
+use crate::support::output::{counted, print_line, remark, stdout};
 use clap::Args;
 use gramme_client::{Client, Listing};
 use serde_json::json;
@@ -12,7 +12,7 @@ use std::io::{IsTerminal, Write};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme ls                       all buckets\n  gramme ls carts\n  gramme ls carts --prefix u4 | head\n  gramme ls carts --conflicts     the keys that have several values\n  gramme ls carts --json          a line per key: how many values, and when it was written\n\nKeys are in ring order, which is the same on every node, and not in alphabetical order."
+    after_help = "Examples:\n  gramme ls                       all buckets\n  gramme ls carts\n  gramme ls carts --prefix u4 | head\n  gramme ls carts --conflicts     the keys that have several values\n  gramme ls carts --json          each key with its number of values and time\n\nKeys are in ring order, which is the same on every node, and not in alphabetical order."
 )]
 pub(crate) struct Ls {
     /// The bucket [default: list all buckets]
@@ -76,7 +76,7 @@ impl Ls {
         }
         out.flush()?;
         if let Some(first) = first {
-            eprintln!("{}", self.conflict_advice(bucket, conflicts, &first));
+            remark(&self.conflict_advice(bucket, conflicts, &first));
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use crate::data::keys::KeyArguments;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{print_explanation, print_json};
+use crate::support::output::{print_explanation, print_json, remark};
 use bytes::Bytes;
 use clap::Args;
 use gramme_client::{Client, ContextToken, Error, Expected, Write, Written};
@@ -20,7 +20,7 @@ use std::path::Path;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme put carts u42 pen\n  gramme put carts u42 --content-type application/json < cart.json\n  gramme put carts u42 pen --context \"$(gramme get carts u42 --context)\"\n  gramme put sessions s1 token --ttl 3600\n\nWithout --context or --replace nothing is overwritten: the value becomes a sibling of the current\none, except in a bucket of mode lww."
+    after_help = "Examples:\n  gramme put carts u42 pen\n  gramme put carts u42 --content-type application/json < cart.json\n  gramme put carts u42 pen --context \"$(gramme get carts u42 --context)\"\n  gramme put sessions s1 token --ttl 3600\n\nWithout --context or --replace nothing is overwritten: the value becomes a sibling of the current one, except in a bucket of mode lww."
 )]
 pub(crate) struct Put {
     #[command(flatten)]
@@ -139,12 +139,12 @@ pub(crate) async fn put_replacing(
 /// Warns that `-` and `@FILE` are stored literally, for users of tools that treat them specially.
 fn warn_if_literal(value: &OsStr) {
     if value == "-" {
-        eprintln!("the value is \"-\" itself: leave it out to read the value from stdin");
+        remark("the value is \"-\" itself: leave it out to read the value from stdin");
     }
     let file = value.as_bytes().strip_prefix(b"@").map(|name| Path::new(OsStr::from_bytes(name)));
     if let Some(file) = file.filter(|file| file.is_file()) {
         let file = file.display();
-        eprintln!("the value is \"@{file}\" itself: to store the file, use `< {file}` instead");
+        remark(&format!("the value is \"@{file}\" itself: to store the file, use `< {file}` instead"));
     }
 }
 
@@ -179,7 +179,9 @@ fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
     let unreadable = |e| Failure::failed(format!("the value could not be read from stdin: {e}"));
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
-        eprintln!("type the value of {name}, then Ctrl-D on a line of its own; or give it after the key");
+        remark(&format!(
+            "type the value of {name}, then Ctrl-D on a line of its own; or give it after the key"
+        ));
     }
     let metadata =
         File::from(stdin.as_fd().try_clone_to_owned().map_err(unreadable)?).metadata().map_err(unreadable)?;
@@ -199,7 +201,7 @@ fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
         )));
     }
     if value.is_empty() {
-        eprintln!("stdin was empty, and so is the value of {name}");
+        remark(&format!("stdin was empty, and so is the value of {name}"));
     }
     Ok(value)
 }

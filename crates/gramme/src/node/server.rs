@@ -1,6 +1,7 @@
 //! `gramme server`: runs one node. Flags override the environment, which overrides the settings file.
 
 use crate::support::failure::Failure;
+use crate::support::output::remark;
 use clap::Args;
 use gramme_server::run::{Heap, RunError};
 use gramme_server::settings::{Settings, SettingsError};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory --set log.level=debug\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery setting can also be given with --set, or as an environment variable such as\nGRAMME_LISTEN__HTTP. docs/settings.md explains them."
+    after_help = "Examples:\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery setting can also be given with --set, or as an environment variable such as GRAMME_LISTEN__HTTP. docs/settings.md explains them."
 )]
 pub(crate) struct Server {
     /// The settings file
@@ -95,10 +96,10 @@ impl Server {
         flags.push(("cluster.seeds", self.join.join(",")));
         let (settings, new_id) = Settings::load_to_join(&self.config, environment(), &flags)?;
         if let Some(id) = new_id {
-            eprintln!(
+            remark(&format!(
                 "gramme: this node's id is now {id}: node.id was written into {}, and must stay there",
                 self.config.display()
-            );
+            ));
         }
         Ok(settings)
     }
@@ -117,7 +118,9 @@ fn stop_with_parent() -> Result<(), Failure> {
         let mut ignored = [0; 64];
         while std::io::stdin().read(&mut ignored).is_ok_and(|read| read > 0) {}
         if let Err(e) = kill_process(getpid(), Signal::TERM) {
-            eprintln!("gramme: the parent process has exited, and this process cannot stop itself: {e}");
+            remark(&format!(
+                "gramme: the parent process has exited, and this process cannot stop itself: {e}"
+            ));
         }
     };
     std::thread::Builder::new()

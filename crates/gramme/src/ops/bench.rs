@@ -5,7 +5,7 @@ mod commands;
 use crate::support::api::parse;
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, lines, print_json, print_text, table};
+use crate::support::output::{counted, grouped, lines, print_json, print_text, remark, table};
 use crate::support::progress::Steps;
 use clap::{Args, ValueEnum};
 use gramme_api::status::{Addresses, MemberAddress};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme bench                                    32 clients, half reads, for ten seconds\n  gramme bench --rate 5000 --svg load.svg         5,000 operations per second, with a chart\n  gramme bench --pipeline 16\n  gramme bench --ycsb a --http\n  gramme bench --redis 127.0.0.1:6379 --json >redis.json\n  gramme bench --svg both.svg --beside redis.json\n  gramme bench --check --seconds 60               also verify all writes\n  gramme bench --commands set,incr,lpop,job       commands other than GET and SET\n\nThe keys are called bench:000000000000 and so on. They stay in the store."
+    after_help = "Examples:\n  gramme bench                                32 clients, half reads, 10 seconds\n  gramme bench --rate 5000 --svg load.svg     5,000 per second, with a chart\n  gramme bench --pipeline 16\n  gramme bench --ycsb a --http\n  gramme bench --redis 127.0.0.1:6379 --json >redis.json\n  gramme bench --svg both.svg --beside redis.json\n  gramme bench --check --seconds 60           also verify all writes\n  gramme bench --commands set,incr,lpop,job   commands other than GET and SET\n\nThe keys are called bench:000000000000 and so on. They stay in the store."
 )]
 pub(crate) struct Bench {
     #[command(flatten)]
@@ -148,7 +148,7 @@ impl Bench {
             print_text(&render(&report))?;
         }
         if !self.pids.is_empty() && report.cpu_us.is_none() {
-            eprintln!("a server's process has ended, so nobody knows the processor time of the servers");
+            remark("a server's process has ended, so nobody knows the processor time of the servers");
         }
         let lost = report.checked.as_ref().map_or(0, |checked| checked.lost);
         if lost > 0 {

@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user token add shop\n  gramme user list\n\nPermissions: read, write, metrics, admin. read and write can be limited to a bucket (read:BUCKET),\nor to a key prefix in it (read:BUCKET/PREFIX). docs/users.md explains them."
+    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user token add shop\n  gramme user list\n\nPermissions: read, write, metrics, admin. read and write can be limited to a bucket (read:BUCKET), or to a key prefix in it (read:BUCKET/PREFIX). docs/users.md explains them."
 )]
 pub(crate) struct User {
     #[command(subcommand)]

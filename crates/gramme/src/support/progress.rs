@@ -1,6 +1,6 @@
 //! Shows the progress of long commands: a bar with the rate on a terminal, and an occasional line otherwise.
 
-use crate::support::output::{grouped, stderr_columns};
+use crate::support::output::{grouped, remark, stderr_columns};
 use crate::support::wrap::sentence_lines;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
@@ -12,6 +12,7 @@ pub(crate) struct Progress {
     quiet: bool,
     started: Instant,
     last_printed: Instant,
+    /// The number of rows at the last update.
     rows: u64,
 }
 
@@ -25,11 +26,11 @@ impl Progress {
 
     /// Records that `rows` rows are done, and `bytes` bytes have been read.
     pub(crate) fn at(&mut self, rows: u64, bytes: u64) {
-        self.rows = rows;
         // Reading the clock for every row would be too slow.
-        if self.quiet || !rows.is_multiple_of(ROWS_PER_UPDATE) {
+        if self.quiet || rows.abs_diff(self.rows) < ROWS_PER_UPDATE {
             return;
         }
+        self.rows = rows;
         match &self.bar {
             Some(bar) => {
                 bar.set_position(bytes);
@@ -54,8 +55,8 @@ impl Progress {
     /// Prints a line above the bar.
     pub(crate) fn remark(&self, text: &str) {
         match &self.bar {
-            Some(bar) => bar.println(text),
-            None => eprintln!("{text}"),
+            Some(bar) => bar.suspend(|| remark(text)),
+            None => remark(text),
         }
     }
 
@@ -119,7 +120,7 @@ pub(crate) fn rate(rows: u64, elapsed: Duration) -> String {
 
 fn bar(bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match bytes {
-        Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {percent:>3}%  {msg}  {eta} left"),
+        Some(bytes) => (ProgressBar::new(bytes), "{bar:24} {percent:>3}%  {msg}  {eta} left"),
         None => (ProgressBar::new_spinner(), "{spinner} {msg}"),
     };
     // The templates are constant and valid. If one were not, a default bar would do.
@@ -130,3 +131,17 @@ fn bar(bytes: Option<u64>) -> ProgressBar {
 const STEPS_BAR_COLUMNS: usize = 23;
 const ROWS_PER_UPDATE: u64 = 64;
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bar_advances_when_rows_arrive_a_partition_at_a_time() {
+        let bar = ProgressBar::hidden();
+        let mut progress = Progress { bar: Some(bar.clone()), ..Progress::begin(None, false) };
+        progress.at(3907, 1);
+        progress.at(7811, 2);
+        assert_eq!(bar.position(), 2);
+    }
+}

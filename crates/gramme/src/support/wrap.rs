@@ -1,7 +1,7 @@
 //! Wraps text to the width of a terminal. Lines break only at spaces, so a word that is wider than the terminal stays whole.
 
-/// Wraps each line of a text that is wider than `columns`, and indents its continuation. An indented `gramme` or `curl` command is
-/// continued with a backslash, so that it can still be pasted into a shell.
+/// Wraps each line of a text that is wider than `columns`, and indents its continuation. An indented command is continued with a
+/// backslash, outside its quotes, so that it can still be pasted into a shell.
 pub(crate) fn text(text: &str, columns: usize) -> String {
     let lines: Vec<String> = text.split('\n').map(|line| hanging(line, columns)).collect();
     lines.join("\n")
@@ -18,10 +18,22 @@ fn hanging(line: &str, columns: usize) -> String {
         let lines = sentence_lines(sentence, columns.saturating_sub(indent.len()));
         return format!("{label}{}", lines.join(&format!("\n{indent}")));
     }
-    let is_command = !margin.is_empty() && (body.starts_with("gramme ") || body.starts_with("curl "));
-    let end = if is_command { " \\" } else { "" };
+    let is_command = !margin.is_empty() && COMMANDS.iter().any(|command| body.starts_with(command));
+    let (body, end) = if is_command { (join_quoted(body), " \\") } else { (body.to_string(), "") };
     let first = columns.saturating_sub(margin.len() + end.len());
-    format!("{margin}{}", fill(body, first, first.saturating_sub(2)).join(&format!("{end}\n{margin}  ")))
+    let lines = fill(&body, first, first.saturating_sub(2));
+    format!("{margin}{}", lines.join(&format!("{end}\n{margin}  ")).replace(QUOTED_SPACE, " "))
+}
+
+/// Replaces the spaces within a command's single quotes, so that no line breaks there.
+fn join_quoted(command: &str) -> String {
+    let (mut is_quoted, mut previous) = (false, ' ');
+    let replace = |c| {
+        is_quoted ^= c == '\'' && (is_quoted || previous != '\\');
+        previous = c;
+        if is_quoted && c == ' ' { QUOTED_SPACE } else { c }
+    };
+    command.chars().map(replace).collect()
 }
 
 /// Splits a line such as `warning  n1 is down` after its first word, if two or more spaces follow that.
@@ -94,6 +106,9 @@ pub(crate) fn width(text: &str) -> usize {
 }
 
 const LABEL_MAX: usize = 12;
+const COMMANDS: [&str; 4] = ["gramme ", "curl ", "scp ", "ssh "];
+/// No shell command contains this character.
+const QUOTED_SPACE: char = '\0';
 
 #[cfg(test)]
 mod tests {
@@ -118,6 +133,7 @@ mod tests {
             text("  gramme status --node http://h:1", 26),
             "  gramme status \\\n    --node http://h:1"
         );
+        assert_eq!(text("  ssh root@h 'cd /a && ls -l'", 26), "  ssh root@h \\\n    'cd /a && ls -l'");
     }
 
     proptest! {

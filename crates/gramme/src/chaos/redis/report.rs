@@ -3,7 +3,7 @@
 use super::clients::History;
 use crate::chaos::verdict::{Grade, Verdict};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
+use crate::support::output::{counted, grouped, lines, print_json, print_text, table};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
@@ -120,7 +120,7 @@ impl Report {
                 &json!({ "kept": kept, "verdict": overall.to_string(), "died": died, "phases": phases }),
             )?;
         } else {
-            print_line(&format!("{}\n\n{overall}", self.text()))?;
+            print_text(&format!("{}\n\n{overall}", self.text()))?;
         }
         Ok(overall.grade)
     }

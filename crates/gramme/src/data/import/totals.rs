@@ -3,7 +3,7 @@
 use crate::data::keys::readable;
 use crate::data::rows::BadRow;
 use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::output::{counted, grouped, print_json, print_text, remark};
 use crate::support::progress::rate;
 use serde_json::json;
 use std::time::Duration;
@@ -78,18 +78,18 @@ impl Totals {
             summary.push_str(&format!(", {} of them after a retry on a second node", grouped(self.retried)));
         }
         summary.push_str(&format!(", {} failed", grouped(self.reasons.failed)));
-        print_line(&summary)?;
+        print_text(&summary)?;
         if self.repeated > 0 {
             let verb = if self.repeated == 1 { "has" } else { "have" };
-            print_line(&format!(
+            print_text(&format!(
                 "{} {verb} the key of an earlier row, which the later one replaced",
                 counted(self.repeated, "row", "rows")
             ))?;
         }
         if self.expired > 0 {
-            print_line(&format!("{} skipped as expired", counted(self.expired, "row", "rows")))?;
+            print_text(&format!("{} skipped as expired", counted(self.expired, "row", "rows")))?;
         }
-        self.remarks.iter().for_each(|text| eprintln!("{text}"));
+        self.remarks.iter().for_each(|text| remark(text));
         self.reasons.print();
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use super::{Finding, Verdict};
 use crate::support::failure::Failure;
+use crate::support::output::remark;
 use gramme_server::figures::bytes as size;
 use rustix::process::{Resource, getrlimit};
 use std::fs::{File, OpenOptions};
@@ -48,7 +49,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(e) = std::fs::remove_file(&self.path) {
-            eprintln!("{} could not be removed ({e}): remove it by hand", self.path.display());
+            remark(&format!("{} could not be removed ({e}): remove it by hand", self.path.display()));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::data::keys::readable;
 use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_line, remark};
+use crate::support::output::{counted, grouped, print_json, print_text, remark};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -198,7 +198,7 @@ impl Report {
         let keys = counted(self.keys, "key", "keys");
         let (imported, unchanged, deleted) =
             (grouped(self.imported), grouped(self.unchanged), grouped(self.deleted));
-        print_line(&format!(
+        print_text(&format!(
             "{keys} {source}: {imported} imported, {unchanged} unchanged, {deleted} deleted here, in {seconds:.1} s"
         ))?;
         if self.failures.count > 0 {
