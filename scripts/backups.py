@@ -2,14 +2,20 @@
 """Checks that a chain of incremental backups is small and restores exactly, in a directory and in S3.
 
 Between backups, 3 % of the keys change and 1 % are deleted. The command and the S3 server are killed in the middle of a backup, and the
-chain is pruned. The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs.
+chain is pruned. From 100,000 keys on, a backup's size includes its manifest. Further checks cover multipart uploads, HTTPS, concurrent
+commands, and the command lines of the systemd service and the CronJob.
+
+The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs. Its certificate needs `openssl`.
 """
 
 import argparse
 import contextlib
+import http.client
 import json
 import os
 import random
+import re
+import shlex
 import socket
 import subprocess
 import sys
@@ -20,10 +26,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from local import Local
+from local import ROOT, Local
 
 KEY, SECRET = "backups", "not-a-real-secret"
 LARGE_VALUE_BYTES = 9 << 20
+KEYS_TO_COUNT_MANIFEST = 100_000
 
 
 def require(holds: bool, claim: str) -> None:
@@ -41,16 +48,23 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+    """Avoids ephemeral ports, because an outgoing connection could take one while the server is down."""
+    ports = []
+    for port in random.SystemRandom().sample(range(21900, 22000), 100):
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            ports.append(port)
+    return ports[:count]
 
 
 class Server:
     """SeaweedFS on the loopback interface, with the bucket `shop`."""
 
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
+    def __init__(self, directory: Path, has_tls: bool) -> None:
+        self.directory, self.has_tls = directory, has_tls
         names = [f"{part}.{port}" for part in ["master", "volume", "filer", "s3"] for port in ["port", "port.grpc"]]
+        if has_tls:
+            names.append("s3.port.https")
+            self.make_certificate()
         self.ports = dict(zip(names, free_ports(len(names)), strict=True))
         identity = {"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
         (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
@@ -59,9 +73,18 @@ class Server:
         endpoint = f"http://127.0.0.1:{self.ports['s3.port']}"
         os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL=endpoint)
 
+    def make_certificate(self) -> None:
+        request = "openssl req -x509 -newkey rsa:2048 -nodes"
+        leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+        for name, flags in [("ca", ""), ("s3", leaf)]:
+            command = f"{request} -subj /CN={name} -keyout {name}.key -out {name}.pem {flags}"
+            subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
+
     def start(self) -> None:
         flags = "-ip=127.0.0.1 -ip.bind=127.0.0.1 -dir=. -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=50"
         flags += " -volume.minFreeSpace=0 -master.raftHashicorp -s3 -s3.config=s3.json -s3.port.iceberg=0"
+        if self.has_tls:
+            flags += " -s3.cert.file=s3.pem -s3.key.file=s3.key"
         command = ["weed", "server", *flags.split(), *(f"-{name}={port}" for name, port in self.ports.items())]
         self.process = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         wait_until(self.is_ready, "SeaweedFS accepts writes")
@@ -81,8 +104,9 @@ class Server:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=20) as response:
             return json.load(response)
 
-    def names(self, path: str) -> set[str]:
-        return {entry["FullPath"].rpartition("/")[2] for entry in self.filer(f"{path}/?limit=1000")["Entries"] or []}
+    def sizes(self, path: str) -> dict[str, int]:
+        entries = self.filer(f"{path}/?limit=1000")["Entries"] or []
+        return {entry["FullPath"].rpartition("/")[2]: entry["FileSize"] for entry in entries}
 
     def kill(self) -> None:
         self.process.kill()
@@ -90,9 +114,9 @@ class Server:
 
 
 @contextlib.contextmanager
-def running_server() -> Iterator[Server]:
+def running_server(has_tls: bool) -> Iterator[Server]:
     with tempfile.TemporaryDirectory(prefix="gramme-s3-") as directory:
-        server = Server(Path(directory))
+        server = Server(Path(directory), has_tls)
         try:
             server.start()
             yield server
@@ -115,10 +139,13 @@ def change(cluster: Local, keys: list[int]) -> None:
     """Deletes 1 % of the keys, and overwrites 3 %."""
     random.shuffle(keys)
     share = len(keys) // 100
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    for _ in range(share):
-        url = f"http://{cluster.nodes[0].removeprefix('http://')}/v1/kv/carts/{keys.pop()}"
-        opener.open(urllib.request.Request(url, method="DELETE"), timeout=60).close()
+    with contextlib.closing(http.client.HTTPConnection(cluster.nodes[0].removeprefix("http://"), timeout=60)) as connection:
+        for _ in range(share):
+            connection.request("DELETE", f"/v1/kv/carts/{keys.pop()}")
+            response = connection.getresponse()
+            body = response.read()
+            if response.status >= 300:
+                sys.exit(f"a delete failed: {body!r}")
     write(cluster, keys[: 3 * share])
 
 
@@ -126,10 +153,18 @@ def contents(cluster: Local) -> list[str]:
     return sorted(cluster.order("export", "carts").splitlines())
 
 
+def added_bytes(server: Server, place: str, name: str) -> int:
+    """Returns the bytes that the newest backup has added to the storage. Hard links to earlier files add none."""
+    if place.startswith("s3://"):
+        return sum(server.sizes(f"{place.removeprefix('s3://shop/')}/{name}").values())
+    earlier = {path.stat().st_ino for path in Path(place).glob("*/*") if path.parent.name != name}
+    return sum(file.st_size for file in map(Path.stat, Path(place, name).iterdir()) if file.st_ino not in earlier)
+
+
 def interrupt(cluster: Local, place: str, names: Callable[[str], set[str]], server: Server | None) -> None:
     """Kills the server, or else the command, once a backup has stored some files."""
     before, listed = names(""), cluster.order("backup", "list", place, "--json")
-    creating = begin(cluster, "backup", "create", place, "--full")
+    creating = begin(cluster, "backup", "create", place)
     wait_until(lambda: any(len(names(name)) > 3 for name in names("") - before), "the backup has begun")
     (server or creating).kill()
     error = creating.communicate()[1].strip().rpartition("\n")[2]
@@ -147,29 +182,79 @@ def check_chain(cluster: Local, server: Server, count: int, is_quick: bool) -> N
     write(cluster, keys)
     full: dict[str, int] = {}
     states: list[tuple[dict[str, str], list[str]]] = []
-    for number in range(3 if is_quick else 10):
+    length = 3 if is_quick else 10
+    for number in range(length):
         if number:
             change(cluster, keys)
         if number == 4:
             interrupt(cluster, local, lambda name: {path.name for path in (directory / name).iterdir()}, None)
             for victim in [None, server]:
-                interrupt(cluster, remote, lambda name: server.names(f"chain/{name}".rstrip("/")), victim)
+                interrupt(cluster, remote, lambda name: set(server.sizes(f"chain/{name}".rstrip("/"))), victim)
         names = {}
         for place in places:
             created = json.loads(cluster.order("backup", "create", place, "--json"))
             names[place] = created["backup"]
-            share = created["written"] / full.setdefault(place, created["written"])
-            require(not number or share <= 0.08, f"{place}: backup {number + 1} wrote {created['written']} bytes, {share:.1%}")
-        states = [*states[-1:], (names, contents(cluster))]
+            added = added_bytes(server, place, created["backup"])
+            # With few keys, the manifest outweighs the changes.
+            size = added if count >= KEYS_TO_COUNT_MANIFEST else created["written"]
+            share = size / full.setdefault(place, size)
+            figures = f"{created['written']} bytes of records, {added} in all, in {created['seconds']:.1f} s"
+            require(not number or share <= 0.08, f"{place}: backup {number + 1} takes {share:.1%}: {figures}")
+        if number >= length - (1 if is_quick else 2):
+            states.append((names, contents(cluster)))
     for place in places:
         cluster.order("backup", "prune", place, "--keep", "2")
         listed = json.loads(cluster.order("backup", "list", place, "--json"))
         require([backup["state"] for backup in listed] == ["complete"] * 2, f"{place}: a prune leaves two complete backups")
-        for names, expected in states[-1:] if is_quick else states:
+        for names, expected in states:
             cluster.order("backup", "verify", place, "--backup", names[place])
             with Local(1) as other:
                 other.order("restore", place, "--backup", names[place], "--anew")
                 require(contents(other) == expected != [], f"{place}: {names[place]} restores {len(expected)} keys exactly")
+
+
+def switch_to_https(cluster: Local, server: Server) -> None:
+    os.environ["AWS_ENDPOINT_URL"] = f"https://127.0.0.1:{server.ports['s3.port.https']}"
+    error = begin(cluster, "backup", "create", "s3://shop/chain").communicate()[1].strip()
+    require("AWS_CA_BUNDLE" in error, f"an unknown CA is refused: {error}")
+    os.environ["AWS_CA_BUNDLE"] = str(server.directory / "ca.pem")
+
+
+def check_concurrency(cluster: Local, place: str) -> None:
+    """Runs two backups while two prunes repeat. A backup may fail, but whatever is listed afterwards can be restored."""
+    cluster.order("backup", "create", place)
+    write(cluster, list(range(1000)))
+    creating = [begin(cluster, "backup", "create", place, *flags) for flags in [[], ["--full"]]]
+    while any(process.poll() is None for process in creating):
+        command = [cluster.gramme, "backup", "prune", place, "--keep", "1"]
+        pruning = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for _ in range(2)]
+        if [process.wait() for process in pruning] != [0, 0]:
+            sys.exit(f"{place}: a concurrent prune failed")
+    cluster.order("backup", "prune", place, "--keep", "1")
+    cluster.order("backup", "verify", place)
+    require(any(process.returncode == 0 for process in creating), f"{place}: backups and prunes can run at the same time")
+
+
+def scheduled_commands(location: str) -> Iterator[tuple[str, list[list[str]]]]:
+    """Returns the command lines in deploy/, expanded as systemd and Kubernetes would."""
+    unit = (ROOT / "deploy/systemd/gramme-backup.service").read_text()
+    variables = dict(re.findall(r"(BACKUP_\w+)=(\S+)", unit), BACKUP_LOCATION=location)
+    unit = re.sub(r"\$\{(\w+)\}", lambda match: variables[match[1]], unit).replace("$$", "$").replace("%%", "%")
+    yield "the systemd service", [shlex.split(line) for line in re.findall(r"^ExecStart=(.*)", unit, re.MULTILINE)]
+    job = (ROOT / "deploy/kubernetes/backup.yaml").read_text().replace("$(BACKUP_LOCATION)", location)
+    yield "the CronJob", [["gramme", *json.loads(args)] for args in re.findall(r"args: (.*)", job)]
+
+
+def check_schedules(cluster: Local, place: str) -> None:
+    environment = {**os.environ, "GRAMME_NODE": cluster.nodes[0]}
+    for count, (name, commands) in enumerate(scheduled_commands(place), 1):
+        for program, *words in commands:
+            command = [cluster.gramme if program == "gramme" else program, *words]
+            subprocess.run(command, cwd=cluster.directory, env=environment, check=True, stdout=subprocess.DEVNULL)
+        require(len(json.loads(cluster.order("backup", "list", place, "--json"))) == count, f"{place}: {name} makes a backup")
+    metric, seconds = (cluster.directory / "gramme-backup.prom").read_text().split()
+    alerts = (ROOT / "deploy/prometheus/backup-alerts.yml").read_text()
+    require(metric in alerts and abs(time.time() - int(seconds)) < 3600, "the service writes the metric that the alert reads")
 
 
 def check_multipart(cluster: Local) -> None:
@@ -192,16 +277,23 @@ def check_refusals(cluster: Local) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quick", action="store_true", help="three backups in S3, and no kills")
+    parser.add_argument("--quick", action="store_true", help="only three backups in S3, without kills")
     parser.add_argument("--keys", type=int, default=4000)
     parser.add_argument("--nodes", type=int, default=1)
     options = parser.parse_args()
     random.seed(1)
-    with running_server() as server, Local(options.nodes) as cluster:
-        check_chain(cluster, server, options.keys, options.quick)
-        if not options.quick:
+    with running_server(has_tls=not options.quick) as server:
+        with Local(options.nodes) as cluster:
+            check_chain(cluster, server, options.keys, options.quick)
+            check_refusals(cluster)
+        if options.quick:
+            return
+        with Local(options.nodes) as cluster:
+            switch_to_https(cluster, server)
+            for parent in [cluster.directory, "s3://shop"]:
+                check_concurrency(cluster, f"{parent}/concurrent")
+                check_schedules(cluster, f"{parent}/nightly")
             check_multipart(cluster)
-        check_refusals(cluster)
 
 
 if __name__ == "__main__":
