@@ -77,7 +77,7 @@ pub struct Draft<'s> {
     /// The bucket's default TTL for new values.
     pub ttl_ms: u64,
     /// The newest format level that commands may write.
-    pub(crate) level: u32,
+    pub level: u32,
     /// The keys of the running command, and whether it reads them.
     keys: Rc<[Option<Key>]>,
     reads_keys: bool,

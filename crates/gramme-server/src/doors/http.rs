@@ -23,7 +23,7 @@ use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;
 use admit::admit;
-use data::kv;
+use data::{elements, kv};
 
 use axum::Router;
 use axum::body::Body;
@@ -187,6 +187,9 @@ fn is_health_check(path: &str) -> bool {
 }
 
 fn op_of(method: &Method, uri: &Uri) -> Op {
+    if uri.path().starts_with(elements::PREFIX) {
+        return if method == Method::POST { Op::Put } else { Op::Get };
+    }
     let Some(rest) = uri.path().strip_prefix(kv::PREFIX) else { return Op::Other };
     match *method {
         Method::PUT | Method::POST => Op::Put,

@@ -1,8 +1,10 @@
-//! The data API: keys, listings, conditional requests and long polling.
+//! The data API: keys, the elements of collections, listings, conditional requests and long polling.
 
 pub(crate) mod attributes;
 pub(crate) mod conditions;
+pub(crate) mod elements;
 pub(crate) mod exact;
+pub(crate) mod expiry;
 pub(crate) mod fields;
 pub(crate) mod kv;
 pub(crate) mod list;

@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 
 /// The names and values of a query.
-pub(super) type Parameters = Vec<(String, Vec<u8>)>;
+pub(crate) type Parameters = Vec<(String, Vec<u8>)>;
 
 /// How many replies a request needs, and how long it waits for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -351,7 +351,7 @@ pub(super) fn text_of<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&
 
 /// The query parameter that names a key.
 const KEY: &str = "key";
-const HEADERS: [&str; 8] = [
+const HEADERS: [&str; 9] = [
     "gramme-buffered",
     "gramme-consistency",
     "gramme-context",
@@ -359,6 +359,7 @@ const HEADERS: [&str; 8] = [
     "gramme-explain",
     "gramme-min",
     "gramme-retry",
+    "gramme-summary",
     "gramme-ttl",
 ];
 /// If a body is too large, the door reads at most this much more of it before it closes the connection.

@@ -46,6 +46,17 @@ impl Problem {
         )
     }
 
+    /// The request needs a key that has a value.
+    pub(crate) fn no_value() -> Problem {
+        Problem::refused(StatusCode::NOT_FOUND, "not_found", "the key has no value")
+    }
+
+    /// Other clients changed the key during every attempt to write it.
+    pub(crate) fn contended() -> Problem {
+        let detail = "other clients keep changing the key: try again, or use a Redis command, which waits for its turn";
+        Problem { kind: "contended", detail: detail.to_owned(), ..Problem::overloaded() }
+    }
+
     /// A client on another machine uses plaintext, although TLS is required.
     pub(crate) fn tls_required() -> Problem {
         let detail = "this node requires TLS for remote clients: use https:// instead of http://";

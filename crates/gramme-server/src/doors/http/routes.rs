@@ -5,7 +5,7 @@ use super::RouterState;
 use super::admin::{
     buckets, changes, cluster, overview, plan, records, repair, restore, ring, transfers, ui, upgrade, users,
 };
-use super::data::{fields, kv, list};
+use super::data::{elements, fields, kv, list};
 use super::input;
 use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
@@ -81,18 +81,22 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/kv/{bucket}", Keys(Read), None, || get(list::list)),
     row(Method::PUT, "/v1/kv/{bucket}", Keys(Write), None, || put(kv::put)),
     row(Method::DELETE, "/v1/kv/{bucket}", Keys(Write), None, || delete(kv::delete)),
-    row(Method::POST, "/v1/kv/{bucket}", ReadAnd(Write), None, || post(kv::add)),
+    row(Method::POST, "/v1/kv/{bucket}", ReadAnd(Write), None, || post(kv::post)),
     row(Method::PATCH, "/v1/kv/{bucket}", Keys(Write), None, || patch(fields::patch)),
     row(Method::GET, "/v1/kv/{bucket}/", Keys(Read), None, || get(kv::get)),
     row(Method::PUT, "/v1/kv/{bucket}/", Keys(Write), None, || put(kv::put)),
     row(Method::DELETE, "/v1/kv/{bucket}/", Keys(Write), None, || delete(kv::delete)),
-    row(Method::POST, "/v1/kv/{bucket}/", ReadAnd(Write), None, || post(kv::add)),
+    row(Method::POST, "/v1/kv/{bucket}/", ReadAnd(Write), None, || post(kv::post)),
     row(Method::PATCH, "/v1/kv/{bucket}/", Keys(Write), None, || patch(fields::patch)),
     row(Method::GET, "/v1/kv/{bucket}/{*key}", Keys(Read), None, || get(kv::get)),
     row(Method::PUT, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || put(kv::put)),
     row(Method::DELETE, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || delete(kv::delete)),
-    row(Method::POST, "/v1/kv/{bucket}/{*key}", ReadAnd(Write), None, || post(kv::add)),
+    row(Method::POST, "/v1/kv/{bucket}/{*key}", ReadAnd(Write), None, || post(kv::post)),
     row(Method::PATCH, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || patch(fields::patch)),
+    row(Method::GET, "/v1/elements/{bucket}", Keys(Read), None, || get(elements::get)),
+    row(Method::POST, "/v1/elements/{bucket}", ReadAnd(Write), None, || post(elements::post)),
+    row(Method::GET, "/v1/elements/{bucket}/{*key}", Keys(Read), None, || get(elements::get)),
+    row(Method::POST, "/v1/elements/{bucket}/{*key}", ReadAnd(Write), None, || post(elements::post)),
     row(Method::GET, "/v1/ring/{bucket}", Keys(Read), None, || get(cluster::ring)),
     row(Method::GET, "/v1/ring/{bucket}/{*key}", Keys(Read), None, || get(cluster::ring)),
 
@@ -159,7 +163,11 @@ pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
     if path.starts_with(buckets::PREFIX) {
         return Ok((input::bucket_of(uri, buckets::PREFIX)?, Vec::new()));
     }
-    let prefix = if path.starts_with(cluster::RING) { cluster::RING } else { super::data::kv::PREFIX };
-    let (key, _) = input::key_and_params(uri, prefix, &[super::data::kv::ADD])?;
+    let (prefix, parameters): (&str, &[&str]) = match path {
+        _ if path.starts_with(cluster::RING) => (cluster::RING, &[]),
+        _ if path.starts_with(elements::PREFIX) => (elements::PREFIX, &elements::PARAMETERS),
+        _ => (kv::PREFIX, &kv::POST_PARAMETERS),
+    };
+    let (key, _) = input::key_and_params(uri, prefix, parameters)?;
     Ok((key.bucket().to_owned(), key.key().to_vec()))
 }

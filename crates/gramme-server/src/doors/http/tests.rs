@@ -21,7 +21,8 @@ fn every_route_is_closed_to_those_who_lack_its_right() {
     for route in ROUTES {
         let path = route.path.replace("{bucket}", "b").replace("{*key}", "k").replace("{user}", "no-reader");
         let path = path.replace("{file}", "main.js");
-        let path = if path.ends_with("/b/") || path == "/v1/ring/b" { path + "?key=k" } else { path };
+        let needs_key = path.ends_with("/b/") || ["/v1/ring/b", "/v1/elements/b"].contains(&&*path);
+        let path = if needs_key { path + "?key=k" } else { path };
         let status =
             |token: Option<&str>| http(node.addresses.http, route.method.as_str(), &path, token, "").0;
         let label = format!("{} {}", route.method, route.path);

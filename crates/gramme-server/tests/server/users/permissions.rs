@@ -98,3 +98,17 @@ fn a_subscriber_gets_only_the_notifications_of_keys_that_it_may_read() {
     assert_eq!(subscriber.read_reply(), "[pmessage * __keyspace@0__:shop-2 set]");
     assert_eq!(subscriber.read_reply(), "[pmessage * __keyevent@0__:set shop-2]");
 }
+
+#[test]
+fn elements_and_expiries_follow_the_permissions_on_their_key() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let clerk = add(&cluster, &admin, "clerk", &["read:default/cart:", "write:default/cart:"]);
+    let change = json!({ "type": "set", "new": { "name": "pen" } });
+    for (key, written, read) in [("cart:1", 204, 200), ("secret", 403, 403)] {
+        let send = |method, path: String, body| request_as(&cluster, 0, &clerk, method, &path, body);
+        send("POST", format!("/v1/elements/default/{key}"), &change).is(written);
+        send("POST", format!("/v1/kv/default?key={key}&ttl=60"), &Value::Null).is(written);
+        send("GET", format!("/v1/elements/default?search=cart:&key={key}"), &Value::Null).is(read);
+    }
+}

@@ -96,6 +96,11 @@ impl Conditions {
         }
     }
 
+    /// Returns whether both headers hold.
+    pub(super) fn hold(&self, state: KeyState) -> bool {
+        self.matches(state) && self.none_matches(state)
+    }
+
     /// Returns whether `If-Match` holds. This header is checked first.
     pub(crate) fn matches(&self, state: KeyState) -> bool {
         self.matches.as_ref().is_none_or(|tags| tags.has(state))

@@ -107,7 +107,7 @@ pub(crate) async fn put(
     execute(service, &write, put).await
 }
 
-async fn require_collections(service: &Service, bucket: &str) -> Result<(), Problem> {
+pub(super) async fn require_collections(service: &Service, bucket: &str) -> Result<(), Problem> {
     if service.bucket_settings(bucket).await?.mode != Mode::Lww {
         return Err(Problem::bad_request(format!(
             "the bucket {bucket} keeps siblings, and collections need mode lww: run `gramme bucket set {bucket} mode=lww`"

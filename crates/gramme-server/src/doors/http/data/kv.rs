@@ -1,10 +1,10 @@
-//! Handles `/v1/kv/{bucket}/{key}`: reads, writes or deletes a key, or adds to its counter.
+//! Handles `/v1/kv/{bucket}/{key}`: reads, writes or deletes a key, adds to its counter, or changes its expiry.
 
-use super::attributes;
 use super::conditions::{Conditions, KeyState};
 use super::exact::{self, ExactSibling};
 use super::output::{self, Form};
 use super::waiting::{Wait, Waited};
+use super::{attributes, elements, expiry};
 use crate::doors::http::admit::{admit, may_read};
 use crate::doors::http::input;
 use crate::doors::http::input::Consistency;
@@ -19,10 +19,10 @@ use axum::http::{HeaderMap, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
-use gramme_core::collection::elements_of;
+use gramme_core::collection::{self, elements_of};
 use gramme_core::counter;
 use gramme_core::limits::CONDITION_ATTEMPTS_MAX;
-use gramme_core::{Context, Key, RequestId, View};
+use gramme_core::{Context, Key, Outcome, Record, RequestId, View};
 use gramme_node::request::{self, Got};
 use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::sync::Arc;
@@ -33,8 +33,14 @@ pub(crate) async fn get(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let key = input::key_of(&parts.uri, PREFIX)?;
-    let form =
-        if exact::is_requested(&parts.headers)? { Form::Exact } else { Form::from_accept(&parts.headers) };
+    let form = match (exact::is_requested(&parts.headers)?, input::flag(&parts.headers, "gramme-summary")?) {
+        (false, false) => Form::from_accept(&parts.headers),
+        (true, false) => Form::Exact,
+        (false, true) => Form::Summary,
+        (true, true) => {
+            return Err(Problem::bad_request("a summary is not exact: send Gramme-Summary or Gramme-Exact"));
+        }
+    };
     let consistency = input::consistency(&service, &parts.headers)?;
     let min = input::context(&service, &parts.headers, "gramme-min", &key)?;
     let explain = input::flag(&parts.headers, "gramme-explain")?;
@@ -106,13 +112,13 @@ pub(crate) async fn delete(
     execute(&service, &write, put).await
 }
 
-/// Handles `POST` with `?add=5`: adds to the key's counter, and returns the sum as text.
-pub(crate) async fn add(
+/// Handles `POST` with `?add=5`: adds to the key's counter, and returns the sum as text. With `?ttl=60`, changes its expiry instead.
+pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
-    let (key, given) = input::key_and_params(&parts.uri, PREFIX, &[ADD])?;
-    let Some((_, by)) = given.first() else {
+    let (key, given) = input::key_and_params(&parts.uri, PREFIX, &POST_PARAMETERS)?;
+    let Some((name, argument)) = given.first() else {
         let detail =
             "this path does not accept POST: use PUT to write a key, or ?add=1 to increment a counter";
         let problem = Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail);
@@ -120,8 +126,14 @@ pub(crate) async fn add(
         output::put(response.headers_mut(), "allow", "GET,HEAD,PUT,DELETE,PATCH");
         return Ok(response);
     };
-    let by = counter::parse_integer(by).ok_or_else(|| {
-        let by = String::from_utf8_lossy(by);
+    if given.len() > 1 {
+        return Err(Problem::bad_request("add and ttl cannot be combined: send two requests"));
+    }
+    if name == expiry::TTL {
+        return Box::pin(expiry::set(&service, &Write::for_key(&service, &parts, key)?, argument)).await;
+    }
+    let by = counter::parse_integer(argument).ok_or_else(|| {
+        let by = String::from_utf8_lossy(argument);
         Problem::bad_request(format!("add is {by:?}: use a 64-bit integer, such as 1 or -5"))
     })?;
     let write = Write::for_key(&service, &parts, key)?;
@@ -147,7 +159,7 @@ pub(crate) struct Write {
     request: RequestId,
     retry: bool,
     buffered: Option<bool>,
-    conditions: Conditions,
+    pub(super) conditions: Conditions,
     /// Whether the write has conditions, and its client lacks permission to read the key. A failed condition must then not reveal the
     /// values' checksums.
     is_write_only: bool,
@@ -174,6 +186,18 @@ impl Write {
         })
     }
 
+    /// Reads the key from a majority, as a write must that depends on its state.
+    async fn read_quorum(&self, service: &Service) -> Result<Got, Problem> {
+        read(service, &self.key, Consistency { r: Some(Level::Quorum), ..self.consistency }, None, false)
+            .await
+    }
+
+    /// Whether a record has an earlier attempt with this write's request id.
+    pub(super) fn is_in(&self, record: &Record) -> bool {
+        record.sibling_of(self.request).is_some()
+            || record.spent().iter().any(|spent| spent.request == self.request)
+    }
+
     pub(crate) fn put(
         &self,
         op: Op,
@@ -198,7 +222,7 @@ impl Write {
     }
 }
 
-async fn read(
+pub(super) async fn read(
     service: &Service,
     key: &Key,
     consistency: Consistency,
@@ -241,12 +265,10 @@ async fn check_and_send(
     write: &Write,
     put: Put,
 ) -> Result<Option<Response<Body>>, Problem> {
-    let consistency = Consistency { r: Some(Level::Quorum), ..write.consistency };
     for _ in 0..CONDITION_ATTEMPTS_MAX {
-        let got = read(service, &write.key, consistency, None, false).await?;
+        let got = write.read_quorum(service).await?;
         let state = KeyState::from_record(&got.record, got.now_ms);
-        let holds = write.conditions.matches(state) && write.conditions.none_matches(state);
-        if !holds && put.find_in(&got.record).is_none() {
+        if !write.conditions.hold(state) && put.find_in(&got.record).is_none() {
             return Ok(None);
         }
         let put = Put { expect: Some(state.exactly()), ..put.clone() };
@@ -255,6 +277,32 @@ async fn check_and_send(
         }
     }
     Ok(None)
+}
+
+/// Reads the key, and sends the put that `prepare` derives from it. Starts again if the put's condition fails because another client wrote
+/// in between.
+pub(super) async fn read_modify_write(
+    service: &Service,
+    write: &Write,
+    prepare: impl Fn(&Got) -> Result<Put, Problem>,
+) -> Result<Response<Body>, Problem> {
+    for _ in 0..CONDITION_ATTEMPTS_MAX {
+        let got = write.read_quorum(service).await?;
+        if !write.conditions.hold(KeyState::from_record(&got.record, got.now_ms)) && !write.is_in(&got.record)
+        {
+            return Ok(
+                precondition_failed(service, write, Failure::not_applied(Reason::Unexpected).into()).await
+            );
+        }
+        match keys::put(service, write.consistency.timeout_ms, prepare(&got)?).await {
+            Ok(done) => return Ok(write_response(service, write, &done)),
+            Err(failure) if failure.reason != Reason::Unexpected => return Err(failure.into()),
+            Err(failure) if failure.outcome == Outcome::NotApplied => {}
+            // The write that broke the condition may be this one, applied by a home that replied too late.
+            Err(failure) => return Err(Failure { reason: Reason::Unavailable, ..*failure }.into()),
+        }
+    }
+    Err(Problem::contended())
 }
 
 /// Builds the response for a failed condition. It includes the key's ETag and context, so that the writer can decide again.
@@ -309,7 +357,14 @@ fn read_response(
 ) -> Response<Body> {
     let now_ms = got.now_ms;
     let kind = got.record.values(now_ms).find_map(elements_of).map(|elements| elements.kind());
-    let warning = if form == Form::Exact { None } else { exact::replace_with_view(&mut got.record) };
+    let warning = match form {
+        Form::Exact => None,
+        Form::Summary => {
+            collection::render(&mut got.record, elements::summary);
+            None
+        }
+        _ => exact::replace_with_view(&mut got.record),
+    };
     let view = got.record.view(got.mode, now_ms);
     let values = output::visible_values(&got.record, got.mode, now_ms);
     // A key that was never written has no context.
@@ -340,7 +395,9 @@ fn read_response(
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        (Form::Json, _) => output::json_form(&got.record, context.clone(), plain_json, status),
+        (Form::Json | Form::Summary, _) => {
+            output::json_form(&got.record, context.clone(), plain_json, status)
+        }
         (Form::Exact, _) => output::json_form(
             &got.record,
             context.clone(),
@@ -393,5 +450,5 @@ fn read_response(
 }
 
 pub(crate) const PREFIX: &str = "/v1/kv/";
-/// The query parameter with the amount to add to a counter.
-pub(crate) const ADD: &str = "add";
+/// The query parameters of a `POST`, which has one of them.
+pub(crate) const POST_PARAMETERS: [&str; 2] = ["add", expiry::TTL];

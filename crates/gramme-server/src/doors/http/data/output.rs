@@ -25,6 +25,8 @@ pub(crate) enum Form {
     Json,
     /// JSON with each value in the exact form, which preserves its type, bytes, metadata and expiry (`docs/format/entries.md`).
     Exact,
+    /// Like `Json`, but with a summary in place of a collection's elements.
+    Summary,
     /// A single value as the body; several values as parts of one body.
     Multipart,
 }
