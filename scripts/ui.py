@@ -2,19 +2,22 @@
 """Uses the dashboard's data as a person does, in a real browser without a window, at a cluster on this machine.
 
     scripts/ui.py                     all parts
-    scripts/ui.py mend                only some: mend, live, hostile, rights, edit, cluster
+    scripts/ui.py mend                only some: mend, live, hostile, rights, journey, edit, collections, cluster
+    scripts/ui.py --quick             what the gate runs: journey, collections and cluster
     scripts/ui.py --sources           with the page's files as they are in the sources, not those in the program
 
 mend makes conflicts through two nodes and resolves them on the page, with the mouse, the keyboard, and on a narrow screen.
 live changes keys while the page shows them, and looks for the latencies from before it was opened.
 hostile stores names and values that would be markup, scripts or unreadable, and looks whether any of it is more than text.
 rights uses the page as users who may do little.
-edit creates, edits, merges and deletes keys, and browses collections.
+journey creates a key, edits it, makes a conflict, merges it and deletes it, with nothing but the page.
+edit changes strings, counters and expiries while other clients write, and lists keys.
+collections pages, searches and edits every type of collection, while other clients change it.
 cluster makes requests fail and kills a zone, and reads the first screen.
 
 The browser is Chromium: the path in CHROMIUM, or chromium or google-chrome on PATH. playwright-core, which drives it, comes from the
-npm registry into target/ui. If the browser, node or npm is missing, the script says so and tries nothing. GRAMME names the program to
-test: target/release/gramme if not set, or target/debug/gramme if that is missing.
+npm registry into target/ui. If the browser, node, npm or redis-cli is missing, the script says so and tries nothing. GRAMME names the
+program to test: target/release/gramme if not set, or target/debug/gramme if that is missing.
 """
 
 import argparse
@@ -29,7 +32,8 @@ from local import ROOT, Local
 FROM = ROOT / "scripts/ui"
 MADE = ROOT / "target/ui"
 PAGE = ROOT / "crates/gramme-server/src/doors/http/admin/ui"
-PARTS = ["mend", "live", "hostile", "rights", "edit", "cluster"]
+PARTS = ["mend", "live", "hostile", "rights", "journey", "edit", "collections", "cluster"]
+QUICK = ["journey", "collections", "cluster"]
 
 
 def browser():
@@ -59,17 +63,18 @@ def main():
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("parts", nargs="*", metavar="part", help=", ".join(PARTS))
     options.add_argument("--sources", action="store_true")
+    options.add_argument("--quick", action="store_true")
     given = options.parse_args()
     unknown = set(given.parts) - set(PARTS)
     if unknown:
         options.error(f"there is no part {', '.join(sorted(unknown))}: name some of {', '.join(PARTS)}")
     chromium = browser()
-    missing = [name for name, path in [("Chromium", chromium), ("node", shutil.which("node")), ("npm", shutil.which("npm"))] if not path]
+    missing = ([] if chromium else ["Chromium"]) + [name for name in ["node", "npm", "redis-cli"] if not shutil.which(name)]
     if missing:
-        print(f"skipped: {' and '.join(missing)} must be installed to try the dashboard")
+        print(f"skipped the dashboard's tests: {' and '.join(missing)} must be installed")
         return
     install()
-    bad = [part for part in given.parts or PARTS if not run(part, chromium, str(PAGE) if given.sources else "")]
+    bad = [part for part in given.parts or (QUICK if given.quick else PARTS) if not run(part, chromium, str(PAGE) if given.sources else "")]
     if bad:
         sys.exit(f"the dashboard does not do all it should: {', '.join(bad)}")
 

@@ -15,6 +15,9 @@ export const start = () => chromium.launch({ executablePath: CHROMIUM, args: QUI
 /** Runs a command of the program at one node. */
 export const gramme = (node, ...words) => execFileSync(GRAMME, [...words, '--node', nodes[node]], { encoding: 'utf8' });
 
+/** Runs a Redis command at the first node. */
+export const redis = (...words) => execFileSync('redis-cli', ['-p', process.env.REDIS_PORT, ...words], { encoding: 'utf8' }).trim();
+
 /** Sends a request for a key to a node, and returns the response. */
 export async function ask(node, bucket, key, options = {}) {
   const name = Array.from(Buffer.from(key), (byte) => `%${byte.toString(16).padStart(2, '0')}`).join('');
@@ -54,6 +57,20 @@ export async function open(browser, fragment, options = {}) {
   });
   await page.goto(`${nodes[0]}/ui${fragment}`);
   return { page, troubles };
+}
+
+/** Presses the button with this name, in a page or a part of it. */
+export const press = (within, name) => within.getByRole('button', { name, exact: true }).click();
+
+/** Creates a key with a JSON value that expires in two hours. */
+export async function create(page, bucket, key, value) {
+  await press(page, 'New key');
+  await page.locator('#new-bucket').fill(bucket);
+  await page.locator('#new-key').fill(key);
+  await page.locator('#new-type').selectOption('JSON');
+  await page.locator('#new-ttl').fill('7200');
+  await page.locator('#new-value').fill(value);
+  await press(page, 'Create');
 }
 
 /** Waits until an element says these words. */

@@ -24,6 +24,8 @@ test('a zone that is down is one problem, and failing requests are another', asy
   await see(page, '#sentence', 'zone az-2 is down (2 nodes)');
   await see(page, '#ring', '256lack a copy');
   assert.deepEqual(await page.locator('#problems b').allTextContents(), ['zone az-2']);
+  const { y, height } = await page.locator('#problems').boundingBox();
+  assert.ok(y + height < page.viewportSize().height, 'the problem is on the first screen');
   assert.deepEqual(await page.locator('.zone-row').allTextContents(), ['Zone az-1: 2 of 2 up', 'Zone az-2: 0 of 2 up', 'Zone az-10: 2 of 2 up']);
 
   const headers = { 'gramme-consistency': 'r=all; pr=3; timeout=50ms' };
@@ -32,6 +34,8 @@ test('a zone that is down is one problem, and failing requests are another', asy
   await see(page, '#problems', 'requests20 of 20 failed in the last 30 s, at node-1');
   assert.match(await page.locator('#requests path.failed').getAttribute('d'), /^M/);
   assert.equal(await page.locator('#requests text.time').count(), 5);
+  await page.locator('#requests svg').hover();
+  await see(page, '#latency .chart > .time', /\d\d:\d\d:\d\d/);
   assert.match(gramme(0, 'status'), /^DEGRADED/);
 
   kill(4);

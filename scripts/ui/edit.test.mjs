@@ -1,61 +1,14 @@
-// Creates, edits, merges and deletes keys on the page, and browses collections.
+// Creates, edits and deletes strings and counters on the page, while other clients change them.
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { after, before, test } from 'node:test';
-import { ask, open, put, see, start } from './browser.mjs';
+import { ask, create, open, press, put, redis, see, start } from './browser.mjs';
 
 let browser;
 before(async () => { browser = await start(); });
 after(() => browser.close());
 
-const redis = (...words) => execFileSync('redis-cli', ['-p', process.env.REDIS_PORT, ...words], { encoding: 'utf8' }).trim();
-const press = (page, name) => page.getByRole('button', { name, exact: true }).click();
 const stored = async (bucket, key) => (await ask(2, bucket, key)).text();
-
-async function create(page, bucket, key, value) {
-  await press(page, 'New key');
-  await page.locator('#new-bucket').fill(bucket);
-  await page.locator('#new-key').fill(key);
-  await page.locator('#new-type').selectOption('JSON');
-  await page.locator('#new-ttl').fill('7200');
-  await page.locator('#new-value').fill(value);
-  await press(page, 'Create');
-}
-
-test('a key is created, edited, merged after a conflict, and deleted', async () => {
-  const { page, troubles } = await open(browser, '#data');
-  page.on('dialog', (dialog) => dialog.accept());
-  await create(page, 'carts', 'u/42', '{"items":[]}');
-  await see(page, '#entry-title', 'u/42');
-  await see(page, '#keys li', /string12 Bin [12] h/);
-
-  await press(page, 'Edit');
-  await page.locator('#merged').fill('{"items":["ink"]}');
-  await press(page, 'Save');
-  await see(page, '#entry-note', 'Saved.');
-  const edited = await ask(2, 'carts', 'u/42');
-  assert.deepEqual([await edited.text(), edited.headers.get('content-type')], ['{"items":["ink"]}', 'application/json']);
-  assert.ok(edited.headers.has('gramme-expires'), 'an edit keeps the expiry');
-
-  await put(1, 'carts', 'u/42', '{"items":["pen"]}', { 'content-type': 'application/json' });
-  await press(page, 'Merge');
-  await see(page, '.choice [aria-pressed="true"]', 'both["pen","ink"]');
-  await press(page, 'Save as the only version');
-  await see(page, '#entry-note', 'the only version');
-  assert.deepEqual(JSON.parse(await stored('carts', 'u/42')), { items: ['pen', 'ink'] });
-
-  await press(page, 'Delete');
-  await see(page, '#entry-note', 'Deleted.');
-  await see(page, '#keys-note', 'There are no keys.');
-  assert.equal((await ask(2, 'carts', 'u/42')).status, 404);
-
-  await press(page, 'Write a value');
-  await page.locator('#merged').fill('back');
-  await press(page, 'Save');
-  await see(page, '#entry-note', 'Saved.');
-  assert.deepEqual([await stored('carts', 'u/42'), troubles], ['back', []]);
-});
 
 test('a new key never overwrites one, and bad input is explained', async () => {
   await put(0, 'default', 'taken', 'mine');
@@ -83,6 +36,9 @@ test('neither an edit nor a delete removes a value that the person has not seen'
   await press(page, 'Delete');
   await see(page, '#entry-note', 'Nothing was deleted');
   assert.equal(await stored('default', 'raced'), 'third');
+  await press(page, 'Delete it anyway');
+  await see(page, '#entry-note', 'Deleted.');
+  assert.equal(redis('exists', 'raced'), '0');
 });
 
 test('a counter, and a string that was a hash, can be edited', async () => {
@@ -100,42 +56,44 @@ test('a counter, and a string that was a hash, can be edited', async () => {
   }
 });
 
-test('a sorted set has ranks, pages, a search and a reverse order', async () => {
-  redis('zadd', 'board', '-inf', 'last', ...Array.from({ length: 249 }, (_, at) => [String(at + 1), `player-${at + 1}`]).flat());
-  const { page, troubles } = await open(browser, '#data/default/board');
-  const firstRow = () => page.locator('.collection tbody tr:first-child td').allTextContents();
-  await see(page, '#element-range', '1–100 of 250 members');
-  await see(page, '#keys li', 'boardsorted set');
-  assert.deepEqual(await page.locator('.collection th').allTextContents(), ['Rank', 'Member', 'Score']);
-  assert.deepEqual(await firstRow(), ['0', 'last', '-inf']);
-  await press(page, 'Next');
-  assert.deepEqual(await firstRow(), ['100', 'player-100', '100']);
-  await page.getByLabel('Reverse order').check();
-  await page.getByLabel('Search the elements').fill('player-24');
-  await see(page, '#element-range', '11 found in 250 members');
-  redis('zadd', 'board', '1000', 'player-24');
-  await see(page, '.collection tbody tr:first-child', '249player-241000');
-  assert.deepEqual([await page.evaluate(() => document.activeElement.id), troubles], ['element-search', []]);
+test('a counter is created and incremented, and gets and loses an expiry', async () => {
+  const { page, troubles } = await open(browser, '#data');
+  await press(page, 'New key');
+  await page.locator('#new-key').fill('hits');
+  await page.locator('#new-type').selectOption('Counter');
+  await page.locator('#create').getByLabel('Value').fill('9007199254740993');
+  await press(page, 'Create');
+  await press(page, 'Increment');
+  redis('incr', 'hits');
+  await page.getByLabel('Amount').fill('-10');
+  await press(page, 'Add');
+  await see(page, 'pre.value', '9007199254740984');
+
+  await press(page, 'Set expiry');
+  await page.getByLabel('Expires in seconds').fill('7200');
+  await press(page, 'Save');
+  await see(page, '#keys li', /^hits.*in [12] h$/);
+  await press(page, 'Set expiry');
+  await press(page, 'Never expire');
+  await see(page, '#keys li', /^hits.*never$/);
+  assert.deepEqual([redis('ttl', 'hits'), redis('incr', 'hits'), troubles], ['-1', '9007199254740985', []]);
 });
 
-test('the other collections have their own columns, and the fields of a hash can be changed', async () => {
-  const { page, troubles } = await open(browser, '#data');
-  for (const [command, text] of [
-    ['sadd tags red', 'Memberred'],
-    ['rpush queue job', 'IndexElement0job'],
-    ['xadd events 1-1 kind login', 'IDFields1-1kind: login'],
-    ['hset user name Ann', 'FieldValuenameAnn'],
-  ]) {
-    redis(...command.split(' '));
-    await page.evaluate((key) => { window.location.hash = `#data/default/${key}`; }, command.split(' ')[1]);
-    await see(page, '.collection table', text);
-  }
-  await page.locator('#field-name').fill('city');
-  await page.locator('#field-value').fill('Liège');
-  await press(page, 'Set field');
-  await see(page, '.collection table', 'Liège');
-  await page.locator('#field-name').fill('name');
-  await press(page, 'Remove field');
-  await see(page, '#entry-note', 'no longer has');
-  assert.deepEqual([redis('hgetall', 'user'), troubles], ['city\nLiège', []]);
+test('keys are counted and sorted, unless there are too many', async () => {
+  const add = (from, to) => assert.equal(redis('mset', ...Array.from({ length: to - from }, (_, at) => [`user:${from + at}`, 'v']).flat()), 'OK');
+  add(0, 60);
+  const { page } = await open(browser, '#data/default?prefix=user');
+  const names = () => page.locator('#keys .named').allTextContents();
+  await see(page, '#keys-title', 'Keys of default 60');
+  assert.deepEqual((await names()).slice(8, 12), ['user:8', 'user:9', 'user:10', 'user:11']);
+  await page.getByRole('link', { name: 'Next page' }).click();
+  await see(page, '#keys li:first-child', 'user:50');
+
+  for (let from = 60; from <= 1000; from += 50) add(from, from + 50);
+  await page.getByRole('link', { name: 'First page' }).click();
+  await see(page, '#keys-title', 'over 1,000, unsorted');
+  const first = await names();
+  await page.getByRole('link', { name: 'Next page' }).click();
+  await see(page, '#pages', 'First page');
+  assert.equal(new Set([...first, ...await names()]).size, 100);
 });

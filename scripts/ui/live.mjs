@@ -36,7 +36,7 @@ test('a hash is named as one, and its fields change', async () => {
   const { page } = await open(browser, '#data/default/cart');
   await see(page, '.facts', 'hash');
   await ask(1, 'default', 'cart', { method: 'PATCH', body: '{"ink":"2"}' });
-  await see(page, '.version tbody', 'ink');
+  await see(page, '.collection tbody', 'ink');
 });
 
 test('the page says when it is not live, and catches up', async () => {

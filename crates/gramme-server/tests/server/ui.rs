@@ -4,7 +4,7 @@
 use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use serde_json::Value as Json;
 
-const SCRIPTS: [&str; 31] = [
+const SCRIPTS: [&str; 34] = [
     "main.js",
     "model.js",
     "ring.js",
@@ -32,6 +32,9 @@ const SCRIPTS: [&str; 31] = [
     "why.js",
     "chart.js",
     "collection.js",
+    "controls.js",
+    "element-inputs.js",
+    "elements.js",
     "forms.js",
     "nodes.js",
     "requests.js",

@@ -1,4 +1,4 @@
-// A line chart of the last five minutes, with a time axis and a legend.
+// A line chart of the last five minutes, with a time axis and a legend. Pointing at a time shows its values in the legends of all charts.
 
 import { styled } from './plain.js';
 import { element } from './svg.js';
@@ -11,8 +11,11 @@ const GAP_MS = 25000;
 const HEIGHT = 150;
 const MARGIN = { left: 50, right: 6, top: 8, bottom: 20 };
 
-/** @typedef {[ageMs: number, height: number]} Point The height is from 0 to 1. */
+/** @typedef {[ageMs: number, height: number, value: string]} Point The height is from 0 to 1. */
 /** @typedef {{ value: string, points: Point[] }} Line */
+
+/** @type {((ageMs?: number) => void)[]} */
+const cursors = [];
 
 /** @param {number} height */
 const y = (height) => MARGIN.top + (1 - height) * (HEIGHT - MARGIN.top - MARGIN.bottom);
@@ -49,6 +52,16 @@ function timeAxis(x) {
 }
 
 /**
+ * Returns the value of a line at a time.
+ * @param {Line} line
+ * @param {number} age
+ */
+function valueAt({ points }, age) {
+  const near = points.filter(([other]) => Math.abs(other - age) < GAP_MS / 2);
+  return near.sort(([a], [b]) => Math.abs(a - age) - Math.abs(b - age))[0]?.[2] ?? '–';
+}
+
+/**
  * Adds a chart to `host`, and returns the function that draws it.
  * @param {HTMLElement} host
  * @param {string} title
@@ -60,23 +73,44 @@ export function mount(host, title, series) {
   const axes = element('g', {});
   const paths = series.map(([, className]) => element('path', { class: className }));
   const svg = element('svg', { height: HEIGHT, role: 'img', 'aria-label': `${title}, over the last five minutes` });
-  svg.append(axes, ...paths);
-  host.append(styled('section', 'panel chart', made('h2', title), svg, styled('p', 'legend', ...legend)));
+  const cursor = element('line', { y1: y(0), y2: y(1), class: 'cursor' });
+  const time = styled('span', 'quiet time');
+  svg.append(axes, ...paths, cursor);
+  host.append(styled('section', 'panel chart', time, made('h2', title), svg, styled('p', 'legend', ...legend)));
+
+  let [right, drawnAt] = [0, 0];
+  /** @type {Line[]} */
+  let drawn = [];
+  /** @type {number | undefined} */
+  let pointedAge;
+  /** @param {number} age */
+  const x = (age) => right - (age / WINDOW_MS) * (right - MARGIN.left);
+  /** @param {number} [age] */
+  const pointAt = (age) => {
+    pointedAge = age;
+    cursor.setAttribute('visibility', age === undefined ? 'hidden' : 'visible');
+    cursor.setAttribute('transform', `translate(${x(age ?? 0)})`);
+    write(time, age === undefined ? '' : new Date(drawnAt - age).toLocaleTimeString([], { hourCycle: 'h23' }));
+    drawn.forEach((line, at) => write(values[at], age === undefined ? line.value : valueAt(line, age)));
+  };
+  cursors.push(pointAt);
+  svg.addEventListener('pointermove', (event) => {
+    const age = (WINDOW_MS * (right + svg.getBoundingClientRect().left - /** @type {PointerEvent} */ (event).clientX)) / (right - MARGIN.left);
+    cursors.forEach((move) => move(Math.min(Math.max(age, 0), WINDOW_MS)));
+  });
+  svg.addEventListener('pointerleave', () => cursors.forEach((move) => move()));
   /**
    * @param {[height: number, label: string][]} ticks
    * @param {Line[]} lines One for each series.
    */
   return (ticks, lines) => {
-    const right = Math.max(svg.getBoundingClientRect().width, 200) - MARGIN.right;
-    /** @param {number} age */
-    const x = (age) => right - (age / WINDOW_MS) * (right - MARGIN.left);
+    right = Math.max(svg.getBoundingClientRect().width, 200) - MARGIN.right;
+    [drawn, drawnAt] = [lines, Date.now()];
     axes.replaceChildren(...timeAxis(x), ...ticks.flatMap(([height, label]) => [
       element('line', { x1: MARGIN.left, x2: right, y1: y(height), y2: y(height), class: 'grid' }),
       element('text', { x: MARGIN.left - 6, y: y(height) + 4, 'text-anchor': 'end' }, label),
     ]));
-    lines.forEach(({ value, points }, at) => {
-      write(values[at], value);
-      paths[at].setAttribute('d', path(points, x));
-    });
+    lines.forEach(({ points }, at) => paths[at].setAttribute('d', path(points, x)));
+    pointAt(pointedAge);
   };
 }

@@ -4,13 +4,15 @@ import { isBucket, keyOf, link, name, read } from './address.js';
 import * as entry from './entry.js';
 import { showCreate } from './forms.js';
 import { wantToken } from './login.js';
-import { bytes, span } from './model.js';
+import { byName, bytes, count, span } from './model.js';
 import { named, styled } from './plain.js';
 import * as session from './session.js';
 import * as store from './store.js';
 import { byId, made, write } from './write.js';
 
 const PAGE = 50;
+/** A list of up to this many keys is counted and sorted. Nodes list keys in the order of their hashes. */
+const SORTED_MAX = 1000;
 /** Leaves some of the browser's six connections for the open key. */
 const SIZES_AT_ONCE = 3;
 let place = null;
@@ -43,7 +45,9 @@ function row(line) {
   element.dataset.key = key;
   const type = line.hasDetails ? entry.TYPES[line.type] || line.type || 'string' : '–';
   const expires = line.expires ? `in ${roughly(Date.parse(line.expires) - Date.now())}` : line.hasDetails ? 'never' : '–';
-  return made('li', element, styled('span', 'quiet', type), styled('span', 'quiet size', '…'), styled('span', 'quiet', expires));
+  const typeCell = styled('span', 'quiet', type);
+  typeCell.dataset.type = line.type || 'string';
+  return made('li', element, typeCell, styled('span', 'quiet size', '…'), styled('span', 'quiet', expires));
 }
 
 /** Fills in the sizes of the listed keys. A listing has none, because it reads no values. */
@@ -59,18 +63,39 @@ async function showSizes(bucket, signal) {
   await Promise.all(Array.from({ length: SIZES_AT_ONCE }, work));
 }
 
-async function showKeys(signal) {
+/** Returns the keys of a page and one more, and the number of all keys unless there are too many to sort. Calls `each` as keys arrive. */
+async function readPage(asked, signal, each) {
+  const all = [];
+  await store.list({ ...asked, after: '' }, SORTED_MAX + 1, signal, (line) => {
+    all.push({ ...line, title: name(keyOf(line)) });
+    each(all);
+  });
+  if (all.length <= SORTED_MAX) {
+    const order = (a, b) => byName(a, b) || Number(a > b) - Number(a < b);
+    const rest = all.filter(({ title }) => asked.after === '' || order(title, name(asked.after)) > 0);
+    return { lines: rest.sort((a, b) => order(a.title, b.title)), total: all.length };
+  }
+  if (asked.after === '') return { lines: all };
   const lines = [];
+  await store.list(asked, PAGE + 1, signal, (line) => lines.push(line));
+  return { lines };
+}
+
+async function showKeys(signal) {
   const asked = place;
   write(byId('keys-title'), `Keys of ${asked.bucket}`);
-  await store.list(asked, PAGE + 1, signal, (line) => {
+  // The first keys show as they come, since a listing may be slow, or fail at a partition without a quorum.
+  const showsEarly = asked.after === '' && byId('keys').children.length === 0;
+  const { lines, total } = await readPage(asked, signal, (all) => {
     if (signal.aborted) return;
-    lines.push(line);
-    byId('keys-head').hidden = false;
-    if (lines.length <= PAGE) byId('keys').append(row(line));
-    say('Asking for more …');
+    if (showsEarly && all.length <= PAGE) byId('keys').append(row(all.at(-1)));
+    say(`Asking for more: ${count(all.length)} so far …`);
   });
   if (signal.aborted) return;
+  const amount = total === undefined ? `over ${count(SORTED_MAX)}, unsorted` : count(total);
+  byId('keys-title').append(styled('span', 'quiet', ` ${amount}`));
+  byId('keys-head').hidden = lines.length === 0;
+  byId('keys').replaceChildren(...lines.slice(0, PAGE).map(row));
   const of = asked.conflicts ? 'keys in conflict' : 'keys';
   const begin = asked.prefix === '' ? '' : ' that begin so';
   say(lines.length > 0 ? '' : asked.after === '' ? `There are no ${of}${begin}.` : `There are no more ${of}.`);
@@ -93,13 +118,16 @@ async function showBuckets(signal) {
   say(buckets.length > 0 ? '' : 'There is no data yet.');
 }
 
-async function fill() {
+/** Shows the buckets or keys. With `isRefresh`, the old list stays until the new one is there. */
+async function fill(isRefresh = false) {
   reading.abort();
   reading = new AbortController();
   const { signal } = reading;
-  byId('keys').replaceChildren();
-  byId('keys-head').hidden = true;
-  byId('pages').replaceChildren();
+  if (!isRefresh) {
+    byId('keys').replaceChildren();
+    byId('keys-head').hidden = true;
+    byId('pages').replaceChildren();
+  }
   say('Asking the node …');
   try {
     if (place.bucket === '') await showBuckets(signal);
@@ -157,4 +185,4 @@ byId('new').addEventListener('click', () => showCreate(byId('create'), place.buc
   if (listOf(read(address)) === listOf(place)) fill();
   window.location.hash = address;
 }));
-entry.onWritten(fill);
+entry.onWritten(() => fill(true));

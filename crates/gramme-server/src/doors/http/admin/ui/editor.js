@@ -53,9 +53,9 @@ function choicesOf(choices, area) {
 
 /**
  * Returns an editor that begins with a proposal. `save` gets the text that the person made of it and their time to live, if any; `cancel` is called if
- * they give up.
+ * they give up. If `addSibling` is given, they can send the same to it instead.
  */
-export function editor(proposal, { save, cancel }) {
+export function editor(proposal, { save, addSibling, cancel }) {
   const area = made('textarea');
   area.id = 'merged';
   area.spellcheck = false;
@@ -91,10 +91,15 @@ export function editor(proposal, { save, cancel }) {
   const submit = made('button', proposal.isEdit ? 'Save' : 'Save as the only version');
   const giveUp = button(['Cancel'], cancel);
   giveUp.className = 'second';
-  form.append(label, area, facts, problem, styled('p', 'row', submit, giveUp));
+  const send = (to) => check() && to(area.value.replaceAll('\n', proposal.ending), ttl.field.value && String(ttl.field.valueAsNumber));
+  const beside = Object.assign(button(['Save as another version'], () => form.reportValidity() && send(addSibling)), {
+    className: 'second',
+    title: 'Keeps the stored value too. The key is then in conflict until the versions are merged.',
+  });
+  form.append(label, area, facts, problem, styled('p', 'row', submit, addSibling ? beside : '', giveUp));
   form.addEventListener('submit', (event) => {
     event.preventDefault();
-    if (check()) save(area.value.replaceAll('\n', proposal.ending), ttl.field.value && String(ttl.field.valueAsNumber));
+    send(save);
   });
   return form;
 }

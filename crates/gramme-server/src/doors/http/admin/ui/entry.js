@@ -2,10 +2,12 @@
 
 import { link, name } from './address.js';
 import { isWhole } from './attributes.js';
-import { viewer } from './collection.js';
+import { Viewer } from './collection.js';
+import { button } from './controls.js';
 import { editor } from './editor.js';
+import * as elements from './elements.js';
 import * as follow from './follow.js';
-import { fieldForm } from './forms.js';
+import { showExpiry, showIncrement } from './forms.js';
 import { wantToken } from './login.js';
 import { draft as draftOf, proposal } from './merging.js';
 import { named, shown, styled } from './plain.js';
@@ -24,12 +26,20 @@ let merging = null;
 let form = '';
 let isLong = false;
 let isWriting = false;
-let showElements = null;
-let hashForm = null;
+let mode = null;
+let viewer = null;
+/** Whether the note says that a write has failed. Such a note stays while the key keeps changing. */
+let isRefusalShown = false;
 let written = () => {};
 
+/** The ids of the parts of the open key, from top to bottom. */
+const PARTS = ['entry-summary', 'entry-actions', 'entry-form', 'versions', 'elements', 'rest', 'editing', 'why'];
+
 const host = () => byId('entry');
-const say = (text) => write(byId('entry-note'), text);
+const say = (text) => {
+  isRefusalShown = false;
+  write(byId('entry-note'), text);
+};
 const day = (iso) => {
   const time = made('time', new Date(iso).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' }));
   time.dateTime = iso;
@@ -39,28 +49,22 @@ const day = (iso) => {
 /** Calls `listener` after each change that this file makes to a key. */
 export const onWritten = (listener) => { written = listener; };
 
-function button(words, act) {
-  const element = made('button', words);
-  element.type = 'button';
-  element.addEventListener('click', act);
-  return element;
-}
-
 export const TYPES = { zset: 'sorted set' };
-/** A collection comes as JSON. If the page wrote that back, it would become a string. */
+/** A collection comes as a summary. If the page wrote that back, it would become a string. */
 const isCollection = (at) => at === 0 && seen.type !== null;
+const strings = () => seen.versions.filter((_, at) => !isCollection(at));
 
 function factsOf(version, at) {
   const facts = [
     ['Written', version.time ? day(version.time) : 'not recorded'],
     ['At', shown(nodes.get(version.node) || version.node)],
-    ['Size', bytes(version.size)],
-    ['Type', shown(isCollection(at) ? TYPES[seen.type] || seen.type : version.content_type || 'none given')],
+    ['Size', bytes(isCollection(at) ? seen.summary.bytes : version.size)],
+    ['Type', shown(isCollection(at) ? TYPES[seen.type] || seen.type : version.content_type || 'string')],
     ['Expires', version.expires ? day(version.expires) : 'never'],
     ...Object.entries(version.meta).map(([title, text]) => [named(title), shown(text)]),
-    ...(isCollection(at) ? seen.groups : []).map((group) => [
+    ...(isCollection(at) ? seen.summary.groups ?? [] : []).map((group) => [
       named(`Group ${group.name}`),
-      `consumers: ${group.consumers.length}, pending: ${group.pending.length}, delivered up to ${group.last_delivered_id}`,
+      `consumers: ${group.consumers}, pending: ${group.pending}, delivered up to ${group.last_delivered_id}`,
     ]),
   ];
   return styled('dl', 'facts', ...facts.map(([title, value]) => made('div', made('dt', title), made('dd', value))));
@@ -71,26 +75,24 @@ function versionOf(version, at, element) {
   const article = styled('article', 'version');
   if (length > 1) article.append(made('h3', `Version ${at + 1}`, styled('span', 'quiet', at === 0 ? ' newest' : '')));
   article.append(factsOf(version, at), element);
-  if (seen.canChoose && !isCollection(at)) article.append(button('Keep this one', () => keep(version, at)));
+  if (seen.canChoose && !isCollection(at)) article.append(button('Keep this one', () => keep(version, at), ''));
   return article;
 }
 
 /** Draws the values again, in the form that the person has chosen. */
 function drawVersions() {
-  const isTable = form === 'table' && seen.versions.length > 0 && isCollection(0);
-  const { elements, isCut } = show(seen.versions.slice(isTable ? 1 : 0), form, isLong);
-  if (isTable) elements.unshift(showElements(seen.type, seen.versions[0].text));
+  const { elements: values, isCut } = show(strings(), form, isLong);
+  if (isCollection(0)) values.unshift('');
   const rest = button('Show more of it', () => {
     isLong = true;
     drawVersions();
   });
-  rest.className = 'second';
-  byId('versions').replaceChildren(...seen.versions.map((version, at) => versionOf(version, at, elements[at])));
+  byId('versions').replaceChildren(...seen.versions.map((version, at) => versionOf(version, at, values[at])));
   byId('rest').replaceChildren(...(isCut ? ['This is the beginning. ', isLong ? 'gramme get prints all of it.' : rest] : []));
 }
 
 function chooser() {
-  const fitting = [...new Set([...(isCollection(0) ? ['table'] : []), ...seen.versions.flatMap(forms)])];
+  const fitting = [...new Set(strings().flatMap(forms))];
   if (!fitting.includes(form)) [form] = fitting;
   const select = made('select', ...fitting.map((one) => new Option(NAMES[one], one, false, one === form)));
   select.id = 'form';
@@ -118,25 +120,32 @@ function editable() {
   return seen.shown === 1 && !isCollection(0) && isWhole(version) ? draftOf(version) : null;
 }
 
-function draw() {
-  const bar = styled('p', 'row');
-  if (seen.versions.length > 0) bar.append(chooser());
-  bar.append(button('Read again', () => load('')));
-  bar.lastChild.className = 'second';
+/** Returns the controls for what can be done with the key. */
+function actions() {
   const canMerge = seen.canChoose && seen.versions.length > 1 && !isCollection(0) && proposal(seen.versions) !== null;
-  if (canMerge) bar.append(button('Merge', () => merge(proposal(seen.versions))));
-  if (editable() !== null) bar.append(button(seen.shown === 0 ? 'Write a value' : 'Edit', () => merge(editable())));
-  if (seen.shown > 0) bar.append(Object.assign(button('Delete', remove), { className: 'danger' }));
-  const versions = styled('div', 'versions');
-  versions.id = 'versions';
-  const rest = styled('p', 'quiet');
-  rest.id = 'rest';
-  const editing = made('div');
-  editing.id = 'editing';
-  // The reasons come a moment later. Until then the former ones keep the page from jumping.
-  const reasons = byId('why') || made('section');
-  reasons.id = 'why';
-  byId('entry-body').replaceChildren(made('p', summary()), bar, versions, ...(seen.type === 'hash' ? [hashForm] : []), rest, editing, reasons);
+  const isCounter = mode === 'lww' && seen.shown === 1 && /^(0|-?[1-9]\d{0,18})$/.test(seen.versions[0].text);
+  return [
+    strings().length > 0 && chooser(),
+    canMerge && button('Merge', () => merge(proposal(seen.versions)), ''),
+    editable() !== null && button(seen.shown === 0 ? 'Write a value' : 'Edit', () => merge(editable()), ''),
+    isCounter && button('Increment', () => showIncrement(byId('entry-form'), increment)),
+    seen.shown === 1 && button('Set expiry', () => showExpiry(byId('entry-form'), expire)),
+    button('Read again', () => load('')),
+    seen.shown > 0 && button('Delete', remove, 'danger'),
+  ].filter(Boolean);
+}
+
+/** Draws the key. Controls and forms stay in place, so that they remain usable while the key keeps changing. */
+function draw() {
+  if (!byId('versions')) byId('entry-body').append(...PARTS.map((id) => Object.assign(made('div'), { id })));
+  write(byId('entry-summary'), summary());
+  const bar = styled('p', 'row', ...actions());
+  if (bar.textContent !== byId('entry-actions').textContent) byId('entry-actions').replaceChildren(bar);
+  if (seen.type !== (viewer?.type ?? null)) {
+    viewer = seen.type && new Viewer(place, seen.type, changeElement);
+    byId('elements').replaceChildren(viewer?.host ?? '');
+  }
+  byId('editing').replaceChildren();
   drawVersions();
 }
 
@@ -149,6 +158,8 @@ function merge(proposed) {
   merging = proposed;
   byId('editing').replaceChildren(editor(proposed, {
     save: (text, ttl) => replace({ ...merging, ttl, bytes: new TextEncoder().encode(text) }, proposed.isEdit ? 'Saved.' : 'Saved: this is the only version now.'),
+    addSibling: mode === 'siblings' && proposed.isEdit && seen.shown > 0 && ((text, ttl) => (
+      change((asked) => store.addSibling(asked, seen, { ...merging, ttl, bytes: new TextEncoder().encode(text) }), 'Added as another version.', 'added'))),
     cancel: close,
   }));
   byId('merged').focus();
@@ -164,47 +175,63 @@ function keep(version, at) {
 function remove() {
   const what = seen.shown > 1 ? `all ${seen.shown} versions of ` : '';
   if (!window.confirm(`Delete ${what}${name(place.key)} from ${place.bucket}? This cannot be undone.`)) return;
-  change((asked) => store.remove(asked, seen), 'Deleted.', 'deleted');
+  const send = (expected) => change((asked) => store.remove(asked, expected), 'Deleted.', 'deleted', button('Delete it anyway', () => send()));
+  send(seen);
 }
 
-function setField(field, value) {
-  change((asked) => store.setField(asked, field, value), value === null ? 'The hash no longer has this field.' : 'Saved.', 'saved');
+function expire(seconds) {
+  const send = async (expected) => {
+    const isSaved = await change((asked) => store.expire(asked, seconds, expected), 'Saved.', 'saved', button('Save anyway', () => send()));
+    if (isSaved) byId('entry-form')?.replaceChildren();
+    return isSaved;
+  };
+  return send(seen);
 }
+
+const increment = (amount) => change((asked) => store.add(asked, amount), `Added ${amount}.`, 'added');
+const changeElement = (wanted, done, verb) => change((asked) => elements.change(asked, wanted), done, verb);
 
 /** Writes a value in the place of the versions that the person saw. */
 const replace = (value, done) => change((asked) => store.replace(asked, seen, value), done, 'saved');
 
-/** Sends a write for the open key, and shows the result. `verb` says what the write does, for the message if it fails. */
-async function change(send, done, verb) {
-  if (isWriting) return;
+/**
+ * Sends a write for the open key, shows the result, and returns whether it succeeded. `verb` says what the write does, for the message if it
+ * fails. If the key has changed, the person is offered the button `insist`: a busy key never holds still.
+ */
+async function change(send, done, verb, insist) {
+  if (isWriting) return false;
   isWriting = true;
   const asked = place;
   try {
     const context = await send(asked);
     written();
     // The person may have opened another key meanwhile.
-    if (place !== asked) return;
+    if (place !== asked) return true;
     merging = null;
     const isRead = await load(done, context);
-    if (isRead && verb === 'deleted' && seen.shown > 0) say('Deleted. Another version came at the same moment, and is kept.');
+    if (isRead && done === 'Deleted.' && seen.shown > 0) say('Deleted. Another version came at the same moment, and is kept.');
     else if (isRead && verb === 'saved' && seen.versions.length > 1) say('Saved. Another version came at the same moment, and both are kept.');
+    return true;
   } catch (error) {
-    if (place === asked) await refused(error, verb);
+    if (place === asked) await refused(error, verb, insist);
+    return false;
   } finally {
     isWriting = false;
   }
 }
 
 /** Says why a write failed. If the key has changed, shows it anew. */
-async function refused(error, verb) {
+async function refused(error, verb, insist) {
   if (error instanceof session.TokenWanted) {
     wantToken(() => say('You can go on now.'));
   } else if (error.status === 412) {
     const advice = merging ? ' Take what you need from it into your text, and save again.' : '';
-    await load(`Nothing was ${verb}, because the key has changed meanwhile. This is what it has now.${advice}`);
+    const why = error.type === 'urn:gramme:problem:element_exists' ? 'an element with this name exists' : 'the key has changed meanwhile';
+    if (await load(`Nothing was ${verb}, because ${why}. This is what it has now.${advice}`) && insist && seen.shown > 0) byId('entry-note').append(' ', insist);
   } else {
     say(`${session.sentence(error)} ${session.isNotApplied(error) ? `Nothing was ${verb}.` : `Read again to see whether it was ${verb}.`}`);
   }
+  isRefusalShown = true;
 }
 
 /** Shows a change that somebody else has made. While a person merges, the versions stay, so that a save replaces only what they saw. */
@@ -223,7 +250,7 @@ function redraw() {
   const { id, textContent } = document.activeElement;
   const hadFocus = byId('entry-body').contains(document.activeElement);
   draw();
-  if (!hadFocus) return;
+  if (!hadFocus || byId('entry-body').contains(document.activeElement)) return;
   const same = [...byId('entry-body').querySelectorAll('button, select, input')].filter((one) => (id ? one.id === id : one.textContent === textContent));
   (same.length === 1 ? same[0] : byId('entry-title')).focus({ preventScroll: true });
 }
@@ -244,15 +271,20 @@ async function showWhy(of, asked) {
 async function load(note, min, isUnasked = false) {
   const [asked, before] = [place, seen];
   try {
-    const [read, names] = await Promise.all([store.read(asked, min), store.nodes()]);
+    const [read, names, bucketMode] = await Promise.all([store.read(asked, min), isUnasked ? nodes : store.nodes(), mode ?? store.mode(asked.bucket)]);
     if (place !== asked || (isUnasked && (merging !== null || isWriting || seen !== before))) return false;
-    seen = { ...read, versions: read.versions.map((version) => ({ ...version, size: store.bytesOf(version).length })) };
-    nodes = names;
+    seen = { ...read, cost: { bytes: 0, searchMs: 0 }, versions: read.versions.map((version) => ({ ...version, size: store.bytesOf(version).length })) };
+    [nodes, mode] = [names, bucketMode];
     const draft = merging && { ...merging, text: byId('merged').value };
     redraw();
     if (draft) merge({ ...(editable() || proposal(seen.versions) || draft), text: draft.text });
-    say(note);
-    showWhy(seen, asked);
+    if (!isUnasked || !isRefusalShown) say(note);
+    const [drawn, began] = [seen, performance.now()];
+    showWhy(drawn, asked);
+    await viewer?.refresh(read.context);
+    if (seen !== drawn) return place === asked;
+    const pageBytes = JSON.stringify(viewer?.page ?? '').length;
+    seen.cost = { bytes: seen.versions.reduce((sum, { size }) => sum + size, pageBytes), searchMs: viewer?.search.value ? performance.now() - began : 0 };
     follow.start(asked, seen, changed);
     return true;
   } catch (error) {
@@ -275,8 +307,8 @@ export function open(next) {
   merging = null;
   form = '';
   isLong = false;
-  showElements = viewer();
-  hashForm = fieldForm(setField);
+  mode = null;
+  viewer = null;
   byId('entry-body').replaceChildren();
   if (place === null) return;
   byId('entry-title').replaceChildren(named(name(next.key)));

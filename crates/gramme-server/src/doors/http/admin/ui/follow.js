@@ -8,6 +8,8 @@ import { byId, write } from './write.js';
 const PAUSE_MS = 500;
 // A large value is read less often, so that an open page is no load for the node.
 const BYTES_PER_MS = 500;
+// So is a search that takes long.
+const SEARCH_PAUSES = 10;
 let waiting = new AbortController();
 let resume = null;
 
@@ -17,7 +19,7 @@ const say = (text) => write(byId('entry-live'), text);
 async function wait(place, seen, changed, signal) {
   let isHeard = true;
   say('Live: changes show as they come.');
-  await pause(PAUSE_MS + seen.versions.reduce((bytes, version) => bytes + version.size, 0) / BYTES_PER_MS);
+  await pause(PAUSE_MS + seen.cost.bytes / BYTES_PER_MS + seen.cost.searchMs * SEARCH_PAUSES);
   while (!signal.aborted) {
     try {
       const change = await store.change(place, seen, isHeard, signal);

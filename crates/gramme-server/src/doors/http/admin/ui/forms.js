@@ -1,6 +1,9 @@
-// The forms that create a key, and that change a field of a hash.
+// The forms that create a key, change its expiry, and add to a counter.
 
 import { code, isBucket, link } from './address.js';
+import { area, button, form, input, labelled, present } from './controls.js';
+import { elementInputs } from './element-inputs.js';
+import * as elements from './elements.js';
 import { wantToken } from './login.js';
 import { wrong } from './merging.js';
 import { styled } from './plain.js';
@@ -8,13 +11,9 @@ import * as session from './session.js';
 import * as store from './store.js';
 import { made, write } from './write.js';
 
-const JSON_TYPE = 'application/json';
+/** @typedef {(place: elements.Place, headers: Record<string, string>) => Promise<unknown>} Create */
 
-/**
- * @param {string} id
- * @param {Partial<HTMLInputElement>} [properties]
- */
-const input = (id, properties) => Object.assign(document.createElement('input'), { id, autocomplete: 'off', spellcheck: false }, properties);
+const TYPES = { text: 'Text', json: 'JSON', counter: 'Counter', hash: 'Hash', set: 'Set', zset: 'Sorted set', list: 'List', stream: 'Stream' };
 
 /**
  * Returns an input for a time to live.
@@ -22,8 +21,36 @@ const input = (id, properties) => Object.assign(document.createElement('input'),
  * @param {string} placeholder What an empty input means.
  */
 export function ttlField(id, placeholder) {
-  const field = input(id, { type: 'number', min: '0', step: '1', placeholder });
-  return { field, label: styled('label', 'field', 'Expires in seconds (0 for never)', field) };
+  const field = input({ id, type: 'number', min: '0', step: '1', placeholder });
+  return { field, label: labelled('Expires in seconds (0 for never)', field) };
+}
+
+/**
+ * Returns an input for a 64-bit integer, which one of type `number` would round.
+ * @param {string} value
+ */
+const integerInput = (value) => input({ value, required: true, pattern: '0|-?[1-9][0-9]*', title: 'A whole number' });
+
+/**
+ * Returns the inputs for the first content of a key, a function that says what is wrong with them, and one that writes them.
+ * @param {string} type
+ * @param {HTMLTextAreaElement} text The input for strings, which keeps its text when the type changes.
+ * @returns {{ children: HTMLElement[], check?: () => string, create: Create }}
+ */
+function contentInputs(type, text) {
+  if (type in elements.KINDS) {
+    const { children, read } = elementInputs(type);
+    return { children, create: (place, headers) => elements.change(place, { type, new: read() }, headers) };
+  }
+  if (type === 'counter') {
+    const start = integerInput('0');
+    return { children: [styled('div', 'row', labelled('Value', start))], create: (place, headers) => store.add(place, start.value, headers) };
+  }
+  return {
+    children: [labelled('Value', text)],
+    check: () => (type === 'json' && wrong(text.value) ? `This is not JSON yet: ${wrong(text.value)}` : ''),
+    create: (place, headers) => store.put(place, text.value, { ...headers, 'content-type': type === 'json' ? 'application/json' : 'text/plain; charset=utf-8' }),
+  };
 }
 
 /**
@@ -42,58 +69,56 @@ function whyNotCreated(error) {
  * @param {(address: string) => void} created
  */
 export function showCreate(host, bucketName, created) {
-  const [bucket, key] = [input('new-bucket', { value: bucketName || 'default', required: true }), input('new-key', { required: true })];
+  const [bucket, key] = [input({ id: 'new-bucket', value: bucketName || 'default', required: true }), input({ id: 'new-key', required: true })];
   const type = Object.assign(document.createElement('select'), { id: 'new-type' });
-  type.append(new Option('Text', 'text/plain; charset=utf-8'), new Option('JSON', JSON_TYPE));
+  type.append(...Object.entries(TYPES).map(([value, title]) => new Option(title, value)));
   const ttl = ttlField('new-ttl', 'bucket default');
-  const value = Object.assign(document.createElement('textarea'), { id: 'new-value', rows: 5, spellcheck: false });
+  const text = area({ id: 'new-value', rows: 5 });
   const problem = Object.assign(styled('p', 'problem'), { role: 'alert' });
-  const submit = Object.assign(document.createElement('button'), { textContent: 'Create' });
-  const cancel = Object.assign(styled('button', 'second', 'Cancel'), { type: 'button' });
-  const fields = [styled('label', 'field', 'Bucket', bucket), styled('label', 'field', 'Key', key), styled('label', 'field', 'Format', type), ttl.label];
-  const form = styled('form', 'panel editor', made('h2', 'New key'), styled('div', 'row', ...fields));
-  form.append(styled('label', 'field', 'Value', value), problem, styled('p', 'row', submit, cancel));
+  let content = contentInputs(type.value, text);
+  const contentHost = made('div', ...content.children);
+  type.addEventListener('change', () => {
+    content = contentInputs(type.value, text);
+    contentHost.replaceChildren(...content.children);
+  });
 
   async function create() {
     const place = { bucket: bucket.value.trim(), key: code(key.value) };
-    const notJson = type.value === JSON_TYPE ? wrong(value.value) : '';
-    if (!isBucket(place.bucket)) return write(problem, 'A bucket name has 1 to 64 letters, digits and _ - . and does not begin with a dot.');
-    if (notJson) return write(problem, `This is not JSON yet: ${notJson}`);
-    submit.disabled = true;
+    write(problem, isBucket(place.bucket) ? content.check?.() ?? '' : 'A bucket name has 1 to 64 letters, digits and _ - . and does not begin with a dot.');
+    if (problem.textContent !== '') return false;
     try {
-      await store.create(place, value.value, type.value, ttl.field.value && String(ttl.field.valueAsNumber));
-      form.remove();
+      await content.create(place, { 'if-none-match': '*', ...(ttl.field.value && { 'gramme-ttl': String(ttl.field.valueAsNumber) }) });
       created(link(place));
+      return true;
     } catch (error) {
       if (error instanceof session.TokenWanted) wantToken(() => write(problem, 'Nothing was saved yet. Press Create again.'));
       else write(problem, whyNotCreated(error));
-    } finally {
-      submit.disabled = false;
+      return false;
     }
   }
 
-  cancel.addEventListener('click', () => form.remove());
-  form.addEventListener('submit', (/** @type {Event} */ event) => {
-    event.preventDefault();
-    create();
-  });
-  host.replaceChildren(form);
+  const names = styled('div', 'row', labelled('Bucket', bucket), labelled('Key', key), labelled('Type', type), ttl.label);
+  host.replaceChildren(form('New key', [names, contentHost, problem], 'Create', create));
   key.focus();
 }
 
 /**
- * Returns the form that sets or removes one field of a hash. A value of `null` removes the field.
- * @param {(name: string, value: string | null) => void} change
+ * Shows the form that sets or removes a key's expiry.
+ * @param {HTMLElement} host
+ * @param {(seconds: number) => Promise<boolean>} expire 0 removes the expiry.
  */
-export function fieldForm(change) {
-  const [name, value] = [input('field-name', { required: true }), input('field-value')];
-  const remove = Object.assign(styled('button', 'second', 'Remove field'), { type: 'button' });
-  const form = styled('form', 'row fields', styled('label', 'field', 'Field', name), styled('label', 'field', 'Value', value));
-  form.append(made('button', 'Set field'), remove);
-  remove.addEventListener('click', () => name.reportValidity() && change(name.value, null));
-  form.addEventListener('submit', (/** @type {Event} */ event) => {
-    event.preventDefault();
-    change(name.value, value.value);
-  });
-  return form;
+export function showExpiry(host, expire) {
+  const seconds = input({ type: 'number', min: '1', step: '1', required: true });
+  const remove = button('Never expire', async () => await expire(0) && host.replaceChildren());
+  present(host, form('Expiry', [styled('div', 'row', labelled('Expires in seconds', seconds))], 'Save', () => expire(seconds.valueAsNumber), remove));
+}
+
+/**
+ * Shows the form that adds to a counter.
+ * @param {HTMLElement} host
+ * @param {(amount: string) => Promise<boolean>} add
+ */
+export function showIncrement(host, add) {
+  const amount = integerInput('1');
+  present(host, form('Increment', [styled('div', 'row', labelled('Amount, which may be negative', amount))], 'Add', () => add(amount.value)));
 }

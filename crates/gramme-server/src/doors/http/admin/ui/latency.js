@@ -123,7 +123,7 @@ export function mount(host) {
     for (const [operation, draw] of charts) {
       draw(TICKS.map(([us, label]) => [height(us), label]), QUANTILES.map(([, q]) => ({
         value: micros(quantile(history.all(operation), q)),
-        points: history.points(operation, q, now).map(([age, us]) => [age, height(us)]),
+        points: history.points(operation, q, now).map(([age, us]) => [age, height(us), micros(us)]),
       })));
     }
   };

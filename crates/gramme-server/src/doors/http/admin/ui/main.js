@@ -53,7 +53,7 @@ async function show() {
 }
 
 function silent(why) {
-  const since = answeredAt === null ? '' : ` What is below is of ${answeredAt.toLocaleTimeString()}.`;
+  const since = answeredAt === null ? '' : ` What is below is of ${answeredAt.toLocaleTimeString([], { hourCycle: 'h23' })}.`;
   const banner = byId('banner');
   write(banner, why === null ? '' : `The node that served this page gives no answer: ${why}.${since} It is asked again every two seconds; another node's /ui shows the cluster as well.`);
   banner.hidden = why === null || isData();
@@ -73,7 +73,7 @@ async function look() {
   try {
     await show();
     silent(null);
-    write(byId('freshness'), `as of ${answeredAt.toLocaleTimeString()}`);
+    write(byId('freshness'), `as of ${answeredAt.toLocaleTimeString([], { hourCycle: 'h23' })}`);
   } catch (error) {
     if (error instanceof session.TokenWanted) {
       silent(null);

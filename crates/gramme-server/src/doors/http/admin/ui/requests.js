@@ -110,8 +110,8 @@ export function mount(host) {
     const top = axisTop(Math.max(0, ...bins.map(({ total }) => total)));
     const current = rates.between(now - BIN_MS, now);
     draw([0, 0.5, 1].map((height) => [height, count(height * top)]), [
-      { value: rate(current?.total), points: bins.map(({ age, total }) => [age, total / top]) },
-      { value: rate(current?.failed), points: bins.some(({ failed }) => failed > 0) ? bins.map(({ age, failed }) => [age, failed / top]) : [] },
+      { value: rate(current?.total), points: bins.map(({ age, total }) => [age, total / top, rate(total)]) },
+      { value: rate(current?.failed), points: bins.some(({ failed }) => failed > 0) ? bins.map(({ age, failed }) => [age, failed / top, rate(failed)]) : [] },
     ]);
   };
 }

@@ -16,6 +16,7 @@ export class Refused extends NoAnswer {
   constructor(status, problem) {
     super(problem.detail || `it answers with status ${status}`);
     this.status = status;
+    this.type = problem.type;
     this.outcome = problem.outcome;
   }
 }

@@ -4,7 +4,8 @@ import { code, unpacked } from './address.js';
 import * as attributes from './attributes.js';
 import * as session from './session.js';
 
-const SIBLINGS = 'application/vnd.gramme.siblings+json';
+/** Asks for all versions of a key, but not for the elements of a collection. */
+const SUMMARY = { 'gramme-summary': '1' };
 const WAIT_S = 25;
 // The key goes into the query, where no browser or proxy changes dots and slashes.
 const path = (route, { bucket, key }) => `v1/${route}/${bucket}?key=${key}`;
@@ -22,19 +23,11 @@ async function withHeaders(place, versions, isWritable) {
   return versions.map((version) => ({ ...version, headers: exact.get(version.id) || attributes.headers(version) }));
 }
 
-/** Returns the consumer groups of a stream. Only the exact form has them. */
-async function groupsOf(place) {
-  const { json } = await session.send(path('kv', place), { headers: { 'gramme-exact': '1' } });
-  const stream = json.siblings.find(({ groups }) => groups);
-  const title = (name) => (stream.encoding ? new TextDecoder().decode(unpacked(name)) : name);
-  return stream ? stream.groups.map((group) => ({ ...group, name: title(group.name) })) : [];
-}
-
 const isNewer = (a, b) => (a.time < b.time ? 1 : a.time > b.time ? -1 : 0);
 
 /** Reads a key: its versions, the newest first, and how the answer came to be. With `min`, the answer has seen that context. */
 export async function read(place, min) {
-  const headers = { accept: SIBLINGS, 'gramme-explain': '1', ...(min && { 'gramme-min': min }) };
+  const headers = { ...SUMMARY, 'gramme-explain': '1', ...(min && { 'gramme-min': min }) };
   const { headers: told, json } = await session.send(path('kv', place), { headers });
   const all = [...json.siblings].sort(isNewer);
   // A bucket of mode lww shows only the version written last.
@@ -51,7 +44,7 @@ export async function read(place, min) {
     shown,
     // Only the version that readers get can be a collection.
     type: told.get('gramme-type'),
-    groups: told.get('gramme-type') === 'stream' ? await groupsOf(place) : [],
+    summary: told.has('gramme-type') ? JSON.parse(values[0].text) : null,
     canChoose,
     versions: await withHeaders(place, values, shown > 1),
     deletes: all.filter((version) => version.deleted),
@@ -61,7 +54,7 @@ export async function read(place, min) {
 /** Returns the context of a key once it has another state than `seen`, or else null. If `isPatient`, the node waits for one. */
 export async function change(place, seen, isPatient, signal) {
   const headers = {
-    accept: SIBLINGS,
+    ...SUMMARY,
     ...(isPatient && { prefer: `wait=${WAIT_S}` }),
     ...(seen.shown > 0 && { 'if-none-match': seen.etag }),
   };
@@ -78,6 +71,9 @@ export async function nodes() {
   const { members } = await session.ask('v1/cluster/status');
   return new Map(members.map(({ id, name }) => [id, name]));
 }
+
+/** Returns whether a bucket keeps `siblings`, or is of mode `lww`. */
+export const mode = async (bucket) => (await session.ask(`v1/buckets/${bucket}`)).mode;
 
 export const buckets = async () => (await session.ask('v1/kv')).buckets;
 
@@ -113,29 +109,33 @@ const unchanged = (seen) => ({
 /** Returns the bytes of a version. */
 export const bytesOf = (version) => (version.text === undefined ? unpacked(version.base64) : new TextEncoder().encode(version.text));
 
+/** Returns the headers with a value's type, metadata and expiry. */
+function valueHeaders(seen, { headers, expires, ttl }) {
+  const seconds = expires ? Math.max(1, Math.ceil((Date.parse(expires) - seen.now) / 1000)) : 0;
+  // A new value gets its bucket's time to live, unless the person gave one.
+  const isNew = seen.versions.length === 0;
+  return { ...headers, ...((ttl || !isNew) && { 'gramme-ttl': ttl || String(seconds) }) };
+}
+
 /**
  * Writes a value in the place of exactly the versions that were `seen`, and returns the new context. If the key has changed
  * since, the node refuses with status 412.
  */
-export async function replace(place, seen, { bytes, headers, expires, ttl }) {
-  const seconds = expires ? Math.max(1, Math.ceil((Date.parse(expires) - seen.now) / 1000)) : 0;
-  // A new value gets its bucket's time to live, unless the person gave one.
-  const isNew = seen.versions.length === 0;
-  const all = { ...headers, ...unchanged(seen), ...((ttl || !isNew) && { 'gramme-ttl': ttl || String(seconds) }) };
-  return contextOf(session.send(path('kv', place), { method: 'PUT', headers: all, body: bytes }));
-}
+export const replace = (place, seen, value) => put(place, value.bytes, { ...valueHeaders(seen, value), ...unchanged(seen) });
 
-/** Writes a key that has no value, or fails with status 412. An empty `ttl` leaves the expiry to the bucket. */
-export function create(place, text, type, ttl) {
-  const headers = { 'content-type': type, 'if-none-match': '*', ...(ttl && { 'gramme-ttl': ttl }) };
-  return contextOf(session.send(path('kv', place), { method: 'PUT', headers, body: text }));
-}
+/** Writes a value without a context. In a bucket that keeps siblings, it replaces nothing. */
+export const addSibling = (place, seen, value) => put(place, value.bytes, valueHeaders(seen, value));
 
-/** Deletes exactly the versions that were `seen`, or fails with status 412 if the key has changed since. */
-export const remove = (place, seen) => contextOf(session.send(path('kv', place), { method: 'DELETE', headers: unchanged(seen) }));
+/** Writes a value, and returns the new context. */
+export const put = (place, body, headers) => contextOf(session.send(path('kv', place), { method: 'PUT', headers, body }));
 
-/** Sets a field of a hash, or removes it if `value` is null. */
-export function setField(place, name, value) {
-  const headers = { 'content-type': 'application/json' };
-  return contextOf(session.send(path('kv', place), { method: 'PATCH', headers, body: JSON.stringify({ [name]: value }) }));
+/** Adds to a counter. */
+export const add = (place, amount, headers) => contextOf(session.send(`${path('kv', place)}&add=${amount}`, { method: 'POST', headers }));
+
+/** Deletes exactly the versions that were `seen`, or fails with status 412 if the key has changed since. Without `seen`, deletes all. */
+export const remove = (place, seen) => contextOf(session.send(path('kv', place), { method: 'DELETE', headers: seen && unchanged(seen) }));
+
+/** Makes a key expire after some seconds, or never if they are 0. With `seen`, fails with status 412 if the key has changed since. */
+export function expire(place, seconds, seen) {
+  return contextOf(session.send(`${path('kv', place)}&ttl=${seconds}`, { method: 'POST', headers: seen && { 'if-match': seen.etag } }));
 }

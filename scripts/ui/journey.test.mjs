@@ -1,0 +1,52 @@
+// Takes a key through its whole life as a new user would, with nothing but the page.
+
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { ask, create, open, press, see, start } from './browser.mjs';
+
+let browser;
+before(async () => { browser = await start(); });
+after(() => browser.close());
+
+const stored = async (bucket, key) => (await ask(2, bucket, key)).text();
+
+test('a key is created, edited, merged after a conflict, and deleted', async () => {
+  const { page, troubles } = await open(browser, '#data');
+  page.on('dialog', (dialog) => dialog.accept());
+  await create(page, 'carts', 'u/42', '{"items":[]}');
+  await see(page, '#entry-title', 'u/42');
+  await see(page, '#keys li', /string12 Bin [12] h/);
+
+  await press(page, 'Edit');
+  await page.locator('#merged').fill('{"items":["ink"]}');
+  await press(page, 'Save');
+  await see(page, '#entry-note', 'Saved.');
+  const edited = await ask(2, 'carts', 'u/42');
+  assert.deepEqual([await edited.text(), edited.headers.get('content-type')], ['{"items":["ink"]}', 'application/json']);
+  assert.ok(edited.headers.has('gramme-expires'), 'an edit keeps the expiry');
+
+  await press(page, 'Edit');
+  await page.locator('#merged').fill('{"items":["pen"]}');
+  await press(page, 'Save as another version');
+  await see(page, '#keys li', '2 versions');
+  assert.equal((await ask(2, 'carts', 'u/42')).status, 409);
+  await see(page, '#entry-summary', '2 versions');
+  const tops = await page.locator('.version').evaluateAll((all) => all.map((version) => version.getBoundingClientRect().top));
+  assert.equal(tops[0], tops[1], 'the versions are side by side');
+  await press(page, 'Merge');
+  await see(page, '.choice [aria-pressed="true"]', 'both["pen","ink"]');
+  await press(page, 'Save as the only version');
+  await see(page, '#entry-note', 'the only version');
+  assert.deepEqual(JSON.parse(await stored('carts', 'u/42')), { items: ['pen', 'ink'] });
+
+  await press(page, 'Delete');
+  await see(page, '#entry-note', 'Deleted.');
+  await see(page, '#keys-note', 'There are no keys.');
+  assert.equal((await ask(2, 'carts', 'u/42')).status, 404);
+
+  await press(page, 'Write a value');
+  await page.locator('#merged').fill('back');
+  await press(page, 'Save');
+  await see(page, '#entry-note', 'Saved.');
+  assert.deepEqual([await stored('carts', 'u/42'), troubles], ['back', []]);
+});
