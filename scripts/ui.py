@@ -3,7 +3,7 @@
 
     scripts/ui.py                     all parts
     scripts/ui.py mend                only some: mend, live, hostile, rights, journey, edit, collections, cluster
-    scripts/ui.py --quick             what the gate runs: journey, collections and cluster
+    scripts/ui.py --quick             what the gate runs: journey and cluster
     scripts/ui.py --sources           with the page's files as they are in the sources, not those in the program
 
 mend makes conflicts through two nodes and resolves them on the page, with the mouse, the keyboard, and on a narrow screen.
@@ -33,7 +33,7 @@ FROM = ROOT / "scripts/ui"
 MADE = ROOT / "target/ui"
 PAGE = ROOT / "crates/gramme-server/src/doors/http/admin/ui"
 PARTS = ["mend", "live", "hostile", "rights", "journey", "edit", "collections", "cluster"]
-QUICK = ["journey", "collections", "cluster"]
+QUICK = ["journey", "cluster"]
 
 
 def browser():
