@@ -23,6 +23,11 @@ pub(crate) trait Log {
     /// Whether the only free disk space is the reserve.
     fn is_low_on_space(&mut self) -> bool;
 
+    /// Returns what the store's files take, plus what is free beyond the reserve, if that is known.
+    fn space_bytes(&mut self) -> Option<u64> {
+        None
+    }
+
     /// Appends the changes of these batches in order, as one unit that is atomic in a crash.
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended>;
 
@@ -75,6 +80,7 @@ pub(crate) struct Counts {
     pub(crate) sync_nanos: AtomicU64,
     pub(crate) sync_nanos_max: AtomicU64,
     pub(crate) stored_bytes: AtomicU64,
+    usable_bytes: Mutex<Option<u64>>,
     /// The durations of the latest syncs since the last call of `take_sync_nanos`, oldest first.
     recent: Mutex<VecDeque<u64>>,
 }
@@ -84,6 +90,7 @@ impl Counts {
     pub(crate) fn stats(&self) -> Stats {
         Stats {
             stored_bytes: self.stored_bytes.load(Relaxed),
+            usable_bytes: *self.usable_bytes.lock().unwrap_or_else(PoisonError::into_inner),
             batches: self.batches.load(Relaxed),
             syncs: self.syncs.load(Relaxed),
             sync_nanos: self.sync_nanos.load(Relaxed),
@@ -204,6 +211,9 @@ impl Committer {
             if result.is_ok() && last_maintenance.is_none_or(|at| at.elapsed() >= MAINTENANCE_INTERVAL) {
                 last_maintenance = Some(Instant::now());
                 self.counts.stored_bytes.store(log.stored_bytes(), Relaxed);
+                let usable_bytes =
+                    log.space_bytes().map(|space| space - WORKING_BYTES_MAX.min(space / 5 * 3));
+                *self.counts.usable_bytes.lock().unwrap_or_else(PoisonError::into_inner) = usable_bytes;
                 if let Err(fault) = log.maintain(|| self.queue().waiting.is_empty()) {
                     self.poison(&fault);
                 }
@@ -373,6 +383,8 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const VALUE_BYTES_MAX: usize = 1 << 30;
 /// How many sync durations are kept for a histogram that is read every few seconds.
 const RECENT_SYNCS_MAX: usize = 4096;
+/// What an engine needs beside its rows on a disk that is not small: journals, spare files and the output of a running compaction.
+const WORKING_BYTES_MAX: u64 = 512 << 20;
 /// How often the committer calls [`Log::maintain`].
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 

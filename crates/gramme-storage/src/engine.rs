@@ -112,6 +112,9 @@ pub struct Page {
 pub struct Stats {
     /// Bytes of the stored rows, on disk or in memory. The files may be longer.
     pub stored_bytes: u64,
+    /// The disk space for rows and their garbage: what the files take plus what is free, less the reserve and the working space of
+    /// compaction. `None` if that is unknown.
+    pub usable_bytes: Option<u64>,
     /// Batches made durable since the engine was opened.
     pub batches: u64,
     /// Durable syncs issued since the engine was opened; `batches / syncs` is the group size.
@@ -200,6 +203,11 @@ pub trait Engine: Clone + 'static {
     /// Never blocks, and may be a second out of date.
     fn is_low_on_space(&self) -> bool;
 
+    /// Estimates the memory that the engine needs for a number of rows whose keys and values total `bytes`.
+    fn memory_bytes(&self, _rows: u64, _bytes: u64) -> u64 {
+        0
+    }
+
     /// Returns the engine's statistics. Never blocks.
     fn stats(&self) -> Stats;
 }
@@ -226,6 +234,12 @@ pub trait AnyEngine {
 
     /// See [`Engine::is_low_on_space`].
     fn is_low_on_space(&self) -> bool;
+
+    /// See [`Engine::memory_bytes`].
+    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64;
+
+    /// See [`Stats::usable_bytes`].
+    fn usable_bytes(&self) -> Option<u64>;
 }
 
 impl<E: Engine> AnyEngine for E {
@@ -251,6 +265,14 @@ impl<E: Engine> AnyEngine for E {
 
     fn is_low_on_space(&self) -> bool {
         Engine::is_low_on_space(self)
+    }
+
+    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
+        Engine::memory_bytes(self, rows, bytes)
+    }
+
+    fn usable_bytes(&self) -> Option<u64> {
+        self.stats().usable_bytes
     }
 }
 

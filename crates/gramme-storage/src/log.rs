@@ -302,6 +302,10 @@ impl Engine for LogEngine {
         self.store.committer.is_low_on_space()
     }
 
+    fn memory_bytes(&self, rows: u64, _bytes: u64) -> u64 {
+        rows * index::BYTES_PER_KEY
+    }
+
     fn stats(&self) -> Stats {
         self.store.committer.counts.stats()
     }

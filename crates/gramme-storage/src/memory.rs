@@ -172,6 +172,10 @@ impl Engine for MemoryEngine {
         self.store.stored_bytes.load(Relaxed) >= self.store.stored_bytes_max
     }
 
+    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
+        rows * ROW_OVERHEAD_BYTES + bytes
+    }
+
     fn stats(&self) -> Stats {
         let batches = (0..SLOTS).map(|slot| self.rows(slot).batches).sum();
         Stats { stored_bytes: self.store.stored_bytes.load(Relaxed), batches, ..Stats::default() }
@@ -188,6 +192,8 @@ fn slot_of(key: &[u8]) -> usize {
 
 /// As many slots as a cluster has partitions by default. If there are more partitions, they share slots.
 const SLOTS: usize = 256;
+/// The memory that a row with a short key takes beyond its bytes: its entries in both tables, and the header of its value's buffer.
+const ROW_OVERHEAD_BYTES: u64 = 200;
 const PREFETCHED_AT_ONCE: usize = 16;
 
 #[cfg(test)]

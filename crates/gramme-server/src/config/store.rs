@@ -154,6 +154,14 @@ impl Engine for Store {
         }
     }
 
+    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
+        match self {
+            Store::Fjall(engine) => engine.memory_bytes(rows, bytes),
+            Store::Log(engine) => engine.memory_bytes(rows, bytes),
+            Store::Memory(engine) => engine.memory_bytes(rows, bytes),
+        }
+    }
+
     fn stats(&self) -> Stats {
         match self {
             Store::Fjall(engine) => engine.stats(),

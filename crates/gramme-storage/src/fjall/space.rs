@@ -32,6 +32,11 @@ impl Space {
         self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(self.floor_bytes))
     }
 
+    /// Returns the space that a store of this size may fill without using the reserve.
+    pub(crate) fn total_bytes(&self, stored_bytes: u64) -> Option<u64> {
+        Some((self.free_bytes()? + stored_bytes).saturating_sub(self.reserve_bytes))
+    }
+
     /// Whether only the reserve is free.
     pub(crate) fn is_low(&self) -> bool {
         self.free_bytes().is_some_and(|free| free < self.reserve_bytes)

@@ -53,6 +53,10 @@ impl Log for Writer {
         self.compaction.space.is_low()
     }
 
+    fn space_bytes(&mut self) -> Option<u64> {
+        self.compaction.space.total_bytes(self.rows.keyspace.disk_space())
+    }
+
     /// Appends the changes as one fjall batch.
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let changes = last_changes(batches);

@@ -28,11 +28,13 @@ pub(super) const SPARES: usize = 2;
 const SEGMENTS_MIN: usize = 4;
 
 impl<D: Disk> Shared<D> {
-    /// Returns the segment to compact, if the log has too much dead data, or if the disk is nearly full and compaction would free space.
+    /// Returns the segment to compact, if the log has too much dead data, or if the disk is running short and compaction would free space.
     pub(super) fn next_to_compact(&self) -> Option<Arc<Segment<D::File>>> {
         let (live, dead) = self.segments.bytes();
         let is_long = self.segments.count() > SEGMENTS_MIN && dead > live.max(self.segments.sizes.dead_min);
-        let frees_space = || dead > 2 * self.segments.len_in(live) && !self.has_space(self.reserve_bytes);
+        // Once a fifth of the log is dead, do not wait until the disk is nearly full: writes would be refused while compaction catches up.
+        let wanted_free = self.reserve_bytes.saturating_add(if dead > live / 4 { dead } else { 0 });
+        let frees_space = || dead > 2 * self.segments.len_in(live) && !self.has_space(wanted_free);
         // The writer may still be appending to the only segment.
         let should_compact = self.segments.count() > 1 && (is_long || frees_space());
         if should_compact { self.segments.oldest() } else { None }

@@ -24,6 +24,8 @@ pub(super) struct Index {
 #[derive(Default)]
 struct Slot(Mutex<Keys>);
 
+/// The memory that a short key takes in the index, including unused space in the tree's nodes.
+pub(super) const BYTES_PER_KEY: u64 = 100;
 /// The default number of partitions in a cluster.
 const SLOTS: usize = 256;
 

@@ -224,6 +224,13 @@ impl<D: Disk> Log for Writer<D> {
         self.shared.segments.spares().len() < SPARES && !self.shared.has_space(self.shared.reserve_bytes)
     }
 
+    fn space_bytes(&mut self) -> Option<u64> {
+        let (live, dead) = self.shared.segments.bytes();
+        let spares: u64 = self.shared.segments.spares().iter().map(|spare| spare.len).sum();
+        let unused = self.segment.len.saturating_sub(self.at) + spares;
+        Some((self.shared.free_bytes()? + live + dead + unused).saturating_sub(self.shared.reserve_bytes))
+    }
+
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let mut written = self.write(batches);
         // On a copy-on-write file system, spare files only waste space.
