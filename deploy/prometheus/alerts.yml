@@ -63,14 +63,16 @@ groups:
             nodes, add one with `gramme cluster init --add`.
 
       - alert: GrammeMemoryLow
-        expr: gramme_memory_used_bytes / gramme_memory_limit_bytes > 0.75 unless gramme_memory_full == 1
+        expr: >-
+          (gramme_memory_used_bytes - gramme_memory_evictable_bytes or gramme_memory_used_bytes)
+          / gramme_memory_limit_bytes > 0.75 unless gramme_memory_full == 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its memory limit"
           description: >-
-            At 90 % the node rejects writes that need more memory. It never evicts keys. Delete keys, raise
-            storage.memory_mb or the container's limit, or add a node with `gramme cluster init --add`.
+            At 90 % the node rejects writes that need more memory. Keys that it may evict do not count. Delete keys,
+            raise storage.memory_mb or the container's limit, or add a node with `gramme cluster init --add`.
 
       - alert: GrammeMemoryFull
         expr: max_over_time(gramme_memory_full[2m]) == 1

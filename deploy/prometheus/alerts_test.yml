@@ -13,7 +13,8 @@ tests:
       - { series: 'gramme_disk_bytes{job="g", instance="n1"}', values: "100e9x120" }
       - { series: 'gramme_disk_free_bytes{job="g", instance="n1"}', values: "60e9-1e6x120" }
       - { series: 'gramme_disk_reserve_bytes{job="g", instance="n1"}', values: "268435456x120" }
-      - { series: 'gramme_memory_used_bytes{job="g", instance="n1"}', values: "7e8x120" }
+      - { series: 'gramme_memory_used_bytes{job="g", instance="n1"}', values: "8.2e8x120" }
+      - { series: 'gramme_memory_evictable_bytes{job="g", instance="n1"}', values: "5e8x120" }
       - { series: 'gramme_memory_limit_bytes{job="g", instance="n1"}', values: "1e9x120" }
       - { series: 'gramme_memory_full{job="g", instance="n1"}', values: "0x120" }
       - { series: 'gramme_damaged_rows{job="g", instance="n1", shard="0"}', values: "0x120" }

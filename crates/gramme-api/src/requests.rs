@@ -82,6 +82,8 @@ pub struct BucketChange {
     pub value_bytes_max: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub siblings_max: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evict: Option<String>,
 }
 
 impl BucketChange {

@@ -42,6 +42,9 @@ pub struct Bucket {
     pub ttl: u64,
     pub value_bytes_max: u64,
     pub siblings_max: u64,
+    /// `lru` or `volatile-lru`. Omitted if the bucket never evicts, so that older releases accept these settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evict: Option<String>,
 }
 
 impl Bucket {

@@ -252,6 +252,8 @@ pub struct Store {
 #[serde(default)]
 pub struct Memory {
     pub used_bytes: u64,
+    /// The part of `used_bytes` that eviction can free.
+    pub evictable_bytes: u64,
     pub resident_bytes: Option<u64>,
     pub limit_bytes: u64,
     /// The usage at which the node starts to refuse writes.

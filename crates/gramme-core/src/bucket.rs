@@ -1,4 +1,4 @@
-//! Bucket settings: quorums, conflict mode, TTL and limits.
+//! Bucket settings: quorums, conflict mode, TTL, eviction and limits.
 //!
 //! Every node keeps a map from bucket name to a *fact*: (settings, stamp, author). Of two facts, the one with the larger (stamp, author)
 //! wins, so nodes can exchange them in any order. A node that lost its disk may give two facts the same stamp. The larger encoded settings
@@ -8,6 +8,7 @@ use crate::codec::{BadBytes, Reader, Writer};
 use crate::hlc::Stamp;
 use crate::id::NodeId;
 use crate::limits::{BUCKETS_MAX, DATABASES, SIBLINGS_MAX, VALUE_BYTES_DEFAULT_MAX, VALUE_BYTES_MAX};
+use crate::record::{Content, Record};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -144,6 +145,55 @@ impl Mode {
     }
 }
 
+/// Which keys of a bucket a node may evict when its memory or disk runs short (`docs/caches.md`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Evict {
+    #[default]
+    None,
+    /// The least recently used keys.
+    Lru,
+    /// The least recently used of the keys that have a TTL.
+    VolatileLru,
+}
+
+impl Evict {
+    /// All policies, in the order of their encoding.
+    pub const ALL: [Evict; 3] = [Evict::None, Evict::Lru, Evict::VolatileLru];
+
+    /// Returns the value of the bucket setting `evict`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Evict::None => "none",
+            Evict::Lru => "lru",
+            Evict::VolatileLru => "volatile-lru",
+        }
+    }
+
+    /// Returns the value of Redis's `maxmemory-policy`.
+    pub fn redis_name(self) -> &'static str {
+        match self {
+            Evict::None => "noeviction",
+            Evict::Lru => "allkeys-lru",
+            Evict::VolatileLru => "volatile-lru",
+        }
+    }
+
+    /// Whether this policy allows a key to be evicted.
+    pub fn allows(self, has_ttl: impl FnOnce() -> bool) -> bool {
+        self == Evict::Lru || self == Evict::VolatileLru && has_ttl()
+    }
+
+    /// Whether a record has a value, and this policy allows it to be evicted. Under `VolatileLru`, one sibling without a TTL protects it.
+    pub fn applies_to(self, record: &Record) -> bool {
+        let values = || record.siblings().iter().filter(|sibling| sibling.content != Content::Tombstone);
+        let has_ttl = || match record.is_crdt() {
+            true => record.expires_ms().is_some(),
+            false => values().all(|value| value.ttl_ms > 0),
+        };
+        values().next().is_some() && self.allows(has_ttl)
+    }
+}
+
 /// One bucket's settings. N is not among them: it is one number per cluster, part of the layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketSettings {
@@ -159,6 +209,7 @@ pub struct BucketSettings {
     pub require_context: bool,
     /// Whether a node acknowledges a write from memory, before the sync (section 6.1 of the Dynamo paper).
     pub buffered: bool,
+    pub evict: Evict,
     /// The largest value, in bytes; at most [`VALUE_BYTES_MAX`].
     pub value_bytes_max: u64,
     /// The most siblings that a put may leave behind; at most [`SIBLINGS_MAX`]. A put that reduces their number is always allowed.
@@ -175,6 +226,7 @@ impl BucketSettings {
             ttl_ms: 0,
             require_context: false,
             buffered: false,
+            evict: Evict::None,
             value_bytes_max: VALUE_BYTES_DEFAULT_MAX as u64,
             siblings_max: SIBLINGS_MAX as u64,
         }
@@ -276,7 +328,7 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
     w.u8(settings.w.to_byte());
     w.u8(u8::from(settings.mode == Mode::Lww));
     w.varint(settings.ttl_ms);
-    w.u8(u8::from(settings.require_context) | u8::from(settings.buffered) << 1);
+    w.u8(u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2);
     w.varint(settings.value_bytes_max);
     w.varint(settings.siblings_max);
 }
@@ -295,7 +347,7 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
     let (r_level, w_level) = (Level::from_byte(r.u8()?)?, Level::from_byte(r.u8()?)?);
     let mode = if r.flag()? { Mode::Lww } else { Mode::Siblings };
     let ttl_ms = r.varint()?;
-    let flags = Some(r.u8()?).filter(|&flags| flags < 4).ok_or(BadBytes::Malformed)?;
+    let flags = r.u8()?;
     let settings = BucketSettings {
         r: r_level,
         w: w_level,
@@ -303,6 +355,7 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
         ttl_ms,
         require_context: flags & 1 != 0,
         buffered: flags & 2 != 0,
+        evict: *Evict::ALL.get(usize::from(flags >> 2)).ok_or(BadBytes::Malformed)?,
         value_bytes_max: r.varint()?,
         siblings_max: r.varint()?,
     };

@@ -495,6 +495,14 @@ pub const RECLAIM_MS: u64 = 2000;
 pub const RECLAIM_QUIET_ROUNDS: u32 = 32;
 /// A home first checks a tombstone this long after the delete. It is unlikely that all homes have seen it sooner.
 pub const RECLAIM_DELAY_MS: u64 = 4000;
+/// [`RECLAIM_MS`] at a node that evicts, and so needs the memory of its tombstones.
+pub const RECLAIM_URGENT_MS: u64 = 200;
+/// [`RECLAIM_DELAY_MS`] in a cluster that has a cache.
+pub const RECLAIM_URGENT_DELAY_MS: u64 = 1000;
+/// How many keys of a partition a home asks the primary to evict at once.
+pub const EVICTED_TOGETHER_MAX: usize = 64;
+/// How long a write waits for eviction to catch up.
+pub const EVICTION_WAIT_MS: u64 = 500;
 /// After this time a home rechecks all records that it could not reclaim, even if the frontier has not advanced.
 pub const RECLAIM_AGAIN_MS: u64 = 60 * 1000;
 /// When a home changes a record, it prunes old dots from the record's clock if the clock has more intervals than this.

@@ -4,6 +4,7 @@
 //! A node has S *shards*, and each has an [`Env`] of its own. Shard i is a single-threaded loop that owns the
 //! partitions p with p mod S = i. Its futures stay on that thread, so they need not be `Send`.
 
+use crate::caches::CacheUsage;
 use crate::clocks::Clocks;
 use crate::data_state::DataState;
 use crate::live::{NewLayouts, SwitchReport};
@@ -289,6 +290,11 @@ impl Env {
         self.runtime.memory()
     }
 
+    /// See [`Runtime::share_cache_usage`].
+    pub fn share_cache_usage(&self, own: CacheUsage) -> CacheUsage {
+        self.runtime.share_cache_usage(own)
+    }
+
     /// See [`Runtime::set_ring`].
     pub fn set_ring(&self, ring: Arc<Ring>) {
         self.runtime.set_ring(ring);
@@ -386,6 +392,11 @@ pub trait Runtime: 'static {
     /// The memory usage of the process. Called for every write, so it must be cheap.
     fn memory(&self) -> Memory {
         Memory::UNLIMITED
+    }
+
+    /// Records what this shard's caches use, and returns the sum of the latest reports of all shards.
+    fn share_cache_usage(&self, own: CacheUsage) -> CacheUsage {
+        own
     }
 
     /// Sets the layouts that this node uses, and the nodes that may be its peers. Only shard 0 calls this, at startup and on every change.

@@ -104,6 +104,10 @@ impl Node {
             self.admit().map_err(Failure::not_applied)?;
         }
         let deadline = self.0.env.now() + Duration::from_millis(call.timeout_ms);
+        let is_write = matches!(call.request, Request::Put(_) | Request::SetString(_) | Request::Restore(_));
+        if is_write && self.is_eviction_behind() {
+            Box::pin(self.wait_for_eviction(deadline)).await;
+        }
         Ok(match call.request {
             Request::Get(get) => {
                 let _counted = self.track_in_flight();

@@ -7,11 +7,13 @@
 //! mend      repairs unreadable rows from the other nodes
 //! reclaim   removes tombstones and expired values that every home has seen
 //! expiry    replaces expired values that cannot be reclaimed with tombstones
+//! evict     evicts the least recently used keys of caches when memory or disk space runs short
 //! unite     merges the siblings of a large collection into one
 //! closing   closes the holes that crashes leave in seen clocks, which block reclaiming
 //! ```
 
 pub(crate) mod closing;
+pub(crate) mod evict;
 pub(crate) mod exchange;
 pub(crate) mod expiry;
 pub(crate) mod handoff;

@@ -20,6 +20,7 @@
 
 pub mod admission;
 mod by_partition;
+mod caches;
 mod clocks;
 mod coordinate;
 pub mod data_state;
@@ -39,6 +40,7 @@ mod store;
 mod transact;
 mod window;
 
+pub use caches::CacheUsage;
 pub use data_state::DataState;
 pub use env::{Accounts, Env, Envelope, Event, Fact, Mono, Peer, Ring, Runtime};
 pub use memory::{Memory, MemoryLimits, Pressure};

@@ -2,6 +2,9 @@
 //!
 //! A node refuses client writes slightly earlier than replicated ones. So if all homes fill up together, the coordinator refuses a write
 //! before anything is stored, and the client learns that it was not applied.
+//!
+//! Memory that eviction can free ([`crate::caches`]) does not count, unless writes outrun eviction. Even then the node refuses only client
+//! writes. If it refused replicated ones, its tombstones could never be reclaimed.
 
 /// How close a node is to running out of memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +43,10 @@ impl Pressure {
 pub struct Memory {
     pub pressure: Pressure,
     pub used_bytes: u64,
+    /// The part of `used_bytes` that eviction can free.
+    pub evictable_bytes: u64,
+    /// How much more the process may allocate before it comes too close to a system limit. Fragmentation lowers it.
+    pub headroom_bytes: u64,
     pub limits: MemoryLimits,
 }
 
@@ -48,6 +55,8 @@ impl Memory {
     pub const UNLIMITED: Memory = Memory {
         pressure: Pressure::Normal,
         used_bytes: 0,
+        evictable_bytes: 0,
+        headroom_bytes: u64::MAX,
         limits: MemoryLimits { limit_bytes: u64::MAX, ceiling_bytes: u64::MAX },
     };
 
@@ -68,15 +77,22 @@ pub struct MemoryLimits {
 impl MemoryLimits {
     /// Returns the pressure with `used_bytes` allocated out of `capacity_bytes`, which shrinks as the heap fragments. The level reached
     /// `before` persists until usage is clearly below it, so that the node does not flap.
-    pub fn pressure(&self, used_bytes: u64, capacity_bytes: u64, before: Pressure) -> Pressure {
+    pub fn pressure(
+        &self,
+        used_bytes: u64,
+        evictable_bytes: u64,
+        capacity_bytes: u64,
+        before: Pressure,
+    ) -> Pressure {
+        let fixed_bytes = used_bytes.saturating_sub(evictable_bytes);
         let has_reached = |level: Pressure, percent: u64| {
-            used_bytes >= self.percent(if before >= level { percent - HYSTERESIS_PERCENT } else { percent })
+            fixed_bytes >= self.percent(if before >= level { percent - HYSTERESIS_PERCENT } else { percent })
         };
         if used_bytes >= self.ceiling_bytes {
             Pressure::Exhausted
         } else if used_bytes >= capacity_bytes || has_reached(Pressure::Critical, CRITICAL_PERCENT) {
             Pressure::Critical
-        } else if has_reached(Pressure::Full, FULL_PERCENT) {
+        } else if used_bytes >= self.limit_bytes || has_reached(Pressure::Full, FULL_PERCENT) {
             Pressure::Full
         } else if has_reached(Pressure::High, HIGH_PERCENT) {
             Pressure::High
@@ -100,7 +116,7 @@ impl MemoryLimits {
         self.limit_bytes / 16 / shards as u64
     }
 
-    fn percent(&self, percent: u64) -> u64 {
+    pub(crate) fn percent(&self, percent: u64) -> u64 {
         self.limit_bytes / 100 * percent
     }
 }
@@ -125,15 +141,22 @@ mod tests {
         let falling =
             [(1199, Critical), (940, Critical), (939, Full), (880, Full), (879, High), (729, Normal)];
         for (used, expected) in rising.into_iter().chain([(1200, Exhausted)]).chain(falling) {
-            pressure = LIMITS.pressure(used, u64::MAX, pressure);
+            pressure = LIMITS.pressure(used, 0, u64::MAX, pressure);
             assert_eq!(pressure, expected, "with {used} bytes");
         }
     }
 
     #[test]
+    fn evictable_memory_counts_only_at_the_limit_and_never_stops_replication() {
+        let pressure = |used, evictable| LIMITS.pressure(used, evictable, u64::MAX, Normal);
+        assert_eq!([pressure(800, 500), pressure(800, 50), pressure(950, 50)], [Normal, High, Full]);
+        assert_eq!([pressure(999, 500), pressure(1199, 500), pressure(1200, 500)], [Normal, Full, Exhausted]);
+    }
+
+    #[test]
     fn fragmented_memory_stops_growth_but_not_deletes() {
-        assert_eq!(LIMITS.pressure(500, 501, Normal), Normal);
-        assert_eq!(LIMITS.pressure(500, 500, Normal), Critical);
-        assert_eq!(LIMITS.pressure(500, 600, Critical), Normal);
+        assert_eq!(LIMITS.pressure(500, 0, 501, Normal), Normal);
+        assert_eq!(LIMITS.pressure(500, 0, 500, Normal), Critical);
+        assert_eq!(LIMITS.pressure(500, 0, 600, Critical), Normal);
     }
 }

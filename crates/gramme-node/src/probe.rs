@@ -128,6 +128,12 @@ pub enum Probe {
     Healed,
     /// A home has replaced an expired value by a tombstone.
     Buried,
+    /// A primary has evicted a key.
+    Evicted,
+    /// A home has kept a key that it was about to evict, because another home had seen it used.
+    EvictionAverted,
+    /// A client's write has had to wait for eviction to free memory or disk space.
+    WaitedForEviction,
     /// An audit has found two replicas of a partition equal, or has made them so.
     AuditVerified,
     /// An audit has found two replicas of a partition different, even after a recheck.

@@ -10,6 +10,7 @@
 //! members        what the other homes have reported as durably seen
 //! reclaim        the frontier, and the removal of dead records below it
 //! due            the reclaim queue (`timers`: the values that expire soon)
+//! evictable      keeps the LRU index of the keys of caches up to date (`lru`: that index)
 //! ended          the final write sets of dead incarnations
 //! trees          the Merkle trees and bucket sizes of a shard's partitions (`watched`: one of them)
 //! hints          the hint stores of a shard (`hint_store`: one of them)
@@ -27,9 +28,11 @@
 mod announcements;
 mod due;
 mod ended;
+mod evictable;
 mod hint_store;
 mod hints;
 mod load;
+mod lru;
 mod members;
 mod merge;
 mod overwrite;
@@ -46,6 +49,7 @@ mod watched;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
+pub(crate) use lru::{Lru, Policies};
 pub(crate) use merge::{Merged, receive};
 pub(crate) use put::{Decided, Minted};
 pub(crate) use reclaim::EntryOutcome;
@@ -107,6 +111,7 @@ pub(crate) struct Replica {
     reclaim: Reclaim,
     due: ReclaimQueue,
     timers: RefCell<Option<Box<timers::Timers>>>,
+    lru: RefCell<Option<Box<Lru>>>,
     event_queues: Rc<announcements::EventQueues>,
     copy: RefCell<HomeCopy>,
     verification: RefCell<Verification>,
@@ -153,6 +158,7 @@ impl Replica {
             reclaim: Reclaim::default(),
             due: ReclaimQueue::new(expiry_after_ms),
             timers: RefCell::default(),
+            lru: RefCell::default(),
             event_queues: Rc::default(),
             ended: ended[&partition].clone(),
             env,
@@ -273,6 +279,7 @@ impl Replica {
         others.extend(self.entry_for(row, before.record(), after));
         if let Some(trees) = self.trees.get() {
             let key = Key::from_joined(rows::rest(row)).expect("a row is made of its key");
+            self.index_change(&key, before.record(), after, encoded);
             let old = Footprint::from_record(&key, before.record(), &before.encoded);
             others.extend(trees.changed(
                 self.partition,

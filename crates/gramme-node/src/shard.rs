@@ -7,6 +7,7 @@
 //!            (`merge_batch`: several records with one reply)
 //! fetch      fetches the missing elements of large collections
 //! former     scans and removes the data of partitions of which this node is no longer a home
+//! eviction   records the use of keys, and delays writes that have outrun eviction
 //! primary    determines the primary of a partition
 //! tasks      spawns the shard's tasks, and counts the work in flight
 //! monitor    detects silent peers, and stalls of the disk or the event loop
@@ -18,6 +19,7 @@
 //! before this node acknowledges it, unless it is buffered.
 
 mod accessors;
+mod eviction;
 pub(crate) mod fetch;
 pub(crate) mod former;
 pub(crate) mod load;
@@ -43,8 +45,8 @@ use crate::peers::{Detector, Once, Pulse, Reach, Routes, Transit};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, Expiring, FastPath, Fetches, FormerHome, Holes, LayoutSwitch, Locks,
-    Repairs, RingChange, Rounds, Transfers,
+    Audits, ClusterGossip, Eviction, Exchange, Expiring, FastPath, Fetches, FormerHome, Holes, LayoutSwitch,
+    Locks, Repairs, RingChange, Rounds, Transfers,
 };
 use crate::signal::Signal;
 use crate::store::Store;
@@ -92,6 +94,7 @@ pub(crate) struct Inner {
     pub(crate) locks: Rc<Locks>,
     pub(crate) rounds: Rounds,
     pub(crate) expiring: Expiring,
+    pub(crate) eviction: Eviction,
     pub(crate) reach: RefCell<Reach>,
     pub(crate) transit: RefCell<Transit>,
     pub(crate) once: RefCell<Once>,

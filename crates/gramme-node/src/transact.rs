@@ -12,6 +12,7 @@
 //!                  apply     stores the changes of a commit
 //!                  fence     stores those whose locks are gone
 //!                  expire    sends the event `expired`
+//!                  evict     evicts keys for a home that is short of space
 //!                  takeover  becomes the primary of partitions, and hands them over
 //! as a member      kept      finishes the commits of an executor that is lost
 //!                  watch     timeouts, and peers that are lost or return
@@ -19,6 +20,7 @@
 
 mod apply;
 mod door;
+mod evict;
 mod expire;
 mod fence;
 mod forward;
@@ -32,6 +34,7 @@ mod takeover;
 mod watch;
 
 pub(crate) use door::submit;
+pub(crate) use evict::evict;
 pub(crate) use expire::watch_expiry;
 pub(crate) use forward::set_for_peer;
 pub(crate) use read::latest;

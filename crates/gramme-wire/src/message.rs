@@ -99,7 +99,9 @@ impl Body {
                 | PeerRequest::ReadPrimary { .. }
                 | PeerRequest::Set { .. }
                 | PeerRequest::Confirm { .. }
-                | PeerRequest::Notify { .. },
+                | PeerRequest::Notify { .. }
+                | PeerRequest::LastUsed { .. }
+                | PeerRequest::Evict { .. },
             ) => crate::hello::COMMANDS,
             _ => 0,
         }

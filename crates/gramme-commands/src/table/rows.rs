@@ -244,7 +244,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("command", -1, ALWAYS, (NONE, ANYONE), ("server", "2.8.13", "Returns detailed information about all commands."),
         "COUNT, LIST, INFO, DOCS and GETKEYS, for the commands in this table.", Door),
     row("config", -2, &[], (NONE, Needs::All(Metrics)), ("server", "2.0.0", "A container for server configuration commands."),
-        "GET supports the settings that tools read, such as databases and maxmemory. SET supports notify-keyspace-events, and accepts but ignores Redis's encoding settings, such as hash-max-listpack-entries.", Door),
+        "GET supports the settings that tools read, such as databases and maxmemory. SET supports notify-keyspace-events and maxmemory-policy, and accepts but ignores Redis's encoding settings, such as hash-max-listpack-entries.", Door),
     row("info", -1, ALWAYS, (NONE, ANYONE), ("server", "1.0.0", "Returns information and statistics about the server."),
         "`redis_version:7.2.5`, `server_name:gramme`, and a Gramme section. The Keyspace section counts keys as DBSIZE does, and may be a few seconds old. After a start it is empty until the first count.", Door),
     row("slowlog", -2, ALWAYS, (NONE, Needs::All(Admin)), ("server", "2.2.12", "A container for slow log commands."),

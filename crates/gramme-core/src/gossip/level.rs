@@ -25,7 +25,10 @@ pub const GROUPS_FROM: u32 = 3;
 /// The level from which clients can add to HyperLogLogs.
 pub const HYPERLOGLOGS_FROM: u32 = 3;
 
-/// The feature of level 3: streams with consumer groups and counters, and HyperLogLogs that merge.
+/// The level from which buckets can evict keys.
+pub const EVICTION_FROM: u32 = 3;
+
+/// The feature of level 3: streams with consumer groups and counters, HyperLogLogs that merge, and eviction.
 pub const GROUPS: u64 = 1 << 7;
 
 /// For each level from 1, the bit that a node advertises if its data directory was created by a release with that level. If all founding

@@ -32,6 +32,7 @@ events! {
     b'x': Expired "expired";
     b'n': New "new";
     b'm': Keymiss "keymiss";
+    b'e': Evicted "evicted";
 }
 
 impl Event {

@@ -2,7 +2,7 @@
 
 use crate::common::cases;
 use gramme_core::bucket::{
-    BucketFact, BucketSettings, Buckets, Level, Mode, read_bucket_fact, write_bucket_fact,
+    BucketFact, BucketSettings, Buckets, Evict, Level, Mode, read_bucket_fact, write_bucket_fact,
 };
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::limits::{SIBLINGS_MAX, VALUE_BYTES_MAX};
@@ -22,11 +22,11 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
     (
         ("[ab]", 0..3u64, 1..3u64),
         (level.clone(), level, mode),
-        (any::<u64>(), any::<(bool, bool)>(), 1..9u64, 1..9u64),
+        (any::<u64>(), (any::<bool>(), any::<bool>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
     )
         .prop_map(
             |((name, stamp, author), (r, w, mode), (ttl_ms, flags, value_bytes_max, siblings_max))| {
-                let (require_context, buffered) = flags;
+                let (require_context, buffered, evict) = flags;
                 let settings = BucketSettings {
                     r,
                     w,
@@ -34,6 +34,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     ttl_ms,
                     require_context,
                     buffered,
+                    evict: Evict::ALL[evict],
                     value_bytes_max,
                     siblings_max,
                 };

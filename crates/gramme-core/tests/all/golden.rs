@@ -5,7 +5,9 @@
 
 use crate::common::{dot, joined, key};
 use bytes::Bytes;
-use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode, read_bucket_fact, write_bucket_fact};
+use gramme_core::bucket::{
+    BucketFact, BucketSettings, Evict, Level, Mode, read_bucket_fact, write_bucket_fact,
+};
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, encode_record};
 use gramme_core::collection::fetch::{Wanted, reply};
 use gramme_core::collection::{Changes, Elements, Kind, Version};
@@ -149,6 +151,7 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         ttl_ms: 3_600_000,
         require_context: true,
         buffered: false,
+        evict: Evict::None,
         value_bytes_max: 1 << 20,
         siblings_max: 50,
     };
@@ -338,6 +341,17 @@ fn the_bucket_fact_of_format_1_opens_and_is_written_alike() {
     assert_eq!(read_bucket_fact(&mut r), Ok((name.to_string(), fact)));
     assert_eq!(r.end(), Ok(()));
     assert_eq!(bucket_bytes(), bytes);
+}
+
+#[test]
+fn the_fact_of_a_bucket_that_evicts_opens_and_is_written_alike() {
+    let (name, mut fact) = bucket_fact();
+    fact.settings.evict = Evict::VolatileLru;
+    let mut w = Writer::new();
+    write_bucket_fact(&mut w, name, &fact);
+    let bytes = golden("bucket_v1_evict.bin", w.as_slice());
+    assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
+    assert_eq!(w.into_vec(), bytes);
 }
 
 const LAYOUT_HASH: &str = "b8ec49ffc1d745def64d83390e48650a";

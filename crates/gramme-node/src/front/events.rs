@@ -5,7 +5,7 @@ use crate::data_state::DataState;
 use crate::env::{Event, Fact};
 use crate::front::serve;
 use crate::heal::exchange::{self, refill};
-use crate::heal::{handoff, trees};
+use crate::heal::{evict, handoff, trees};
 use crate::ring::{bucket_gossip, cluster_gossip, commit, install, steps};
 use crate::shard::Node;
 use crate::transact;
@@ -105,6 +105,7 @@ impl Node {
             transact::give_up_on_down_peers(&self);
             self.keep_time();
             transact::watch_expiry(&self);
+            evict::start_if_needed(&self);
             install::report(&self);
         }
     }

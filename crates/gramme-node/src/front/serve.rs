@@ -6,7 +6,7 @@
 use crate::coordinate::{confirm_here, watch_here};
 use crate::env::{Fact, Mono};
 use crate::heal::trees::roots;
-use crate::heal::{closing, exchange, handoff};
+use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
 use crate::ring::{bucket_gossip, cluster_gossip, commit, notifications, steps};
@@ -35,6 +35,9 @@ pub(crate) fn serve(
         let node = node.clone();
         move |body: PeerReply| reply(&node, from, correlation, partition, body)
     };
+    if let PeerRequest::Read { key, .. } = &request {
+        node.touch(partition, key);
+    }
     match request {
         // Ignore a duplicate request. The first copy gets the reply.
         _ if needs_dedup(&request) && !node.0.once.borrow_mut().is_first(from, correlation) => {}
@@ -51,6 +54,7 @@ pub(crate) fn serve(
         | PeerRequest::Forward { .. }
         | PeerRequest::List { .. }
         | PeerRequest::Copy { .. }
+        | PeerRequest::Evict { .. }
             if late =>
         {
             respond(refused(Reason::TooLate))
@@ -110,6 +114,12 @@ pub(crate) fn serve(
         }
         PeerRequest::Notify { entry } => serve_async(node, "notifications", respond, async move |node| {
             Ok(notifications::adopt(node, entry).await)
+        }),
+        PeerRequest::LastUsed { keys } => {
+            respond(PeerReply::LastUsed { times_ms: evict::last_used(node, partition, &keys) })
+        }
+        PeerRequest::Evict { keys, cutoff_ms } => serve_async(node, "evict", respond, async move |node| {
+            transact::evict(node, partition, &keys, cutoff_ms).await.map(|()| PeerReply::Evicted)
         }),
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;

@@ -27,7 +27,7 @@ pub(crate) use send::{begin, more};
 use crate::replica::Replica;
 use crate::request::{Lag, Refilling};
 use crate::shard::Node;
-use crate::shard::state::Behind;
+use crate::shard::state::{Behind, Purpose};
 use gramme_core::limits::EXCHANGE_MS;
 use gramme_core::{NodeId, PartitionId};
 use std::rc::Rc;
@@ -36,8 +36,15 @@ use std::rc::Rc;
 pub(crate) fn compare_now(node: &Node) {
     node.spawn("compare", async |node| {
         let peers: Vec<NodeId> = node.peers().collect();
-        compare::compare(&node, &peers, false).await;
+        compare::compare(&node, &peers, Purpose::Regular).await;
     });
+}
+
+/// Asks the other homes what they have seen, between the regular rounds. Skips peers that have yet to reply, since a new round would make
+/// their reply void.
+pub(crate) async fn request_reports(node: &Node) {
+    let peers: Vec<NodeId> = node.peers().filter(|&peer| !node.0.exchange.awaits_reply(peer)).collect();
+    compare::compare(node, &peers, Purpose::Reclaim).await;
 }
 
 /// Compares seen clocks with every peer every few seconds, forever.
@@ -45,7 +52,7 @@ pub(crate) async fn run_loop(node: Node) {
     loop {
         node.sleep_with_jitter(EXCHANGE_MS).await;
         let peers: Vec<NodeId> = node.peers().collect();
-        compare::compare(&node, &peers, false).await;
+        compare::compare(&node, &peers, Purpose::Regular).await;
         refill::continue_all(&node);
         refill::end_without_others(&node);
         save_reports(&node);
@@ -62,7 +69,7 @@ pub(crate) fn fill(node: &Node) {
 /// Compares seen clocks with a peer that has just connected, and pulls what this shard has missed.
 pub(crate) fn connected(node: &Node, peer: NodeId) {
     node.spawn("compare", async move |node| {
-        compare::compare(&node, &[peer], true).await;
+        compare::compare(&node, &[peer], Purpose::First).await;
         refill::continue_all(&node);
     });
 }

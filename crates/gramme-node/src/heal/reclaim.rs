@@ -15,14 +15,17 @@
 //! While a home is down or refilling, the frontier of its partitions does not advance, and `gramme status` names the home. Nothing is
 //! reclaimed while a pull session reads from this home: the receiver would miss a removed record, but still count its writes as seen.
 
-use crate::heal::{closing, expiry};
+use crate::caches;
+use crate::heal::{closing, exchange, expiry};
 use crate::probe::{Probe, Work};
 use crate::replica::{EntryOutcome, Replica};
 use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
+use futures_util::future::join_all;
 use gramme_core::limits::{
-    COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, ROW_COST_BYTES,
+    COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, RECLAIM_URGENT_MS,
+    ROW_COST_BYTES,
 };
 use gramme_core::reclaim::{furthest, stable};
 use gramme_core::{Frontier, NodeId, PartitionId};
@@ -34,15 +37,42 @@ use std::rc::Rc;
 pub(crate) async fn run_loop(node: Node) {
     let mut round = 0;
     loop {
-        node.sleep_with_jitter(RECLAIM_MS).await;
+        match node.0.eviction.is_enabled() {
+            true => hurry_while_needed(&node).await,
+            false => node.sleep_with_jitter(RECLAIM_MS).await,
+        }
         round += 1;
         node.0.store.expire_states();
         if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
             node.0.store.age_collections();
         }
-        for (partition, replica) in node.homes() {
+        for (partition, replica) in node.homes().into_iter().take_while(|_| !is_urgent(&node)) {
             // If the store refuses a change, the next round tries again. The store reports the cause itself.
             let _ = pass(&node, partition, &replica, round % RECLAIM_QUIET_ROUNDS == 0).await;
+        }
+    }
+}
+
+/// Whether the node needs the memory of its tombstones for new keys.
+fn is_urgent(node: &Node) -> bool {
+    let has_tombstones = |home: &Rc<Replica>| home.with_lru(|lru| lru.tombstones() > 0) == Some(true);
+    node.0.eviction.is_enabled()
+        && caches::is_near_target(&node.0.env.memory())
+        && node.0.homes.borrow().values().any(has_tombstones)
+}
+
+/// Spends the time between two rounds. While reclaiming is urgent, asks for the other homes' reports and checks all partitions several
+/// times a second.
+async fn hurry_while_needed(node: &Node) {
+    for _ in 0..RECLAIM_MS / RECLAIM_URGENT_MS {
+        node.sleep_with_jitter(RECLAIM_URGENT_MS).await;
+        if is_urgent(node) {
+            // Partitions that are checked together share their syncs.
+            for homes in node.homes().chunks(PARTITIONS_TOGETHER) {
+                join_all(homes.iter().map(|(partition, replica)| pass(node, *partition, replica, false)))
+                    .await;
+            }
+            exchange::request_reports(node).await;
         }
     }
 }
@@ -154,7 +184,10 @@ async fn check_due(
                 }
             }
         }
-        node.admission().slice(Work::Reclaim, cost).await;
+        match is_urgent(node) {
+            true => node.0.env.yield_now().await,
+            false => node.admission().slice(Work::Reclaim, cost).await,
+        }
     }
     Ok(u32::MAX)
 }
@@ -182,3 +215,5 @@ async fn rebuild_queue(
         Ok(())
     }
 }
+
+const PARTITIONS_TOGETHER: usize = 32;

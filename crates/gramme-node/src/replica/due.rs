@@ -15,7 +15,7 @@ use crate::env::Mono;
 use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
 use gramme_core::clock::Interval;
-use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_DELAY_MS, SURVEY_MAX};
+use gramme_core::limits::{RECLAIM_AGAIN_MS, SURVEY_MAX};
 use gramme_core::{Frontier, Incarnation, PartitionId, Record, reclaim};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -102,21 +102,19 @@ impl ReclaimQueue {
     }
 
     /// Returns a new entry for a changed record, unless its existing entries come due early enough. `before_s` and `due_s` are the record's
-    /// due times before and after the change.
+    /// due times before and after the change. A tombstone comes due at `soon_ms`.
     pub(super) fn entry(
         &self,
         partition: PartitionId,
         key: &[u8],
         before_s: Option<u32>,
         due_s: u32,
-        now_ms: u64,
+        soon_ms: u64,
     ) -> Option<(Bytes, Bytes)> {
         if before_s.is_some_and(|before_s| before_s <= due_s) {
             return None;
         }
-        // It is unlikely that all homes have seen a delete any sooner than this.
-        let soon_s = (now_ms + RECLAIM_DELAY_MS) / 1000;
-        Some(self.enter(partition, key, if due_s == 0 { soon_s as u32 } else { due_s }))
+        Some(self.enter(partition, key, if due_s == 0 { (soon_ms / 1000) as u32 } else { due_s }))
     }
 
     /// Returns a new entry, which the caller must store.

@@ -205,7 +205,7 @@ impl HintStores {
         Ok(created)
     }
 
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.stores.borrow().values().map(|store| store.usage().bytes + store.reserved.get()).sum()
     }
 

@@ -114,6 +114,7 @@ impl Replica {
         let seen = self.note_dot(new.dot).then(|| self.seen_row(new.dot.incarnation));
         self.store.recent().note(new.dot, &row);
         let due = self.entry_after(&row, old, new);
+        self.index_overwrite(key, old, new);
         let checkpoint = self.trees.get().and_then(|trees| {
             let footprint = |record: &RecordPeek<'_>| Footprint::from_peek(key, record);
             trees.changed(self.partition, key, old.map(footprint).unwrap_or_default(), footprint(new))

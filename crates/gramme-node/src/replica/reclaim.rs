@@ -12,7 +12,7 @@ use crate::store::rows::{self, KIND_FRONTIER};
 use bytes::Bytes;
 use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::counter::RUNS_KEPT;
-use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS};
+use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
 use gramme_storage::EngineError;
@@ -187,12 +187,17 @@ impl Replica {
         })
     }
 
+    /// Returns when a new tombstone should first be checked. It is unlikely that all homes have seen it any sooner.
+    fn soon_ms(&self) -> u64 {
+        let delay_ms = if self.lru.borrow().is_some() { RECLAIM_URGENT_DELAY_MS } else { RECLAIM_DELAY_MS };
+        // A node that is unsure of the time makes a tombstone due immediately, since its own clock may be far ahead.
+        self.env.past_ms(0) + delay_ms
+    }
+
     /// Returns a new reclaim queue entry for a changed record, if it needs one.
     pub(super) fn entry_for(&self, row: &Bytes, before: &Record, after: &Record) -> Option<(Bytes, Bytes)> {
-        // A node that is unsure of the time makes a tombstone due immediately, since its own clock may be far ahead.
-        let now_ms = self.env.past_ms(0);
         let (before_s, after_s) = (self.due.due_s(before), self.due.due_s(after)?);
-        let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, now_ms);
+        let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, self.soon_ms());
         self.watch_expiry(row, || after.expires_ms(), entry.is_some());
         entry
     }
@@ -209,13 +214,8 @@ impl Replica {
             None => Some(0),
         };
         let after_s = due_s(after)?;
-        let entry = self.due.entry(
-            self.partition,
-            &rows::rest(row),
-            before.and_then(due_s),
-            after_s,
-            self.env.past_ms(0),
-        );
+        let entry =
+            self.due.entry(self.partition, &rows::rest(row), before.and_then(due_s), after_s, self.soon_ms());
         self.watch_expiry(row, || after.expires_ms(), entry.is_some());
         entry
     }

@@ -6,7 +6,8 @@ use crate::shard::Node;
 use crate::shard::state::bucket_row;
 use crate::store::disk;
 use gramme_core::NodeId;
-use gramme_core::bucket::{BucketFact, BucketSettings};
+use gramme_core::bucket::{BucketFact, BucketSettings, Evict};
+use gramme_core::gossip::level::EVICTION_FROM;
 use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS};
 use gramme_wire::{Failure, Message, PeerRequest};
 use std::time::Duration;
@@ -59,6 +60,11 @@ pub(crate) async fn set_bucket(
 ) -> Result<BucketSettings, Failure> {
     gramme_core::id::check_bucket(name).map_err(Failure::invalid)?;
     settings.check(node.layout().n()).map_err(Failure::invalid)?;
+    if settings.evict != Evict::None && node.0.cluster.known().level() < EVICTION_FROM {
+        return Err(Failure::invalid(
+            "older releases cannot evict keys: once all nodes are up and run this release, run `gramme cluster upgrade`",
+        ));
+    }
     if !node.0.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(
             "{BUCKETS_MAX} buckets already have settings, which is the maximum"

@@ -129,6 +129,7 @@ impl Node {
             locks,
             rounds,
             expiring: Default::default(),
+            eviction: Default::default(),
             reach,
             ask_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),

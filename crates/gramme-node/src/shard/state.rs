@@ -3,6 +3,7 @@
 mod audits;
 mod buckets;
 mod cluster;
+mod eviction;
 mod exchange;
 mod expiring;
 mod fast_path;
@@ -20,7 +21,8 @@ mod transfers;
 pub(crate) use audits::Audits;
 pub(crate) use buckets::{bucket_row, decode_bucket};
 pub(crate) use cluster::{ClusterGossip, row};
-pub(crate) use exchange::{Behind, Exchange, Session};
+pub(crate) use eviction::Eviction;
+pub(crate) use exchange::{Behind, Exchange, Purpose, Session};
 pub(crate) use expiring::Expiring;
 pub(crate) use fast_path::{AskedPeer, FastOp, FastPath, FastRequest, PEERS_MAX, Stage, Written};
 pub(crate) use fetches::Fetches;

@@ -35,6 +35,9 @@ pub(crate) async fn submit(
     if route.writes && node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
+    if route.writes && node.is_eviction_behind() {
+        Box::pin(node.wait_for_eviction(node.0.env.now() + Duration::from_millis(ROUND_MS))).await;
+    }
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
     // A script may run three times.

@@ -5,12 +5,13 @@
 
 use super::takeover::{self, Role};
 use crate::coordinate::{self, within};
+use crate::env::Mono;
 use crate::replica::Replica;
 use crate::shard::Node;
 use futures_util::future::join_all;
-use gramme_core::Key;
 use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX, REQUEST_MS};
 use gramme_core::notifications::Event;
+use gramme_core::{Key, PartitionId, Record};
 use gramme_wire::transact::Insist;
 use std::rc::Rc;
 use std::time::Duration;
@@ -84,10 +85,8 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
     let _in_flight = node.track_in_flight();
     let lock =
         within(node, env.now() + LOCK_WAIT, node.lock_locally(partition, key, node.next_stamp())).await?;
-    let (n, deadline) = (node.layout().n(), env.now() + Duration::from_millis(REQUEST_MS));
-    let reachable = 1 + node.peers().filter(|&peer| node.reaches(peer)).count();
-    let need = settings.r.resolve(n).unwrap_or(n).max(reachable.min(n / 2 + 1));
-    let (record, _) = coordinate::read_into_own_copy(node, partition, key, need, deadline).await.ok()?;
+    let deadline = env.now() + Duration::from_millis(REQUEST_MS);
+    let record = read_majority(node, partition, key, deadline).await?;
     // If another home had a longer TTL, the merge has set the next timer.
     if env.notifications().owes_expired(&record, settings.mode, now_ms) {
         let burial = coordinate::bury_as_primary(node, key, now_ms, deadline).await.ok()?;
@@ -98,6 +97,18 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
         }
     }
     Some(())
+}
+
+/// Reads a key into this node's own copy, from a majority of its homes or from all reachable nodes if there are fewer.
+pub(super) async fn read_majority(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    deadline: Mono,
+) -> Option<Record> {
+    let (n, reachable) = (node.layout().n(), 1 + node.peers().filter(|&peer| node.reaches(peer)).count());
+    let need = node.settings(key.bucket()).r.resolve(n).unwrap_or(n).max(reachable.min(n / 2 + 1));
+    Some(coordinate::read_into_own_copy(node, partition, key, need, deadline).await.ok()?.0)
 }
 
 /// Short, so that a key locked by a slow script does not delay the others.

@@ -165,6 +165,7 @@ pub(super) async fn read(
     node.0.store.prefetch(upcoming);
     node.0.env.with_one_clock_reading(|| {
         for at in positions {
+            node.touch(keys[at].0, &keys[at].1.key);
             match read_from_memory(node, at, &keys[at], quorum_check, now_ms) {
                 Some((grant, batch)) => results.push((keys[at].1.key.clone(), Ok(finish(at, grant, batch)))),
                 None => slow.push(at),

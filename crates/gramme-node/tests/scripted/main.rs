@@ -10,6 +10,7 @@ mod cluster;
 mod collections;
 mod conditions;
 mod disks;
+mod eviction;
 mod exchange;
 mod expiry;
 mod gets;

@@ -18,7 +18,7 @@ use gramme_wire::{
 const LIMITS: MemoryLimits = MemoryLimits { limit_bytes: 6 << 20, ceiling_bytes: 8 << 20 };
 
 fn set_pressure(harness: &Harness, pressure: Pressure) {
-    harness.world.memory.set(Memory { pressure, used_bytes: 0, limits: LIMITS });
+    harness.world.memory.set(Memory { pressure, limits: LIMITS, ..Memory::UNLIMITED });
 }
 
 fn out_of_memory() -> PeerReply {
@@ -137,7 +137,12 @@ fn a_collection_grows_and_loads_only_while_it_fits_into_memory() {
     let harness = harness.restarted();
     let read = || harness.request(Request::Get(Get { r: Some(Level::One), ..Get::new(hash()) }));
     let used_bytes = LIMITS.ceiling_bytes - 1000;
-    harness.world.memory.set(Memory { pressure: Pressure::Critical, used_bytes, limits: LIMITS });
+    harness.world.memory.set(Memory {
+        pressure: Pressure::Critical,
+        used_bytes,
+        limits: LIMITS,
+        ..Memory::UNLIMITED
+    });
     let refused = read();
     reply_to_all(&harness, |_| read_reply(&Record::new()));
     assert_out_of_memory(refused.failure(), Outcome::NotApplied);

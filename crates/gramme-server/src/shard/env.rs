@@ -18,7 +18,7 @@ use gramme_core::limits::BEGIN_WITHOUT_MS;
 use gramme_core::notifications::Notifications;
 use gramme_node::data_state::Hearsay;
 use gramme_node::env::Task;
-use gramme_node::{Accounts, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
+use gramme_node::{Accounts, CacheUsage, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
 use gramme_wire::pubsub::Subject;
@@ -157,6 +157,10 @@ impl Runtime for TokioEnv {
 
     fn memory(&self) -> Memory {
         self.memory.read()
+    }
+
+    fn share_cache_usage(&self, own: CacheUsage) -> CacheUsage {
+        self.memory.share_cache_usage(self.shard, own)
     }
 
     fn set_ring(&self, ring: Arc<Ring>) {

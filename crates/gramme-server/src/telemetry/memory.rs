@@ -11,9 +11,9 @@ pub(crate) use budget::Budget;
 use crate::config::settings::Settings;
 use crate::text::numbers::bytes;
 use gramme_api::status;
-use gramme_node::{Memory, Pressure};
-use std::sync::Arc;
+use gramme_node::{CacheUsage, Memory, Pressure};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The allocator of the program that runs the server.
@@ -35,6 +35,9 @@ pub(crate) struct MemoryGauge {
     /// The usage at which the process would come too close to a system limit, as of the last sample. Fragmentation lowers it.
     capacity_bytes: AtomicU64,
     peak_bytes: AtomicU64,
+    /// What each shard has last reported about its caches.
+    cache_usage: Mutex<Vec<CacheUsage>>,
+    evictable_bytes: AtomicU64,
     /// The last pressure level, as an index into [`Pressure::ALL`].
     pressure: AtomicU8,
 }
@@ -51,6 +54,8 @@ impl MemoryGauge {
             resident_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
             peak_bytes: AtomicU64::new(0),
+            cache_usage: Mutex::new(vec![CacheUsage::default(); settings.shards]),
+            evictable_bytes: AtomicU64::new(0),
             pressure: AtomicU8::new(0),
         };
         gauge.sample();
@@ -61,11 +66,28 @@ impl MemoryGauge {
     pub(crate) fn read(&self) -> Memory {
         let used_bytes = self.used_bytes();
         let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
-        let pressure = limits.pressure(used_bytes, self.capacity_bytes.load(Relaxed), before);
+        let evictable_bytes = self.evictable_bytes.load(Relaxed).min(used_bytes);
+        let capacity_bytes = self.capacity_bytes.load(Relaxed);
+        let pressure = limits.pressure(used_bytes, evictable_bytes, capacity_bytes, before);
         if pressure != before {
             self.pressure.store(pressure as u8, Relaxed);
         }
-        Memory { pressure, used_bytes, limits }
+        Memory {
+            pressure,
+            used_bytes,
+            evictable_bytes,
+            headroom_bytes: capacity_bytes.saturating_sub(used_bytes),
+            limits,
+        }
+    }
+
+    /// Records what a shard's caches use, and returns the sum for all shards.
+    pub(crate) fn share_cache_usage(&self, shard: usize, usage: CacheUsage) -> CacheUsage {
+        let mut shards = self.cache_usage.lock().unwrap_or_else(PoisonError::into_inner);
+        shards[shard] = usage;
+        let all: CacheUsage = shards.iter().copied().sum();
+        self.evictable_bytes.store(all.evictable_memory_bytes(), Relaxed);
+        all
     }
 
     fn used_bytes(&self) -> u64 {
@@ -82,6 +104,7 @@ impl MemoryGauge {
         let memory = self.read();
         status::Memory {
             used_bytes: memory.used_bytes,
+            evictable_bytes: memory.evictable_bytes,
             resident_bytes: allowance::footprint().map(|footprint| footprint.resident),
             limit_bytes: memory.limits.limit_bytes,
             full_bytes: memory.limits.full_bytes(),

@@ -23,25 +23,26 @@ pub(crate) struct Tally {
     joined: AtomicU64,
     /// How often an audit found that a home has lost or regained a value without noticing.
     audits: AtomicU64,
-    /// Redis commands, read hits and read misses.
-    redis: [AtomicU64; 3],
+    /// Redis commands, read hits, read misses and evicted keys.
+    redis: [AtomicU64; 4],
     /// Redis commands and HTTP requests for data, and those of them that failed.
     requests: AtomicU64,
     failed: AtomicU64,
 }
 
-/// What the Redis doors of all shards have counted.
+/// What all shards have counted for INFO.
 pub(crate) struct RedisTally {
     pub(crate) commands: u64,
     pub(crate) hits: u64,
     pub(crate) misses: u64,
+    pub(crate) evicted: u64,
 }
 
 impl RedisTally {
     /// Adds up the counts of all shards.
     pub(crate) fn sum(tallies: &[Arc<Tally>]) -> RedisTally {
         let sum = |at: usize| tallies.iter().map(|tally| tally.redis[at].load(Ordering::Relaxed)).sum();
-        RedisTally { commands: sum(0), hits: sum(1), misses: sum(2) }
+        RedisTally { commands: sum(0), hits: sum(1), misses: sum(2), evicted: sum(3) }
     }
 }
 
@@ -100,6 +101,7 @@ impl Tally {
     pub(crate) fn probe(&self, probe: &Probe) {
         let count = match probe {
             Probe::SiblingsJoined => &self.joined,
+            Probe::Evicted => &self.redis[3],
             Probe::AuditConflict => &self.audits,
             Probe::Found { versions } => &self.versions[(*versions - 1).min(3)],
             Probe::Buffered { window } => &self.buffered[bucket_of(*window)],

@@ -43,6 +43,10 @@ pub enum PeerReply {
     Checked { latest: Vec<Latest> },
     /// Reply to `Confirm` and `Notify`.
     Confirmed { is_durable: bool },
+    /// Reply to `LastUsed`: for each key, the time of its last use in milliseconds since 1970, or 0 if that is unknown.
+    LastUsed { times_ms: Vec<u64> },
+    /// Reply to `Evict`: W nodes have the tombstones of all keys that the primary did not skip.
+    Evicted,
     /// Reply to `Forward` and `Set`.
     Forward { result: Result<Box<Done>, Box<Failure>> },
     /// Reply to `Set` from a node that is a home: the primary has the write on disk, and the requester's own copy will complete W.

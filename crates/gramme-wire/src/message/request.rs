@@ -77,6 +77,11 @@ pub enum PeerRequest {
     Confirm { incarnation: Incarnation, first: u64, last: u64 },
     /// A node whose client has changed the keyspace notification setting pushes its gossip entry to a peer, shard 0 to shard 0.
     Notify { entry: gramme_core::gossip::Entry },
+    /// A home that is short of memory or disk space asks another home when it last saw these keys used, before it has them evicted.
+    LastUsed { keys: Vec<Key> },
+    /// A home that is short of memory or disk space asks the partition's primary to evict these keys. The primary skips those that are
+    /// locked, or that it has seen used after `cutoff_ms`.
+    Evict { keys: Vec<Key>, cutoff_ms: u64 },
     /// For a key listing, a coordinator asks a replica for a page of a partition's keys, in order.
     List {
         bucket: String,

@@ -48,6 +48,8 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         NOTIFY => PeerRequest::Notify { entry: Field::read(r)? },
         MERGE_BATCH => PeerRequest::MergeBatch { fence: Field::read(r)?, records: Field::read(r)? },
         CHECK => PeerRequest::Check { keys: Field::read(r)? },
+        LAST_USED => PeerRequest::LastUsed { keys: Field::read(r)? },
+        EVICT => PeerRequest::Evict { keys: Field::read(r)?, cutoff_ms: Field::read(r)? },
         FETCH => {
             let (key, state, count) = (r.key()?, r.r.u64()?, r.r.count(FETCH_RANGES_MAX)?);
             let range = |_| Ok(Wanted { first: r.r.u32()?, count: r.r.u32()?, is_missing: r.flag()? });
@@ -142,6 +144,8 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         CONFIRMED => PeerReply::Confirmed { is_durable: r.flag()? },
         STORED => PeerReply::Stored { dot: Field::read(r)? },
         CHECKED => PeerReply::Checked { latest: Field::read(r)? },
+        LAST_USED_REPLY => PeerReply::LastUsed { times_ms: Field::read(r)? },
+        EVICTED => PeerReply::Evicted,
         CHANGED => PeerReply::Changed { record: r.bytes()?, changes: r.bytes()?, frontier: r.frontier()? },
         FETCH_REPLY => PeerReply::Fetch { page: r.bytes()? },
         UNKNOWN => PeerReply::Unknown,

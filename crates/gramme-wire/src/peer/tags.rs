@@ -44,6 +44,10 @@ pub(super) const CONFIRMED: u8 = 71;
 pub(super) const NOTIFY: u8 = 72;
 pub(super) const MERGE_BATCH: u8 = 73;
 pub(super) const STORED: u8 = 74;
+pub(super) const LAST_USED: u8 = 75;
+pub(super) const LAST_USED_REPLY: u8 = 76;
+pub(super) const EVICT: u8 = 77;
+pub(super) const EVICTED: u8 = 78;
 pub(super) const COPY: u8 = 40;
 pub(super) const COPY_REPLY: u8 = 41;
 

@@ -38,6 +38,8 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Set { .. } => SET,
         PeerRequest::Confirm { .. } => CONFIRM,
         PeerRequest::Notify { .. } => NOTIFY,
+        PeerRequest::LastUsed { .. } => LAST_USED,
+        PeerRequest::Evict { .. } => EVICT,
         PeerRequest::List { .. } => LIST,
         PeerRequest::Copy { .. } => COPY,
         PeerRequest::Ping => PING,
@@ -66,6 +68,8 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Stored { .. } => STORED,
         PeerReply::Checked { .. } => CHECKED,
         PeerReply::Confirmed { .. } => CONFIRMED,
+        PeerReply::LastUsed { .. } => LAST_USED_REPLY,
+        PeerReply::Evicted => EVICTED,
         PeerReply::Changed { .. } => CHANGED,
         PeerReply::Fetch { .. } => FETCH_REPLY,
         PeerReply::Unknown => UNKNOWN,
@@ -149,7 +153,11 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             fence.write(w);
             records.write(w);
         }
-        PeerRequest::Check { keys } => keys.write(w),
+        PeerRequest::Check { keys } | PeerRequest::LastUsed { keys } => keys.write(w),
+        PeerRequest::Evict { keys, cutoff_ms } => {
+            keys.write(w);
+            cutoff_ms.write(w);
+        }
         PeerRequest::List { bucket, prefix, after, keys_max, values } => {
             w.slice(bucket.as_bytes());
             w.bytes(prefix);
@@ -241,8 +249,9 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         PeerReply::Confirmed { is_durable } => is_durable.write(w),
         PeerReply::Stored { dot } => dot.write(w),
         PeerReply::Checked { latest } => latest.write(w),
+        PeerReply::LastUsed { times_ms } => times_ms.write(w),
         PeerReply::Watched { tag } => w.u64(*tag),
-        PeerReply::Same | PeerReply::Unknown | PeerReply::Merge => {}
+        PeerReply::Same | PeerReply::Unknown | PeerReply::Merge | PeerReply::Evicted => {}
         PeerReply::Ping { time: told } => {
             w.u64(told.wall_ms);
             w.u64(told.agreed_ms.unwrap_or(0));

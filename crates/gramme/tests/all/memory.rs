@@ -154,3 +154,42 @@ fn a_log_whose_index_has_filled_the_memory_starts_again_and_can_be_emptied() {
     }
     flush_and_write_again(&mut node, "v");
 }
+
+#[test]
+fn a_full_cluster_makes_room_once_a_database_may_evict_and_still_does_after_a_restart() {
+    let cluster = Local::start_under_ulimit(3, "memory", 140);
+    let mut nodes = [0, 1, 2].map(|node| Redis::connect(&cluster, node));
+    let (value, mut orders) = ("x".repeat(100_000), Redis::connect(&cluster, 2));
+    assert_eq!(orders.call(&["SELECT", "1"]), "+OK");
+    assert_eq!(orders.call(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]), "+OK");
+    assert_eq!(orders.call(&["SET", "order", &value]), "+OK");
+    assert_eq!(orders.call(&["SET", "session", &value, "EX", "3600"]), "+OK");
+    let (keys, _) = fill(&mut nodes, 4, &value, 1);
+    assert_eq!(orders.call(&["EXISTS", "order", "session"]), ":1", "only the session may be evicted");
+
+    let mut events = Redis::connect(&cluster, 2);
+    assert_eq!(events.call(&["CONFIG", "SET", "notify-keyspace-events", "Ee"]), "+OK");
+    events.call(&["PSUBSCRIBE", "__keyevent@0__:*"]);
+    cluster.ok(0, &["bucket", "set", "default", "evict=lru"], b"");
+    assert!(events.reply().contains("__keyevent@0__:evicted"));
+    assert_eq!(nodes[0].call(&["CONFIG", "GET", "maxmemory-policy"]), "maxmemory-policy allkeys-lru");
+    assert!(orders.call(&["INFO", "memory"]).contains("maxmemory_policy:volatile-lru"));
+
+    eventually("room for a write", || (nodes[0].call(&["SET", "hot", &value]) == "+OK").then_some(()));
+    let write_more = |nodes: &mut [Redis; 3], prefix: &str| {
+        for n in 0..2 * keys.len() {
+            assert_eq!(nodes[n % 3].call(&["SET", &format!("{prefix}{n}"), &value]), "+OK");
+            assert_eq!(nodes[n % 3].call(&["STRLEN", "hot"]), ":100000", "after {n} other keys");
+        }
+    };
+    write_more(&mut nodes, "before");
+    cluster.control(&["kill", "1"]);
+    cluster.control(&["start", "1"]);
+    nodes[1] = Redis::connect(&cluster, 1);
+    write_more(&mut nodes, "after");
+
+    assert!(orders.call(&["GET", "order"]) == value);
+    assert!(nodes.iter_mut().all(|node| node.call(&["EXISTS", &keys[0], "before0"]) == ":0"));
+    assert!(nodes.iter_mut().any(|node| !node.call(&["INFO", "stats"]).contains("evicted_keys:0")));
+    assert!(!output_of(&cluster, &["status"]).contains("its memory is"));
+}

@@ -66,6 +66,7 @@ async fn read(
     deadline: Mono,
 ) -> Result<ReadResult, Failure> {
     let began = node.0.env.now();
+    node.touch(partition, &get.key);
     let Some((client, own)) = begin_get(node, partition, &get, primary, began, deadline) else {
         return Box::pin(general::get_with(node, partition, get, primary, deadline))
             .await

@@ -10,6 +10,7 @@ use crate::heal::closing;
 use crate::heal::exchange::{receive, refill};
 use crate::probe::Probe;
 use crate::replica::Replica;
+use crate::shard::state::Purpose;
 use crate::shard::{Node, now_or_later};
 use gramme_core::limits::{EXCHANGE_MS, SERVED_MAX};
 use gramme_core::{Frontier, NodeId, PartitionId};
@@ -19,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Sends these peers digests of what this shard has durably seen in the partitions that it shares with them.
-pub(crate) async fn compare(node: &Node, peers: &[NodeId], first: bool) {
+pub(crate) async fn compare(node: &Node, peers: &[NodeId], purpose: Purpose) {
     let digests: Vec<(Digest, Frontier)> = node
         .homes()
         .into_iter()
@@ -49,7 +50,7 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], first: bool) {
         let asked = node.0.routes.announce(peer, PeerRequest::Digests { digests }, deadline);
         if let Some(correlation) = asked {
             node.0.env.probe(Probe::DigestsSent);
-            node.0.exchange.asked(peer, correlation, first, sent);
+            node.0.exchange.asked(peer, correlation, purpose, sent);
         }
     }
 }
@@ -100,7 +101,7 @@ fn compare_digest(node: &Node, from: NodeId, digest: Digest) -> Option<Compared>
 /// peer remembers writes or a later generation that this replica does not know.
 pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Vec<Compared>) {
     let exchange = &node.0.exchange;
-    let Some((first, mut sent)) = exchange.match_reply(from, correlation, &compared) else { return };
+    let Some((purpose, mut sent)) = exchange.match_reply(from, correlation, &compared) else { return };
     exchange.note_generations(from, compared.iter().map(|compared| compared.generation));
     let mut has_lost = false;
     for Compared { partition, generation, difference } in compared {
@@ -131,7 +132,10 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
                     learn(node, partition, from);
                 }
                 let now = node.0.env.now();
-                if exchange.fall_behind(&replica, partition, from, difference.seen, now) || first {
+                if purpose != Purpose::Reclaim
+                    && (exchange.fall_behind(&replica, partition, from, difference.seen, now)
+                        || purpose == Purpose::First)
+                {
                     exchange.want(partition, from);
                 }
             }
@@ -142,7 +146,7 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
             node.is_verified(&replica);
         }
     }
-    exchange.first_round_ended(from);
+    exchange.round_ended(from);
     if has_lost {
         refill::continue_all(node);
     }

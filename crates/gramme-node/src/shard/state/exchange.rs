@@ -56,33 +56,41 @@ impl Exchange {
         is_time
     }
 
-    /// Records that digests were sent to a peer, and the state from which they were computed. `first` means that the peer has just
-    /// connected.
-    pub(crate) fn asked(&self, peer: NodeId, correlation: u64, first: bool, sent: SentState) {
+    /// Records that digests were sent to a peer, and the state from which they were computed.
+    pub(crate) fn asked(&self, peer: NodeId, correlation: u64, purpose: Purpose, sent: SentState) {
         let mut rounds = self.rounds.borrow_mut();
         // If the peer has not yet replied to the first round, this round replaces it and counts as the first.
-        let first = first || rounds.get(&peer).is_some_and(|round| round.first);
-        rounds.insert(peer, Round { correlation, first, sent });
+        let is_first = rounds.get(&peer).is_some_and(|round| round.purpose == Purpose::First);
+        let purpose = if is_first { Purpose::First } else { purpose };
+        rounds.insert(peer, Round { correlation, purpose, is_answered: false, sent });
     }
 
-    /// Matches a reply to its round of comparison. Returns whether that was the first round since the peer connected, and the state that
+    /// Whether a peer has yet to reply to the last round.
+    pub(crate) fn awaits_reply(&self, peer: NodeId) -> bool {
+        self.rounds.borrow().get(&peer).is_some_and(|round| !round.is_answered)
+    }
+
+    /// Matches a reply to its round of comparison. Returns the purpose of that round, and the state that
     /// was sent for the compared partitions. Returns `None` if the reply is to an older round.
     pub(crate) fn match_reply(
         &self,
         peer: NodeId,
         correlation: u64,
         compared: &[Compared],
-    ) -> Option<(bool, SentState)> {
+    ) -> Option<(Purpose, SentState)> {
         let rounds = self.rounds.borrow();
         let round = rounds.get(&peer).filter(|round| round.correlation == correlation)?;
         let sent = |c: &Compared| Some((c.partition, round.sent.get(&c.partition)?.clone()));
-        Some((round.first, compared.iter().filter_map(sent).collect()))
+        Some((round.purpose, compared.iter().filter_map(sent).collect()))
     }
 
-    /// Records that a peer has replied to the first round.
-    pub(crate) fn first_round_ended(&self, peer: NodeId) {
+    /// Records that a peer has replied to the last round.
+    pub(crate) fn round_ended(&self, peer: NodeId) {
         if let Some(round) = self.rounds.borrow_mut().get_mut(&peer) {
-            round.first = false;
+            round.is_answered = true;
+            if round.purpose == Purpose::First {
+                round.purpose = Purpose::Regular;
+            }
         }
     }
 
@@ -188,9 +196,20 @@ impl Exchange {
 /// A comparison requested from one peer.
 pub(crate) struct Round {
     pub(crate) correlation: u64,
-    /// Whether the peer has not replied to any round since it connected.
-    pub(crate) first: bool,
+    pub(crate) purpose: Purpose,
+    pub(crate) is_answered: bool,
     pub(crate) sent: SentState,
+}
+
+/// Why a shard compares seen clocks with a peer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The peer has not replied to any round since it connected, so the shard pulls whatever it lacks at once.
+    First,
+    /// The shard pulls what it also lacked in the previous round.
+    Regular,
+    /// The shard only wants to know what the peer has seen, to reclaim tombstones sooner.
+    Reclaim,
 }
 
 /// The state from which the digests for a peer were computed: for each partition, the generation and the bases of the durable seen clock.

@@ -77,6 +77,11 @@ impl Collector for NodeMetrics {
             sample.memory.map(|memory| float(memory.used_bytes)),
         )?;
         gauge(
+            "gramme_memory_evictable_bytes",
+            "The part of the allocated memory that eviction can free.",
+            sample.memory.map(|memory| float(memory.evictable_bytes)),
+        )?;
+        gauge(
             "gramme_memory_limit_bytes",
             "The memory limit: storage.memory_mb, or its default.",
             sample.memory.map(|memory| float(memory.limits.limit_bytes)),

@@ -50,7 +50,7 @@ pub(crate) fn one_of_each_for_rounds() -> Vec<(String, Message)> {
         after,
     };
     let records = vec![replicated("a", have), replicated("b", None)];
-    let others: [(_, Body); 12] = [
+    let others: [(_, Body); 16] = [
         ("merge_batch", PeerRequest::MergeBatch { fence: 3, records }.into()),
         ("stored", PeerReply::Stored { dot: DOT }.into()),
         ("confirm", PeerRequest::Confirm { incarnation: DOT.incarnation, first: 7, last: 300 }.into()),
@@ -62,6 +62,10 @@ pub(crate) fn one_of_each_for_rounds() -> Vec<(String, Message)> {
         ("set_with_events", PeerRequest::Set { put: Box::new(with_events) }.into()),
         ("check", PeerRequest::Check { keys: vec![key("a"), key("b")] }.into()),
         ("checked", PeerReply::Checked { latest }.into()),
+        ("last_used", PeerRequest::LastUsed { keys: vec![key("a"), key("b")] }.into()),
+        ("last_used_reply", PeerReply::LastUsed { times_ms: vec![0, 1_760_000_000_000] }.into()),
+        ("evict", PeerRequest::Evict { keys: vec![key("a")], cutoff_ms: 1_760_000_000_000 }.into()),
+        ("evicted", PeerReply::Evicted.into()),
         ("read_primary", PeerRequest::ReadPrimary { key: key("a"), have, base: Some(9) }.into()),
         ("read_primary_bare", PeerRequest::ReadPrimary { key: key("a"), have: None, base: None }.into()),
         ("set", PeerRequest::Set { put: Box::new(put(Op::Set("apples".into()))) }.into()),

@@ -11,7 +11,8 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
 use gramme_core::Layout;
-use gramme_core::bucket::{BucketSettings, Level, Mode};
+use gramme_core::bucket::{BucketSettings, Evict, Level, Mode};
+use gramme_core::gossip::level::EVICTION_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request;
 use serde_json::{Map, Value};
@@ -76,6 +77,9 @@ pub(crate) async fn put(
     let wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout())?;
+    if settings.evict != Evict::None {
+        service.reaches_level(EVICTION_FROM).await;
+    }
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
     Ok(Json(describe(&bucket, &settings)))
 }
@@ -124,6 +128,12 @@ fn set(
             settings.buffered = value
                 .as_bool()
                 .ok_or_else(|| Problem::bad_request(format!("buffered is {value}: use true or false")))?;
+        }
+        "evict" => {
+            let evict = Evict::ALL.into_iter().find(|evict| value.as_str() == Some(evict.as_str()));
+            settings.evict = evict.ok_or_else(|| {
+                Problem::bad_request(format!("evict is {value}: use \"lru\", \"volatile-lru\" or \"none\""))
+            })?;
         }
         "ttl" => {
             let ms = integer("seconds, or 0 for ever")?.checked_mul(1000);
@@ -178,12 +188,13 @@ fn describe(bucket: &str, settings: &BucketSettings) -> Bucket {
         ttl: settings.ttl_ms / 1000,
         value_bytes_max: settings.value_bytes_max,
         siblings_max: settings.siblings_max,
+        evict: (settings.evict != Evict::None).then(|| settings.evict.as_str().to_owned()),
     }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
-const OPTIONS: [&str; 8] =
-    ["r", "w", "mode", "require_context", "buffered", "ttl", "value_bytes_max", "siblings_max"];
+const OPTIONS: [&str; 9] =
+    ["r", "w", "mode", "require_context", "buffered", "ttl", "value_bytes_max", "siblings_max", "evict"];
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
@@ -204,7 +215,8 @@ mod tests {
             buffered: Some(true),
             ttl: Some(60),
             value_bytes_max: Some(1024),
-            siblings_max: Some(8)
+            siblings_max: Some(8),
+            evict: Some("lru".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
     }
@@ -214,7 +226,7 @@ mod tests {
         let file = include_bytes!("../../../../tests/golden/cluster-1.gramme");
         let layout = ClusterFile::decode(file).unwrap().layout;
         let valid = [
-            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true}"#,
+            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru"}"#,
             r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8}"#,
         ];
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];

@@ -55,8 +55,10 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
         "hello" => Session(Client::hello),
         "client" => Connection(session::client::client),
         "command" => Session(|_, _, args| session::command::command(args)),
-        "config" => Server(|shard, _, args| Box::pin(session::config::config(shard, args))),
-        "info" => Connection(|session, shard, args| Box::pin(server::info(Some(session), shard, args))),
+        "config" => Server(|shard, scope, args| Box::pin(session::config::config(shard, scope, args))),
+        "info" => Connection(|session, shard, args| {
+            Box::pin(server::info(Some(session), shard, session.scope, args))
+        }),
         "slowlog" => Session(|_, shard, args| shard.redis.slow.slowlog(args)),
         "latency" => Session(|_, shard, args| shard.redis.slow.latency(args)),
         "time" => Session(|_, shard, _| server::time(&shard.service)),

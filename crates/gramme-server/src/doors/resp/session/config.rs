@@ -2,12 +2,14 @@
 
 use super::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::RespShard;
+use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::word;
 use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::numbers::integer;
-use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::bucket::{BucketSettings, Evict};
+use gramme_core::gossip::level::{EVICTION_FROM, GROUPS_FROM};
 use gramme_core::limits::{
     DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
@@ -28,18 +30,18 @@ impl Default for Encodings {
 }
 
 /// `CONFIG GET pattern...` and `CONFIG SET name value...`.
-pub(in crate::doors::resp) async fn config(shard: &RespShard, args: &[Bytes]) -> Reply {
+pub(in crate::doors::resp) async fn config(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let result = match (&*word(&args[1]), &args[2..]) {
         ("get", []) => Err(wrong_arity("config|get")),
-        ("get", patterns) => get(shard, patterns),
+        ("get", patterns) => get(shard, patterns, eviction_policy(&shard.service, scope).await),
         ("set", [] | [_]) => Err(wrong_arity("config|set")),
-        ("set", pairs) => set(shard, pairs).await,
+        ("set", pairs) => set(shard, scope, pairs).await,
         _ => Err(unknown_subcommand("CONFIG", &args[1])),
     };
     result.unwrap_or_else(|refusal| refusal)
 }
 
-fn get(shard: &RespShard, patterns: &[Bytes]) -> Result<Reply, Reply> {
+fn get(shard: &RespShard, patterns: &[Bytes], evict: Evict) -> Result<Reply, Reply> {
     // Limit the total size, because a parsed pattern takes many times the memory of its text.
     if patterns.len() > 1
         && patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX
@@ -51,17 +53,17 @@ fn get(shard: &RespShard, patterns: &[Bytes]) -> Result<Reply, Reply> {
     let read = |pattern: &Bytes| Pattern::parse(word(pattern).as_bytes());
     let patterns = patterns.iter().map(read).collect::<Result<Vec<Pattern>, Reply>>()?;
     let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let wanted = parameters(shard).into_iter().filter(|(name, _)| is_wanted(name));
+    let wanted = parameters(shard, evict).into_iter().filter(|(name, _)| is_wanted(name));
     Ok(Reply::Map(wanted.map(|(name, value)| (Reply::Text(name.into()), Reply::Text(value))).collect()))
 }
 
 /// Returns the parameters that tools ask for, with the values that describe this node best.
-fn parameters(shard: &RespShard) -> Vec<(&'static str, String)> {
+fn parameters(shard: &RespShard, evict: Evict) -> Vec<(&'static str, String)> {
     let service = &*shard.service;
     let mut all = vec![
         ("save", String::new()),
         ("appendonly", "yes".into()),
-        ("maxmemory-policy", "noeviction".into()),
+        (POLICY, evict.redis_name().into()),
         ("timeout", "0".into()),
         ("replica-read-only", "no".into()),
         (NOTIFICATIONS, service.cluster.channels.notifications().flags.to_string()),
@@ -78,12 +80,12 @@ fn parameters(shard: &RespShard) -> Vec<(&'static str, String)> {
 }
 
 /// Sets all parameters or none.
-async fn set(shard: &RespShard, pairs: &[Bytes]) -> Result<Reply, Reply> {
+async fn set(shard: &RespShard, scope: Scope, pairs: &[Bytes]) -> Result<Reply, Reply> {
     let service = &*shard.service;
     if !pairs.len().is_multiple_of(2) {
         return Err(Reply::err("syntax error"));
     }
-    let (mut names, mut encodings, mut flags) = (BTreeSet::new(), Vec::new(), None);
+    let (mut names, mut encodings, mut flags, mut evict) = (BTreeSet::new(), Vec::new(), None, None);
     for pair in pairs.chunks_exact(2) {
         let (name, value) = (word(&pair[0]), &pair[1]);
         let refuse = |reason: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), reason);
@@ -97,6 +99,13 @@ async fn set(shard: &RespShard, pairs: &[Bytes]) -> Result<Reply, Reply> {
                 let bad_letter = || refuse(&"Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
                 flags = Some(Flags::parse(value).ok_or_else(bad_letter)?);
             }
+            (POLICY, _) => {
+                let known = Evict::ALL.into_iter().find(|evict| evict.redis_name() == word(value));
+                let unknown = || {
+                    refuse(&"argument(s) must be one of the following: volatile-lru, allkeys-lru, noeviction")
+                };
+                evict = Some(known.ok_or_else(unknown)?);
+            }
             ("maxmemory", _) => {
                 return Err(refuse(
                     &"can't set immutable config: set storage.memory_mb and restart the node",
@@ -106,6 +115,9 @@ async fn set(shard: &RespShard, pairs: &[Bytes]) -> Result<Reply, Reply> {
         }
         names.insert(name);
     }
+    if let Some(evict) = evict {
+        set_eviction_policy(shard, scope, evict).await?;
+    }
     if let Some(flags) = flags {
         set_notifications(service, flags).await?;
     }
@@ -113,6 +125,30 @@ async fn set(shard: &RespShard, pairs: &[Bytes]) -> Result<Reply, Reply> {
         .into_iter()
         .for_each(|(position, value)| shard.redis.encodings.0[position].store(value, Relaxed));
     Ok(Reply::Ok)
+}
+
+/// Returns the eviction policy of the connection's database.
+pub(super) async fn eviction_policy(service: &Service, scope: Scope) -> Evict {
+    service.bucket_settings(scope.bucket()).await.map_or(Evict::None, |settings| settings.evict)
+}
+
+async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> Result<(), Reply> {
+    let (service, bucket) = (&*shard.service, scope.bucket());
+    // The bucket of a database that could not be opened may hold another application's data.
+    if scope.is_closed {
+        return Err(failed(POLICY, &"the database could not be opened: SELECT it again"));
+    }
+    let settings = service.bucket_settings(bucket).await.map_err(Reply::Failed)?;
+    if evict != Evict::None {
+        service.reaches_level(EVICTION_FROM).await;
+    }
+    match service
+        .call(REQUEST_MS, Request::SetBucket(bucket.to_owned(), BucketSettings { evict, ..settings }))
+        .await
+    {
+        Response::Bucket(_) => Ok(()),
+        other => Err(Reply::Failed(failure_of(other))),
+    }
 }
 
 async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply> {
@@ -162,6 +198,7 @@ impl Values {
     }
 }
 
+const POLICY: &str = "maxmemory-policy";
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 const COUNT: Values = Values::Between(0, i64::MAX);
 const UNITS: [(&str, i64); 8] = [

@@ -1,7 +1,9 @@
 //! INFO and TIME, which clients and tools use to inspect a server.
 
+use super::config::eviction_policy;
 use super::sentinel::run_id;
 use crate::doors::resp::RespShard;
+use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::{InfoStats, Line};
 use crate::doors::resp::word;
 use crate::keys::buckets;
@@ -11,6 +13,7 @@ use crate::telemetry::memory::status_bytes;
 use crate::telemetry::tally::RedisTally;
 use bytes::Bytes;
 use gramme_commands::REDIS_VERSION;
+use gramme_core::bucket::Evict;
 use gramme_storage::Engine;
 use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
@@ -20,6 +23,7 @@ use std::sync::Arc;
 pub(in crate::doors::resp) async fn info(
     session: Option<&super::Session>,
     shard: &RespShard,
+    scope: Scope,
     args: &[Bytes],
 ) -> Reply {
     let wanted: Vec<String> = args[1..].iter().map(word).collect();
@@ -27,7 +31,8 @@ pub(in crate::doors::resp) async fn info(
         wanted.is_empty() || wanted.iter().any(|name| matches!(&**name, "all" | "everything" | "default"));
     let mut text = String::new();
     let is_wanted = |name: &str| all || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name));
-    let mut sections = sections(shard, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
+    let mut sections =
+        sections(shard, scope, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
     if is_wanted("Keyspace") {
         sections.push(("Keyspace", InfoStats::sizes(shard).await));
     }
@@ -54,7 +59,7 @@ fn may_be_old_redis_py(session: &super::Session) -> bool {
         || state.library.starts_with(b"redis-py") && state.library_version.starts_with(b"5.0.")
 }
 
-async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
+async fn sections(shard: &RespShard, scope: Scope, claims_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
     let service = &*shard.service;
     let shards = service.statuses().await;
     let stats = service.store.stats();
@@ -89,7 +94,7 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
                 ("blocked_clients", (Arc::strong_count(&shard.redis.blocked) - 1).to_string()),
             ],
         ),
-        ("Memory", memory_lines(service)),
+        ("Memory", memory_lines(service, eviction_policy(service, scope).await)),
         (
             "Persistence",
             vec![
@@ -106,7 +111,7 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
                 ("instantaneous_ops_per_sec", shard.redis.stats.per_second().to_string()),
                 ("keyspace_hits", tally.hits.to_string()),
                 ("keyspace_misses", tally.misses.to_string()),
-                ("evicted_keys", "0".into()),
+                ("evicted_keys", tally.evicted.to_string()),
                 ("rejected_connections", service.connection_limit.refused().to_string()),
                 ("store_batches", stats.batches.to_string()),
                 ("store_syncs", stats.syncs.to_string()),
@@ -132,7 +137,7 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
 }
 
 /// Returns the process's memory usage and limit.
-fn memory_lines(service: &Service) -> Vec<Line> {
+fn memory_lines(service: &Service, evict: Evict) -> Vec<Line> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let memory = service.memory.read();
     let metrics = [
@@ -148,7 +153,7 @@ fn memory_lines(service: &Service) -> Vec<Line> {
         lines.push((name, bytes.to_string()));
         lines.push((human_name, format!("{:.2}{unit}", bytes as f64 / f64::from(1 << shift))));
     }
-    lines.push(("maxmemory_policy", "noeviction".into()));
+    lines.push(("maxmemory_policy", evict.redis_name().into()));
     lines
 }
 

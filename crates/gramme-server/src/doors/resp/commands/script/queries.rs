@@ -86,7 +86,7 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         ("scan", Some(_)) => keyspace::scan(shard, scope, words).await,
         ("dbsize", _) => keyspace::dbsize(shard, scope).await,
         ("randomkey", _) => keyspace::randomkey(shard, scope).await,
-        ("info", _) => server::info(None, shard, words).await,
+        ("info", _) => server::info(None, shard, scope, words).await,
         ("pubsub", Some(_)) => publish::pubsub(shard, words).await,
         ("cluster", Some(_)) => cluster::cluster(shard, scope, words).await,
         ("command", _) => command::command(words),

@@ -1,0 +1,178 @@
+//! Decides when a node must evict, and how much each shard contributes (`docs/caches.md`). A *cache* is a bucket that allows eviction.
+//!
+//! An evicted key leaves a tombstone, which takes memory until all homes have seen it. That memory already counts as free here, or the node
+//! would empty its caches while it waits.
+
+use crate::memory::Memory;
+use std::iter::Sum;
+
+/// What the caches of a shard, or of all shards, use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheUsage {
+    /// The partitions of which the node is a home.
+    pub partitions: u64,
+    /// What evicting every evictable key would free.
+    pub evictable: Space,
+    /// The memory of tombstones that will soon be reclaimed.
+    pub tombstone_bytes: u64,
+    /// The disk space that the live data of all buckets needs.
+    pub stored_bytes: u64,
+}
+
+impl CacheUsage {
+    /// See [`Memory::evictable_bytes`].
+    pub fn evictable_memory_bytes(&self) -> u64 {
+        self.evictable.memory_bytes + self.tombstone_bytes
+    }
+}
+
+impl Sum for CacheUsage {
+    fn sum<I: Iterator<Item = CacheUsage>>(all: I) -> CacheUsage {
+        all.fold(CacheUsage::default(), |sum, usage| CacheUsage {
+            partitions: sum.partitions + usage.partitions,
+            evictable: Space {
+                memory_bytes: sum.evictable.memory_bytes + usage.evictable.memory_bytes,
+                disk_bytes: sum.evictable.disk_bytes + usage.evictable.disk_bytes,
+            },
+            tombstone_bytes: sum.tombstone_bytes + usage.tombstone_bytes,
+            stored_bytes: sum.stored_bytes + usage.stored_bytes,
+        })
+    }
+}
+
+/// An amount of memory and an amount of disk space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Space {
+    pub memory_bytes: u64,
+    pub disk_bytes: u64,
+}
+
+impl Space {
+    pub(crate) fn is_empty(self) -> bool {
+        self == Space::default()
+    }
+
+    /// Returns what is still wanted once `freed` is free.
+    pub(crate) fn minus(self, freed: Space) -> Space {
+        Space {
+            memory_bytes: self.memory_bytes.saturating_sub(freed.memory_bytes),
+            disk_bytes: self.disk_bytes.saturating_sub(freed.disk_bytes),
+        }
+    }
+
+    /// Whether freeing `freed` brings this amount any closer to zero.
+    pub(crate) fn is_reduced_by(self, freed: Space) -> bool {
+        self.minus(freed) != self
+    }
+}
+
+/// Returns what a shard should free in its next step. `usable_bytes` is the disk space that the store may fill, if it has a disk.
+pub(crate) fn shortage(
+    own: &CacheUsage,
+    all: &CacheUsage,
+    memory: &Memory,
+    usable_bytes: Option<u64>,
+) -> Space {
+    let memory_excess = match excess_memory(all, memory) {
+        0 if is_fragmented(memory) => memory.limits.percent(MEMORY_TARGET_PERCENT) / STEP_MAX_DIVISOR,
+        excess => excess,
+    };
+    // The last third is for garbage that awaits compaction.
+    let disk_excess = usable_bytes.map_or(0, |usable| step(all.stored_bytes, usable / 3 * 2));
+    // Each shard keeps a share in proportion to its partitions. Otherwise the least busy shard would do all the evicting, and lose its keys.
+    let own_part = |excess: u64, own_bytes: u64, all_bytes: u64| {
+        let kept = u128::from(all_bytes.saturating_sub(excess)) * u128::from(own.partitions);
+        own_bytes.saturating_sub((kept / u128::from(all.partitions.max(1))) as u64).min(excess)
+    };
+    Space {
+        memory_bytes: own_part(memory_excess, own.evictable.memory_bytes, all.evictable.memory_bytes),
+        disk_bytes: own_part(disk_excess, own.evictable.disk_bytes, all.evictable.disk_bytes),
+    }
+}
+
+/// Returns how much of the excess to free at once. Several homes evict from the same partitions at the same time, so each takes a small
+/// step and then measures again.
+fn step(used_bytes: u64, target_bytes: u64) -> u64 {
+    match used_bytes.saturating_sub(target_bytes) {
+        0 => 0,
+        excess => excess.max(target_bytes / STEP_MIN_DIVISOR).min(target_bytes / STEP_MAX_DIVISOR).max(1),
+    }
+}
+
+/// Returns how much memory all shards together should free in their next step, to get back to the target.
+pub(crate) fn excess_memory(all: &CacheUsage, memory: &Memory) -> u64 {
+    step(memory.used_bytes.saturating_sub(all.tombstone_bytes), memory.limits.percent(MEMORY_TARGET_PERCENT))
+}
+
+/// Whether the process is close to a system limit. Eviction then continues below the target, until whole pages become free.
+pub(crate) fn is_fragmented(memory: &Memory) -> bool {
+    memory.headroom_bytes < memory.limits.percent(HEADROOM_PERCENT)
+}
+
+/// Whether eviction has begun or is about to, so that tombstones should be reclaimed as soon as possible.
+pub(crate) fn is_near_target(memory: &Memory) -> bool {
+    memory.used_bytes >= memory.limits.percent(MEMORY_TARGET_PERCENT - 5) || is_fragmented(memory)
+}
+
+/// Whether writes have outrun eviction, so that further ones should wait.
+pub(crate) fn is_behind(memory: &Memory) -> bool {
+    let is_tight = memory.headroom_bytes < memory.limits.percent(HEADROOM_PERCENT / 2);
+    memory.evictable_bytes > 0 && (memory.used_bytes >= memory.limits.full_bytes() || is_tight)
+}
+
+/// The share of the memory limit at which eviction holds a node.
+const MEMORY_TARGET_PERCENT: u64 = 80;
+/// The distance that eviction keeps from the system's limits, as a share of the memory limit.
+const HEADROOM_PERCENT: u64 = 20;
+const STEP_MIN_DIVISOR: u64 = 400;
+const STEP_MAX_DIVISOR: u64 = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::MemoryLimits;
+
+    fn memory(used_bytes: u64) -> Memory {
+        let limits = MemoryLimits { limit_bytes: 100_000, ceiling_bytes: 120_000 };
+        Memory { used_bytes, limits, ..Memory::UNLIMITED }
+    }
+
+    fn usage(partitions: u64, bytes: u64) -> CacheUsage {
+        let evictable = Space { memory_bytes: bytes, disk_bytes: bytes };
+        CacheUsage { partitions, evictable, tombstone_bytes: 0, stored_bytes: bytes }
+    }
+
+    #[test]
+    fn memory_above_the_target_is_freed_in_small_steps() {
+        let own = usage(8, 50_000);
+        let wanted = |used| shortage(&own, &own, &memory(used), None).memory_bytes;
+        assert_eq!([80_000, 80_001, 80_500, 95_000].map(wanted), [0, 200, 500, 800]);
+    }
+
+    #[test]
+    fn tombstones_that_will_be_reclaimed_count_as_free() {
+        let own = CacheUsage { tombstone_bytes: 5_000, ..usage(8, 50_000) };
+        let wanted = |used| shortage(&own, &own, &memory(used), None).memory_bytes;
+        assert_eq!([85_000, 85_500].map(wanted), [0, 500]);
+    }
+
+    #[test]
+    fn the_shard_with_more_than_its_share_evicts() {
+        let shards = [usage(2, 21_000), usage(4, 39_000)];
+        let all = shards.into_iter().sum();
+        assert_eq!(shards.map(|own| shortage(&own, &all, &memory(80_600), None).memory_bytes), [600, 0]);
+    }
+
+    #[test]
+    fn live_data_may_fill_two_thirds_of_the_disk() {
+        let own = usage(8, 60_500);
+        let wanted = |usable| shortage(&own, &own, &memory(0), usable).disk_bytes;
+        assert_eq!([None, Some(91_000), Some(90_000), Some(0)].map(wanted), [0, 0, 500, 1]);
+    }
+
+    #[test]
+    fn a_fragmented_heap_makes_the_node_evict_below_the_target() {
+        let (own, fragmented) = (usage(8, 50_000), Memory { headroom_bytes: 19_000, ..memory(60_000) });
+        assert_eq!(shortage(&own, &own, &fragmented, None).memory_bytes, 800);
+    }
+}

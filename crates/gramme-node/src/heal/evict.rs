@@ -1,0 +1,197 @@
+//! Evicts the least recently used keys of caches while this node is short of memory or disk space (`docs/caches.md#how-it-works`).
+//!
+//! ```text
+//! survey   measures what each partition's evictable keys use, and picks old ones
+//! scan     adds the keys that a cache already has to the LRU indexes
+//! ```
+//!
+//! A read reaches only some of a key's homes, so no home knows all uses. Before it evicts a key, a home therefore asks the others. Reads
+//! cost no extra message that way, and a node that has restarted does not evict the hottest keys.
+
+mod scan;
+mod survey;
+
+use crate::caches::{self, CacheUsage, Space};
+use crate::env::Mono;
+use crate::peers::{PeerOutcome, Step};
+use crate::probe::Probe;
+use crate::replica::{Policies, Replica};
+use crate::request::Health;
+use crate::shard::Node;
+use crate::transact;
+use futures_util::future::join_all;
+use gramme_core::bucket::Evict;
+use gramme_core::limits::REQUEST_MS;
+use gramme_core::{Key, NodeId, PartitionId};
+use gramme_wire::{PeerReply, PeerRequest};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use survey::{Candidates, Survey};
+
+/// Starts the task that evicts, if a bucket allows eviction and the task is not running. Called ten times a second.
+pub(crate) fn start_if_needed(node: &Node) {
+    if !node.0.eviction.is_enabled() && follow_settings(node) {
+        node.spawn("evict", async |node| run(&node).await);
+    }
+}
+
+/// Checks the node's usage and evicts as needed, until no bucket allows eviction any more.
+async fn run(node: &Node) {
+    let (env, mut evictor) = (&node.0.env, Evictor::default());
+    while follow_settings(node) {
+        match evictor.step(node).await {
+            Duration::ZERO => env.yield_now().await,
+            pause => env.sleep_until(env.now() + pause).await,
+        }
+    }
+    env.share_cache_usage(CacheUsage::default());
+}
+
+#[derive(Default)]
+struct Evictor {
+    /// The partition at which the next search for candidates begins.
+    next: u16,
+    /// Partitions whose primary has failed to evict, and until when they are skipped.
+    failed: BTreeMap<PartitionId, Mono>,
+    /// Until when the usage is checked more often, because the node has just been short.
+    alert_until: Mono,
+}
+
+impl Evictor {
+    /// Evicts a little if the node is short. Returns how long to pause.
+    async fn step(&mut self, node: &Node) -> Duration {
+        let (env, state) = (&node.0.env, &node.0.eviction);
+        let mut survey = Survey::take(node);
+        let (all, memory) = (env.share_cache_usage(survey.usage), env.memory());
+        let wanted = caches::shortage(&survey.usage, &all, &memory, env.engine().usable_bytes());
+        state.has_evictable_keys.set(!all.evictable.is_empty());
+        state.is_short.set(!wanted.is_empty());
+        if wanted.is_empty() {
+            return if env.now() < self.alert_until { ALERT_PAUSE } else { IDLE_PAUSE };
+        }
+        self.alert_until = env.now() + ALERT_FOR;
+        // Until the indexes are complete, the oldest keys may not be in them.
+        if !survey.is_complete && !node.is_eviction_behind() {
+            return ALERT_PAUSE;
+        }
+        self.failed.retain(|_, until| env.now() < *until);
+        survey.skip(|partition| self.failed.contains_key(&partition));
+        let has_evicted = self.evict(node, survey, wanted).await;
+        match has_evicted {
+            // The system's figures for the process are sampled less often.
+            _ if caches::is_fragmented(&memory) && caches::excess_memory(&all, &memory) == 0 => IDLE_PAUSE,
+            true => Duration::ZERO,
+            false => ALERT_PAUSE,
+        }
+    }
+
+    /// Returns whether any primary was asked to evict keys, and has done so.
+    async fn evict(&mut self, node: &Node, survey: Survey, wanted: Space) -> bool {
+        let candidates = survey.candidates(node, wanted, self.next);
+        self.next = candidates.last().map_or(self.next, |last| last.home.partition().0.wrapping_add(1));
+        let results = join_all(candidates.iter().map(|candidates| evict_unused(node, candidates))).await;
+        for (candidates, _) in candidates.iter().zip(&results).filter(|(_, result)| result.is_none()) {
+            self.failed.insert(candidates.home.partition(), node.0.env.now() + FAILURE_PAUSE);
+        }
+        // The memory of the evicted values is free once their tombstones are committed.
+        node.0.store.wait_all().await.is_ok() && results.contains(&Some(true))
+    }
+}
+
+/// Makes the homes' LRU indexes follow the buckets' settings. Returns whether any bucket allows eviction.
+fn follow_settings(node: &Node) -> bool {
+    let state = &node.0.eviction;
+    let was_enabled = state.is_enabled();
+    let policies = {
+        let buckets = node.0.buckets.borrow();
+        let all = || buckets.facts().map(|(name, fact)| (name, fact.settings.evict));
+        let caches = || all().filter(|(_, evict)| *evict != Evict::None);
+        let mut policies = state.policies.borrow_mut();
+        if !caches().eq(policies.iter().map(|(name, evict)| (name.as_str(), *evict))) {
+            *policies = Rc::new(caches().map(|(name, evict)| (name.to_owned(), evict)).collect());
+        }
+        Policies::clone(&policies)
+    };
+    if was_enabled || state.is_enabled() {
+        node.0.homes.borrow().values().for_each(|home| home.set_eviction_policies(&policies));
+        scan::start_if_needed(node);
+    }
+    state.is_enabled()
+}
+
+/// Has the primary evict those candidates that no home has seen used since the cutoff. Returns whether there were any, or `None` if the
+/// primary has failed.
+async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candidates) -> Option<bool> {
+    let (partition, cutoff_ms) = (home.partition(), *cutoff_ms);
+    learn_last_uses(node, home, keys).await;
+    let last_used_ms = |key: &Key| home.with_lru(|lru| lru.last_used_ms(key)).flatten();
+    let (unused, used): (Vec<&Key>, Vec<&Key>) = keys
+        .iter()
+        .filter(|key| last_used_ms(key).is_some())
+        .partition(|key| last_used_ms(key) <= Some(cutoff_ms));
+    used.iter().for_each(|_| node.0.env.probe(Probe::EvictionAverted));
+    if unused.is_empty() {
+        return Some(false);
+    }
+    let keys: Vec<Key> = unused.iter().copied().cloned().collect();
+    match primary(node, partition)? {
+        primary if primary == node.id() => transact::evict(node, partition, &keys, cutoff_ms).await.ok()?,
+        primary => {
+            let (request, timeout) =
+                (PeerRequest::Evict { keys, cutoff_ms }, Duration::from_millis(REQUEST_MS));
+            node.0
+                .routes
+                .ask(primary, partition, request, timeout)
+                .await
+                .filter(|reply| *reply == PeerReply::Evicted)?;
+        }
+    }
+    // A key that is still here was locked, is unreadable, or differs at the primary. It must not keep its place as the oldest.
+    let remaining: Vec<&Key> = unused.into_iter().filter(|key| last_used_ms(key).is_some()).collect();
+    join_all(remaining.iter().map(|key| home.reindex(key))).await;
+    remaining.into_iter().for_each(|key| home.touch(key));
+    Some(true)
+}
+
+/// Asks the other homes when they last saw these keys used, and records their replies in the index.
+async fn learn_last_uses(node: &Node, home: &Replica, keys: &[Key]) {
+    let mut peers = node.co_homes(home.partition());
+    peers.retain(|&peer| node.reaches(peer) && node.health(peer) != Health::Down);
+    let (request, deadline) =
+        (PeerRequest::LastUsed { keys: keys.to_vec() }, node.0.env.now() + LAST_USED_WAIT);
+    let mut gather = node.0.routes.fan_out(&peers, home.partition(), request, deadline);
+    while let Step::Outcome(_, outcome) = gather.next(deadline).await {
+        if let PeerOutcome::Replied(PeerReply::LastUsed { times_ms }) = outcome {
+            let now_ms = node.0.env.time_ms();
+            home.with_lru(|lru| {
+                keys.iter().zip(times_ms).for_each(|(key, used_ms)| lru.touch(key, used_ms.min(now_ms)))
+            });
+        }
+    }
+}
+
+/// Replies to another home's `LastUsed`.
+pub(crate) fn last_used(node: &Node, partition: PartitionId, keys: &[Key]) -> Vec<u64> {
+    let home = node.home(partition);
+    keys.iter()
+        .map(|key| home.as_ref().and_then(|home| home.with_lru(|lru| lru.last_used_ms(key))?).unwrap_or(0))
+        .collect()
+}
+
+/// Returns the home that last became the partition's primary if it is reachable, or else the first reachable home.
+fn primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
+    let (layout, last) = (node.layout(), node.0.locks.primary_state(partition).primacy.term());
+    let is_usable = |home: &NodeId| node.reaches(*home) && !node.live().is_lost(*home);
+    let mut homes = layout.homes(partition).iter().copied().filter(is_usable);
+    homes
+        .clone()
+        .find(|&home| home == last.node && last.layout == node.layout_number())
+        .or_else(|| homes.next())
+}
+
+const IDLE_PAUSE: Duration = Duration::from_millis(100);
+const ALERT_PAUSE: Duration = Duration::from_millis(10);
+const ALERT_FOR: Duration = Duration::from_secs(1);
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+const LAST_USED_WAIT: Duration = Duration::from_millis(150);

@@ -1,0 +1,132 @@
+//! Measures what the evictable keys of a shard's partitions use, and picks candidates among the oldest of them.
+
+use crate::caches::{CacheUsage, Space};
+use crate::heal::reclaim;
+use crate::replica::{Lru, Replica};
+use crate::shard::Node;
+use gramme_core::limits::EVICTED_TOGETHER_MAX;
+use gramme_core::{Key, PartitionId};
+use std::rc::Rc;
+
+pub(super) struct Survey {
+    pub(super) usage: CacheUsage,
+    /// Whether the indexes have all evictable keys.
+    pub(super) is_complete: bool,
+    /// The partitions that have evictable keys, in order.
+    partitions: Vec<Partition>,
+}
+
+struct Partition {
+    home: Rc<Replica>,
+    /// Whether its tombstones cannot be reclaimed for now, for example because a home is down.
+    is_blocked: bool,
+    /// What evicting all its evictable keys would free.
+    evictable: Space,
+}
+
+/// Keys of one partition that this node last saw used at or before `cutoff_ms`.
+pub(super) struct Candidates {
+    pub(super) home: Rc<Replica>,
+    pub(super) keys: Vec<Key>,
+    pub(super) cutoff_ms: u64,
+}
+
+impl Survey {
+    pub(super) fn take(node: &Node) -> Survey {
+        let hints = CacheUsage { stored_bytes: node.0.hints.bytes(), ..CacheUsage::default() };
+        let mut survey = Survey { usage: hints, is_complete: true, partitions: Vec::new() };
+        for (partition, home) in node.homes() {
+            let Some(((keys, bytes), tombstones, is_complete)) =
+                home.with_lru(|lru| (lru.size(), lru.tombstones(), lru.is_complete()))
+            else {
+                continue;
+            };
+            let is_blocked =
+                !node.is_complete(&home) || !reclaim::blocked_by(node, partition, &home).is_empty();
+            let evictable = freed_by(node, keys, bytes, is_blocked);
+            let tombstone_bytes = if is_blocked { 0 } else { tombstone_memory(node, tombstones) };
+            let usage = CacheUsage {
+                partitions: 1,
+                evictable,
+                tombstone_bytes,
+                stored_bytes: stored_bytes(node, partition),
+            };
+            survey.usage = [survey.usage, usage].into_iter().sum();
+            survey.is_complete &= is_complete;
+            survey.partitions.extend((keys > 0).then_some(Partition { home, is_blocked, evictable }));
+        }
+        survey
+    }
+
+    pub(super) fn skip(&mut self, is_skipped: impl Fn(PartitionId) -> bool) {
+        self.partitions.retain(|partition| !is_skipped(partition.home.partition()));
+    }
+
+    /// Returns old keys whose eviction frees about `wanted`, or less if one step cannot find enough. Visits the partitions in turn,
+    /// beginning at `first`.
+    pub(super) fn candidates(mut self, node: &Node, mut wanted: Space, first: u16) -> Vec<Candidates> {
+        self.partitions.retain(|partition| wanted.is_reduced_by(partition.evictable));
+        let Some(cutoff_ms) = self.cutoff_ms(node) else { return Vec::new() };
+        let before = self.partitions.partition_point(|partition| partition.home.partition().0 < first);
+        self.partitions.rotate_left(before);
+        let mut all = Vec::new();
+        for Partition { home, is_blocked, .. } in self.partitions {
+            let mut keys = Vec::new();
+            home.with_lru(|lru| {
+                for (key, bytes) in lru.older_than(cutoff_ms, EVICTED_TOGETHER_MAX * OLDEST_DIVISOR) {
+                    keys.push(key.clone());
+                    wanted = wanted.minus(freed_by(node, 1, bytes, is_blocked));
+                    if wanted.is_empty() || keys.len() == EVICTED_TOGETHER_MAX {
+                        break;
+                    }
+                }
+            });
+            all.extend((!keys.is_empty()).then_some(Candidates { home, keys, cutoff_ms }));
+            if wanted.is_empty() || all.len() == PARTITIONS_PER_STEP {
+                break;
+            }
+        }
+        all
+    }
+
+    /// Estimates the time since which the oldest eighth of the keys has not been used.
+    fn cutoff_ms(&self, node: &Node) -> Option<u64> {
+        let sample = |_| {
+            let random = node.0.env.random();
+            let position = (random >> 32).checked_rem(self.partitions.len() as u64)?;
+            self.partitions[position as usize]
+                .home
+                .with_lru(|lru| lru.sample(random & u64::from(u32::MAX)))?
+        };
+        let mut times: Vec<u64> = (0..SAMPLES).filter_map(sample).collect();
+        times.sort_unstable();
+        times.get(times.len() / OLDEST_DIVISOR).copied()
+    }
+}
+
+/// Estimates what evicting keys of this total size frees. In a blocked partition their tombstones stay, so it may free no memory at all.
+fn freed_by(node: &Node, keys: u64, bytes: u64, is_blocked: bool) -> Space {
+    let disk_bytes = bytes + keys * RECORD_OVERHEAD_BYTES;
+    let memory_bytes = node.0.env.engine().memory_bytes(keys, disk_bytes) + keys * Lru::BYTES_PER_KEY;
+    let kept_bytes = if is_blocked { tombstone_memory(node, keys) } else { 0 };
+    Space { memory_bytes: memory_bytes.saturating_sub(kept_bytes), disk_bytes }
+}
+
+/// Each tombstone has two rows: its record, and its entry in the reclaim queue.
+fn tombstone_memory(node: &Node, tombstones: u64) -> u64 {
+    node.0.env.engine().memory_bytes(2 * tombstones, tombstones * RECORD_OVERHEAD_BYTES)
+}
+
+/// Estimates the disk space that a partition's live data needs. The engine's own figure would include data that awaits compaction.
+fn stored_bytes(node: &Node, partition: PartitionId) -> u64 {
+    let sum = node.0.trees.with(partition, |state| {
+        Some(state.sizes()?.iter().map(|(_, size)| size.bytes + size.keys * RECORD_OVERHEAD_BYTES).sum())
+    });
+    sum.flatten().unwrap_or(0)
+}
+
+/// The bytes of a stored record beyond its key and value: its bucket, clock, stamp and checksums.
+const RECORD_OVERHEAD_BYTES: u64 = 112;
+const SAMPLES: usize = 128;
+const OLDEST_DIVISOR: usize = 8;
+const PARTITIONS_PER_STEP: usize = 32;

@@ -1,0 +1,72 @@
+//! Keeps a home's LRU index in step with its records. A home has such an index only while some bucket allows eviction.
+
+use crate::replica::Replica;
+use crate::replica::lru::{Lru, Policies, Usage};
+use gramme_core::codec::RecordPeek;
+use gramme_core::reclaim::is_dead;
+use gramme_core::size::Size;
+use gramme_core::{Key, Record, Stamp};
+use gramme_storage::EngineError;
+
+impl Replica {
+    /// Creates, updates or drops the index.
+    pub(crate) fn set_eviction_policies(&self, policies: &Policies) {
+        let mut lru = self.lru.borrow_mut();
+        match policies.is_empty() {
+            true => *lru = None,
+            false => lru.get_or_insert_with(|| Box::new(Lru::new(self.env.random()))).set_policies(policies),
+        }
+    }
+
+    /// Calls `f` with the index, if there is one.
+    pub(crate) fn with_lru<T>(&self, f: impl FnOnce(&mut Lru) -> T) -> Option<T> {
+        self.lru.borrow_mut().as_deref_mut().map(f)
+    }
+
+    /// Records that a client reads a key now.
+    pub(crate) fn touch(&self, key: &Key) {
+        self.with_lru(|lru| lru.touch(key, self.env.time_ms()));
+    }
+
+    /// Updates the index for a changed record. `encoded` is `after` as it will be stored.
+    pub(super) fn index_change(&self, key: &Key, before: &Record, after: &Record, encoded: &[u8]) {
+        self.with_lru(|lru| lru.count_tombstone(is_dead(before, 0), is_dead(after, 0)));
+        self.index_record(key, after, encoded);
+    }
+
+    /// Like [`Replica::index_change`], for records with a single sibling. `after` must hold a value, not a tombstone.
+    pub(super) fn index_overwrite(&self, key: &Key, before: Option<&RecordPeek<'_>>, after: &RecordPeek<'_>) {
+        self.with_lru(|lru| {
+            lru.count_tombstone(before.is_some_and(|before| before.value.is_none()), false);
+            match lru.policy(key.bucket()).allows(|| after.ttl_ms > 0) {
+                true => lru.insert(key, self.usage_from_write(after.stamp, Size::from_peek(key, after))),
+                false => lru.remove(key),
+            }
+        });
+    }
+
+    /// Adds a key to the index or removes it, according to its record.
+    pub(crate) fn index_record(&self, key: &Key, record: &Record, encoded: &[u8]) {
+        self.with_lru(|lru| {
+            match record.last_written().filter(|_| lru.policy(key.bucket()).applies_to(record)) {
+                Some(last) => lru
+                    .insert(key, self.usage_from_write(last.stamp, Size::from_record(key, record, encoded))),
+                None => lru.remove(key),
+            }
+        });
+    }
+
+    /// Reads a key's latest record, and corrects its entry in the index.
+    pub(crate) async fn reindex(&self, key: &Key) -> Result<(), EngineError> {
+        let row = self.row(key);
+        let _lock = self.store.lock(&row).await;
+        let stored = self.store.latest(&row).await?;
+        self.index_record(key, stored.record(), &stored.encoded);
+        Ok(())
+    }
+
+    /// A write counts as a use at the time of its stamp, so that a repair or a ring transfer does not make old keys look new.
+    fn usage_from_write(&self, stamp: Stamp, size: Size) -> Usage {
+        Usage { used_ms: stamp.ms().min(self.env.time_ms()), bytes: size.bytes }
+    }
+}

@@ -1,0 +1,179 @@
+//! Tests which keys a primary evicts, and what a home asks the others before it has keys evicted.
+
+use crate::rounds::{exchange, request_lock, round, wall_ms, wanted};
+use crate::world::*;
+use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
+use gramme_core::codec::encode_record;
+use gramme_core::{Content, Key, Record, Sibling, Stamp};
+use gramme_node::request::Request;
+use gramme_node::{Memory, MemoryLimits, Probe};
+use gramme_wire::transact::{Latest, Read, Transact};
+use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
+
+/// Gives the bucket a policy, as gossip does. The node has not acted on it yet.
+fn receive_policy(harness: &Harness, evict: Evict) {
+    let settings = BucketSettings { evict, mode: Mode::Lww, ..BucketSettings::default_for("b") };
+    let fact = BucketFact { settings, stamp: Stamp::from_ms(wall_ms(harness)), author: harness.list[3] };
+    harness.receive(
+        harness.list[3],
+        0,
+        500_000,
+        PeerRequest::Buckets { facts: vec![("b".into(), fact)], reply: false },
+    );
+}
+
+fn set_policy(harness: &Harness, evict: Evict) {
+    receive_policy(harness, evict);
+    harness.pass_ms(300);
+    harness.take_sent();
+}
+
+fn store(harness: &Harness, name: &str, record: &Record) {
+    harness.receive(harness.list[2], 9, 500_000, merge(name, encode_record(record)));
+    harness.take_sent();
+}
+
+/// Returns a primary that holds a lock on `k` for another node's round.
+fn primary_with_lock(evict: Evict) -> Harness {
+    let harness = Harness::at_home();
+    set_policy(&harness, evict);
+    request_lock(&harness, round(&harness), wanted(Read::Nothing, Latest::Unknown), Stamp(0));
+    harness
+}
+
+fn primary(evict: Evict) -> Harness {
+    let harness = primary_with_lock(evict);
+    exchange(&harness, harness.list[3], Transact::Release { owner: round(&harness) });
+    harness
+}
+
+/// Asks the node to evict a key. Returns the record that it replicates, if it does.
+fn evict(harness: &Harness, name: &str, cutoff_ms: u64) -> Option<Record> {
+    harness.receive(harness.list[1], 5, 500_000, PeerRequest::Evict { keys: vec![key(name)], cutoff_ms });
+    let sent = harness.take_sent();
+    let merges: Vec<&Sent> = sent.iter().filter(|one| kind_of(&one.body) == "merge").collect();
+    merges.iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
+    assert!(sent.iter().chain(&harness.take_sent()).any(|one| one.body == Body::Reply(PeerReply::Evicted)));
+    merges.first().map(|merge| record_in(merge))
+}
+
+fn set_used(harness: &Harness, percent: u64) {
+    let limits = MemoryLimits { limit_bytes: 100 << 20, ceiling_bytes: 120 << 20 };
+    let used_bytes = percent << 20;
+    harness.world.memory.set(Memory {
+        used_bytes,
+        evictable_bytes: used_bytes / 2,
+        limits,
+        ..Memory::UNLIMITED
+    });
+}
+
+fn take(harness: &Harness, kind: &str) -> Vec<Sent> {
+    harness.take_sent().into_iter().filter(|one| kind_of(&one.body) == kind).collect()
+}
+
+fn keys_in(sent: &Sent) -> Vec<Key> {
+    match &sent.body {
+        Body::Request(PeerRequest::LastUsed { keys } | PeerRequest::Evict { keys, .. }) => keys.clone(),
+        other => panic!("{other:?} names no keys"),
+    }
+}
+
+#[test]
+fn a_newer_write_that_the_primary_has_missed_survives_an_eviction() {
+    let harness = primary(Evict::Lru);
+    store(&harness, "k", &foreign(7, 1, "old"));
+    let evicted = evict(&harness, "k", u64::MAX).expect("the key is evicted");
+    assert_eq!((values_of(&evicted).len(), harness.world.probed(Probe::Evicted)), (1, 1));
+    let visible = |record: Record| record.last_written().map(|last| last.content.clone());
+    assert_eq!(visible(evicted.join(&foreign(7, 1, "old"))), Some(Content::Tombstone));
+    assert_eq!(visible(evicted.join(&foreign(8, 2, "new"))), Some(Content::Value("new".into())));
+}
+
+#[test]
+fn a_primary_checks_the_policy_itself_whatever_the_other_home_believes() {
+    let expiring = |n| {
+        Record::new().put(
+            &Default::default(),
+            Sibling { ttl_ms: 10 * WALL_MS, ..foreign(7, n, "session").siblings()[0].clone() },
+        )
+    };
+    let evicted = |policy| {
+        let harness = primary(Evict::Lru);
+        store(&harness, "lasting", &foreign(7, 1, "order"));
+        store(&harness, "expiring", &expiring(2));
+        store(&harness, "both", &expiring(3).join(&foreign(8, 4, "order")));
+        receive_policy(&harness, policy);
+        ["lasting", "expiring", "both"].map(|name| evict(&harness, name, u64::MAX).is_some())
+    };
+    assert_eq!(Evict::ALL.map(evicted), [[false, false, false], [true, true, true], [false, true, false]]);
+}
+
+#[test]
+fn a_key_that_is_locked_or_was_just_read_stays() {
+    let harness = primary_with_lock(Evict::Lru);
+    store(&harness, "k", &foreign(7, 1, "locked"));
+    assert!(evict(&harness, "k", u64::MAX).is_none());
+    store(&harness, "read", &foreign(7, 2, "hot"));
+    harness.peer_read("read");
+    assert!(evict(&harness, "read", wall_ms(&harness) - 1).is_none());
+    assert!(evict(&harness, "read", wall_ms(&harness)).is_some());
+}
+
+#[test]
+fn a_home_that_is_short_spares_what_another_home_has_seen_used() {
+    let harness = Harness::at_second_home();
+    store(&harness, "hot", &foreign(7, 1, "written before the policy was set"));
+    set_policy(&harness, Evict::Lru);
+    store(&harness, "cold", &foreign(8, 1, "as old, and never read"));
+    set_used(&harness, 79);
+    harness.pass_ms(500);
+    assert!(take(&harness, "last used").is_empty());
+
+    set_used(&harness, 81);
+    harness.pass_ms(100);
+    let questions = take(&harness, "last used");
+    assert_eq!(questions.len(), 2);
+    for question in &questions {
+        let was_read = |key: Key| question.to == harness.list[2] && key.key() == b"hot";
+        let times_ms = keys_in(question)
+            .into_iter()
+            .map(|key| if was_read(key) { wall_ms(&harness) } else { 0 })
+            .collect();
+        harness.reply(question, PeerReply::LastUsed { times_ms });
+    }
+    let requests = take(&harness, "evict");
+    assert_eq!(
+        Vec::from_iter(requests.iter().map(|one| (one.to, keys_in(one)))),
+        [(harness.list[0], vec![key("cold")])]
+    );
+}
+
+#[test]
+fn a_write_waits_while_eviction_is_behind_but_not_for_ever() {
+    let harness = Harness::at_home();
+    set_policy(&harness, Evict::Lru);
+    let is_sent_after = |ms| {
+        harness.pass_ms(ms);
+        !take(&harness, "merge").is_empty()
+    };
+    set_used(&harness, 91);
+    let _first = harness.request(write(put("a", "1", 1)));
+    assert!(!is_sent_after(100));
+    set_used(&harness, 79);
+    assert!(is_sent_after(20));
+    set_used(&harness, 91);
+    let _second = harness.request(write(put("b", "2", 2)));
+    assert!(!is_sent_after(100));
+    assert!(is_sent_after(450));
+}
+
+#[test]
+fn no_bucket_may_evict_while_an_older_release_could_rejoin() {
+    let settings = BucketSettings { evict: Evict::Lru, ..BucketSettings::default_for("b") };
+    let failure = Harness::at_home().request(Request::SetBucket("b".into(), settings)).failure();
+    assert!(
+        matches!(&failure.reason, Reason::Invalid(text) if text.contains("gramme cluster upgrade")),
+        "{failure:?}"
+    );
+}
