@@ -1,6 +1,7 @@
 //! The checkers, one rule per file. Each reads only the *evidence*: the clients' history and the contents of the disks. The evidence may
 //! come from simulated nodes or from real processes.
 
+pub mod cache;
 pub mod client_view;
 pub mod conditions;
 pub mod convergence;
@@ -30,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns all violations of all rules.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 19] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 20] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -50,6 +51,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         queue::check,
         watches::check,
         redis::check,
+        cache::check,
     ];
     let violations = checks.into_iter().flat_map(|check| check(evidence));
     violations

@@ -1,8 +1,9 @@
-//! The simulator's scenarios, each with an id. Besides D1 to D24, there are scenarios that reproduce Riak bugs and scenarios with Redis
-//! clients. A scenario fixes the kind of cluster, the faults and the clients' steps, and may check more than the rules that hold for every
+//! The simulator's scenarios, each with an id. Besides D1 to D24, there are scenarios that reproduce Riak bugs, and scenarios with Redis
+//! clients or caches. A scenario fixes the kind of cluster, the faults and the clients' steps, and may check more than the rules that hold for every
 //! run. It generates an ordinary `Plan` for each run, so the run can be shrunk, saved and replayed like any other. `docs/simulator.md`
 //! lists the scenarios.
 
+mod cache;
 pub mod expectations;
 pub mod faults;
 mod load;
@@ -124,7 +125,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 52] = [
+pub const ALL: [Scenario; 55] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -423,6 +424,9 @@ pub const ALL: [Scenario; 52] = [
     redis::SPLIT,
     redis::VISITORS,
     redis::FAULTS,
+    cache::HEALTHY,
+    cache::RING,
+    cache::FAULTS,
 ];
 
 /// Returns a violation unless at least `percent` % of the clients' writes were acknowledged.

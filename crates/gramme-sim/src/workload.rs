@@ -5,6 +5,7 @@
 //! has settings that change during the run.
 
 pub mod admin;
+pub mod cache;
 pub mod client;
 pub mod counter;
 pub mod fields;

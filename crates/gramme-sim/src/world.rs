@@ -18,6 +18,7 @@ pub mod env;
 pub mod executor;
 mod hosts;
 pub mod log;
+pub mod memory;
 pub mod net;
 pub mod rng;
 pub mod timer;
@@ -27,6 +28,7 @@ use crate::world::clock::HostClock;
 use crate::world::disk::{Disk, DiskProfile};
 use crate::world::executor::{Executor, Owner, Polled, Ready};
 use crate::world::log::{Log, Trace};
+use crate::world::memory::HostMemory;
 use crate::world::net::{Consequences, Flight, LinkChange, Net, NetEvent, NetProfile};
 use crate::world::rng::Rng;
 use crate::world::timer::Timers;
@@ -100,6 +102,7 @@ pub(crate) struct Host {
     pub(crate) broken: bool,
     pub(crate) clock: HostClock,
     pub(crate) disk: Disk,
+    pub(crate) memory: HostMemory,
     pub(crate) shards: Vec<Shard>,
     parked: Vec<Ready>,
 }
@@ -132,6 +135,7 @@ impl World {
             broken: false,
             clock: HostClock::default(),
             disk: Disk::new(seed, at, disk.clone()),
+            memory: HostMemory::default(),
             shards: Vec::new(),
             parked: Vec::new(),
         };

@@ -3,6 +3,7 @@
 //! The checkers read only this history and the contents of the disks.
 
 use crate::check::evidence::describe;
+use crate::workload::cache::CacheHistory;
 use crate::workload::queue::QueueOp;
 use crate::workload::redis::RedisHistory;
 use crate::workload::watcher::IdleWatch;
@@ -31,6 +32,8 @@ pub struct History {
     pub idle_watches: Vec<IdleWatch>,
     /// What the Redis clients did, if the run had any.
     pub redis: Option<RedisHistory>,
+    /// What the clients of caches did, if the run had any.
+    pub cache: CacheHistory,
     /// When the cluster had converged. Reads that begin later must not show older states.
     pub converged_at: u64,
 }
@@ -47,6 +50,7 @@ impl Default for History {
             queue,
             idle_watches,
             redis: None,
+            cache: CacheHistory::default(),
             converged_at: u64::MAX,
         }
     }

@@ -15,6 +15,7 @@ use crate::world::timer::Sleep;
 use crate::world::{Server, World, name, node_id};
 use bytes::Bytes;
 use gramme_core::gossip::NodeFact;
+use gramme_core::gossip::level::{LEVEL, features_of, made_with};
 use gramme_core::limits::FREEZE_MS;
 use gramme_core::{Layout, Member, NodeId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
@@ -275,6 +276,8 @@ impl Cluster {
             address: member.address,
             http: member.http,
             zone: member.zone,
+            // Only caches need the newest format level.
+            features: if self.0.options.cache.is_some() { features_of(LEVEL) | made_with(LEVEL) } else { 0 },
             ..NodeFact::default()
         }
     }

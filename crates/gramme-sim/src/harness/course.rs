@@ -15,6 +15,7 @@ use crate::check::{convergence, ring};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
 use crate::harness::sizes;
+use crate::workload::cache::{self, CacheHistory};
 use crate::workload::client::Client;
 use crate::workload::counter::{CounterClient, counter_key};
 use crate::workload::fields::{FieldsClient, hash};
@@ -55,6 +56,7 @@ pub struct Course<'a> {
     working: Rc<Cell<usize>>,
     layouts: RefCell<BTreeMap<Decree, BTreeSet<LayoutHash>>>,
     redis: Option<Phases<'a>>,
+    cache: Rc<RefCell<CacheHistory>>,
 }
 
 impl<'a> Course<'a> {
@@ -70,8 +72,19 @@ impl<'a> Course<'a> {
         let cluster = Cluster::new(world.clone(), &plan.knobs);
         let history = Rc::default();
         let (working, layouts) = (Rc::default(), RefCell::default());
+        plan.knobs.cache.iter().for_each(|cache| cache.apply(&cluster));
         let redis = Phases::new(plan, &cluster);
-        Course { plan, world, cluster, keys: Rc::new(keys), history, working, layouts, redis }
+        Course {
+            plan,
+            world,
+            cluster,
+            keys: Rc::new(keys),
+            history,
+            working,
+            layouts,
+            redis,
+            cache: Rc::default(),
+        }
     }
 
     /// Runs all phases; returns `None` if an error ended the run.
@@ -131,6 +144,7 @@ impl<'a> Course<'a> {
         let listed = asker.list_all();
         let mut history = std::mem::take(&mut *self.history.borrow_mut());
         history.redis = self.redis.as_ref().map(|redis| redis.finish(asker.hosts.clone()));
+        history.cache = self.cache.take();
         let evidence = Evidence {
             unread,
             settings,
@@ -449,6 +463,8 @@ impl<'a> Course<'a> {
             self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
         }
         self.redis.iter().flat_map(Phases::clients).for_each(|client| self.spawn_client(client));
+        let cache_clients = cache::clients(self.plan.seed, &self.plan.knobs, &self.cluster, &self.cache);
+        cache_clients.into_iter().for_each(|client| self.spawn_client(client));
     }
 
     fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {

@@ -107,6 +107,8 @@ pub const ALL: &[Planted] = &[
     within(Bug::CommitNotFenced, "redis-split", 300),
     within(Bug::SumStoredPlain, "redis-split", 300),
     within(Bug::AdditionRepeated, "redis-split", 300),
+    within(Bug::EvictsWithoutTtl, "cache-healthy", 50),
+    within(Bug::EvictsUnlocked, "cache-healthy", 500),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

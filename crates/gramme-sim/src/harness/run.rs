@@ -145,6 +145,8 @@ impl Plan {
         let (polls, events) = (world.polls(), world.events());
         let ring = if options.spares > 0 { POLLS_MAX } else { 0 };
         let redis = options.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
+        let cache = options.cache.as_ref().map_or(0, |cache| (cache.clients * cache.requests) as u64);
+        let redis = redis + cache * PER_REDIS_REQUEST_MAX;
         let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
         let (polls_max, events_max) = (POLLS_MAX + longer, EVENTS_MAX + longer);
         if polls > polls_max || events > events_max {

@@ -3,6 +3,7 @@
 //! This is swarm testing: each seed has different hosts, limits and kinds of faults, so that no kind of fault hides the effects of another.
 
 use crate::workload::Mix;
+use crate::workload::cache::CacheOptions;
 use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
 use crate::world::net::NetProfile;
@@ -117,6 +118,9 @@ pub struct RunOptions {
     /// The Redis clients, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis: Option<RedisOptions>,
+    /// The clients of caches, which only scenarios have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<CacheOptions>,
 }
 
 /// How the homes of a key converge after the faults.
@@ -270,6 +274,7 @@ impl RunOptions {
             queue_is_stream: false,
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
             redis: None,
+            cache: None,
         };
         options.draw_ring(seed, loses);
         options.draw_fields(seed);

@@ -83,7 +83,12 @@ impl Engine for SimEngine {
         self.world.with_disk(self.host, |disk| disk.is_low_on_space())
     }
 
+    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
+        self.world.hosts.borrow()[self.host].memory.row_bytes(rows, bytes)
+    }
+
     fn stats(&self) -> Stats {
-        self.world.with_disk(self.host, |disk| disk.stats())
+        let usable_bytes = self.world.hosts.borrow()[self.host].memory.usable_disk_bytes;
+        Stats { usable_bytes, ..self.world.with_disk(self.host, |disk| disk.stats()) }
     }
 }

@@ -10,7 +10,7 @@ use crate::world::{World, host_of, name, node_id};
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_node::env::Task;
-use gramme_node::{Event, Fact, Mono, Probe, Runtime};
+use gramme_node::{CacheUsage, Event, Fact, Memory, Mono, Probe, Runtime};
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
 use gramme_wire::pubsub::Subject;
@@ -132,6 +132,18 @@ impl Runtime for SimEnv {
 
     fn engine(&self) -> &dyn AnyEngine {
         &self.engine
+    }
+
+    fn memory(&self) -> Memory {
+        let host = &mut self.world.hosts.borrow_mut()[self.host];
+        host.memory.read(&host.disk, self.boot)
+    }
+
+    fn share_cache_usage(&self, own: CacheUsage) -> CacheUsage {
+        if !self.is_alive() {
+            return own;
+        }
+        self.world.hosts.borrow_mut()[self.host].memory.share(self.boot, self.shard, own)
     }
 
     /// Ends connections with peers that were removed from the cluster. All other peers may connect.

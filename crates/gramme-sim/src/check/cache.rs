@@ -1,0 +1,59 @@
+//! Checks the clients of caches. While nodes can reach each other, a key holds its last write or is gone, an evicted key stays gone until
+//! it is written again, and no request fails. In every run, the homes end up with no older value than the last acknowledged one, and with
+//! every key that must not be evicted.
+
+use crate::check::evidence::{Evidence, Violation};
+use crate::workload::cache::{Access, Kind, parse_version};
+use gramme_core::bucket::Mode;
+use gramme_core::{Key, Outcome};
+
+pub const RULE: &str = "cache";
+
+pub fn check(evidence: &Evidence) -> Vec<Violation> {
+    let history = &evidence.history.cache;
+    let judge = |(key, (kind, accesses)): (&Key, &(Kind, Vec<Access>))| {
+        let during = history.is_healthy.then(|| wrong_access(*kind, accesses)).flatten();
+        let wrong = during.or_else(|| wrong_record(evidence, key, *kind, accesses))?;
+        Some(Violation::new(RULE, format!("{key:?} ({kind:?}) {wrong}: {accesses:?}")))
+    };
+    history.keys.iter().filter_map(judge).collect()
+}
+
+fn wrong_access(kind: Kind, accesses: &[Access]) -> Option<String> {
+    let mut current = None;
+    for (position, access) in accesses.iter().enumerate() {
+        let is_possible = match *access {
+            Access::Wrote(sum) if kind == Kind::Counter => sum == 1 || Some(sum - 1) == current,
+            Access::Wrote(_) => true,
+            Access::Read(version) => version == current || version.is_none() && kind != Kind::Pinned,
+            Access::Torn(_) | Access::Failed(..) => false,
+        };
+        current = match *access {
+            _ if !is_possible => return Some(format!("has an impossible result at position {position}")),
+            Access::Wrote(version) => Some(version),
+            Access::Read(version) => version,
+            _ => current,
+        };
+    }
+    None
+}
+
+fn wrong_record(evidence: &Evidence, key: &Key, kind: Kind, accesses: &[Access]) -> Option<String> {
+    let written = |access: &Access| if let Access::Wrote(version) = access { Some(*version) } else { None };
+    let acknowledged = accesses.iter().filter_map(written).max()?;
+    let record = evidence.joined_from_homes(key);
+    let visible = record.last_written().filter(|_| record.has_visible_value(Mode::Lww, 0));
+    let stored = visible.and_then(|sibling| parse_version(sibling.live_value(0)?));
+    // A write that timed out may take effect after a later one.
+    let has_late_write =
+        accesses.iter().any(|access| matches!(access, Access::Failed(Outcome::MaybeApplied, _)));
+    match (kind, stored) {
+        (Kind::Pinned, None) if !evidence.claims.disk_lost => Some("was evicted".to_owned()),
+        (Kind::String | Kind::Volatile | Kind::Pinned, Some(version))
+            if version < acknowledged && !has_late_write && !evidence.claims.disk_lost =>
+        {
+            Some(format!("is back at version {version}"))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,74 @@
+//! Scenarios in which caches evict, beside clients of other buckets that must lose nothing.
+
+use super::{Scenario, redis, scenario};
+use crate::workload::admin::AdminCommand;
+use crate::workload::cache::{BEGIN_MS, CacheOptions, Scarce};
+use crate::workload::nemesis::Fault;
+use crate::workload::options::RunOptions;
+use crate::world::rng::Rng;
+
+pub(super) const HEALTHY: Scenario = Scenario {
+    set: |options, rng| {
+        (redis::HEALTHY.set)(options, rng);
+        add_caches(options, rng, true);
+    },
+    must_cover: &["evicted", "eviction averted", "waited for eviction", "reclaimed"],
+    ..scenario("cache-healthy", "clients write more to caches than the nodes can hold", |s| {
+        let permille = s.rng.pick(&[0, 20, 100]);
+        s.at(BEGIN_MS, Fault::Hold { permille, up_to_ms: 30 });
+    })
+};
+
+pub(super) const RING: Scenario = Scenario {
+    set: |options, rng| {
+        (redis::RING.set)(options, rng);
+        add_caches(options, rng, true);
+        // A partition keeps its tombstones while it moves, so a node whose keys fill its memory may have to refuse writes.
+        options.cache.iter_mut().for_each(|cache| cache.is_healthy = cache.scarce != Scarce::MemoryForKeys);
+    },
+    must_cover: &["evicted", "home came", "home left"],
+    ..scenario("cache-ring", "a node joins while caches evict", |s| {
+        let (at, admin, node) =
+            (BEGIN_MS + s.rng.below(2_000), s.rng.index(s.options.hosts), s.options.hosts);
+        s.change(at, admin, &[AdminCommand::Join { node, weight: 1 }]);
+    })
+};
+
+pub(super) const FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        // Without fallbacks, no hint can bring back a value that was evicted.
+        (options.hosts, options.net.straggler_permille) = (3, 0);
+        (options.r, options.w) = rng.pick(&[(0, 0), (1, 1)]);
+        add_caches(options, rng, false);
+    },
+    must_cover: &["evicted", "took over", "reclaimed"],
+    ..scenario("cache-faults", "nodes crash, freeze and are cut off while caches evict", |s| {
+        let mut at = BEGIN_MS + 500;
+        while at + 500 < s.length_ms {
+            let (host, span) = (s.host(), at..at + s.rng.between(300, 1_500));
+            at = span.end + s.rng.below(800);
+            match s.rng.below(3) {
+                0 => s.down(span, host),
+                1 => s.frozen(span, host),
+                _ => s.cut_off(span, &[host], false),
+            }
+        }
+    })
+};
+
+fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bool) {
+    options.length_ms = BEGIN_MS + 5_000;
+    let (scarce, room) =
+        (rng.pick(&[Scarce::MemoryForValues, Scarce::MemoryForKeys, Scarce::Disk]), rng.between(80, 160));
+    // With memory for keys alone, the tombstones of a second's evictions must fit too.
+    let room = if scarce == Scarce::MemoryForKeys { room + 100 } else { room };
+    let room = room * options.n as u64 / options.hosts as u64 + 20;
+    options.cache = Some(CacheOptions {
+        clients: 4,
+        requests: 200,
+        think_us: rng.pick(&[5_000, 20_000]),
+        scarce,
+        room: (0..options.machines()).map(|_| room * rng.pick(&[1, 1, 1, 3])).collect(),
+        is_healthy,
+    });
+}
