@@ -16,6 +16,9 @@ test('a key is created, edited, merged after a conflict, and deleted', async () 
   await create(page, 'carts', 'u/42', '{"items":[]}');
   await see(page, '#entry-title', 'u/42');
   await see(page, '#keys li', /string12 Bin [12] h/);
+  await page.getByRole('link', { name: 'All buckets' }).click();
+  await see(page, '#keys li', 'carts1 key16 B');
+  await page.goBack();
 
   await press(page, 'Edit');
   await page.locator('#merged').fill('{"items":["ink"]}');

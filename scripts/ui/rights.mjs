@@ -36,7 +36,7 @@ test('a user who may only read sees the versions, and is told which right a chan
   await see(page, '#entry-note', 'Nothing was saved.');
   assert.equal((await ask(0, 'carts', 'ann', { headers: bearer('ada') })).status, 409, 'both versions are still there');
   await page.getByRole('link', { name: 'All buckets' }).click();
-  await see(page, '#keys-note', 'shop lacks the permission read');
+  await see(page, '#keys', /^carts1 key\d+ B$/);
   await page.getByRole('link', { name: 'Cluster' }).click();
   await see(page, '#banner', 'shop lacks the permission metrics');
   assert.deepEqual(troubles, []);

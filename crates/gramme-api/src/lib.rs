@@ -71,6 +71,7 @@ pub mod requests;
 pub mod restore;
 pub mod ring;
 pub mod settings;
+pub mod sizes;
 pub mod status;
 pub mod traffic;
 pub mod transfers;

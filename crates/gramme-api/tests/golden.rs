@@ -4,7 +4,9 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 
 use gramme_api::requests::{BucketChange, RingChange, UserChange};
-use gramme_api::{layout, overview, plan, repair, restore, ring, settings, status, traffic, transfers};
+use gramme_api::{
+    layout, overview, plan, repair, restore, ring, settings, sizes, status, traffic, transfers,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -50,6 +52,7 @@ fn round_trip(route: &str, json: &Value) -> Value {
         "repair" => through::<repair::Repair>(json),
         "restore" => through::<restore::RestoreReport>(json),
         "ring" => through::<ring::Ring>(json),
+        "sizes" => through::<sizes::Sizes>(json),
         "status" => through::<status::Status>(json),
         "transfers" => through::<transfers::Transfers>(json),
         "upgrade" => through::<settings::Upgrade>(json),

@@ -32,6 +32,13 @@ impl Client {
         Ok(BucketNames::deserialize(self.json(&request).await?).unwrap_or_default().buckets)
     }
 
+    /// Returns the keys and bytes of each bucket; see docs/http-operators.md.
+    pub async fn bucket_sizes(&self) -> Result<Json, Error> {
+        let mut request = NodeRequest::new(Method::GET, "/v1/sizes".to_string());
+        request.timeout = Some(SCAN_TIMEOUT);
+        self.json(&request).await
+    }
+
     /// Deletes a bucket's keys and settings, and returns the number of keys. Keys that are written concurrently remain. A failed call may
     /// have deleted some keys; call it again to delete the rest.
     pub async fn remove_bucket(&self, bucket: &str) -> Result<u64, Error> {
@@ -50,5 +57,5 @@ impl Client {
     }
 }
 
-/// How long a node may take to scan all partitions, or to delete thousands of keys.
+/// How long a node may take to scan all partitions, to ask all members, or to delete thousands of keys.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);

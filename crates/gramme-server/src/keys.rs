@@ -24,6 +24,7 @@ mod delivery;
 mod legacy;
 mod pages;
 mod receipts;
+pub(crate) mod sizes;
 mod time_slice;
 mod unread;
 

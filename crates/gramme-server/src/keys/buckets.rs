@@ -26,7 +26,7 @@ pub(crate) async fn buckets(service: &Service) -> Result<Vec<String>, Box<Failur
 }
 
 /// Returns the buckets that have non-default settings.
-async fn with_settings(service: &Service) -> Result<BTreeSet<String>, Box<Failure>> {
+pub(crate) async fn with_settings(service: &Service) -> Result<BTreeSet<String>, Box<Failure>> {
     match service.call(REQUEST_MS, Request::Buckets).await {
         Response::Buckets(all) => {
             let own =

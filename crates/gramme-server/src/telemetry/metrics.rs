@@ -6,6 +6,7 @@
 //!
 //! Each shard has its own counters (label `shard`), to avoid false sharing. Queries must sum over the shards.
 
+mod buckets;
 mod events;
 mod families;
 mod labels;
@@ -19,6 +20,7 @@ pub(crate) use text::Format;
 use crate::net::Door;
 use crate::telemetry::recent::Window;
 use crate::telemetry::tally::{LatencyHistory, Tally};
+use buckets::BucketMetrics;
 use events::event_name;
 use families::Families;
 use gramme_node::probe::{Probe, WORKS};
@@ -51,6 +53,7 @@ pub(crate) struct Metrics {
     tallies: Mutex<Vec<Arc<Tally>>>,
     pub(crate) imbalance: Gauge<f64, AtomicU64>,
     pub(crate) node: Arc<NodeMetrics>,
+    pub(crate) buckets: Arc<BucketMetrics>,
     pub(crate) latency_history: LatencyHistory,
     pub(crate) recent: Window,
 }
@@ -65,6 +68,8 @@ impl Metrics {
         root.register("process_max_fds", "Limit on open files", max_files.clone());
         let node = NodeMetrics::new();
         root.register_collector(Box::new(node.clone()));
+        let buckets = Arc::<BucketMetrics>::default();
+        root.register_collector(Box::new(buckets.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
         registry.register("build", "Version and storage engine", info);
@@ -91,6 +96,7 @@ impl Metrics {
             imbalance,
             tallies: Mutex::default(),
             node,
+            buckets,
             latency_history: LatencyHistory::default(),
             recent: Window::default(),
         })

@@ -30,6 +30,7 @@ mod resp;
 mod ring;
 mod scripts;
 mod sentinels;
+mod sizes;
 #[path = "../../../gramme/tests/all/skip.rs"]
 mod skip;
 mod sort;

@@ -1,6 +1,8 @@
 //! `gramme bucket`: lists and deletes buckets, and shows and changes their settings. Buckets do not have to be created: one without
 //! settings uses the defaults.
 
+mod list;
+
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
 use crate::support::output::{counted, print_json, print_line, print_text};
@@ -19,9 +21,12 @@ pub(crate) struct Bucket {
 
 #[derive(Subcommand)]
 enum Action {
-    /// List all buckets
-    #[command(visible_alias = "list", after_help = "Example:\n  gramme bucket ls")]
-    Ls(Ls),
+    /// List all buckets, with their keys and bytes
+    #[command(
+        visible_alias = "list",
+        after_help = "Examples:\n  gramme bucket ls                  a table; in a pipe, only the names\n  gramme bucket ls --sizes --json   the exact numbers"
+    )]
+    Ls(list::Ls),
     /// Show the settings of a bucket
     #[command(after_help = "Example:\n  gramme bucket get carts")]
     Get(Get),
@@ -34,15 +39,6 @@ enum Action {
         after_help = "Examples:\n  gramme bucket rm carts         how many keys that would delete\n  gramme bucket rm carts --yes   delete them"
     )]
     Rm(Rm),
-}
-
-#[derive(Args)]
-struct Ls {
-    /// Print as JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    nodes: Nodes,
 }
 
 #[derive(Args)]
@@ -87,13 +83,7 @@ struct Set {
 impl Bucket {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
-            Action::Ls(ls) => ls.nodes.clone().with_client(|client| async move {
-                let names = client.bucket_names().await?;
-                match ls.json {
-                    true => print_json(&json!(names)),
-                    false => names.iter().try_for_each(|name| print_line(name)),
-                }
-            }),
+            Action::Ls(ls) => ls.run(),
             Action::Rm(rm) => rm.nodes.clone().with_client(|client| async move { rm.remove(&client).await }),
             Action::Get(get) => get
                 .nodes

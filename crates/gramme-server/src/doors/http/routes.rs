@@ -101,6 +101,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/ring/{bucket}/{*key}", Keys(Read), None, || get(cluster::ring)),
 
     row(Method::GET, "/v1/kv", All(Read), None, || get(buckets::names)),
+    row(Method::GET, "/v1/sizes", User, None, || get(overview::sizes::for_cluster)),
     row(Method::GET, "/v1/buckets", All(Read), None, || get(buckets::all)),
     row(Method::GET, "/v1/buckets/{bucket}", InBucket(Read), None, || get(buckets::get)),
     row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Audit::Body), || put(buckets::put)),
@@ -112,6 +113,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/cluster/overview", All(Metrics), None, || get(overview::overview)),
     row(Method::GET, "/v1/cluster/overview/latency", All(Metrics), None, || get(overview::latency::for_cluster)),
     row(Method::GET, "/v1/cluster/latency", All(Metrics), None, || get(overview::latency::for_node)),
+    row(Method::GET, "/v1/cluster/sizes", All(Metrics), None, || get(overview::sizes::for_node)),
     row(Method::GET, "/v1/cluster/layout", All(Metrics), None, || get(changes::layout)),
     row(Method::GET, "/v1/cluster/history", All(Metrics), None, || get(changes::history)),
     row(Method::GET, "/v1/cluster/plan", All(Metrics), None, || get(plan::plan)),

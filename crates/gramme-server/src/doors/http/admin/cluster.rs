@@ -7,6 +7,7 @@ use crate::doors::http::admit;
 use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
+use crate::keys::sizes::{self, Replicas};
 use crate::net::Door;
 use crate::service::Service;
 use crate::service::readiness;
@@ -349,6 +350,9 @@ pub(crate) async fn readyz(
 pub(crate) async fn metrics(State(service): State<Arc<Service>>, headers: HeaderMap) -> Response<Body> {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let format = Format::accepted(&accepted.collect::<Vec<_>>().join(","));
+    let sum = sizes::local(&service, &sizes::all_partitions(&service), Replicas::FirstHome).await;
+    let coverage = sum.partitions().len() as f64 / service.partitions() as f64;
+    service.metrics.buckets.update(sum.into_buckets(), coverage);
     let mut response = Response::new(Body::from(service.metrics.text(format)));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(format.media()));
     response

@@ -6,6 +6,7 @@
 mod change;
 mod fetch;
 pub(crate) mod latency;
+pub(crate) mod sizes;
 
 use super::cluster;
 use crate::doors::http::input;
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 pub(crate) struct Overview {
     status: CachedBody,
     latency: CachedBody,
+    sizes: sizes::Latest,
 }
 
 /// A response body that all clients share while it is fresh.

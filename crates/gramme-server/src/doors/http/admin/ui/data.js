@@ -111,11 +111,16 @@ const offer = (buckets) => byId('buckets').replaceChildren(...buckets.map((bucke
 
 async function showBuckets(signal) {
   write(byId('keys-title'), 'Buckets');
-  const buckets = await store.buckets();
+  const { buckets, incomplete } = await store.bucketSizes();
   if (signal.aborted) return;
-  offer(buckets);
-  byId('keys').replaceChildren(...buckets.map((bucket) => made('li', anchor(link({ ...place, bucket }), named(bucket)))));
-  say(buckets.length > 0 ? '' : 'There is no data yet.');
+  offer(buckets.map(({ bucket }) => bucket));
+  byId('keys').replaceChildren(...buckets.map((size) => {
+    const figures = size.keys === undefined ? [] : [`${count(size.keys)} ${size.keys === 1 ? 'key' : 'keys'}`, bytes(size.bytes)];
+    const cells = figures.map((figure) => styled('span', 'quiet', figure));
+    return made('li', anchor(link({ ...place, bucket: size.bucket }), named(size.bucket)), ...cells);
+  }));
+  if (buckets.length === 0) say('There is no data yet.');
+  else say(incomplete ? `${incomplete[0].toUpperCase()}${incomplete.slice(1)}.` : '');
 }
 
 /** Shows the buckets or keys. With `isRefresh`, the old list stays until the new one is there. */

@@ -77,6 +77,16 @@ export const mode = async (bucket) => (await session.ask(`v1/buckets/${bucket}`)
 
 export const buckets = async () => (await session.ask('v1/kv')).buckets;
 
+/**
+ * Returns the buckets with their keys and bytes. If those are not known, returns only the names, and the reason as `incomplete`.
+ * @returns {Promise<{buckets: {bucket: string, keys?: number, bytes?: number}[], incomplete: ?string}>}
+ */
+export async function bucketSizes() {
+  const sizes = await session.ask('v1/sizes');
+  // An empty list can also mean a missing permission, which the request for the names reports.
+  return sizes.buckets.length > 0 ? sizes : { ...sizes, buckets: (await buckets()).map((bucket) => ({ bucket })) };
+}
+
 /** Reads up to `limit` keys, and calls `each` with every one. */
 export function list({ bucket, prefix, conflicts, after }, limit, signal, each) {
   const query = [`limit=${limit}`, 'details=1', prefix && `prefix=${code(prefix)}`, conflicts && 'conflicts=1', after && `after=${after}`];

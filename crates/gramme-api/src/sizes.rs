@@ -1,0 +1,34 @@
+//! The sizes of buckets.
+
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/sizes`: the sizes of the cluster's buckets, with each key counted once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sizes {
+    /// The buckets that have keys or their own settings, sorted by name. Empty if the sizes are incomplete.
+    pub buckets: Vec<BucketSize>,
+    /// Why the sizes are not known at the moment, as a sentence.
+    pub incomplete: Option<String>,
+}
+
+/// `GET /v1/cluster/sizes`: the sizes of the buckets in one node's replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSizes {
+    pub id: String,
+    /// The partitions that `buckets` covers.
+    pub partitions: Vec<u16>,
+    pub buckets: Vec<BucketSize>,
+    /// Whether the node has more buckets than it can count. Both lists are then empty.
+    pub too_many_buckets: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketSize {
+    pub bucket: String,
+    pub keys: u64,
+    /// The bytes of the keys and their values, in one replica.
+    pub bytes: u64,
+}

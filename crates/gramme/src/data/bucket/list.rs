@@ -1,0 +1,69 @@
+//! `gramme bucket ls`: lists the buckets with their sizes. Pipes and `--json` get only the names unless they ask for `--sizes`, because
+//! scripts loop over that output.
+
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{grouped, lines, print_json, print_line, remark, table};
+use clap::Args;
+use gramme_api::sizes::{BucketSize, Sizes};
+use gramme_client::Client;
+use gramme_server::figures;
+use serde_json::json;
+use std::io::IsTerminal;
+
+#[derive(Args)]
+pub(super) struct Ls {
+    /// Show the keys and bytes of each bucket also in a pipe or with --json, and fail if they are not known
+    #[arg(long, short)]
+    sizes: bool,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl Ls {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        self.nodes.clone().with_client(|client| async move {
+            if self.sizes || !self.json && std::io::stdout().is_terminal() {
+                match sizes(&client).await? {
+                    // The user may lack the permission, which the request for the names then explains.
+                    Sizes { buckets, incomplete: None } if buckets.is_empty() && !self.sizes => {}
+                    Sizes { buckets, incomplete: None } => return self.show(&buckets),
+                    Sizes { incomplete: Some(reason), .. } if self.sizes => {
+                        return Err(Failure::failed(reason));
+                    }
+                    Sizes { incomplete: Some(reason), .. } => remark(&reason),
+                }
+            }
+            let names = client.bucket_names().await?;
+            match self.json {
+                true => print_json(&json!(names)),
+                false => names.iter().try_for_each(|name| print_line(name)),
+            }
+        })
+    }
+
+    fn show(&self, buckets: &[BucketSize]) -> Result<(), Failure> {
+        if self.json { print_json(&json!(buckets)) } else { print_line(&render(buckets)) }
+    }
+}
+
+async fn sizes(client: &Client) -> Result<Sizes, Failure> {
+    match client.bucket_sizes().await {
+        Err(error) if error.status() == Some(404) => {
+            let reason = "this node runs an older release, which does not know the sizes of buckets";
+            Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason.to_owned()) })
+        }
+        result => crate::support::api::parse(&result?),
+    }
+}
+
+fn render(buckets: &[BucketSize]) -> String {
+    let mut table = table(["BUCKET", "KEYS", "SIZE"]);
+    for size in buckets {
+        table.add_row([size.bucket.clone(), grouped(size.keys), figures::bytes(size.bytes)]);
+    }
+    lines(&table)
+}
