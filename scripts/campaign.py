@@ -60,6 +60,7 @@ def parts(first, scale):
         + [["scripts/queues.py", "--jobs", runs(1000), "--fault", fault] for fault in ["kill", "ring"]],
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
+        "caches": [build, ["scripts/caches.py"]],
         "libraries": [build, ["scripts/works-with/run"]],
     }
 
