@@ -122,7 +122,8 @@ impl Exchange {
         still
     }
 
-    /// Queues a session, unless it is already queued, is running, or has just failed.
+    /// Queues a session, unless it is already queued, is running, or has just failed. The sessions of one partition stay together, so that
+    /// a refill completes partitions one by one, and each can reclaim its tombstones again.
     pub(crate) fn want(&self, partition: PartitionId, peer: NodeId) {
         let is_pulling = self.pulling.borrow().contains(&(partition, peer, PullSource::Home));
         if self.backing_off.borrow().contains(&(partition, peer)) {
@@ -130,7 +131,9 @@ impl Exchange {
         }
         let mut wanted = self.wanted.borrow_mut();
         if !is_pulling && !wanted.contains(&(partition, peer)) {
-            wanted.push_back((partition, peer));
+            let same_partition = wanted.iter().rposition(|(queued, _)| *queued == partition);
+            let position = same_partition.map_or(wanted.len(), |position| position + 1);
+            wanted.insert(position, (partition, peer));
         }
     }
 
@@ -244,5 +247,21 @@ impl Session {
             Some(seen) => record.is_new_to(seen),
             None => !record.is_empty(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refill_pulls_a_partition_from_all_homes_although_they_connect_one_after_another() {
+        let exchange = Exchange::default();
+        for peer in [1, 2] {
+            (0..3).for_each(|partition| exchange.want(PartitionId(partition), NodeId(peer)));
+        }
+        let order =
+            std::iter::from_fn(|| exchange.next_wanted()).map(|(partition, peer)| (partition.0, peer.0));
+        assert_eq!(order.collect::<Vec<_>>(), [(0, 1), (0, 2), (1, 1), (1, 2), (2, 1), (2, 2)]);
     }
 }
