@@ -23,8 +23,10 @@ pub(super) const RING: Scenario = Scenario {
     set: |options, rng| {
         (redis::RING.set)(options, rng);
         add_caches(options, rng, true);
-        // A partition keeps its tombstones while it moves, so a node whose keys fill its memory may have to refuse writes.
-        options.cache.iter_mut().for_each(|cache| cache.is_healthy = cache.scarce != Scarce::MemoryForKeys);
+        // A partition keeps its tombstones while it moves. So small nodes may fill up meanwhile, and the new node needs room for them.
+        let cache = options.cache.as_mut().expect("the scenario has caches");
+        cache.may_be_full = true;
+        cache.room[options.hosts] = 10_000;
     },
     must_cover: &["evicted", "home came", "home left"],
     ..scenario("cache-ring", "a node joins while caches evict", |s| {
@@ -70,5 +72,6 @@ fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bool) {
         scarce,
         room: (0..options.machines()).map(|_| room * rng.pick(&[1, 1, 1, 3])).collect(),
         is_healthy,
+        may_be_full: false,
     });
 }

@@ -34,6 +34,8 @@ pub struct CacheOptions {
     pub room: Vec<u64>,
     /// Whether nodes can reach each other throughout. Then no request may fail, and every read must be current.
     pub is_healthy: bool,
+    /// Whether a healthy cluster may still refuse writes for lack of memory.
+    pub may_be_full: bool,
 }
 
 /// What runs short.
@@ -136,6 +138,11 @@ impl CacheClient {
             let is_write = self.rng.chance(650);
             let access = self.access(&key, kind, is_write).await;
             world.note("cache", self.number as u64, self.version, || format!("{key:?}: {access:?}"));
+            if self.options.may_be_full
+                && matches!(access, Access::Failed(Outcome::NotApplied, Reason::OutOfMemory(_)))
+            {
+                continue;
+            }
             self.history.borrow_mut().keys.entry(key).or_insert((kind, Vec::new())).1.push(access);
         }
     }
