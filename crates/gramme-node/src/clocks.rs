@@ -1,7 +1,7 @@
 //! Computes cluster time: the time according to most members' clocks, rather than this node's own. A node that trusted its own wrong clock
 //! would overwrite newer writes, and drop values that have not expired.
 //!
-//! A node queries its peers' clocks every second. *Cluster time* is the median of the largest group of clocks that agree, with this node's
+//! A node queries its peers' clocks every second, or every few in a large cluster. *Cluster time* is the median of the largest group of clocks that agree, with this node's
 //! own among the candidates. The node is *sure* of the time while that group is a majority of the members. Between replies, and while it is
 //! not sure, the node advances cluster time by its monotonic clock. A node that has never been sure adopts a peer's cluster time, or else
 //! the median of at least three clocks.

@@ -11,6 +11,7 @@
 
 mod detector;
 mod fan_out;
+mod monitored;
 mod once;
 mod pulse;
 mod reach;

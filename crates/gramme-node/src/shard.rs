@@ -99,8 +99,9 @@ pub(crate) struct Inner {
     pub(crate) transit: RefCell<Transit>,
     pub(crate) once: RefCell<Once>,
     pub(crate) pulse: RefCell<Pulse>,
-    /// When this shard asks its peers for their clocks again.
+    /// When this shard asks the peers that it monitors for their clocks again, and when it asks the others too.
     ask_clocks_at: Cell<Mono>,
+    ask_all_clocks_at: Cell<Mono>,
     /// How far this node's own clock was ahead of cluster time when the shard last reported it.
     clock_ahead_ms: Cell<i64>,
     /// Notified when a peer has reported its clock.

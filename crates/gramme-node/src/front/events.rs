@@ -20,6 +20,7 @@ impl Node {
             Event::Message { from, connection, message } => self.handle_message(from, connection, message),
             Event::PeerUp(peer) => {
                 self.0.detector.borrow_mut().connected(peer, self.0.env.now());
+                self.choose_monitored();
                 transact::connected(self, peer);
                 self.ask_clock(peer);
                 if self.sees_majority() {
@@ -36,6 +37,7 @@ impl Node {
             }
             Event::PeerDown(peer) => {
                 self.0.detector.borrow_mut().disconnected(peer);
+                self.choose_monitored();
                 self.0.env.clocks().disconnected(peer);
                 coordinate::on_peer_lost(self, peer);
                 self.0.routes.on_disconnect(peer);

@@ -1,5 +1,5 @@
-//! The failure detector. Each node rates its peers independently, from its own requests and from pings to idle peers. The ratings are never
-//! shared, and membership never depends on them (the paper, 4.8.3).
+//! The failure detector. Each node rates its peers independently, from its own requests and from pings to the idle peers that it
+//! [monitors](super::monitored). The ratings are never shared, and membership never depends on them (the paper, 4.8.3).
 //!
 //! A peer is up, suspect (asked last and never made a coordinator, but still sent every write) or down (replaced by another node).
 //! Administrators see these as green, yellow and red. A peer is suspect if it
@@ -18,6 +18,7 @@ mod slowness;
 #[cfg(test)]
 mod tests;
 
+use super::monitored;
 use crate::env::Mono;
 use crate::request::Health;
 use gramme_core::limits::{
@@ -54,6 +55,8 @@ struct PeerState {
     zone: String,
     connected: bool,
     heard_at: Mono,
+    /// Since when the peer is pinged whenever it is quiet; `None` if it is not.
+    monitored_since: Option<Mono>,
     /// The send time of the first request since the peer was last heard from, if any.
     asked_at: Option<Mono>,
     silent_since: Option<Mono>,
@@ -101,6 +104,31 @@ impl Detector {
             state.connected = false;
             state.asked_at = None;
         });
+    }
+
+    /// Chooses the peers to monitor. Call this after a peer has connected or disconnected.
+    pub(crate) fn choose_monitored(&mut self, me: NodeId, now: Mono) {
+        let connected: Vec<NodeId> = self.connected_peers().collect();
+        let chosen = monitored::choose(me, &connected);
+        for (id, state) in &mut self.peers {
+            let since = state.monitored_since.or(state.asked_at).unwrap_or(now);
+            state.monitored_since = chosen.contains(id).then_some(since);
+        }
+    }
+
+    fn connected_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|(_, state)| state.connected).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn is_monitored(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|state| state.monitored_since.is_some())
+    }
+
+    /// Returns the connected peers that should have been heard from within `span`, and were not.
+    pub(crate) fn overdue(&self, span: Duration, now: Mono) -> Vec<NodeId> {
+        let overdue =
+            self.peers.iter().filter(|(_, state)| state.connected && state.overdue_for(now) >= span);
+        overdue.map(|(id, _)| *id).collect()
     }
 
     /// Records that a peer has sent any message. This does not reset its count of unanswered requests, because a peer whose disk hangs
@@ -237,7 +265,7 @@ impl Detector {
         if !state.connected {
             return Health::Down;
         }
-        let quiet = now.since(state.heard_at);
+        let quiet = state.overdue_for(now);
         if quiet > DOWN_AFTER * self.timeout_factor {
             Health::Down
         } else if quiet > SUSPECT_AFTER * self.timeout_factor
@@ -307,6 +335,7 @@ impl PeerState {
             zone: zone.to_string(),
             connected: false,
             heard_at: Mono(0),
+            monitored_since: Some(Mono(0)),
             asked_at: None,
             silent_since: None,
             probation_until: Mono(0),
@@ -317,6 +346,13 @@ impl PeerState {
             merges: Latency::new(),
             slowness: Slowness::new(),
         }
+    }
+
+    /// For how long the peer has been quiet although it should not be. A peer that is not monitored owes nothing until it is asked.
+    fn overdue_for(&self, now: Mono) -> Duration {
+        self.monitored_since
+            .or(self.asked_at)
+            .map_or(Duration::ZERO, |since| now.since(since.max(self.heard_at)))
     }
 
     fn hear(&mut self, now: Mono) {

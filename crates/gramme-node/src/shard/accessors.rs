@@ -94,8 +94,9 @@ impl Node {
 
     /// Every other member of any live layout that is not lost, and removed nodes that still hand over their data.
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let me = self.id();
-        self.live().participants().clone().into_iter().filter(move |&id| id != me)
+        let others =
+            self.0.live.borrow().participants().iter().copied().filter(|&id| id != self.id()).collect();
+        Vec::into_iter(others)
     }
 
     /// Whether this node is connected to a majority of the other members of the layout that reads use. If so, they accept it as a member.

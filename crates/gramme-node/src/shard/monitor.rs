@@ -26,6 +26,7 @@ impl Node {
         self.0.detector.borrow_mut().thawed(now);
         self.0.locks.thawed();
         self.0.ask_clocks_at.set(now);
+        self.0.ask_all_clocks_at.set(now);
     }
 
     /// Re-evaluates the health of all peers. `late` is how late this node's own timer fired.
@@ -84,12 +85,13 @@ impl Node {
         percent(inner.in_flight.get(), IN_FLIGHT_MAX).max(serving).max(inner.store.fill_percent())
     }
 
+    /// Pings the monitored peers that are quiet, and the others while they owe a reply.
     pub(crate) fn ping_quiet_peers(&self) {
-        let now = self.0.env.now();
-        let quiet = |peer: &NodeId| {
-            let detector = self.0.detector.borrow();
-            detector.is_connected(*peer) && detector.quiet_for(*peer, now) >= Duration::from_millis(PING_MS)
-        };
-        self.peers().filter(quiet).for_each(|peer| self.ping(peer));
+        let overdue = self.0.detector.borrow().overdue(Duration::from_millis(PING_MS), self.0.env.now());
+        overdue.into_iter().for_each(|peer| self.ping(peer));
+    }
+
+    pub(crate) fn choose_monitored(&self) {
+        self.0.detector.borrow_mut().choose_monitored(self.id(), self.0.env.now());
     }
 }

@@ -132,6 +132,7 @@ impl Node {
             eviction: Default::default(),
             reach,
             ask_clocks_at: Cell::default(),
+            ask_all_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),
             clock_reported: Signal::default(),
             transit: RefCell::default(),

@@ -3,6 +3,7 @@
 
 use super::Node;
 use crate::env::Mono;
+use crate::peers::RequestKind;
 use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
 use gramme_core::limits::{CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS};
@@ -18,17 +19,33 @@ impl Node {
         now.max(Stamp(before.0.saturating_add(1)))
     }
 
-    /// Recomputes cluster time, and asks every peer for its clock once a second.
+    /// Recomputes cluster time, and asks the peers for their clocks: the monitored ones every second, the others less often.
     pub(crate) fn keep_time(&self) {
         let inner = &self.0;
         let now = inner.env.now();
         if now >= inner.ask_clocks_at.get() {
             inner.ask_clocks_at.set(now + Duration::from_millis(CLOCK_POLL_MS));
-            self.peers().filter(|&peer| self.is_connected(peer)).for_each(|peer| self.ask_clock(peer));
+            self.poll_clocks(now);
         }
         self.settle_time();
         if inner.options.shard == 0 {
             self.report_clock();
+        }
+    }
+
+    fn poll_clocks(&self, now: Mono) {
+        let asks_all = now >= self.0.ask_all_clocks_at.get();
+        if asks_all {
+            self.0.ask_all_clocks_at.set(now + Duration::from_millis(CLOCK_POLL_ALL_MS));
+        }
+        for peer in self.peers().filter(|&peer| self.is_connected(peer)) {
+            if self.0.detector.borrow().is_monitored(peer) {
+                self.ask_clock(peer);
+            } else if asks_all {
+                // While there are no requests, only this one shows whether the peer still responds.
+                self.0.detector.borrow_mut().asked(peer, RequestKind::Ping, now);
+                self.ask_clock(peer);
+            }
         }
     }
 
@@ -74,7 +91,11 @@ impl Node {
         if jumped {
             self.thaw(now);
         }
-        self.settle_time();
+        // The replies to a poll of all peers would take quadratic time. One more agreeing clock can wait for the next heartbeat.
+        let can_wait = inner.env.clocks().is_sure() && !jumped && !inner.detector.borrow().is_monitored(from);
+        if !can_wait {
+            self.settle_time();
+        }
         inner.clock_reported.notify();
     }
 
@@ -153,3 +174,6 @@ impl Node {
 
 /// The smallest change in this node's offset from cluster time that shard 0 reports, in milliseconds.
 const REPORT_THRESHOLD_MS: u64 = 100;
+/// How often a shard asks the peers that it does not monitor. A clock that is slewed by a twelfth must drift by less than [`FREEZE_MS`]
+/// meanwhile, or that would look like a pause.
+const CLOCK_POLL_ALL_MS: u64 = 4 * CLOCK_POLL_MS;

@@ -204,3 +204,32 @@ fn a_stranger_is_down_and_changes_nothing() {
     detector.heard(NodeId(99), at(5));
     assert_eq!(detector.health(NodeId(99), at(5)), Health::Down);
 }
+
+/// Returns the detector of node 0 in a cluster of 20, which monitors nodes 1, 2, 18 and 19.
+fn in_large_cluster() -> Detector {
+    let all: Vec<Member> = (1..20).map(NodeId).map(member).collect();
+    let mut detector = Detector::new(&all);
+    all.iter().for_each(|peer| detector.connected(peer.id, at(0)));
+    detector.choose_monitored(NodeId(0), at(0));
+    detector
+}
+
+#[test]
+fn a_peer_that_is_not_monitored_may_be_quiet_until_it_is_asked() {
+    let (mut detector, far) = (in_large_cluster(), NodeId(10));
+    assert_eq!(detector.overdue(Duration::from_millis(250), at(3000)), [1, 2, 18, 19].map(NodeId));
+    assert_eq!([PEER, far].map(|peer| detector.health(peer, at(3000))), [Health::Down, Health::Up]);
+    detector.asked(far, RequestKind::Read, at(3000));
+    assert_eq!(detector.detect_silence(at(3025)), [far], "a request notices as soon as in a small cluster");
+    assert!(detector.overdue(Duration::from_millis(250), at(3250)).contains(&far));
+    assert_eq!([at(3700), at(4600)].map(|now| detector.health(far, now)), [Health::Suspect, Health::Down]);
+}
+
+#[test]
+fn a_peer_is_not_blamed_for_its_quiet_before_it_was_monitored() {
+    let (mut detector, next) = (in_large_cluster(), NodeId(3));
+    detector.disconnected(PEER);
+    detector.choose_monitored(NodeId(0), at(3000));
+    assert!(detector.is_monitored(next));
+    assert_eq!([at(3100), at(4600)].map(|now| detector.health(next, now)), [Health::Up, Health::Down]);
+}
