@@ -6,6 +6,7 @@
 mod cache;
 pub mod expectations;
 pub mod faults;
+mod large;
 mod load;
 mod redis;
 mod ring;
@@ -125,7 +126,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 55] = [
+pub const ALL: [Scenario; 61] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -427,6 +428,12 @@ pub const ALL: [Scenario; 55] = [
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,
+    large::ZONE,
+    large::CHURN,
+    large::JOIN,
+    large::REDIS,
+    large::FAULTS,
+    large::COPIES,
 ];
 
 /// Returns a violation unless at least `percent` % of the clients' writes were acknowledged.

@@ -148,7 +148,9 @@ impl Plan {
         let cache = options.cache.as_ref().map_or(0, |cache| (cache.clients * cache.requests) as u64);
         let redis = redis + cache * PER_REDIS_REQUEST_MAX;
         let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
-        let (polls_max, events_max) = (POLLS_MAX + longer, EVENTS_MAX + longer);
+        // Idle traffic grows with the number of pairs of nodes, and the limits are set for nine nodes and three copies.
+        let size = options.machines().pow(2).div_ceil(81).max(options.n.pow(2).div_ceil(9)) as u64;
+        let (polls_max, events_max) = ((POLLS_MAX + longer) * size, (EVENTS_MAX + longer) * size);
         if polls > polls_max || events > events_max {
             let text = format!(
                 "{polls} polls and {events} events: at most {polls_max} and {events_max} are allowed"
