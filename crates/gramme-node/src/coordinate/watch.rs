@@ -19,8 +19,12 @@ pub(crate) async fn watch(node: &Node, partition: PartitionId, key: &Key, tag: u
     if let Some(home) = best {
         let remaining = deadline.since(node.0.env.now());
         let body = PeerRequest::Watch { key: key.clone(), tag };
-        if let Some(PeerReply::Watched { tag }) = node.0.routes.ask(home, partition, body, remaining).await {
-            return tag;
+        // A home ends a watch at once if the request looks late, as it does just after this node was paused. That is no timeout.
+        if let Some(PeerReply::Watched { tag: current }) =
+            node.0.routes.ask(home, partition, body, remaining).await
+            && (current != tag || node.0.env.now() + 2 * MARGIN >= deadline)
+        {
+            return current;
         }
     }
     node.0.env.sleep_until(deadline.min(node.0.env.now() + RETRY_PAUSE)).await;
