@@ -84,7 +84,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     let links = Links::new(inbox.clone(), (index == 0).then(|| cluster.clone()));
     links.limit_queues(service.memory.budget.peer_queue_bytes());
     let (overdue, put_back) = mpsc::unbounded_channel();
-    let relay = Relay::new(cluster.clone(), links.clone(), overdue);
+    let relay = Relay::new(cluster.clone(), links.clone(), metrics.clone(), overdue);
     let env = TokioEnv::new(
         start,
         index,
@@ -137,6 +137,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     spawn_local(peers.clone().dial_loop());
     spawn_local(measure(node.clone(), service.clone(), index, links, inbox.clone(), metrics.clone()));
     if index == 0 {
+        spawn_local(service.cluster.interests.clone().sweep_loop());
         let service = service.clone();
         spawn_local(async move { sampling::run_loop(&service).await });
     }

@@ -50,6 +50,13 @@ pub enum PubSub {
     /// Carries a digest of the sender's loaded scripts. If the receiver's digest differs, it sends a `LoadScript` for each of its own
     /// scripts.
     CompareScripts { number: u64, digest: u64 },
+    /// The sender publishes on this connection, and asks for `Interests`: now, and whenever they change.
+    WatchInterests { number: u64 },
+    /// A filter of the channels that the sender's clients may have subscribed to, with its version as `number`. The receiver need not send
+    /// messages of other channels on this connection. The reply is `InterestsApplied`.
+    Interests { number: u64, filter: Bytes },
+    /// The sender uses this version of the filter from now on.
+    InterestsApplied { number: u64 },
 }
 
 impl PubSub {
@@ -60,7 +67,10 @@ impl PubSub {
             | PubSub::FlushScripts { .. }
             | PubSub::FindScripts { .. }
             | PubSub::Scripts { .. }
-            | PubSub::CompareScripts { .. } => PUBSUB | COMMANDS,
+            | PubSub::CompareScripts { .. }
+            | PubSub::WatchInterests { .. }
+            | PubSub::Interests { .. }
+            | PubSub::InterestsApplied { .. } => PUBSUB | COMMANDS,
             _ => PUBSUB,
         }
     }
@@ -128,6 +138,12 @@ impl PubSub {
                 begin(w, COMPARE_SCRIPTS, *number);
                 w.u64(*digest);
             }
+            PubSub::WatchInterests { number } => begin(w, WATCH_INTERESTS, *number),
+            PubSub::Interests { number, filter } => {
+                begin(w, INTERESTS, *number);
+                w.bytes(filter);
+            }
+            PubSub::InterestsApplied { number } => begin(w, INTERESTS_APPLIED, *number),
         }
     }
 
@@ -167,6 +183,9 @@ impl PubSub {
             FIND_SCRIPTS => PubSub::FindScripts { number, names: read_slices(&mut r, body)? },
             SCRIPTS => PubSub::Scripts { number, sources: read_slices(&mut r, body)? },
             COMPARE_SCRIPTS => PubSub::CompareScripts { number, digest: r.u64()? },
+            WATCH_INTERESTS => PubSub::WatchInterests { number },
+            INTERESTS => PubSub::Interests { number, filter: r.bytes_of(body)? },
+            INTERESTS_APPLIED => PubSub::InterestsApplied { number },
             unknown => return Err(WireError::UnknownMessage(unknown)),
         })
     }
@@ -204,3 +223,6 @@ const FLUSH_SCRIPTS: u8 = 21;
 const FIND_SCRIPTS: u8 = 22;
 const SCRIPTS: u8 = 23;
 const COMPARE_SCRIPTS: u8 = 24;
+const WATCH_INTERESTS: u8 = 25;
+const INTERESTS: u8 = 26;
+const INTERESTS_APPLIED: u8 = 27;

@@ -2,6 +2,7 @@
 //! changes.
 
 use super::channels::Channels;
+use super::interests::Interests;
 use super::scripts::Scripts;
 use super::{Presence, Roster};
 use crate::config::identity::Identity;
@@ -37,6 +38,8 @@ pub(crate) struct ClusterState {
     pub(crate) users: Users,
     /// What the clients of this node have subscribed to.
     pub(crate) channels: Channels,
+    /// The summary of those subscriptions that other nodes get.
+    pub(crate) interests: Arc<Interests>,
     pub(crate) scripts: Scripts,
     /// How far this machine's clock is ahead of cluster time, in milliseconds.
     pub(crate) clock_ahead_ms: AtomicI64,
@@ -67,6 +70,7 @@ impl ClusterState {
             presence: Arc::default(),
             users: Users::default(),
             channels: Channels::default(),
+            interests: Interests::new(),
             scripts: Scripts::default(),
             clock_ahead_ms: AtomicI64::new(0),
         }

@@ -3,6 +3,7 @@
 
 use super::Peers;
 use super::handshake::PeerError;
+use super::interests::Exchange;
 use crate::net::sending::write_all;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
@@ -27,6 +28,8 @@ pub(super) struct Connection {
     /// Whether this connection was dialled by the node with the smaller id. If so, it carries all messages while it is up.
     pub(super) is_preferred: bool,
     pub(super) queue_bytes_max: usize,
+    /// Which published messages each side wants on this connection.
+    pub(super) interests: Exchange,
     queued: RefCell<Outgoing>,
     queued_messages: Cell<usize>,
     is_urgent: Cell<bool>,
@@ -48,6 +51,7 @@ impl Connection {
             features,
             is_preferred,
             queue_bytes_max: PEER_QUEUE_BYTES_MAX,
+            interests: Exchange::default(),
             queued: RefCell::default(),
             queued_messages: Cell::new(0),
             is_urgent: Cell::new(false),
@@ -234,7 +238,7 @@ pub(super) async fn write_loop(connection: Rc<Connection>, mut writer: impl Asyn
 /// Reads messages and routes each to the shard that owns its partition, until the peer disconnects (`Ok`) or the stream fails.
 pub(super) async fn read_to_end(
     peers: &Peers,
-    connection: &Connection,
+    connection: &Rc<Connection>,
     mut reader: impl AsyncRead + Unpin,
     mut buf: BytesMut,
 ) -> Result<(), PeerError> {

@@ -49,11 +49,17 @@ impl Links {
         }
     }
 
-    /// Queues a pub/sub frame for all peers. Returns those for which it was queued.
-    pub(super) fn broadcast(&self, frame: &PubSub) -> BTreeSet<NodeId> {
+    /// Queues a pub/sub frame for each peer whose connection passes `is_wanted`. Returns those for which it was queued.
+    pub(super) fn multicast(
+        &self,
+        frame: &PubSub,
+        is_wanted: impl Fn(&Connection) -> bool,
+    ) -> BTreeSet<NodeId> {
         let by_peer = self.by_peer.borrow();
         let best = by_peer.iter().filter_map(|(peer, connections)| Some((*peer, connections.first()?)));
-        best.filter(|(_, connection)| connection.queue_pubsub(frame)).map(|(peer, _)| peer).collect()
+        best.filter(|(_, connection)| is_wanted(connection) && connection.queue_pubsub(frame))
+            .map(|(peer, _)| peer)
+            .collect()
     }
 
     /// Queues a pub/sub frame for one peer. Returns whether it was queued.
@@ -96,6 +102,7 @@ impl Links {
 
     pub(super) fn remove(&self, connection: &Rc<Connection>) {
         connection.close();
+        connection.interests.stop();
         let peer = connection.peer;
         let mut by_peer = self.by_peer.borrow_mut();
         let Some(connections) = by_peer.get_mut(&peer) else { return };

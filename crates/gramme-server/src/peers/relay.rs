@@ -1,11 +1,14 @@
 //! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, shares scripts, and reports blocking
 //! pops in flight ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections.
 //!
+//! A message goes only to the nodes that may have a subscriber for it ([`super::interests`]).
 //! Messages are never resent: if a connection breaks or its queue is full, that node's subscribers miss the message.
 
 use super::connection::Connection;
 use super::deliveries::{Deliveries, Delivery};
+use super::interests::Slot;
 use super::{ClusterState, Links};
+use crate::telemetry::metrics::ShardMetrics;
 use bytes::Bytes;
 use gramme_commands::script::Text;
 use gramme_core::NodeId;
@@ -24,6 +27,7 @@ use tokio::time::timeout;
 pub(crate) struct Relay {
     cluster: Arc<ClusterState>,
     links: Rc<Links>,
+    metrics: Rc<ShardMetrics>,
     /// The number of the last query.
     last: Cell<u64>,
     open: RefCell<BTreeMap<u64, PendingQuery>>,
@@ -44,11 +48,12 @@ impl Relay {
     pub(crate) fn new(
         cluster: Arc<ClusterState>,
         links: Rc<Links>,
+        metrics: Rc<ShardMetrics>,
         overdue: UnboundedSender<Taken>,
     ) -> Rc<Relay> {
         let (last, open, silent) = (Cell::new(0), RefCell::default(), RefCell::default());
         let deliveries = Deliveries::new(links.clone(), overdue);
-        Rc::new(Relay { cluster, links, last, open, silent, deliveries })
+        Rc::new(Relay { cluster, links, metrics, last, open, silent, deliveries })
     }
 
     /// Sends another node a copy of the elements that this one is about to pop for a client. Returns `None` if no other node is available.
@@ -56,21 +61,37 @@ impl Relay {
         self.deliveries.begin(taken)
     }
 
-    /// Sends a message to all nodes. Returns how many clients received it, counting the nodes that reply in time.
+    /// Sends a message to its subscribers at all nodes. Returns how many clients received it, counting the nodes that reply in time.
     pub(crate) async fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
         let own = self.cluster.channels.publish(subject, channel, message);
-        let (channel, message) = (channel.clone(), message.clone());
-        let replies = self.query(|number| PubSub::Publish { number, subject, channel, message }).await;
+        let number = self.next_number();
+        let recipients = self.send_message(number, subject, channel, message);
+        let replies = self.collect_replies(REPLY_TIMEOUT, number, recipients).await;
         let clients = |reply| if let PubSub::Received { clients, .. } = reply { clients } else { 0 };
         replies.into_iter().map(clients).fold(own, u64::saturating_add)
     }
 
-    /// Sends a script's message or a keyspace notification to all nodes, without waiting for replies.
+    /// Sends a script's message or a keyspace notification to its subscribers at all nodes, without waiting for replies.
     pub(crate) fn publish_for_script(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
-        let (channel, message) = (channel.clone(), message.clone());
-        self.cluster.channels.publish_relayed(subject, &channel, &message);
+        self.cluster.channels.publish_relayed(subject, channel, message);
         // Number 0 means that no reply is expected.
-        self.links.broadcast(&PubSub::Publish { number: 0, subject, channel, message });
+        self.send_message(0, subject, channel, message);
+    }
+
+    /// Queues a message for the nodes that may have a subscriber, and returns them.
+    fn send_message(
+        &self,
+        number: u64,
+        subject: Subject,
+        channel: &Bytes,
+        message: &Bytes,
+    ) -> BTreeSet<NodeId> {
+        let slots = Slot::of_message(subject, channel);
+        let frame = PubSub::Publish { number, subject, channel: channel.clone(), message: message.clone() };
+        let recipients =
+            self.links.multicast(&frame, |connection| connection.interests.peer_wants(connection, &slots));
+        self.metrics.relayed.inc_by(recipients.len() as u64);
+        recipients
     }
 
     /// Returns how many clients have subscribed to these names.
@@ -120,9 +141,22 @@ impl Relay {
     }
 
     async fn query_within(&self, limit: Duration, request: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
-        let number = self.last.get() + 1;
-        self.last.set(number);
-        let mut missing = self.links.broadcast(&request(number));
+        let number = self.next_number();
+        let recipients = self.links.multicast(&request(number), |_| true);
+        self.collect_replies(limit, number, recipients).await
+    }
+
+    fn next_number(&self) -> u64 {
+        self.last.set(self.last.get() + 1);
+        self.last.get()
+    }
+
+    async fn collect_replies(
+        &self,
+        limit: Duration,
+        number: u64,
+        mut missing: BTreeSet<NodeId>,
+    ) -> Vec<PubSub> {
         missing.retain(|node| !self.silent.borrow().contains(node));
         if missing.is_empty() {
             return Vec::new();
@@ -138,7 +172,7 @@ impl Relay {
     }
 
     /// Handles a frame from another node.
-    pub(super) fn receive(&self, connection: &Connection, frame: PubSub) {
+    pub(super) fn receive(&self, connection: &Rc<Connection>, frame: PubSub) {
         let (channels, scripts) = (&self.cluster.channels, &self.cluster.scripts);
         let reply = match frame {
             PubSub::Publish { number: 0, subject, channel, message } => {
@@ -147,6 +181,18 @@ impl Relay {
             }
             PubSub::Publish { number, subject, channel, message } => {
                 PubSub::Received { number, clients: channels.publish_relayed(subject, &channel, &message) }
+            }
+            PubSub::WatchInterests { .. } => {
+                return connection.interests.start_announcing(connection, &self.cluster.interests);
+            }
+            PubSub::Interests { number, filter } => {
+                connection.interests.set_peer_filter(&filter);
+                // The node is responsive, so PUBLISH must count its new subscribers.
+                self.silent.borrow_mut().remove(&connection.peer);
+                PubSub::InterestsApplied { number }
+            }
+            PubSub::InterestsApplied { number } => {
+                return connection.interests.record_acknowledgement(number);
             }
             PubSub::Count { number, subject, names } => {
                 PubSub::Subscribed { number, names: channels.count(subject, &names) }

@@ -60,7 +60,7 @@ async fn host(id: u64, seeds: &[&str]) -> Host {
     let links = Links::new(inbox.clone(), None);
     let metrics = Rc::new(ShardMetrics::new(&Metrics::new("memory"), 0));
     let peers = {
-        let relay = Relay::new(cluster.clone(), links.clone(), mpsc::unbounded_channel().0);
+        let relay = Relay::new(cluster.clone(), links.clone(), metrics.clone(), mpsc::unbounded_channel().0);
         Peers::new(cluster, 0, Shards::new(1, 4), links, relay, inbox.clone(), metrics)
     };
     tokio::task::spawn_local(listen(listener, peers.clone()));

@@ -1,6 +1,6 @@
 //! Tests of pub/sub, with clients at any nodes.
 
-use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
 use crate::resp::transcript;
 use crate::wire::Redis;
 
@@ -123,4 +123,75 @@ fn messages_go_on_while_a_node_is_down() {
     until(|| publisher.call("PUBSUB NUMSUB news") == "[news :2]").unwrap();
     publisher.call("PUBLISH news back");
     assert_eq!(third.read_reply(), "[message news back]");
+}
+
+/// Runs a command, and returns how many messages its node has sent to other nodes meanwhile.
+pub(crate) fn relayed_by(cluster: &Cluster, node: usize, client: &mut Redis, command: &str) -> u64 {
+    let relayed = || -> u64 {
+        let metrics = cluster.get(node, "/metrics").text();
+        let shards = metrics.lines().filter(|line| line.starts_with("gramme_pubsub_relayed_total{"));
+        shards.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
+    };
+    let before = relayed();
+    let reply = client.call(command);
+    assert!(reply.starts_with(':'), "{command}: {reply}");
+    relayed() - before
+}
+
+#[test]
+fn a_message_goes_only_to_nodes_that_have_a_subscriber() {
+    let cluster = Cluster::start(&ClusterConfig { shards: &[1], ..THREE });
+    let [mut publisher, mut second, mut third] = [0, 1, 2].map(|node| Redis::connect(cluster.resp(node)));
+    let mut relayed = |command: &str| relayed_by(&cluster, 0, &mut publisher, command);
+    assert_eq!(relayed("PUBLISH news first"), 2, "the peers' interests are not known yet");
+    until(|| relayed("PUBLISH news unheard") == 0).unwrap();
+
+    transcript(&mut second, &[("SUBSCRIBE news", "[subscribe news :1]")]);
+    transcript(&mut third, &[("PSUBSCRIBE ne*", "[psubscribe ne* :1]")]);
+    transcript(&mut third, &[("SSUBSCRIBE orders", "[ssubscribe orders :1]")]);
+    let commands =
+        ["PUBLISH weather 1", "PUBLISH news 2", "PUBLISH next 3", "SPUBLISH next 4", "SPUBLISH orders 5"];
+    assert_eq!(commands.map(&mut relayed), [0, 2, 1, 0, 1]);
+    assert_eq!(second.read_reply(), "[message news 2]");
+    for message in ["[pmessage ne* news 2]", "[pmessage ne* next 3]", "[smessage orders 5]"] {
+        assert_eq!(third.read_reply(), message);
+    }
+}
+
+#[test]
+fn a_confirmed_subscription_misses_no_message() {
+    let mut cluster = Cluster::start(&ClusterConfig { shards: &[1, 2, 3], ..THREE });
+    subscribe_and_publish_at_once(&cluster, "before");
+    cluster.stop(1);
+    cluster.restart(1);
+    cluster.wait_connected(&[0, 1, 2]);
+    subscribe_and_publish_at_once(&cluster, "after");
+}
+
+/// Clients of all nodes subscribe to new channels concurrently. After each confirmation, clients of the other nodes publish.
+fn subscribe_and_publish_at_once(cluster: &Cluster, prefix: &str) {
+    let doors = [0, 1, 2].map(|node| cluster.resp(node));
+    let run = |client: usize| {
+        let [mut subscriber, mut direct, mut scripted] =
+            [0, 1, 2].map(|next| Redis::connect(doors[(client + next) % 3]));
+        until(|| scripted.call("PING") == "+PONG").unwrap();
+        for round in 0..30 {
+            let channel = format!("{prefix}{client}:{round}:");
+            let (kind, name, publish, heard) = match round % 3 {
+                0 => ("subscribe", channel.clone(), "PUBLISH", "message".to_owned()),
+                1 => ("psubscribe", format!("{channel}*"), "PUBLISH", format!("pmessage {channel}*")),
+                _ => ("ssubscribe", channel.clone(), "SPUBLISH", "smessage".to_owned()),
+            };
+            assert!(subscriber.call(&format!("{kind} {name}")).starts_with(&format!("[{kind} {name} :")));
+            direct.call(&format!("{publish} {channel} direct"));
+            assert_eq!(subscriber.read_reply(), format!("[{heard} {channel} direct]"));
+            scripted.call(&format!("EVAL return(redis.call('{publish}',ARGV[1],'script')) 0 {channel}"));
+            assert_eq!(subscriber.read_reply(), format!("[{heard} {channel} script]"));
+        }
+    };
+    std::thread::scope(|scope| {
+        for client in 0..6 {
+            scope.spawn(move || run(client));
+        }
+    });
 }

@@ -45,6 +45,9 @@ fn one_of_each() -> Vec<(&'static str, PubSub)> {
         ("find_scripts", PubSub::FindScripts { number, names: vec!["e0e1".into(), Bytes::new()] }),
         ("scripts", PubSub::Scripts { number, sources: vec!["return 1".into()] }),
         ("compare_scripts", PubSub::CompareScripts { number, digest: 0xe0e1 }),
+        ("watch_interests", PubSub::WatchInterests { number }),
+        ("interests", PubSub::Interests { number, filter: Bytes::from_static(&[0, 0x81]) }),
+        ("interests_applied", PubSub::InterestsApplied { number }),
     ]
 }
 

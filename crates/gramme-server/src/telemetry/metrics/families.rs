@@ -18,6 +18,7 @@ pub(super) struct Families {
     pub(super) coordinated: Histograms<CoordinatedLabels>,
     pub(super) events: Family<EventLabels, Counter>,
     pub(super) dropped: Family<ShardLabel, Counter>,
+    pub(super) relayed: Family<ShardLabel, Counter>,
     pub(super) in_flight: Family<ShardLabel, Gauge>,
     pub(super) hints: Family<ShardLabel, Gauge>,
     pub(super) hint_bytes: Family<ShardLabel, Gauge>,
@@ -50,6 +51,7 @@ impl Families {
             coordinated: Family::new_with_constructor(latencies as fn() -> Histogram),
             events: Family::default(),
             dropped: Family::default(),
+            relayed: Family::default(),
             in_flight: Family::default(),
             hints: Family::default(),
             hint_bytes: Family::default(),
@@ -89,6 +91,11 @@ impl Families {
             "messages_dropped",
             "Messages between nodes or shards that found a queue full",
             f.dropped.clone(),
+        );
+        registry.register(
+            "pubsub_relayed",
+            "Published messages sent to other nodes, counted once per node",
+            f.relayed.clone(),
         );
         registry.register("in_flight", "Client operations in flight", f.in_flight.clone());
         registry.register("hints", "Records kept for homes that missed them", f.hints.clone());

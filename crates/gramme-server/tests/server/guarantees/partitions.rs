@@ -6,6 +6,7 @@ use super::keyspace::scan;
 use super::network::Network;
 use super::{call, eventually, race, send};
 use crate::cluster::until;
+use crate::pubsub::relayed_by;
 use crate::wire::Redis;
 
 /// Returns one client for each half of the cluster.
@@ -116,6 +117,26 @@ fn messages_and_expiry_stay_on_their_side_of_a_partition() {
 
     network.heal();
     eventually(&mut sides[1], "EXISTS session", ":0");
+}
+
+#[test]
+fn a_node_that_does_not_answer_cannot_block_subscribe() {
+    let network = Network::start();
+    let [mut cut_off, mut neighbour, mut subscriber] =
+        [0, 1, 2].map(|node| Redis::connect(network.cluster.resp(node)));
+    for (node, publisher) in [&mut cut_off, &mut neighbour].into_iter().enumerate() {
+        until(|| relayed_by(&network.cluster, node, publisher, "PUBLISH news unheard") == 0).unwrap();
+    }
+    network.block(&[0], 0);
+
+    assert_eq!(subscriber.call("SUBSCRIBE news"), "[subscribe news :1]");
+    assert_eq!(cut_off.call("PUBLISH news missed"), ":0");
+    neighbour.call("PUBLISH news heard");
+    assert_eq!(subscriber.read_reply(), "[message news heard]");
+
+    network.heal();
+    until(|| cut_off.call("PUBLISH news healed") == ":1").unwrap();
+    assert_eq!(subscriber.read_reply(), "[message news healed]");
 }
 
 #[test]

@@ -70,7 +70,9 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
         }
         "role" => Session(Client::role),
         "publish" | "spublish" => Publish,
-        "subscribe" | "psubscribe" | "ssubscribe" => Session(Client::subscribe),
+        "subscribe" | "psubscribe" | "ssubscribe" => {
+            Connection(|session, _, args| Box::pin(session.subscribe(args)))
+        }
         "unsubscribe" | "punsubscribe" | "sunsubscribe" => Session(Client::unsubscribe),
         "pubsub" => Server(|shard, _, args| Box::pin(publish::pubsub(shard, args))),
         "gramme.get" => Gramme(gramme::get),

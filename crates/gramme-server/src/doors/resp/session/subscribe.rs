@@ -4,6 +4,7 @@ use super::Session;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::permissions;
 use crate::doors::resp::word;
+use crate::peers::Interest;
 use crate::peers::channels::Subscriber;
 use crate::service::Service;
 use bytes::{Buf, Bytes};
@@ -12,7 +13,7 @@ use gramme_wire::Outgoing;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::{Replies, Version};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A client's subscriptions. They end when this is dropped.
@@ -20,7 +21,7 @@ pub(in crate::doors::resp) struct Subscriptions {
     service: Arc<Service>,
     subscriber: Arc<Subscriber>,
     /// The subscribed channels, patterns and shard channels, indexed by `Subject`.
-    names: [BTreeSet<Bytes>; 3],
+    names: [BTreeMap<Bytes, Interest>; 3],
     /// The revision that the user list had when the client's permission to subscribe was last checked.
     revision: u64,
 }
@@ -45,26 +46,26 @@ impl Subscriptions {
     }
 
     fn is_empty(&self) -> bool {
-        self.names.iter().all(BTreeSet::is_empty)
+        self.names.iter().all(BTreeMap::is_empty)
     }
 
-    fn add(&mut self, subject: Subject, name: &Bytes) -> Result<(), Reply> {
-        if !self.names[subject as usize].contains(name) {
+    fn add(&mut self, subject: Subject, name: &Bytes, interest: Interest) -> Result<(), Reply> {
+        if !self.names[subject as usize].contains_key(name) {
             self.service.cluster.channels.subscribe(subject, name, &self.subscriber)?;
-            self.names[subject as usize].insert(Bytes::copy_from_slice(name));
+            self.names[subject as usize].insert(Bytes::copy_from_slice(name), interest);
         }
         Ok(())
     }
 
     fn remove(&mut self, subject: Subject, name: &Bytes) {
-        if self.names[subject as usize].remove(name) {
+        if self.names[subject as usize].remove(name).is_some() {
             self.service.cluster.channels.unsubscribe(subject, name, &self.subscriber);
         }
     }
 
     pub(super) fn clear(&mut self) {
         for subject in SUBJECTS {
-            for name in std::mem::take(&mut self.names[subject as usize]) {
+            for name in std::mem::take(&mut self.names[subject as usize]).into_keys() {
                 self.service.cluster.channels.unsubscribe(subject, &name, &self.subscriber);
             }
         }
@@ -78,18 +79,21 @@ impl Drop for Subscriptions {
 }
 
 impl Session {
-    /// `SUBSCRIBE channel...`, `PSUBSCRIBE pattern...` and `SSUBSCRIBE channel...`.
-    pub(in crate::doors::resp) fn subscribe(&mut self, _: &RespShard, args: &[Bytes]) -> Reply {
+    /// `SUBSCRIBE channel...`, `PSUBSCRIBE pattern...` and `SSUBSCRIBE channel...`. The other nodes are told first, so that no client can
+    /// observe a subscription, for example with PUBSUB NUMSUB, while some node still withholds its messages.
+    pub(in crate::doors::resp) async fn subscribe(&mut self, args: &[Bytes]) -> Reply {
         let kind = word(&args[0]);
         let subject = subject_of(&kind);
-        let confirm = |name: &Bytes| match self.subscriptions.add(subject, name) {
-            Ok(()) => {
-                let count = self.subscriptions.count_reply(subject);
-                Reply::Push(vec![Reply::Text(kind.clone()), Reply::Value(name.clone()), count])
-            }
-            Err(refusal) => refusal,
-        };
-        Reply::Several(args[1..].iter().map(confirm).collect())
+        let interests = self.subscriptions.service.cluster.interests.declare(subject, &args[1..]).await;
+        let confirm =
+            |(name, interest): (&Bytes, Interest)| match self.subscriptions.add(subject, name, interest) {
+                Ok(()) => {
+                    let count = self.subscriptions.count_reply(subject);
+                    Reply::Push(vec![Reply::Text(kind.clone()), Reply::Value(name.clone()), count])
+                }
+                Err(refusal) => refusal,
+            };
+        Reply::Several(args[1..].iter().zip(interests).map(confirm).collect())
     }
 
     /// `UNSUBSCRIBE [channel...]`, `PUNSUBSCRIBE [pattern...]` and `SUNSUBSCRIBE [channel...]`. Without names, each ends all subscriptions
@@ -98,7 +102,7 @@ impl Session {
         let kind = word(&args[0]);
         let subject = subject_of(&kind);
         let given = match args.len() {
-            1 => self.subscriptions.names[subject as usize].iter().cloned().collect(),
+            1 => self.subscriptions.names[subject as usize].keys().cloned().collect(),
             _ => args[1..].to_vec(),
         };
         // Send the queued messages first, because no message from a channel may follow its unsubscribe confirmation.
@@ -147,7 +151,7 @@ impl Session {
         let Some(who) = &self.who else { return false };
         SUBJECTS.into_iter().all(|subject| {
             self.subscriptions.names[subject as usize]
-                .iter()
+                .keys()
                 .all(|name| permissions::may_subscribe(who, subject, name))
         })
     }
