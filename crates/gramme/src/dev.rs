@@ -4,10 +4,11 @@
 //! The first run creates the cluster's directory; later runs restart the same cluster with its data. Only one `gramme dev` at a time can
 //! use a directory. Commands in other terminals kill, start, pause, resume, add and remove nodes through a socket in it.
 //!
-//! Before it starts any node, the command checks everything that it can: the directory, its lock, and every port.
+//! Before it starts any node, the command checks everything that it can: the directory, its lock, every port, and the open file limit.
 
 mod control;
 mod directory;
+mod files;
 mod grow;
 mod membership;
 pub(crate) mod process;
@@ -33,7 +34,7 @@ pub(crate) struct Dev {
 
 #[derive(Args, Clone, Debug)]
 struct Start {
-    /// The number of nodes [default: 3]
+    /// The number of nodes, at most 100 [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     nodes: Option<u16>,
     /// The first port [default: 7400]
@@ -157,4 +158,4 @@ impl Start {
 }
 
 /// The maximum number of nodes. Larger clusters belong on several machines.
-const NODES_MAX: i64 = 32;
+const NODES_MAX: i64 = 100;

@@ -11,7 +11,7 @@
 //! gramme-dev/node-0/log          log of node 0
 //! ```
 
-use super::{Engine, Start};
+use super::{Engine, Start, files};
 use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
 use crate::support::failure::Failure;
 use gramme_core::limits::PARTITIONS_DEFAULT;
@@ -55,6 +55,7 @@ pub(super) struct DirectoryLock {
 /// port is in use.
 pub(super) fn open(start: &Start) -> Result<(DevCluster, DirectoryLock), Failure> {
     let cluster = read(start)?;
+    files::raise_limit(cluster.nodes())?;
     if cluster.is_new {
         check_empty(&cluster.dir)?;
         cluster.check_ports()?;

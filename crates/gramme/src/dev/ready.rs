@@ -4,18 +4,20 @@
 use crate::support::api::parse;
 use gramme_api::layout::Layouts;
 use gramme_client::{Client, Options};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// Waits until the node at `http` (host:port) serves requests.
 pub(crate) async fn ready(http: &str) {
+    let started = Instant::now();
     while !timeout(RESPONSE_TIMEOUT, check_ready(http))
         .await
         .is_ok_and(|result| result.is_ok_and(|ready| ready))
     {
-        sleep(READY_POLL_INTERVAL).await;
+        // Poll less often as time passes: with many nodes, the polls would take the CPU that the nodes need to start.
+        sleep((started.elapsed() / 10).clamp(READY_POLL_MIN, READY_POLL_MAX)).await;
     }
 }
 
@@ -62,6 +64,7 @@ async fn check_ready(http: &str) -> std::io::Result<bool> {
 }
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-const READY_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Longer than `READY_POLL_INTERVAL`, because a layout change takes longer than a start.
+const READY_POLL_MIN: Duration = Duration::from_millis(10);
+const READY_POLL_MAX: Duration = Duration::from_millis(500);
+/// Longer than `READY_POLL_MAX`, because a layout change takes longer than a start.
 const LAYOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Something that happened to a node. The first two fields are the node's number and the generation of its process.
 enum Event {
@@ -74,11 +74,17 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, lock: DirectoryLo
     let initial_nodes = cluster.initial_nodes();
     let mut supervisor = Supervisor { cluster, initial_nodes, json, nodes, events: event_sender };
     let mut announced = false;
+    let shows_progress = !json && supervisor.nodes.len() > LISTED_MAX;
+    let mut progress = std::pin::pin!(sleep(PROGRESS_INTERVAL));
     let mut result = supervisor.active_nodes().into_iter().try_for_each(|node| supervisor.start(node));
     while result.is_ok() {
         tokio::select! {
             Some(event) = events.recv() => result = supervisor.handle_event(event, announced),
             Some(request) = requests.recv() => supervisor.request(request),
+            () = &mut progress, if shows_progress && !announced => {
+                supervisor.report_progress();
+                progress.set(sleep(PROGRESS_INTERVAL));
+            }
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
             _ = hangup.recv() => break,
@@ -388,6 +394,11 @@ impl Supervisor {
         self.nodes.iter().enumerate().map(describe).collect()
     }
 
+    fn report_progress(&self) {
+        let ready = self.nodes.iter().filter(|node| node.state == State::Running).count();
+        eprintln!("{ready} of {} nodes are ready", self.active_nodes().len());
+    }
+
     fn announce_ready(&self, elapsed: Duration) -> Result<(), Failure> {
         if self.json {
             let ready = json!({ "event": "ready", "dir": self.cluster.dir, "nodes": self.status() });
@@ -395,8 +406,13 @@ impl Supervisor {
         }
         let mut nodes = table(["NODE", "HTTP", "REDIS", "PEERS"]);
         let active = self.active_nodes();
-        for node in self.status().into_iter().filter(|node| node["process"] != State::Removed.as_str()) {
+        let status = self.status();
+        for node in active.iter().take(LISTED_MAX).map(|node| &status[*node]) {
             nodes.add_row(["node", "http", "resp", "peer"].map(|key| node[key].to_string().replace('"', "")));
+        }
+        let mut nodes = lines(&nodes);
+        if active.len() > LISTED_MAX {
+            nodes.push_str(&format!("\nand {} more: {}", active.len() - LISTED_MAX, self.command("status")));
         }
         // Never empty: a cluster has at least N members.
         let (first, last) = (active.first().copied().unwrap_or(0), active.last().copied().unwrap_or(0));
@@ -411,7 +427,7 @@ impl Supervisor {
             counted(active.len() as u64, "node", "nodes"),
             self.cluster.dir.display(),
             elapsed.as_secs_f64(),
-            lines(&nodes),
+            nodes,
             self.cluster.http(first),
             self.cluster.http(first),
             self.cluster.http(last),
@@ -437,10 +453,11 @@ impl Supervisor {
             process.signal(Signal::CONT);
             process.signal(Signal::TERM);
         }
-        if timeout(STOP_TIMEOUT, self.all_exited(events)).await.is_err() {
+        let patience = STOP_TIMEOUT + STOP_TIMEOUT_PER_NODE * self.nodes.len() as u32;
+        if timeout(patience, self.all_exited(events)).await.is_err() {
             for (index, node) in self.nodes.iter().enumerate() {
                 if let Some(process) = &node.process {
-                    eprintln!("node {index} did not stop within {} s and is killed", STOP_TIMEOUT.as_secs());
+                    eprintln!("node {index} did not stop within {} s and is killed", patience.as_secs());
                     process.signal(Signal::KILL);
                 }
             }
@@ -482,3 +499,8 @@ impl State {
 const QUEUE_CAPACITY: usize = 64;
 /// Slightly longer than a server takes to finish its requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The nodes share the machine's cores, so many take longer to stop than a few.
+const STOP_TIMEOUT_PER_NODE: Duration = Duration::from_millis(200);
+/// How many nodes are listed when the cluster is ready. A larger cluster also reports its progress while it starts.
+const LISTED_MAX: usize = 10;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
