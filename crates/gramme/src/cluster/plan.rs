@@ -8,14 +8,17 @@ use crate::support::output::{counted, grouped, lines, print_json, print_text, ta
 use clap::Args;
 use gramme_api::plan;
 use gramme_server::figures::{bytes, span};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster plan\n\nEvery node computes the same plan from the same staged changes. Bytes and time are estimates."
+    after_help = "Examples:\n  gramme cluster plan\n  gramme cluster plan --moves\n\nEvery node computes the same plan from the same staged changes. Bytes and time are estimates."
 )]
 pub(super) struct Plan {
-    /// Print as JSON
+    /// Also list what moves from each node to each other, and give every node its own row
+    #[arg(long)]
+    moves: bool,
+    /// Print as JSON, with all moves
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -26,35 +29,26 @@ impl Plan {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             let plan = client.plan().await?;
-            if self.json { print_json(&plan) } else { print_text(&render(&parse(&plan)?)) }
+            if self.json { print_json(&plan) } else { print_text(&render(&parse(&plan)?, self.moves)) }
         })
     }
 }
 
-fn render(plan: &plan::Plan) -> String {
-    let mut shares = table(["NODE", "ZONE", "WEIGHT", "PARTITIONS", "SHARE", "THEN", "SHARE"]);
-    for share in natural::sorted(&plan.shares, |share| &share.name) {
-        shares.add_row([
-            share.name.clone(),
-            share.zone.as_deref().unwrap_or("-").to_string(),
-            share.weight.map_or_else(|| "goes".to_string(), |weight| weight.to_string()),
-            share.slots_before.to_string(),
-            format!("{:.1}%", share.percent_before),
-            share.slots_after.to_string(),
-            format!("{:.1}%", share.percent_after),
-        ]);
-    }
+fn render(plan: &plan::Plan, with_moves: bool) -> String {
     let mut text = format!(
         "plan {}, {} after layout {}\n{}\n",
         plan.hash,
         counted(plan.versions.len() as u64, "layout", "layouts, one after the other,"),
         plan.after.version,
-        lines(&shares)
+        shares(&plan.shares, !with_moves && plan.shares.len() > ROWS_MAX)
     );
-    if !plan.moves.is_empty() {
+    if with_moves && !plan.moves.is_empty() {
         text.push_str(&format!("\n{}\n", moves(&plan.moves)));
     }
     text.push_str(&format!("\n{}\n{}\n", cost(plan), safety(plan)));
+    if !with_moves && !plan.moves.is_empty() {
+        text.push_str(&format!("{}\n", moves_summary(&plan.moves)));
+    }
     for warning in &plan.warnings {
         text.push_str(&format!("warning  {warning}\n"));
     }
@@ -62,21 +56,57 @@ fn render(plan: &plan::Plan) -> String {
     text
 }
 
-/// Returns a table with a row for each node that receives partitions.
+/// Returns the table of the nodes' shares. If `in_groups`, nodes that stay share a row if their weight and partitions are the same. A node
+/// that leaves always has its own row, so that nobody removes one unawares.
+fn shares(shares: &[plan::Share], in_groups: bool) -> String {
+    let figures = |share: &plan::Share| (share.weight, share.slots_before, share.slots_after);
+    let mut groups: Vec<Vec<&plan::Share>> = Vec::new();
+    for share in natural::sorted(shares, |share| &share.name) {
+        let may_share = in_groups && share.weight.is_some();
+        match groups.iter_mut().find(|group| may_share && figures(group[0]) == figures(share)) {
+            Some(group) => group.push(share),
+            None => groups.push(vec![share]),
+        }
+    }
+    let mut rows = table(["NODE", "ZONE", "WEIGHT", "PARTITIONS", "SHARE", "THEN", "SHARE"]);
+    for group in groups {
+        let share = group[0];
+        let zones: BTreeSet<_> = group.iter().map(|share| &share.zone).collect();
+        rows.add_row([
+            match group.len() {
+                1 => share.name.clone(),
+                nodes => format!("{} and {} more", share.name, nodes - 1),
+            },
+            match zones.len() {
+                1 => share.zone.as_deref().unwrap_or("-").to_string(),
+                zones => format!("{zones} zones"),
+            },
+            share.weight.map_or_else(|| "goes".to_string(), |weight| weight.to_string()),
+            share.slots_before.to_string(),
+            format!("{:.1}%", share.percent_before),
+            share.slots_after.to_string(),
+            format!("{:.1}%", share.percent_after),
+        ]);
+    }
+    lines(&rows)
+}
+
+fn moves_summary(moves: &[plan::Move]) -> String {
+    let senders: BTreeSet<_> = moves.iter().map(|transfer| &transfer.from.name).collect();
+    let receivers: BTreeSet<_> = moves.iter().map(|transfer| &transfer.to.name).collect();
+    format!(
+        "partitions move from {} to {}: --moves lists them",
+        counted(senders.len() as u64, "node", "nodes"),
+        counted(receivers.len() as u64, "node", "nodes")
+    )
+}
+
+/// Returns a table with a row for each pair of nodes between which partitions move, ordered by receiver.
 fn moves(moves: &[plan::Move]) -> String {
-    let mut by_receiver: BTreeMap<&str, Vec<&plan::Move>> = BTreeMap::new();
-    moves.iter().for_each(|transfer| by_receiver.entry(&transfer.to.name).or_default().push(transfer));
-    let mut rows = table(["TO", "PARTITIONS", "FROM"]);
-    for (receiver, moves) in natural::sorted(by_receiver, |(receiver, _)| receiver) {
-        let total: usize = moves.iter().map(|transfer| transfer.replicas).sum();
-        let sources = natural::sorted(moves, |transfer| &transfer.from.name);
-        let from = if sources.len() > SOURCES_MAX {
-            format!("{} nodes", sources.len())
-        } else {
-            let each = sources.iter().map(|source| format!("{} ({})", source.from.name, source.replicas));
-            each.collect::<Vec<_>>().join(", ")
-        };
-        rows.add_row([receiver, &total.to_string(), &from]);
+    let by_sender = natural::sorted(moves, |transfer| &transfer.from.name);
+    let mut rows = table(["TO", "FROM", "PARTITIONS"]);
+    for transfer in natural::sorted(by_sender, |transfer| &transfer.to.name) {
+        rows.add_row([&transfer.to.name, &transfer.from.name, &transfer.replicas.to_string()]);
     }
     lines(&rows)
 }
@@ -112,8 +142,8 @@ fn safety(plan: &plan::Plan) -> String {
     )
 }
 
-/// How many sources a row names. `--json` has every move.
-const SOURCES_MAX: usize = 4;
+/// In a plan with more nodes than this, similar nodes share a row.
+const ROWS_MAX: usize = 12;
 
 #[cfg(test)]
 mod tests {
@@ -153,24 +183,39 @@ mod tests {
             n4    a     2       0           0.0%   192   25.0%\n\
             n5    -     goes    256         33.3%  0     0.0%\n\
             \n\
-            TO  PARTITIONS  FROM\n\
-            n4  64          n1 (64)\n\
-            \n\
             192 of 768 copies of partitions move; nodes fetch about 40 MiB, in about 2 s at the current background rate of 20 MiB/s\n\
             every partition keeps at least 2 live homes during the change, and then spans at least 2 of 3 zones (3 before)\n\
+            partitions move from 1 node to 1 node: --moves lists them\n\
             warning  mind the gap\n\
             commit it: gramme cluster commit 8f3c0000000000000000000000000000";
-        assert_eq!(render(&plan()), expected);
+        assert_eq!(render(&plan(), false), expected);
     }
 
     #[test]
-    fn many_small_moves_are_one_row_for_each_receiver() {
-        let pairs = (1..=5).map(|from| (from, 10)).chain([(10, 9), (2, 9)]);
-        let pairs = pairs.map(|(from, to)| {
+    fn moves_are_listed_on_request() {
+        let pairs = [(1, 10), (10, 9), (2, 9)].map(|(from, to)| {
             json!({ "from": { "name": format!("n{from}") }, "to": { "name": format!("n{to}") }, "replicas": 2 })
         });
-        let expected = "TO   PARTITIONS  FROM\nn9   4           n2 (2), n10 (2)\nn10  10          5 nodes";
-        assert_eq!(moves(&fixture::<Vec<plan::Move>>(&pairs.collect())), expected);
+        let plan = plan::Plan { moves: fixture(&json!(pairs)), ..plan() };
+        let expected = "TO   FROM  PARTITIONS\nn9   n2    2\nn9   n10   2\nn10  n1    2\n";
+        assert!(render(&plan, true).contains(expected), "{}", render(&plan, true));
+    }
+
+    #[test]
+    fn similar_nodes_of_a_large_cluster_share_a_row_unless_they_leave() {
+        let share = |node: usize| {
+            let (name, zone) = (format!("n{node}"), format!("z{}", node % 3));
+            match node {
+                ..=2 => json!({ "name": name, "slots_before": 7 }),
+                _ => json!({ "name": name, "zone": zone, "weight": 1, "slots_before": 7, "slots_after": 8 }),
+            }
+        };
+        let plan = plan::Plan { shares: fixture(&(1..=100).map(share).collect()), ..plan() };
+        let expected = "n1              -        goes    7           0.0%   0     0.0%\n\
+            n2              -        goes    7           0.0%   0     0.0%\n\
+            n3 and 97 more  3 zones  1       7           0.0%   8     0.0%\n";
+        assert!(render(&plan, false).contains(expected), "{}", render(&plan, false));
+        assert!(render(&plan, true).contains("\nn100 "));
     }
 
     #[test]
