@@ -2,6 +2,7 @@
 
 pub mod cluster_file;
 pub mod identity;
+pub mod partitions;
 pub mod settings;
 pub(crate) mod store;
 pub(crate) mod tls;

@@ -43,6 +43,6 @@ mod telemetry;
 mod text;
 mod users;
 
-pub use config::{cluster_file, identity, settings};
+pub use config::{cluster_file, identity, partitions, settings};
 pub use telemetry::{load, logs};
 pub use text::{escapes, numbers as figures, time};

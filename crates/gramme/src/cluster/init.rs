@@ -7,19 +7,21 @@
 mod directory;
 mod list;
 mod operator;
+mod spread;
 mod steps;
 
 use super::SETTINGS_FILE;
 use super::cert::{check_hosts, merge_hosts, shared_hosts};
 use super::show::{as_json, print};
 use crate::support::failure::Failure;
-use crate::support::output::{counted, print_json, print_text};
+use crate::support::output::{counted, print_json, print_text, remark};
 use clap::Args;
 use directory::Directory;
 use gramme_core::layout::BadLayout;
-use gramme_core::limits::PARTITIONS_DEFAULT;
+use gramme_core::limits::MEMBERS_MAX;
 use gramme_core::{Layout, NodeId};
 use gramme_server::cluster_file::ClusterFile;
+use gramme_server::partitions::ClusterSize;
 use list::{NodeSpec, check_reachable, from_hosts, host_of, read_list, shares_a_machine};
 use operator::{OPERATOR, Operator, add_to_profile};
 use serde_json::json;
@@ -27,7 +29,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
+    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --nodes nodes.toml --expect-nodes 100 --cores 16\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
 )]
 pub(super) struct Init {
     /// The machines, as IP addresses or names at which they reach each other. Their nodes are named n1, n2 and so on, and use ports 7400 to
@@ -41,14 +43,20 @@ pub(super) struct Init {
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     /// Add nodes to the cluster in --out: they ask to join when they start
-    #[arg(long, conflicts_with_all = ["n", "partitions"])]
+    #[arg(long, conflicts_with_all = ["n", "partitions", "expect_nodes", "cores"])]
     add: bool,
     /// The replication factor: the number of copies of each key; cannot be changed later
     #[arg(long, default_value_t = 3)]
     n: usize,
-    /// How many partitions the ring has, a power of two; cannot be changed later
-    #[arg(long, value_name = "Q", default_value_t = PARTITIONS_DEFAULT)]
-    partitions: usize,
+    /// The most nodes that you expect the cluster to have, which determines the number of partitions [default: those listed]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=MEMBERS_MAX as i64))]
+    expect_nodes: Option<u16>,
+    /// The cores of a node, or its server.shards if you set that [default: 8]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    cores: Option<u16>,
+    /// How many partitions the ring has, a power of two; cannot be changed later [default: 256, or more for a large cluster]
+    #[arg(long, value_name = "Q")]
+    partitions: Option<usize>,
     /// Where to write a directory for each node
     #[arg(long, value_name = "DIR", default_value = ".", value_parser = crate::support::paths::whole())]
     out: PathBuf,
@@ -66,7 +74,9 @@ impl Init {
         let specs = self.node_specs(&[])?;
         let members = specs.iter().map(NodeSpec::member).collect::<Result<Vec<_>, _>>()?;
         let prefix = self.nodes.as_ref().map(|file| format!("{}: ", file.display())).unwrap_or_default();
-        let layout = Layout::first(members, self.n, self.partitions).map_err(|error| {
+        let size = self.expected_size(specs.len())?;
+        let partitions = self.partitions.unwrap_or(size.partitions() as usize);
+        let mut layout = Layout::first(members, self.n, partitions).map_err(|error| {
             let reason = match error {
                 BadLayout::TooFewMembers { members, n } => format!(
                     "{} cannot keep {n} copies on distinct nodes: list more nodes, or lower --n",
@@ -76,6 +86,10 @@ impl Init {
             };
             Failure::usage(format!("{prefix}{reason}"))
         })?;
+        // With N nodes, every node has all partitions, and so every shard has its share already.
+        if specs.len() > self.n || self.cores.is_some() {
+            layout = spread::over_shards(&layout, size.shards as usize);
+        }
         check_reachable(&specs, &[])?;
         let is_local = specs.iter().all(NodeSpec::is_local);
         if is_local && !self.host.is_empty() {
@@ -95,6 +109,14 @@ impl Init {
             let id = member.expect("the layout was made of this list").id;
             self.directory(node, id, &file, &[], &self.host).write(operator.as_ref())?;
         }
+        if size.partitions() > partitions as u64 && size.outgrows(partitions as u64).is_some() {
+            remark(&format!(
+                "warning  {partitions} partitions are too few for an even load on {} with {}: leave --partitions out to get {}",
+                counted(size.nodes, "node", "nodes"),
+                counted(size.shards, "core", "cores"),
+                size.partitions()
+            ));
+        }
         if self.json {
             return print_json(&as_json(&file));
         }
@@ -107,6 +129,18 @@ impl Init {
             ));
         }
         print_text(&steps::to_start(&self.out, &specs))
+    }
+
+    /// Returns the size that a cluster that starts with `listed` nodes is expected to reach.
+    fn expected_size(&self, listed: usize) -> Result<ClusterSize, Failure> {
+        let nodes = self.expect_nodes.map_or(listed, usize::from);
+        if nodes < listed {
+            return Err(Failure::usage(format!(
+                "--expect-nodes is {nodes}, but {listed} nodes are listed: give the most nodes that the cluster will have"
+            )));
+        }
+        let shards = self.cores.unwrap_or(CORES_DEFAULT).min(SHARDS_MAX);
+        Ok(ClusterSize { nodes: nodes as u64, shards: shards.into(), n: self.n as u64 })
     }
 
     /// Writes the directories of additional nodes. They become members in the usual way: they ask to join, and an administrator commits the
@@ -184,6 +218,10 @@ impl Init {
         )))
     }
 }
+
+const CORES_DEFAULT: u16 = 8;
+/// A node runs no more shards than this, however many cores it has.
+const SHARDS_MAX: u16 = 128;
 
 fn is_cluster(out: &Path) -> bool {
     out.join(OPERATOR).join(super::CLUSTER_FILE).exists()

@@ -3,12 +3,13 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, node_problems};
+use crate::ops::status::{NodeProblem, node_problems, statuses};
 use gramme_api::overview::{self, NodeOverview, Overview, State};
 use gramme_api::settings::{Buckets, Quorum};
 use gramme_api::status::{Colour, Health, Pressure, Status};
 use gramme_core::bucket::Level;
 use gramme_server::figures::{bytes, counted};
+use gramme_server::partitions::ClusterSize;
 use std::collections::{BTreeMap, BTreeSet};
 
 use Verdict::{Bad, Ok as Fine, Warn};
@@ -44,7 +45,7 @@ pub(super) fn all(
         ("files", for_each_node(files), "the open file limit is high enough on all nodes"),
         (
             "layout",
-            layout(own_status, nodes.len() as u64),
+            [partitions(overview), layout(own_status, nodes.len() as u64)].concat(),
             "replicas are spread over the available nodes and zones",
         ),
         ("ring", ring::change(&overview.change), "nothing blocks ring changes"),
@@ -190,6 +191,14 @@ fn files(name: &str, status: &Status) -> CheckResults {
     if judged.0 == Fine { CheckResults::new() } else { vec![judged] }
 }
 
+/// Checks whether there are enough partitions for the nodes and their shards.
+fn partitions(overview: &Overview) -> CheckResults {
+    let layout = &overview.local.layout;
+    let shards = statuses(&overview.nodes).map(|status| status.node.shards).max().unwrap_or(1);
+    let size = ClusterSize { nodes: overview.nodes.len() as u64, shards, n: layout.n };
+    size.outgrows(layout.partitions).map(|warning| (Warn, warning)).into_iter().collect()
+}
+
 /// Checks whether there are enough copies, in enough zones.
 fn layout(status: &Status, members: u64) -> CheckResults {
     let n = status.layout.n;
@@ -321,7 +330,10 @@ mod tests {
     #[test]
     fn whatever_is_wrong_is_named_with_what_to_do() {
         type Change = fn(&mut Json);
-        let cases: [(&str, Verdict, &str, Change); 11] = [
+        let cases: [(&str, Verdict, &str, Change); 12] = [
+            ("layout", Warn, "with 16 partitions, each of 4 nodes holds only about 12, too few", |node| {
+                node["says"]["node"]["shards"] = 8.into();
+            }),
             ("nodes", Bad, "n1: it is down: start it again", |node| {
                 node["colour"] = "red".into();
                 node["says"] = Json::Null;

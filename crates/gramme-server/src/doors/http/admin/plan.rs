@@ -2,6 +2,7 @@
 //! volume and duration are this node's estimates, based on its own store size and background work budget.
 
 use super::changes::{layout_id, layout_number};
+use crate::config::partitions::ClusterSize;
 use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
@@ -36,7 +37,16 @@ pub(crate) async fn report(service: &Service) -> Result<api::Plan, Problem> {
     };
     let keys = super::repair::keys(service).await?;
     let own = LocalStats::new(service.store.stats().stored_bytes, keys, &service.statuses().await);
-    Ok(describe(&planned, own))
+    let mut plan = describe(&planned, own);
+    plan.warnings.extend(outgrown(planned.plan.last(), service.shards.count()));
+    Ok(plan)
+}
+
+/// Returns a warning if the layout has too few partitions for its members, assuming that each has as many shards as this node.
+fn outgrown(layout: &Layout, shards: usize) -> Option<String> {
+    let size =
+        ClusterSize { nodes: layout.members().len() as u64, shards: shards as u64, n: layout.n() as u64 };
+    size.outgrows(layout.partitions() as u64)
 }
 
 /// This node's statistics, on which the estimate is based. The estimate assumes that all other nodes are similar.
@@ -219,6 +229,14 @@ mod tests {
         let moved: u64 = versions.iter().map(|version| version["replicas"].as_u64().unwrap()).sum();
         assert_eq!((versions.len(), moved), (planned.plan.chain().len(), 48));
         assert_eq!(versions.last().unwrap()["hash"], body["hash"]);
+    }
+
+    #[test]
+    fn a_plan_warns_when_the_cluster_outgrows_its_partitions() {
+        let planned = a_fourth_joins();
+        assert_eq!(outgrown(planned.plan.last(), 16), None);
+        let warning = outgrown(planned.plan.last(), 32).unwrap();
+        assert!(warning.starts_with("with 64 partitions, each of 4 nodes holds only about 48"), "{warning}");
     }
 
     #[test]
