@@ -53,6 +53,9 @@ pub struct NodeOverview {
     pub colour: Colour,
     /// The member's fraction of all replicas.
     pub share: f64,
+    /// The requests per second to the member's partitions. Only in the compact form, where it replaces each status's `load.carries`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub carries_per_s: Option<f64>,
     /// The most serious problem comes first.
     pub problems: Vec<Problem>,
     pub in_outage: bool,

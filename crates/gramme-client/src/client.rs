@@ -11,6 +11,7 @@ use crate::session::Session;
 use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of, parse_read};
 use bytes::Bytes;
 use gramme_api::requests::{Commit, PauseTransfers};
+use hyper::header::HeaderValue;
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -248,6 +249,17 @@ impl Client {
         self.json(&request).await
     }
 
+    /// Like [`Client::overview`], but without each member's view of its healthy peers, so it is much smaller in a large cluster. Earlier
+    /// releases send the full overview.
+    pub async fn compact_overview(&self) -> Result<Json, Error> {
+        self.json(&NodeRequest { timeout: Some(OVERVIEW_TIMEOUT), ..compact(OVERVIEW) }).await
+    }
+
+    /// Like [`Client::status_of`], but without the members that are up. Earlier releases send the full status.
+    pub async fn compact_status_of(&self, node: &str) -> Result<Json, Error> {
+        parse_json(self.exchange.call_at(&self.exchange.base_url(node)?, &compact(STATUS)).await?)
+    }
+
     /// Returns the status of `node`, which is one of [`Client::nodes`].
     pub async fn status_of(&self, node: &str) -> Result<Json, Error> {
         let request = NodeRequest::new(Method::GET, STATUS.to_string());
@@ -392,6 +404,13 @@ impl Client {
     pub(crate) async fn json(&self, request: &NodeRequest) -> Result<Json, Error> {
         parse_json(self.exchange.call(request).await?)
     }
+}
+
+/// Returns a request for the compact form of a report.
+fn compact(path: &str) -> NodeRequest {
+    let mut request = NodeRequest::new(Method::GET, path.to_string());
+    request.headers.insert("prefer", HeaderValue::from_static("return=minimal"));
+    request
 }
 
 fn parse_json(response: NodeResponse) -> Result<Json, Error> {

@@ -131,6 +131,7 @@ fn node_overview(member: &Member<'_>, cluster: &Cluster<'_>, slots: u64) -> Node
         state: member.state.clone(),
         colour: member.state.colour(),
         share: member.described.slots as f64 / slots as f64,
+        carries_per_s: None,
         problems: problems::find(member, cluster),
         in_outage: cluster.in_outage.contains(member.name),
         error: member.status.as_ref().err().cloned(),

@@ -233,3 +233,33 @@ fn failed_requests_for_data_change_the_verdict() {
     assert!(sentence.ends_with("% of requests failed in the last 30 s"), "{sentence}");
     assert_eq!(overview["asked"]["latency"]["requests"], serde_json::json!({ "total": 11, "failed": 10 }));
 }
+
+#[test]
+fn the_compact_overview_has_the_same_size_for_each_node_in_a_larger_cluster() {
+    let bytes_per_node = |nodes: usize| {
+        let cluster = Cluster::start(&ClusterConfig { nodes, shards: &[1], ..THREE });
+        cluster.put(0, "/v1/kv/b/k", b"one").is(204);
+        let mut compact = Json::Null;
+        crate::cluster::until(|| {
+            let prefer = [("prefer", "return=minimal")];
+            compact = cluster.request(0, "GET", "/v1/cluster/overview", &prefer, b"").is(200).json();
+            compact["nodes"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|node| node["says"]["members"] == Json::Array(Vec::new()))
+        })
+        .expect("all nodes respond, and see each other as up");
+        let carrying = compact["nodes"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|node| node["carries_per_s"].as_f64().unwrap() > 0.0);
+        assert_eq!(carrying.count(), 3, "the key's homes");
+        let full = cluster.get(0, "/v1/cluster/overview").is(200).json();
+        assert_eq!(full["nodes"][0]["says"]["members"].as_array().unwrap().len(), nodes);
+        compact.to_string().len() / nodes
+    };
+    let (small, large) = (bytes_per_node(3), bytes_per_node(8));
+    assert!(large <= small + small / 10, "{small} and {large} bytes for each node");
+}

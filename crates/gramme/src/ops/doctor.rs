@@ -93,7 +93,7 @@ impl Doctor {
     }
 
     async fn examine(&self, client: &Client) -> Result<(Vec<Finding>, BTreeMap<String, Reading>), Failure> {
-        let mut overview: Overview = parse(&client.overview().await?)?;
+        let mut overview: Overview = parse(&client.compact_overview().await?)?;
         if !self.json {
             overview.nodes.sort_by_cached_key(|node| natural::key(&node.name));
         }

@@ -40,7 +40,9 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
-            let mut response = client.overview().await?;
+            let prints_response = self.json && !self.load;
+            let mut response =
+                if prints_response { client.overview().await? } else { client.compact_overview().await? };
             let mut overview: Overview = parse(&response)?;
             if !self.json {
                 overview.nodes.sort_by_cached_key(|node| natural::key(&node.name));

@@ -86,7 +86,7 @@ async fn poll(client: &Client, with_load: bool) -> Result<Snapshot, Error> {
         // If no node reports its load, the screen shows none.
         Load::from_responses(responses).ok()
     };
-    let (overview, load) = tokio::join!(client.overview(), loads);
+    let (overview, load) = tokio::join!(client.compact_overview(), loads);
     Ok((overview?, load))
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod buckets;
 pub(crate) mod busy;
 pub(crate) mod changes;
 pub(crate) mod cluster;
+mod compact;
 pub(crate) mod load;
 pub(crate) mod names;
 pub(crate) mod overview;

@@ -32,7 +32,7 @@ pub(super) async fn read(client: &Client, node: &str) -> Option<(String, Reading
     let mut best: Option<(String, Reading)> = None;
     for _ in 0..SAMPLES {
         let (sent_ms, sent) = (wall_ms(), Instant::now());
-        let Ok(status) = client.status_of(node).await else { break };
+        let Ok(status) = client.compact_status_of(node).await else { break };
         let round_trip_ms = sent.elapsed().as_secs_f64() * 1000.0;
         let Ok(status) = parse::<Status>(&status) else { break };
         let Some(time_ms) = status.machine.time_ms else { break };

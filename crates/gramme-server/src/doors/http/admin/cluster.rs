@@ -1,6 +1,7 @@
 //! Handles requests about this node and its cluster: status, load, the homes of a key, health and metrics.
 
 use super::busy;
+use super::compact::{self, Form};
 use super::load;
 use super::names::key_name;
 use crate::doors::http::admit;
@@ -45,9 +46,12 @@ pub(crate) async fn status(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
-    let status = local_status(&service).await;
+    let mut status = local_status(&service).await;
     if admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics)) {
-        return Ok(Json(status).into_response());
+        if Form::preferred(&parts.headers) == Form::Compact {
+            compact::status(&mut status);
+        }
+        return Ok(compact::varies(Json(status).into_response()));
     }
     let api::Status { cluster, version, members, .. } = status;
     let address = |api::Member { id, name, http, resp, .. }| api::MemberAddress { id, name, http, resp };

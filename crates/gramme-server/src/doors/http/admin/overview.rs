@@ -1,7 +1,7 @@
 //! Handles `/v1/cluster/overview`: the status of every member, and what [`crate::telemetry::health`] concludes from them. The node queries
 //! the members through their HTTP doors, like a client.
 //!
-//! Invariant: the members are queried at most once per [`CACHE_TTL`], however many clients call this.
+//! Invariant: the members are queried at most once per [`CACHE_TTL`] for each form, however many clients call this.
 
 mod change;
 mod fetch;
@@ -9,6 +9,7 @@ pub(crate) mod latency;
 pub(crate) mod sizes;
 
 use super::cluster;
+use super::compact::{self, Form};
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
@@ -30,7 +31,8 @@ use tokio::time::Instant;
 /// Caches the latest results of querying all members.
 #[derive(Default)]
 pub(crate) struct Overview {
-    status: CachedBody,
+    full: CachedBody,
+    compact: CachedBody,
     latency: CachedBody,
     sizes: sizes::Latest,
 }
@@ -65,27 +67,34 @@ pub(crate) async fn overview(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(cached.status.get_or_refresh(gather(&service)).await)
+    let form = Form::preferred(&parts.headers);
+    let cache = if form == Form::Compact { &cached.compact } else { &cached.full };
+    Ok(compact::varies(cache.get_or_refresh(gather(&service, form)).await))
 }
 
-async fn gather(service: &Service) -> overview::Overview {
+async fn gather(service: &Service, form: Form) -> overview::Overview {
     let own_status = cluster::local_status(service).await;
     let ring = service.cluster.ring();
 
     let reports = futures_util::future::join_all(
-        own_status.members.iter().map(|member| member_status(service, &own_status, member)),
+        own_status.members.iter().map(|member| member_status(service, &own_status, member, form)),
     );
     let (reports, change) = tokio::join!(reports, change::gather(service));
-    health::overview(own_status, &reports, change, Layouts { reads: &ring.reads, newest: &ring.newest })
+    let mut overview =
+        health::overview(own_status, &reports, change, Layouts { reads: &ring.reads, newest: &ring.newest });
+    if form == Form::Compact {
+        compact::overview(&mut overview);
+    }
+    overview
 }
 
 /// Returns the status of a member.
-async fn member_status(service: &Service, own_status: &Status, member: &Member) -> StatusResult {
+async fn member_status(service: &Service, own_status: &Status, member: &Member, form: Form) -> StatusResult {
     if member.is_self {
         return Ok(own_status.clone().into());
     }
     let status: Verbatim<Status> =
-        fetch::get(service, &member.id, &member.http, "/v1/cluster/status").await?;
+        fetch::get_as(service, &member.id, &member.http, "/v1/cluster/status", form).await?;
     if status.node.id != member.id || status.cluster != own_status.cluster {
         return Err("another node answers there".into());
     }

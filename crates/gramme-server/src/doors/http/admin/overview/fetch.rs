@@ -3,6 +3,7 @@
 //! plaintext, unless this node requires TLS of its own clients. Any other handshake failure, such as an invalid certificate, is an error.
 
 use crate::config::tls::{Secured, Tls};
+use crate::doors::http::admin::compact::Form;
 use crate::service::Service;
 use crate::service::node_auth;
 use axum::body::Body;
@@ -26,12 +27,29 @@ pub(super) async fn get<T: DeserializeOwned>(
     address: &str,
     path: &str,
 ) -> Result<T, String> {
-    let result = tokio::time::timeout(TIMEOUT, connect_and_get(service, id, address, path)).await;
+    get_as(service, id, address, path, Form::Full).await
+}
+
+/// Like [`get`], but asks for the response in the given form.
+pub(super) async fn get_as<T: DeserializeOwned>(
+    service: &Service,
+    id: &str,
+    address: &str,
+    path: &str,
+    form: Form,
+) -> Result<T, String> {
+    let result = tokio::time::timeout(TIMEOUT, connect_and_get(service, id, address, path, form)).await;
     let json = result.map_err(|_| "it does not answer in time".to_owned())??;
     T::deserialize(&json).map_err(|e| format!("its response cannot be parsed: {e}"))
 }
 
-async fn connect_and_get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
+async fn connect_and_get(
+    service: &Service,
+    id: &str,
+    address: &str,
+    path: &str,
+    form: Form,
+) -> Result<Value, String> {
     let connect = || async { TcpStream::connect(address).await.map_err(|e| e.to_string()) };
     if let Some(tls) = &service.cluster.tls {
         // A node's certificate is issued for the host of its peer address.
@@ -39,10 +57,10 @@ async fn connect_and_get(service: &Service, id: &str, address: &str, path: &str)
         let peer = ring.peers.iter().find(|(node, _)| node.to_string() == id);
         let named = peer.map_or(address, |(_, peer)| &peer.address);
         if let Some(secured) = handshake(tls, named, connect().await?).await? {
-            return send_get(secured, service, address, path).await;
+            return send_get(secured, service, address, path, form).await;
         }
     }
-    send_get(connect().await?, service, address, path).await
+    send_get(connect().await?, service, address, path, form).await
 }
 
 /// Starts TLS with the node whose certificate is issued for the host of `named`. Returns `None` if the request may fall back to plaintext.
@@ -68,11 +86,13 @@ async fn send_get(
     service: &Service,
     address: &str,
     path: &str,
+    form: Form,
 ) -> Result<Value, String> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(socket)).await.map_err(|e| e.to_string())?;
     let mut request =
         Request::get(path).header(header::HOST, address).body(Body::empty()).map_err(|e| e.to_string())?;
+    form.request(request.headers_mut());
     if let Some(token) = &service.token {
         let bearer = HeaderValue::from_str(&format!("Bearer {}", token.reveal()));
         let mut bearer = bearer.map_err(|_| "the token cannot be sent in a header".to_owned())?;

@@ -28,7 +28,8 @@ const isData = () => address.read(window.location.hash) !== null;
 async function show() {
   // Behind a balancer a node of an older release may answer, which does not tell the past.
   const recalled = history.hasGap(performance.now()) && session.ask('v1/cluster/overview/latency').catch(() => ({ nodes: [] }));
-  const [overview, past] = await Promise.all([session.ask('v1/cluster/overview'), recalled]);
+  const compact = session.send('v1/cluster/overview', { headers: { prefer: 'return=minimal' } });
+  const [{ json: overview }, past] = await Promise.all([compact, recalled]);
   if (overview.asked.layout.hash !== layout) {
     markRing = ring.draw(byId('ring'), byId('copies'), await session.ask('v1/cluster/ring'), (text) => write(byId('ring-words'), text));
     layout = overview.asked.layout.hash;

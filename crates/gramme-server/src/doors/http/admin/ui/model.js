@@ -57,7 +57,8 @@ export function load(overview) {
   const told = overview.nodes.filter((node) => at(node, 'says.load.requests') !== undefined);
   const total = told.reduce((all, node) => all + perSecond(node, at(node, 'says.load.requests')), 0);
   const hot = new Map();
-  const carried = new Map();
+  // A compact overview has the sums. In a full one, which an older release sends, each node has its own counts.
+  const carried = new Map(overview.nodes.map((node) => [node.name, node.carries_per_s ?? 0]));
   for (const node of told) {
     for (const { partition, requests, homes } of at(node, 'says.load.hottest')) {
       const known = hot.get(partition) || { partition, requests: 0, homes };
