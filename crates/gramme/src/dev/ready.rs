@@ -63,7 +63,8 @@ async fn check_ready(http: &str) -> std::io::Result<bool> {
     Ok(&status[9..] == b"200")
 }
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Generous, because many nodes that start together on few cores respond slowly.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const READY_POLL_MIN: Duration = Duration::from_millis(10);
 const READY_POLL_MAX: Duration = Duration::from_millis(500);
 /// Longer than `READY_POLL_MAX`, because a layout change takes longer than a start.
