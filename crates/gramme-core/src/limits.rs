@@ -356,6 +356,8 @@ pub const HEDGE_AFTER_MS_MAX: u64 = 100;
 pub const HEDGE_PERCENT_MAX: u64 = 5;
 /// The time between two pings to a peer that has sent nothing else.
 pub const PING_MS: u64 = 250;
+/// With no more peers than this, a cluster is small: every shard monitors every peer, and has its own connections to it.
+pub const SMALL_CLUSTER_PEERS_MAX: usize = 9;
 /// If a node's event loop stalls for longer than this, the node refuses the writes that waited in its sockets in the meantime.
 pub const FREEZE_MS: u64 = 500;
 /// How long a node refuses writes after its event loop has stalled. During this time it drains the writes that waited in its sockets.

@@ -1,10 +1,13 @@
-//! Connections to other nodes. Each shard dials its own connection to every peer in the ring ([`dial`]), and accepts those that other nodes
+//! Connections to other nodes. Each shard dials its own connections to the peers in the ring ([`dial`]), and accepts those that other nodes
 //! open. After a handshake in which the two nodes check each other's identity, they exchange messages ([`connection`]). A node that asks to
 //! join is not in the ring yet, so this node accepts its connections but does not dial it. A node that leaves the ring is disconnected.
 //!
-//! Each pair of shards has two connections, one dialled by each side. The one dialled by the node with the smaller id carries all messages
-//! while it is up, and the other is a spare. Using a single connection lets requests and replies share one socket write per peer and
-//! wake-up.
+//! In a small cluster, each pair of shards has two connections, one dialled by each side. The one dialled by the node with the smaller id
+//! carries all messages while it is up, and the other is a spare. Using a single connection lets requests and replies share one socket
+//! write per peer and wake-up.
+//!
+//! In a large cluster, two idle nodes have one connection, which all their shards share ([`trunks`]). Others open under load, and close
+//! when idle.
 //!
 //! Invariant: a shard receives messages only from peers that have proved that they know the cluster's secret, and that are not
 //! decommissioned. At most one process per node may be connected at a time ([`super::net::roster`]).
@@ -21,6 +24,7 @@ mod presence;
 mod relay;
 mod scripts;
 pub(crate) mod sentinel_events;
+mod trunks;
 
 pub(crate) use super::net::roster::{Registration, Roster};
 pub(crate) use cluster_state::ClusterState;
@@ -36,7 +40,7 @@ use crate::runtime::mailbox::{Envelope, MovedConnection, Shards};
 use crate::telemetry::metrics::ShardMetrics;
 use crate::text::canonical_address;
 use bytes::BytesMut;
-use gramme_core::NodeId;
+use connection::Origin;
 use gramme_node::Fact;
 use gramme_wire::hello::Hello;
 use handshake::{Established, PeerError};
@@ -48,7 +52,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// The peer connections of one shard.
@@ -60,9 +63,6 @@ pub(crate) struct Peers {
     relay: Rc<Relay>,
     inbox: Rc<Inbox>,
     metrics: Rc<ShardMetrics>,
-    /// Wakes each peer's dial task. A task is woken when its peer has connected to this node, since dialling back is then likely to
-    /// succeed. It is also woken when its peer leaves the ring.
-    dial_wakeups: RefCell<BTreeMap<NodeId, Rc<Notify>>>,
     logged_errors: RefCell<BTreeMap<String, (String, Instant)>>,
 }
 
@@ -84,7 +84,6 @@ impl Peers {
             relay,
             inbox,
             metrics,
-            dial_wakeups: RefCell::default(),
             logged_errors: RefCell::default(),
         })
     }
@@ -141,7 +140,7 @@ impl Peers {
         let Some(tls) = &self.cluster.tls else {
             let met = timeout(HANDSHAKE_TIMEOUT, handshake::accept(self, &mut socket)).await;
             let met = met.map_err(|_| PeerError::Timeout)??;
-            self.wake_dialer(met.peer.node);
+            self.links.wake_dialer(met.peer.node);
             if self.owns_connection(&met.peer) {
                 let (reader, writer) = socket.into_split();
                 self.run(&met.peer, false, reader, writer, met.read, met.registration).await;
@@ -156,7 +155,7 @@ impl Peers {
             Ok::<_, PeerError>((socket, met))
         });
         let (mut secured, met) = met.await.map_err(|_| PeerError::Timeout)??;
-        self.wake_dialer(met.peer.node);
+        self.links.wake_dialer(met.peer.node);
         if self.owns_connection(&met.peer) {
             let (reader, writer) = tokio::io::split(secured);
             self.run(&met.peer, false, reader, writer, met.read, met.registration).await;
@@ -205,7 +204,10 @@ impl Peers {
         }
         let dialer = if dialed { self.cluster.hello.node } else { peer.node };
         let is_preferred = dialer < self.cluster.hello.node.max(peer.node);
-        let connection = self.links.add(peer.node, peer.features, is_preferred);
+        let is_trunk = self.shard == 0 && (dialed || peer.shard == 0);
+        let origin = Origin { is_dialed: dialed, is_trunk, is_preferred };
+        self.forget_audience();
+        let connection = self.links.add(peer.node, peer.features, origin);
         tokio::task::spawn_local(connection::write_loop(connection.clone(), writer));
         if self.shard == 0 {
             self.relay.compare_scripts(&connection);
@@ -213,8 +215,12 @@ impl Peers {
         let ended = tokio::select! {
             biased;
             () = connection.severed() => Ok(()),
-            ended = connection::read_to_end(self, &connection, reader, read) => ended,
+            ended = connection::read_to_end(self, &connection, registration.session, reader, read) => ended,
         };
+        if ended.is_err() {
+            connection.close();
+        }
+        self.forget_audience();
         self.links.remove(&connection);
         drop(registration);
         if let Err(e) = ended {
@@ -222,9 +228,10 @@ impl Peers {
         }
     }
 
-    fn wake_dialer(&self, node: NodeId) {
-        if let Some(wakeup) = self.dial_wakeups.borrow().get(&node) {
-            wakeup.notify_one();
+    /// Makes shard 0 compute anew which messages its peers want, for example because its connections change.
+    fn forget_audience(&self) {
+        if self.shard == 0 {
+            self.cluster.audience.forget();
         }
     }
 

@@ -81,10 +81,10 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     let inbox = Rc::new(Inbox::default());
     let store = service.store.clone();
     let cluster = service.cluster.clone();
-    let links = Links::new(inbox.clone(), (index == 0).then(|| cluster.clone()));
+    let links = Links::new(inbox.clone(), index, shards.clone(), (index == 0).then(|| cluster.clone()));
     links.limit_queues(service.memory.budget.peer_queue_bytes());
     let (overdue, put_back) = mpsc::unbounded_channel();
-    let relay = Relay::new(cluster.clone(), links.clone(), metrics.clone(), overdue);
+    let relay = Relay::new(cluster.clone(), index, links.clone(), metrics.clone(), overdue);
     let env = TokioEnv::new(
         start,
         index,
@@ -135,7 +135,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         metrics.clone(),
     );
     spawn_local(peers.clone().dial_loop());
-    spawn_local(measure(node.clone(), service.clone(), index, links, inbox.clone(), metrics.clone()));
+    spawn_local(measure(node.clone(), service.clone(), index, links.clone(), inbox.clone(), metrics.clone()));
     if index == 0 {
         spawn_local(service.cluster.interests.clone().sweep_loop());
         let service = service.clone();
@@ -165,7 +165,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     spawn_local(put_back_loop(shard.clone(), put_back));
     let router = http::router(service.clone(), doors.overview)
         .layer(map_response_with_state(service.clone(), close_if_stopping));
-    let receiver = Receiver { start, serve, router, shard, redis: doors.redis, inbox, peers };
+    let receiver = Receiver { start, serve, router, shard, redis: doors.redis, inbox, peers, links };
     let mut phase = service.phase.clone();
     if opened.send(Ok(())).is_err() {
         return;
@@ -197,6 +197,7 @@ struct Receiver {
     redis: Arc<resp::Shared>,
     inbox: Rc<Inbox>,
     peers: Rc<Peers>,
+    links: Rc<Links>,
 }
 
 impl Receiver {
@@ -218,6 +219,8 @@ impl Receiver {
             Envelope::Client(permit, socket) => self.accept_client(permit, socket),
             Envelope::NewPeer(socket) => self.peers.accept(socket),
             Envelope::Peer(connection) => self.peers.adopt(*connection),
+            Envelope::Trunk { peer, features } => self.links.set_trunk(peer, features),
+            Envelope::Outbound(outbound) => self.shard.relay.send_outbound(*outbound),
             Envelope::Drain(done) => {
                 spawn_local(async move {
                     node.drain().await;

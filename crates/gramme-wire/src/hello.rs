@@ -372,7 +372,10 @@ pub const EXTENDS: u64 = 1;
 pub const PUBSUB: u64 = 1 << 3;
 /// Feature bit: the node runs Redis commands in rounds ([`crate::transact`]).
 pub const COMMANDS: u64 = 1 << 6;
-pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS;
+/// Feature bit: when its peer shuts down one direction of a connection, the node still sends what it has queued. So the peer can close an
+/// idle connection without losing a message.
+pub const IDLE_CLOSE: u64 = 1 << 10;
+pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | IDLE_CLOSE;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

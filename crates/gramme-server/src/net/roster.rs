@@ -23,6 +23,7 @@ pub(crate) struct Roster {
 struct Present {
     boot: u64,
     connections: usize,
+    session: u64,
 }
 
 /// The addresses (`host:port`) at which clients reach a member. An address is empty if the member has no such door.
@@ -36,6 +37,8 @@ pub(crate) struct Doors {
 pub(crate) struct Registration {
     roster: Arc<Roster>,
     node: NodeId,
+    /// A number that all connections to the peer share, until none of them is left.
+    pub(crate) session: u64,
 }
 
 impl std::fmt::Debug for Registration {
@@ -86,17 +89,19 @@ impl Roster {
     }
 
     fn try_register(self: &Arc<Self>, peer: &Hello) -> Option<Registration> {
-        {
+        let session = {
             let mut present = self.present();
-            let entry = present.entry(peer.node).or_insert(Present { boot: peer.boot, connections: 0 });
+            let first = || Present { boot: peer.boot, connections: 0, session: crate::os::random::word() };
+            let entry = present.entry(peer.node).or_insert_with(first);
             if entry.boot != peer.boot {
                 return None;
             }
             entry.connections += 1;
-        }
+            entry.session
+        };
         let doors = Doors { http: peer.http.clone(), resp: peer.resp.clone() };
         self.doors.lock().unwrap_or_else(PoisonError::into_inner).insert(peer.node, doors);
-        Some(Registration { roster: self.clone(), node: peer.node })
+        Some(Registration { roster: self.clone(), node: peer.node, session })
     }
 
     fn present(&self) -> MutexGuard<'_, BTreeMap<NodeId, Present>> {

@@ -2,7 +2,7 @@
 //! changes.
 
 use super::channels::Channels;
-use super::interests::Interests;
+use super::interests::{Audience, Interests};
 use super::scripts::Scripts;
 use super::{Presence, Roster};
 use crate::config::identity::Identity;
@@ -11,6 +11,7 @@ use crate::os::clock::wall_ms;
 use crate::users::Users;
 use gramme_core::context::Secret;
 use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_node::{Peer, Ring};
 use gramme_wire::hello::Hello;
@@ -32,6 +33,7 @@ pub(crate) struct ClusterState {
     ring: watch::Sender<Arc<Ring>>,
     /// Whether some member runs an older release that cannot run Redis commands in rounds.
     has_older_member: AtomicBool,
+    is_large: AtomicBool,
     /// The state of this node and its peers that `/readyz` needs.
     pub(crate) presence: Arc<Presence>,
     /// The cluster's users, and its format level.
@@ -40,6 +42,8 @@ pub(crate) struct ClusterState {
     pub(crate) channels: Channels,
     /// The summary of those subscriptions that other nodes get.
     pub(crate) interests: Arc<Interests>,
+    /// The summary of the other nodes' subscriptions.
+    pub(super) audience: Audience,
     pub(crate) scripts: Scripts,
     /// How far this machine's clock is ahead of cluster time, in milliseconds.
     pub(crate) clock_ahead_ms: AtomicI64,
@@ -67,10 +71,12 @@ impl ClusterState {
             seeds,
             ring,
             has_older_member: AtomicBool::new(false),
+            is_large: AtomicBool::new(false),
             presence: Arc::default(),
             users: Users::default(),
             channels: Channels::default(),
             interests: Interests::new(),
+            audience: Audience::default(),
             scripts: Scripts::default(),
             clock_ahead_ms: AtomicI64::new(0),
         }
@@ -94,7 +100,14 @@ impl ClusterState {
 
     pub(crate) fn set_ring(&self, ring: Arc<Ring>) {
         self.has_older_member.store(!ring.without_rounds.is_empty(), Ordering::Relaxed);
+        self.is_large.fetch_or(ring.peers.len() > SMALL_CLUSTER_PEERS_MAX, Ordering::Relaxed);
         self.ring.send_replace(ring);
+    }
+
+    /// Whether the shards share [trunks](super::trunks). Once they do, they keep doing so until the process ends, since a shard that
+    /// stopped would have no way to its peers until it had dialled them.
+    pub(super) fn is_large(&self) -> bool {
+        self.is_large.load(Ordering::Relaxed)
     }
 
     /// Whether Redis commands run in rounds: all members support them, and the cluster's format level includes collections.

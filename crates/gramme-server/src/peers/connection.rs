@@ -4,6 +4,7 @@
 use super::Peers;
 use super::handshake::PeerError;
 use super::interests::Exchange;
+use super::trunks::is_traffic;
 use crate::net::sending::write_all;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
@@ -11,6 +12,7 @@ use gramme_core::limits::{
     PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX, PUBSUB_QUEUE_BYTES_MAX, PUBSUB_QUEUE_FRAMES_MAX,
 };
 use gramme_node::Event;
+use gramme_wire::hello::IDLE_CLOSE;
 use gramme_wire::pubsub::PubSub;
 use gramme_wire::{Body, FrameReader, Kind, Message, Outgoing, PeerReply, PeerRequest, WireError, peer};
 use std::cell::{Cell, RefCell};
@@ -19,14 +21,26 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+/// How a connection came about.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Origin {
+    /// Whether this node dialled it.
+    pub(super) is_dialed: bool,
+    /// Whether it joins the first shards of the two nodes.
+    pub(super) is_trunk: bool,
+    /// Whether the node with the smaller id dialled it.
+    pub(super) is_preferred: bool,
+}
+
 /// The sending half of a connection, as the shard uses it.
 pub(super) struct Connection {
     pub(super) number: u64,
     pub(super) peer: NodeId,
     /// The optional protocol features that the peer supports.
     features: u64,
-    /// Whether this connection was dialled by the node with the smaller id. If so, it carries all messages while it is up.
-    pub(super) is_preferred: bool,
+    pub(super) origin: Origin,
+    /// Whether the connection has carried traffic in either direction in the current interval.
+    pub(super) was_used: Cell<bool>,
     pub(super) queue_bytes_max: usize,
     /// Which published messages each side wants on this connection.
     pub(super) interests: Exchange,
@@ -38,18 +52,20 @@ pub(super) struct Connection {
     /// How many bytes the writer has taken from the queue and not written yet.
     in_write: Cell<usize>,
     writer: RefCell<Option<Waker>>,
+    finishing: Cell<bool>,
     closed: Cell<bool>,
     severed: Cell<bool>,
     reader: RefCell<Option<Waker>>,
 }
 
 impl Connection {
-    pub(super) fn new(number: u64, peer: NodeId, features: u64, is_preferred: bool) -> Connection {
+    pub(super) fn new(number: u64, peer: NodeId, features: u64, origin: Origin) -> Connection {
         Connection {
             number,
             peer,
             features,
-            is_preferred,
+            origin,
+            was_used: Cell::new(true),
             queue_bytes_max: PEER_QUEUE_BYTES_MAX,
             interests: Exchange::default(),
             queued: RefCell::default(),
@@ -58,6 +74,7 @@ impl Connection {
             was_batched: Cell::new(false),
             in_write: Cell::new(0),
             writer: RefCell::default(),
+            finishing: Cell::new(false),
             closed: Cell::new(false),
             severed: Cell::new(false),
             reader: RefCell::default(),
@@ -69,15 +86,21 @@ impl Connection {
         if message.body.required_features() & !self.features != 0 {
             return false;
         }
+        self.note_use(message);
         self.is_urgent.set(self.is_urgent.get() || is_urgent(&message.body));
         self.put(PEER_QUEUE_MESSAGES_MAX, self.queue_bytes_max, |queued| peer::queue(message, queued))
     }
 
     /// Queues a pub/sub frame. Returns `false` if the queue is too long, the connection has closed, or the peer would skip the frame.
     pub(super) fn queue_pubsub(&self, frame: &PubSub) -> bool {
+        self.was_used.set(true);
         let bytes_max = PUBSUB_QUEUE_BYTES_MAX.min(self.queue_bytes_max / 2);
         self.features & frame.required_features() == frame.required_features()
             && self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
+    }
+
+    fn note_use(&self, message: &Message) {
+        self.was_used.set(self.was_used.get() || is_traffic(message));
     }
 
     /// Queues a frame, unless the queue has reached `frames_max` or `bytes_max`.
@@ -90,7 +113,7 @@ impl Connection {
         let mut queued = self.queued.borrow_mut();
         let full =
             self.queued_messages.get() >= frames_max || queued.remaining() + self.in_write.get() >= bytes_max;
-        if full || self.closed.get() {
+        if full || !self.is_open() {
             return false;
         }
         if let Err(e) = write(&mut queued) {
@@ -100,6 +123,23 @@ impl Connection {
         self.queued_messages.set(self.queued_messages.get() + 1);
         self.wake();
         true
+    }
+
+    /// Whether the connection takes messages.
+    pub(super) fn is_open(&self) -> bool {
+        !self.closed.get() && !self.finishing.get()
+    }
+
+    /// Whether this node may end the connection with [`Connection::finish`]. Only the side that dialled does so.
+    pub(super) fn may_finish(&self) -> bool {
+        self.origin.is_dialed && self.features & IDLE_CLOSE != 0
+    }
+
+    /// Takes no more messages, sends those that are queued, and then shuts down this direction. The peer responds by doing the same, so
+    /// nothing is lost in either direction.
+    pub(super) fn finish(&self) {
+        self.finishing.set(true);
+        self.wake();
     }
 
     /// Stops sending. Messages that the peer has already sent still arrive.
@@ -143,20 +183,20 @@ impl Connection {
     }
 
     /// Waits for queued messages and swaps them into `taken`, which must be empty. Returns `false` once the connection
-    /// is closed.
+    /// is closed, or has finished.
     async fn take(&self, taken: &mut Outgoing) -> bool {
         poll_fn(|cx| {
-            if self.closed.get() || !self.queued.borrow().is_empty() {
+            if !self.is_open() || !self.queued.borrow().is_empty() {
                 return Poll::Ready(());
             }
             *self.writer.borrow_mut() = Some(cx.waker().clone());
             Poll::Pending
         })
         .await;
-        if !self.closed.get() {
+        if self.is_open() {
             self.gather().await;
         }
-        if self.closed.get() {
+        if self.closed.get() || self.queued.borrow().is_empty() {
             return false;
         }
         std::mem::swap(taken, &mut *self.queued.borrow_mut());
@@ -239,6 +279,7 @@ pub(super) async fn write_loop(connection: Rc<Connection>, mut writer: impl Asyn
 pub(super) async fn read_to_end(
     peers: &Peers,
     connection: &Rc<Connection>,
+    session: u64,
     mut reader: impl AsyncRead + Unpin,
     mut buf: BytesMut,
 ) -> Result<(), PeerError> {
@@ -248,8 +289,9 @@ pub(super) async fn read_to_end(
         while let Some(frame) = frames.next(&mut buf)? {
             let result = match frame.kind {
                 Kind::Message => peer::decode(frame.body)
-                    .map(|message| route(peers, connection, message, &mut for_other_shards)),
+                    .map(|message| route(peers, connection, session, message, &mut for_other_shards)),
                 Kind::PubSub => {
+                    connection.was_used.set(true);
                     PubSub::decode(&frame.body).map(|frame| peers.relay.receive(connection, frame))
                 }
                 other => Err(WireError::Unexpected(other)),
@@ -277,9 +319,18 @@ pub(super) async fn read_to_end(
     }
 }
 
-fn route(peers: &Peers, connection: &Connection, message: Message, for_other_shards: &mut [Vec<Event>]) {
+fn route(
+    peers: &Peers,
+    connection: &Connection,
+    session: u64,
+    message: Message,
+    for_other_shards: &mut [Vec<Event>],
+) {
     let shard = message.shard(for_other_shards.len());
-    let event = Event::Message { from: connection.peer, connection: connection.number, message };
+    connection.note_use(&message);
+    // In a large cluster, the delays that shard 0 measures on the trunk apply to all connections to the same process.
+    let number = if peers.links.is_large() { session } else { connection.number };
+    let event = Event::Message { from: connection.peer, connection: number, message };
     if shard == peers.shard {
         peers.inbox.push(event);
     } else {

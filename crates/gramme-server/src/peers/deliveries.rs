@@ -53,13 +53,22 @@ pub(crate) struct Delivery {
     links: Rc<Links>,
     /// The node that keeps a copy of the elements.
     keeper: NodeId,
+    /// Whether the copy went through shard 0. The confirmation must take the same way, to reach the same shard of the keeper.
+    is_by_trunk: bool,
     number: u64,
 }
 
 impl Delivery {
     /// Confirms that the client has the elements, or that they are still in their collection.
     pub(crate) fn end(self) {
-        self.links.send_pubsub(self.keeper, &PubSub::Delivered { number: self.number });
+        self.send(PubSub::Delivered { number: self.number });
+    }
+
+    fn send(&self, frame: PubSub) -> bool {
+        match self.is_by_trunk {
+            true => self.links.trunks.send_pubsub(self.keeper, frame),
+            false => self.links.send_pubsub(self.keeper, &frame),
+        }
     }
 }
 
@@ -75,8 +84,15 @@ impl Deliveries {
         let number = self.last.get().wrapping_add(1);
         self.last.set(number);
         let Taken { key, kind, elements } = taken;
-        let keeper = self.links.send_to_any(number, &PubSub::Taken { number, key, kind, elements })?;
-        Some(Delivery { links: self.links.clone(), keeper, number })
+        let frame = PubSub::Taken { number, key, kind, elements };
+        // Prefer this shard's own connections: the pop could overtake a copy that waits for shard 0.
+        let direct = self.links.directly_connected();
+        let is_by_trunk = direct.is_empty() && self.links.uses_trunks();
+        let mut peers = if is_by_trunk { self.links.trunks.peers() } else { direct };
+        let first = (number % peers.len().max(1) as u64) as usize;
+        peers.rotate_left(first);
+        let to = |keeper| Delivery { links: self.links.clone(), keeper, is_by_trunk, number };
+        peers.into_iter().map(to).find(|delivery| delivery.send(frame.clone()))
     }
 
     /// Keeps the elements of another node's delivery until it is confirmed or overdue.
@@ -115,6 +131,7 @@ impl Deliveries {
 mod tests {
     use super::*;
     use crate::runtime::inbox::Inbox;
+    use crate::runtime::mailbox::Shards;
     use gramme_core::Key;
     use gramme_core::collection::Kind;
     use tokio::task::LocalSet;
@@ -128,7 +145,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn elements_come_back_unless_their_client_has_them_in_time() {
         let (overdue, mut back) = mpsc::unbounded_channel();
-        let deliveries = Deliveries::new(Links::new(Rc::new(Inbox::default()), None), overdue);
+        let deliveries =
+            Deliveries::new(Links::new(Rc::new(Inbox::default()), 0, Shards::new(1, 1), None), overdue);
         let test = async {
             let began = Instant::now();
             deliveries.keep(NodeId(1), 1, taken(b"read"));

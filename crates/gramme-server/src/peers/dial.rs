@@ -1,6 +1,6 @@
-//! Dials other nodes. Each shard dials every peer in the ring at its latest known address, for as long as it is a peer. While some peer is
-//! not connected, the seeds are dialled too: all peers may have moved while this node was down, and a joining node may have an outdated
-//! cluster file.
+//! Dials other nodes. A shard dials a peer at its latest known address, whenever it [needs](super::Links::should_dial) a connection. While
+//! some peer is not connected, the seeds are dialled too: all peers may have moved while this node was down, and a joining node may have an
+//! outdated cluster file.
 //!
 //! Only shard 0 dials seeds, since they serve only to discover the peers and their addresses.
 
@@ -8,6 +8,7 @@ use super::handshake;
 use super::handshake::PeerError;
 use super::{Absence, HANDSHAKE_TIMEOUT, Peers, prepare};
 use gramme_core::NodeId;
+use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_node::{Event, Fact, Ring};
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +29,7 @@ pub(super) enum ExpectedPeer {
 }
 
 impl Peers {
-    /// Maintains a connection to every peer, following changes to the ring. Runs forever.
+    /// Maintains the connections to the peers, following changes to the ring. Runs forever.
     pub(crate) async fn dial_loop(self: Rc<Self>) {
         if self.shard == 0 {
             for seed in self.cluster.seeds.clone() {
@@ -38,13 +39,28 @@ impl Peers {
         let mut rings = self.cluster.rings();
         while rings.changed().await.is_ok() {
             let ring = rings.borrow_and_update().clone();
-            self.follow(&ring);
+            if self.cluster.is_large() && !self.links.is_large() {
+                self.links.become_large();
+                tokio::task::spawn_local(self.clone().close_idle_loop());
+            }
+            // Skips the ring of a large cluster file, for which every shard would dial every peer. Shard 0 is about to set the real one.
+            if self.links.is_large() || ring.peers.len() <= SMALL_CLUSTER_PEERS_MAX {
+                self.follow(&ring);
+            }
+        }
+    }
+
+    async fn close_idle_loop(self: Rc<Self>) {
+        loop {
+            sleep(IDLE_INTERVAL).await;
+            self.links.close_idle();
+            self.forget_audience();
         }
     }
 
     /// Dials new peers, and disconnects nodes that are no longer peers.
     fn follow(self: &Rc<Self>, ring: &Ring) {
-        let before = self.dial_wakeups.take();
+        let before = self.links.dial_wakeups.take();
         let mut wakeups = BTreeMap::new();
         for &node in ring.peers.keys() {
             let wakeup = before.get(&node).cloned().unwrap_or_else(|| {
@@ -59,7 +75,7 @@ impl Peers {
             self.links.sever(*node);
         }
         ring.decommissioned.iter().for_each(|node| self.links.sever(*node));
-        self.dial_wakeups.replace(wakeups);
+        self.links.dial_wakeups.replace(wakeups);
     }
 
     /// Maintains a connection to a node for as long as it is a peer. If the node leaves and becomes a peer again, it gets a new `wakeup`
@@ -68,17 +84,17 @@ impl Peers {
         let mut pause = PAUSE_MIN;
         loop {
             let is_peer =
-                self.dial_wakeups.borrow().get(&node).is_some_and(|latest| Rc::ptr_eq(latest, &wakeup));
+                self.links.dial_wakeups.borrow().get(&node).is_some_and(|latest| Rc::ptr_eq(latest, &wakeup));
             let peer = self.cluster.ring().peers.get(&node).cloned();
             let Some(peer) = peer.filter(|_| is_peer) else { return };
+            if !self.links.should_dial(node) {
+                pause = PAUSE_MIN;
+                self.record_presence(node, None);
+                wakeup.notified().await;
+                continue;
+            }
             let dialed = self.dial_peer(node, &peer.address).await;
-            let absence = dialed.as_ref().err().and_then(PeerError::absence);
-            if absence == Some(Absence::Unstarted) {
-                self.inbox.push(Event::Fact(Fact::Stopped(node)));
-            }
-            if self.shard == 0 {
-                self.cluster.presence.record_dial(node, absence);
-            }
+            self.record_presence(node, dialed.as_ref().err().and_then(PeerError::absence));
             match dialed {
                 Ok(()) => pause = PAUSE_MIN,
                 Err(e) => {
@@ -91,6 +107,20 @@ impl Peers {
                 () = sleep(pause.saturating_sub(PAUSE_MIN) + jitter()) => {}
                 () = wakeup.notified() => {}
             }
+        }
+    }
+
+    /// Records whether a peer seems to be running. In a large cluster, shard 0 tells the other shards, which do not dial a peer that is
+    /// down.
+    fn record_presence(&self, node: NodeId, absence: Option<Absence>) {
+        if absence == Some(Absence::Unstarted) {
+            self.inbox.push(Event::Fact(Fact::Stopped(node)));
+            if self.shard == 0 && self.links.is_large() {
+                self.shards.broadcast(&Fact::Stopped(node), Some(0));
+            }
+        }
+        if self.shard == 0 {
+            self.cluster.presence.record_dial(node, absence);
         }
     }
 
@@ -172,7 +202,7 @@ impl Peers {
     /// is kept even if another connection to that node exists by now, because the seed may already have sent messages on this one.
     fn still_wants(&self, expected: ExpectedPeer, address: &str, met: NodeId) -> bool {
         match expected {
-            ExpectedPeer::Node(node) => self.dial_wakeups.borrow().contains_key(&node),
+            ExpectedPeer::Node(node) => self.links.dial_wakeups.borrow().contains_key(&node),
             ExpectedPeer::Anyone => {
                 self.cluster.roster.met_at(address, met);
                 true
@@ -199,6 +229,8 @@ fn jitter() -> Duration {
     Duration::from_millis(crate::os::random::word() % PAUSE_MIN.as_millis() as u64)
 }
 
+/// In a large cluster, a connection closes after a whole interval without traffic.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The DNS timeout. It allows for a resolver that tries its second server after five seconds.

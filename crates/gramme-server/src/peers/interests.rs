@@ -6,9 +6,11 @@
 //!
 //! Invariant: a subscription begins only when every watcher has applied a filter that contains its slot, or has failed to do so in time.
 
+mod audience;
 mod exchange;
 mod filter;
 
+pub(super) use audience::Audience;
 pub(super) use exchange::Exchange;
 pub(super) use filter::Slot;
 

@@ -1,24 +1,36 @@
-//! One shard's connections to its peers. Chooses the connection for each message, and reports when a peer connects or
-//! disconnects.
+//! One shard's connections to its peers. Chooses the connection for each message, decides which connections to open and close, and reports
+//! when a peer connects or disconnects.
+//!
+//! A peer counts as connected while this shard has a connection to it, or in a large cluster a [trunk](super::trunks).
 
 use super::ClusterState;
-use super::connection::Connection;
+use super::connection::{Connection, Origin};
+use super::trunks::Trunks;
 use crate::runtime::inbox::Inbox;
+use crate::runtime::mailbox::Shards;
 use gramme_core::NodeId;
 use gramme_core::limits::PEER_QUEUE_BYTES_MAX;
 use gramme_node::Event;
 use gramme_wire::Message;
 use gramme_wire::pubsub::PubSub;
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Notify;
 
 pub(crate) struct Links {
     inbox: Rc<Inbox>,
+    shard: usize,
     /// The connections to each peer, with the one to send on first. No list is empty.
     by_peer: RefCell<BTreeMap<NodeId, Vec<Rc<Connection>>>>,
+    pub(super) trunks: Trunks,
+    is_large: Cell<bool>,
+    /// Wakes each peer's dial task: when a connection may be needed, when the peer has connected to this node, since dialling back is then
+    /// likely to succeed, and when the peer leaves the ring.
+    pub(super) dial_wakeups: RefCell<BTreeMap<NodeId, Rc<Notify>>>,
     /// Provides the node names for logging connects and disconnects. Only one shard per process has it.
     names: Option<Arc<ClusterState>>,
     queue_bytes_max: Cell<usize>,
@@ -26,10 +38,19 @@ pub(crate) struct Links {
 
 impl Links {
     /// Starts without connections. When a peer connects or disconnects, an event is put into `inbox`.
-    pub(crate) fn new(inbox: Rc<Inbox>, names: Option<Arc<ClusterState>>) -> Rc<Links> {
+    pub(crate) fn new(
+        inbox: Rc<Inbox>,
+        shard: usize,
+        shards: Shards,
+        names: Option<Arc<ClusterState>>,
+    ) -> Rc<Links> {
         Rc::new(Links {
             inbox,
+            shard,
             by_peer: RefCell::default(),
+            trunks: Trunks::new(shards),
+            is_large: Cell::new(false),
+            dial_wakeups: RefCell::default(),
             names,
             queue_bytes_max: Cell::new(PEER_QUEUE_BYTES_MAX),
         })
@@ -40,13 +61,43 @@ impl Links {
         self.queue_bytes_max.set(bytes_max);
     }
 
+    pub(super) fn is_large(&self) -> bool {
+        self.is_large.get()
+    }
+
+    /// Whether this shard sends through shard 0 when it has no connection of its own.
+    pub(super) fn uses_trunks(&self) -> bool {
+        self.is_large() && self.shard != 0
+    }
+
+    /// Switches to the rules of a large cluster.
+    pub(super) fn become_large(&self) {
+        let new = self.trunks.peers().into_iter().filter(|&peer| !self.is_connected(peer));
+        new.for_each(|peer| self.inbox.push(Event::PeerUp(peer)));
+        self.is_large.set(true);
+    }
+
     /// Queues a message. Returns `false` if there is no connection, its queue is full, or the peer runs a release that would misread the
     /// message.
-    pub(crate) fn send(&self, to: NodeId, message: &Message) -> bool {
-        match self.by_peer.borrow().get(&to).and_then(|connections| connections.first()) {
-            Some(connection) => connection.queue(message),
-            None => false,
+    pub(crate) fn send(&self, to: NodeId, message: Message) -> bool {
+        if let Some(connection) = self.by_peer.borrow().get(&to).and_then(|all| best_of(all)) {
+            return connection.queue(&message);
         }
+        let is_sent = self.uses_trunks() && self.trunks.send(to, message);
+        if self.trunks.has_become_busy(to) {
+            self.wake_dialer(to);
+        }
+        is_sent
+    }
+
+    /// Whether shard 0 may still have messages of this shard to send.
+    pub(crate) fn needs_flush(&self) -> bool {
+        !self.trunks.is_flushed()
+    }
+
+    /// See [`Trunks::flush`].
+    pub(crate) async fn flush(&self) {
+        self.trunks.flush().await;
     }
 
     /// Queues a pub/sub frame for each peer whose connection passes `is_wanted`. Returns those for which it was queued.
@@ -56,63 +107,126 @@ impl Links {
         is_wanted: impl Fn(&Connection) -> bool,
     ) -> BTreeSet<NodeId> {
         let by_peer = self.by_peer.borrow();
-        let best = by_peer.iter().filter_map(|(peer, connections)| Some((*peer, connections.first()?)));
-        best.filter(|(_, connection)| is_wanted(connection) && connection.queue_pubsub(frame))
-            .map(|(peer, _)| peer)
+        let best = by_peer.values().filter_map(|all| best_of(all));
+        best.filter(|connection| is_wanted(connection) && connection.queue_pubsub(frame))
+            .map(|connection| connection.peer)
             .collect()
     }
 
-    /// Queues a pub/sub frame for one peer. Returns whether it was queued.
-    pub(super) fn send_pubsub(&self, peer: NodeId, frame: &PubSub) -> bool {
-        let by_peer = self.by_peer.borrow();
-        by_peer
-            .get(&peer)
-            .and_then(|connections| connections.first())
-            .is_some_and(|best| best.queue_pubsub(frame))
+    /// Returns the connection that this shard sends on, for each peer to which it has one.
+    pub(super) fn best_connections(&self) -> Vec<Rc<Connection>> {
+        self.by_peer.borrow().values().filter_map(|all| best_of(all)).cloned().collect()
     }
 
-    /// Queues a pub/sub frame for one peer, chosen round-robin. Returns that peer, or `None` if no queue accepted the frame.
-    pub(super) fn send_to_any(&self, round_robin: u64, frame: &PubSub) -> Option<NodeId> {
-        let peers: Vec<NodeId> = self.by_peer.borrow().keys().copied().collect();
-        let first = (round_robin % peers.len().max(1) as u64) as usize;
-        peers[first..].iter().chain(&peers[..first]).copied().find(|&peer| self.send_pubsub(peer, frame))
+    /// Queues a pub/sub frame on this shard's own connection to a peer. Returns whether it was queued.
+    pub(super) fn send_pubsub(&self, peer: NodeId, frame: &PubSub) -> bool {
+        let by_peer = self.by_peer.borrow();
+        by_peer.get(&peer).and_then(|all| best_of(all)).is_some_and(|best| best.queue_pubsub(frame))
+    }
+
+    /// Returns the peers to which this shard has its own connection that is not about to be closed as idle.
+    pub(super) fn directly_connected(&self) -> Vec<NodeId> {
+        let by_peer = self.by_peer.borrow();
+        let best = by_peer.values().filter_map(|all| best_of(all));
+        best.filter(|best| best.was_used.get() || !self.uses_trunks()).map(|best| best.peer).collect()
     }
 
     /// Adds a connection after its handshake. Of two connections that the same node has opened, the newer is preferred,
     /// since the older may be broken already.
-    pub(super) fn add(&self, peer: NodeId, features: u64, is_preferred: bool) -> Rc<Connection> {
+    pub(super) fn add(&self, peer: NodeId, features: u64, origin: Origin) -> Rc<Connection> {
         static NUMBER: AtomicU64 = AtomicU64::new(1);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let mut connection = Connection::new(number, peer, features, is_preferred);
+        let mut connection = Connection::new(number, peer, features, origin);
         connection.queue_bytes_max = self.queue_bytes_max.get();
         let connection = Rc::new(connection);
+        if !self.is_connected(peer) {
+            self.report(peer, Some(features));
+        }
         let mut by_peer = self.by_peer.borrow_mut();
         let connections = by_peer.entry(peer).or_default();
-        let at = if is_preferred { 0 } else { connections.iter().take_while(|c| c.is_preferred).count() };
-        connections.insert(at, connection.clone());
-        if connections.len() == 1 {
-            if let Some(names) = &self.names {
-                // Log only the name: a node that has moved may connect before it advertises its new address.
-                tracing::info!(%peer, "{} is connected", names.name_of(peer));
-            }
-            self.inbox.push(Event::PeerUp(peer));
-        }
+        connections.insert(0, connection.clone());
+        connections.sort_by_key(|c| Reverse((c.origin.is_trunk, c.origin.is_preferred)));
         connection
     }
 
+    /// Removes a connection from which nothing more arrives.
     pub(super) fn remove(&self, connection: &Rc<Connection>) {
-        connection.close();
+        connection.finish();
         connection.interests.stop();
         let peer = connection.peer;
-        let mut by_peer = self.by_peer.borrow_mut();
-        let Some(connections) = by_peer.get_mut(&peer) else { return };
-        connections.retain(|c| !Rc::ptr_eq(c, connection));
-        if connections.is_empty() {
-            by_peer.remove(&peer);
-            if let Some(names) = &self.names {
-                tracing::warn!(%peer, "{} is gone: no connection to it is open", names.describe(peer));
+        {
+            let mut by_peer = self.by_peer.borrow_mut();
+            let Some(connections) = by_peer.get_mut(&peer) else { return };
+            connections.retain(|c| !Rc::ptr_eq(c, connection));
+            if connections.is_empty() {
+                by_peer.remove(&peer);
             }
-            self.inbox.push(Event::PeerDown(peer));
+        }
+        if !self.is_connected(peer) {
+            self.report(peer, None);
+        }
+        if self.is_large() {
+            self.wake_dialer(peer);
+        }
+    }
+
+    /// Records that shard 0 is connected to a peer with these features, or with `None`, that it no longer is.
+    pub(crate) fn set_trunk(&self, peer: NodeId, features: Option<u64>) {
+        let was_connected = self.is_connected(peer);
+        self.trunks.set(peer, features);
+        if self.is_connected(peer) != was_connected {
+            self.report(peer, features);
+        }
+        if self.is_large() {
+            self.wake_dialer(peer);
+        }
+    }
+
+    /// Reports that a peer with these features has connected, or with `None`, that it has disconnected.
+    fn report(&self, peer: NodeId, features: Option<u64>) {
+        match (&self.names, features) {
+            // Log only the name: a node that has moved may connect before it advertises its new address.
+            (Some(names), Some(_)) => tracing::info!(%peer, "{} is connected", names.name_of(peer)),
+            (Some(names), None) => {
+                tracing::warn!(%peer, "{} is gone: no connection to it is open", names.describe(peer))
+            }
+            (None, _) => {}
+        }
+        self.inbox.push(if features.is_some() { Event::PeerUp(peer) } else { Event::PeerDown(peer) });
+        if self.shard == 0 {
+            self.trunks.announce(peer, features);
+        }
+    }
+
+    /// Whether this shard should dial a peer. In a small cluster it always does, so that there is a spare connection.
+    pub(super) fn should_dial(&self, peer: NodeId) -> bool {
+        let by_peer = self.by_peer.borrow();
+        let best = by_peer.get(&peer).and_then(|all| best_of(all));
+        match self.shard {
+            _ if !self.is_large() => true,
+            0 => best.is_none_or(|best| !best.origin.is_trunk),
+            _ => best.is_none() && self.trunks.needs_connection(peer),
+        }
+    }
+
+    pub(super) fn wake_dialer(&self, peer: NodeId) {
+        if let Some(wakeup) = self.dial_wakeups.borrow().get(&peer) {
+            wakeup.notify_one();
+        }
+    }
+
+    /// Closes the connections that have been idle since the last call, if a trunk can take their place.
+    pub(super) fn close_idle(&self) {
+        self.trunks.begin_interval();
+        for (&peer, connections) in self.by_peer.borrow().iter() {
+            let trunk = best_of(connections).filter(|best| best.origin.is_trunk);
+            for connection in connections {
+                let is_replaceable =
+                    self.trunks.contains(peer) || trunk.is_some_and(|trunk| !Rc::ptr_eq(trunk, connection));
+                if !connection.was_used.take() && is_replaceable && connection.may_finish() {
+                    connection.finish();
+                }
+            }
         }
     }
 
@@ -123,19 +237,31 @@ impl Links {
         }
     }
 
-    /// Returns whether there is a connection to this node.
     pub(super) fn is_connected(&self, peer: NodeId) -> bool {
-        self.by_peer.borrow().contains_key(&peer)
+        self.by_peer.borrow().contains_key(&peer) || self.is_large() && self.trunks.contains(peer)
     }
 
     /// Returns how many peers are connected.
     pub(crate) fn connected(&self) -> usize {
-        self.by_peer.borrow().len()
+        let by_peer = self.by_peer.borrow();
+        let trunks = if self.is_large() { self.trunks.peers() } else { Vec::new() };
+        by_peer.len() + trunks.iter().filter(|peer| !by_peer.contains_key(peer)).count()
+    }
+
+    /// Returns how many sockets this shard has to a peer.
+    #[cfg(test)]
+    pub(super) fn sockets(&self, peer: NodeId) -> usize {
+        self.by_peer.borrow().get(&peer).map_or(0, Vec::len)
     }
 
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.by_peer.borrow().values().flatten().map(|connection| connection.waiting_bytes()).sum()
     }
+}
+
+/// Returns the connection to send on.
+fn best_of(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
+    connections.iter().find(|connection| connection.is_open())
 }
 
 #[cfg(test)]
@@ -149,29 +275,29 @@ mod tests {
     /// Entries of a newer format level go only to nodes that support it.
     #[test]
     fn a_peer_is_sent_nothing_that_it_cannot_read() {
-        let links = Links::new(Rc::new(Inbox::default()), None);
+        let links = Links::new(Rc::new(Inbox::default()), 0, Shards::new(1, 1), None);
         let (older, newer) = (NodeId(1), NodeId(2));
-        links.add(older, 0, true);
-        links.add(newer, USERS, true);
+        links.add(older, 0, Origin::default());
+        links.add(newer, USERS, Origin::default());
         for (name, to_older) in [(Name::Node(NodeId(7)), true), (Name::Level(1), false)] {
             let entry = Entry { stamp: Stamp(7), tie: 0, bytes: Default::default() };
             let entries = Difference { send: vec![(name, entry)], want: Vec::new() };
             let body = PeerRequest::Reconcile(Reconcile::Entries(entries)).into();
             let partition = Message::NO_PARTITION;
             let message = Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body };
-            assert_eq!(links.send(older, &message), to_older);
-            assert!(links.send(newer, &message));
+            assert_eq!(links.send(older, message.clone()), to_older);
+            assert!(links.send(newer, message));
         }
     }
 
     #[test]
     fn a_peer_is_up_from_its_first_connection_to_its_last() {
         let inbox = Rc::new(Inbox::default());
-        let links = Links::new(inbox.clone(), None);
+        let links = Links::new(inbox.clone(), 0, Shards::new(1, 1), None);
         let peer = NodeId(1);
-        let spare = links.add(peer, 0, false);
-        let best = links.add(peer, 0, true);
-        let newer = links.add(peer, 0, false);
+        let spare = links.add(peer, 0, Origin::default());
+        let best = links.add(peer, 0, Origin { is_preferred: true, ..Origin::default() });
+        let newer = links.add(peer, 0, Origin::default());
         let first = |links: &Links| links.by_peer.borrow()[&peer][0].number;
         assert_eq!(first(&links), best.number, "the one that the smaller id dialled carries everything");
         links.remove(&best);

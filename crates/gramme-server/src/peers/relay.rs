@@ -1,5 +1,6 @@
 //! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, shares scripts, and reports blocking
-//! pops in flight ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections.
+//! pops in flight ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections. In a large cluster, only
+//! shard 0 is connected to all peers, so the other relays pass their messages and queries to it.
 //!
 //! A message goes only to the nodes that may have a subscriber for it ([`super::interests`]).
 //! Messages are never resent: if a connection breaks or its queue is full, that node's subscribers miss the message.
@@ -8,6 +9,7 @@ use super::connection::Connection;
 use super::deliveries::{Deliveries, Delivery};
 use super::interests::Slot;
 use super::{ClusterState, Links};
+use crate::runtime::mailbox::Outbound;
 use crate::telemetry::metrics::ShardMetrics;
 use bytes::Bytes;
 use gramme_commands::script::Text;
@@ -22,13 +24,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 pub(crate) struct Relay {
     cluster: Arc<ClusterState>,
     links: Rc<Links>,
     metrics: Rc<ShardMetrics>,
-    /// The number of the last query.
+    /// The number of the last query. Its top byte is the shard, since shard 0 may collect the replies for all.
     last: Cell<u64>,
     open: RefCell<BTreeMap<u64, PendingQuery>>,
     /// Nodes that did not reply in time. Queries do not wait for them until they reply again.
@@ -47,11 +50,12 @@ impl Relay {
     /// `overdue` receives the elements that other nodes popped but did not deliver in time.
     pub(crate) fn new(
         cluster: Arc<ClusterState>,
+        shard: usize,
         links: Rc<Links>,
         metrics: Rc<ShardMetrics>,
         overdue: UnboundedSender<Taken>,
     ) -> Rc<Relay> {
-        let (last, open, silent) = (Cell::new(0), RefCell::default(), RefCell::default());
+        let (last, open, silent) = (Cell::new((shard as u64) << 56), RefCell::default(), RefCell::default());
         let deliveries = Deliveries::new(links.clone(), overdue);
         Rc::new(Relay { cluster, links, metrics, last, open, silent, deliveries })
     }
@@ -64,9 +68,11 @@ impl Relay {
     /// Sends a message to its subscribers at all nodes. Returns how many clients received it, counting the nodes that reply in time.
     pub(crate) async fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
         let own = self.cluster.channels.publish(subject, channel, message);
-        let number = self.next_number();
-        let recipients = self.send_message(number, subject, channel, message);
-        let replies = self.collect_replies(REPLY_TIMEOUT, number, recipients).await;
+        if !self.may_be_wanted(subject, channel) {
+            return own;
+        }
+        let (channel, message) = (channel.clone(), message.clone());
+        let replies = self.query(|number| PubSub::Publish { number, subject, channel, message }).await;
         let clients = |reply| if let PubSub::Received { clients, .. } = reply { clients } else { 0 };
         replies.into_iter().map(clients).fold(own, u64::saturating_add)
     }
@@ -74,24 +80,64 @@ impl Relay {
     /// Sends a script's message or a keyspace notification to its subscribers at all nodes, without waiting for replies.
     pub(crate) fn publish_for_script(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
         self.cluster.channels.publish_relayed(subject, channel, message);
+        if !self.may_be_wanted(subject, channel) {
+            return;
+        }
         // Number 0 means that no reply is expected.
-        self.send_message(0, subject, channel, message);
+        let frame =
+            PubSub::Publish { number: 0, subject, channel: channel.clone(), message: message.clone() };
+        if self.links.uses_trunks() {
+            self.links.trunks.post(Outbound::Broadcast(frame));
+        } else {
+            self.broadcast(&frame);
+        }
     }
 
-    /// Queues a message for the nodes that may have a subscriber, and returns them.
-    fn send_message(
-        &self,
-        number: u64,
-        subject: Subject,
-        channel: &Bytes,
-        message: &Bytes,
-    ) -> BTreeSet<NodeId> {
-        let slots = Slot::of_message(subject, channel);
-        let frame = PubSub::Publish { number, subject, channel: channel.clone(), message: message.clone() };
+    /// Returns `false` if no other node wants the messages of a channel. In a small cluster, [`Relay::broadcast`] finds that out as fast.
+    fn may_be_wanted(&self, subject: Subject, channel: &Bytes) -> bool {
+        !self.links.is_large()
+            || self.cluster.audience.wants(&Slot::of_message(subject, channel)) != Some(false)
+    }
+
+    /// Queues a message for the nodes that may have a subscriber, or any other frame for all nodes that support it. Returns those nodes.
+    fn broadcast(&self, frame: &PubSub) -> BTreeSet<NodeId> {
+        let PubSub::Publish { subject, channel, .. } = frame else {
+            return self.links.multicast(frame, |_| true);
+        };
+        let slots = Slot::of_message(*subject, channel);
         let recipients =
-            self.links.multicast(&frame, |connection| connection.interests.peer_wants(connection, &slots));
+            self.links.multicast(frame, |connection| connection.interests.peer_wants(connection, &slots));
         self.metrics.relayed.inc_by(recipients.len() as u64);
+        if self.links.is_large() && self.cluster.audience.wants(&[]).is_none() {
+            self.cluster.audience.compute(&self.links.best_connections());
+        }
         recipients
+    }
+
+    /// Sends something for another shard. Only shard 0 does this.
+    pub(crate) fn send_outbound(self: &Rc<Self>, outbound: Outbound) {
+        match outbound {
+            Outbound::Message(to, message) => {
+                if !self.links.send(to, message) {
+                    self.metrics.dropped.inc();
+                }
+            }
+            Outbound::Frame(to, frame) => _ = self.links.send_pubsub(to, &frame),
+            Outbound::Broadcast(frame) => _ = self.broadcast(&frame),
+            Outbound::Query { number, frame, limit, replies } => {
+                let (relay, all_replied) = (self.clone(), self.begin_query(number, &frame));
+                // Ignores an error: the client may have disconnected.
+                spawn_local(
+                    async move { _ = replies.send(relay.end_query(number, all_replied, limit).await) },
+                );
+            }
+            Outbound::Flush(done) => {
+                spawn_local(async move {
+                    tokio::task::yield_now().await;
+                    _ = done.send(());
+                });
+            }
+        }
     }
 
     /// Returns how many clients have subscribed to these names.
@@ -142,8 +188,13 @@ impl Relay {
 
     async fn query_within(&self, limit: Duration, request: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
         let number = self.next_number();
-        let recipients = self.links.multicast(&request(number), |_| true);
-        self.collect_replies(limit, number, recipients).await
+        let frame = request(number);
+        if !self.links.uses_trunks() {
+            return self.end_query(number, self.begin_query(number, &frame), limit).await;
+        }
+        let (replies, collected) = oneshot::channel();
+        self.links.trunks.post(Outbound::Query { number, frame, limit, replies });
+        collected.await.unwrap_or_default()
     }
 
     fn next_number(&self) -> u64 {
@@ -151,19 +202,26 @@ impl Relay {
         self.last.get()
     }
 
-    async fn collect_replies(
-        &self,
-        limit: Duration,
-        number: u64,
-        mut missing: BTreeSet<NodeId>,
-    ) -> Vec<PubSub> {
+    /// Sends a query. Returns a channel that reports when all nodes have replied, or `None` if there are none to wait for.
+    fn begin_query(&self, number: u64, frame: &PubSub) -> Option<oneshot::Receiver<()>> {
+        let mut missing = self.broadcast(frame);
         missing.retain(|node| !self.silent.borrow().contains(node));
         if missing.is_empty() {
-            return Vec::new();
+            return None;
         }
         let (done, all_replied) = oneshot::channel();
         let pending = PendingQuery { missing, replies: Vec::new(), done: Some(done) };
         self.open.borrow_mut().insert(number, pending);
+        Some(all_replied)
+    }
+
+    async fn end_query(
+        &self,
+        number: u64,
+        all_replied: Option<oneshot::Receiver<()>>,
+        limit: Duration,
+    ) -> Vec<PubSub> {
+        let Some(all_replied) = all_replied else { return Vec::new() };
         // On timeout, use the replies that have arrived so far.
         let _ = timeout(limit, all_replied).await;
         let Some(pending) = self.open.borrow_mut().remove(&number) else { return Vec::new() };
@@ -187,6 +245,9 @@ impl Relay {
             }
             PubSub::Interests { number, filter } => {
                 connection.interests.set_peer_filter(&filter);
+                if !self.links.uses_trunks() {
+                    self.cluster.audience.widen(connection);
+                }
                 // The node is responsive, so PUBLISH must count its new subscribers.
                 self.silent.borrow_mut().remove(&connection.peer);
                 PubSub::InterestsApplied { number }

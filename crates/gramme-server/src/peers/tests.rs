@@ -1,19 +1,22 @@
 //! Tests which nodes connect as rings change. The shards of several nodes run in one thread, with sockets between them
 //! and no `Node` behind them.
 
+mod large;
+
 use super::*;
 use crate::config::identity::Identity;
 use crate::config::store::Store;
 use crate::telemetry::metrics::Metrics;
-use gramme_core::{ClusterId, Layout, LayoutHash, Member, StoreId};
+use gramme_core::{ClusterId, Layout, LayoutHash, Member, NodeId, StoreId};
 use gramme_node::{Event, Peer, Ring};
 use gramme_storage::memory::MemoryEngine;
+use gramme_wire::hello::FEATURES;
 use std::collections::BTreeSet;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-/// A node with one shard.
+/// One shard of a node.
 struct Host {
     id: NodeId,
     address: String,
@@ -24,7 +27,17 @@ struct Host {
 /// The members of the cluster file. None of them is at the address that the file gives.
 const FILE: [u64; 3] = [1, 2, 3];
 
+/// Starts a node with one shard.
 async fn host(id: u64, seeds: &[&str]) -> Host {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let seeds = seeds.iter().map(|seed| seed.replace("SELF", &address)).collect();
+    let host = start_shard(cluster_state(id, 1, FEATURES, seeds).await, 0, Shards::new(1, 4), address);
+    tokio::task::spawn_local(listen(listener, host.peers.clone()));
+    host
+}
+
+async fn cluster_state(id: u64, shards: u8, features: u64, seeds: Vec<String>) -> Arc<ClusterState> {
     let member = |id: u64| Member {
         id: NodeId(id),
         name: format!("n{id}"),
@@ -37,14 +50,14 @@ async fn host(id: u64, seeds: &[&str]) -> Host {
     let hello = Hello {
         protocol_min: 1,
         protocol_max: 1,
-        features: gramme_wire::hello::FEATURES,
+        features,
         critical: 0,
         cluster: ClusterId(7),
         node: NodeId(id),
         layout: LayoutHash(0),
         store: StoreId(id),
         shard: 0,
-        shards: 1,
+        shards,
         boot: id,
         http: String::new(),
         resp: String::new(),
@@ -52,20 +65,18 @@ async fn host(id: u64, seeds: &[&str]) -> Host {
     };
     let store = Store::Memory(MemoryEngine::new());
     let identity = Identity::open(store, NodeId(id), FILE.map(NodeId)).await.unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let seeds = seeds.iter().map(|seed| seed.replace("SELF", &address)).collect();
-    let cluster = Arc::new(ClusterState::new(hello, *b"sixteen secrets!", identity, None, first, seeds));
-    let inbox = Rc::new(Inbox::default());
-    let links = Links::new(inbox.clone(), None);
-    let metrics = Rc::new(ShardMetrics::new(&Metrics::new("memory"), 0));
-    let peers = {
-        let relay = Relay::new(cluster.clone(), links.clone(), metrics.clone(), mpsc::unbounded_channel().0);
-        Peers::new(cluster, 0, Shards::new(1, 4), links, relay, inbox.clone(), metrics)
-    };
-    tokio::task::spawn_local(listen(listener, peers.clone()));
+    Arc::new(ClusterState::new(hello, *b"sixteen secrets!", identity, None, first, seeds))
+}
+
+fn start_shard(cluster: Arc<ClusterState>, shard: usize, shards: Shards, address: String) -> Host {
+    let (id, inbox) = (cluster.hello.node, Rc::new(Inbox::default()));
+    let links = Links::new(inbox.clone(), shard, shards.clone(), None);
+    let metrics = Rc::new(ShardMetrics::new(&Metrics::new("memory"), shard));
+    let relay =
+        Relay::new(cluster.clone(), shard, links.clone(), metrics.clone(), mpsc::unbounded_channel().0);
+    let peers = Peers::new(cluster, shard, shards, links, relay, inbox.clone(), metrics);
     tokio::task::spawn_local(peers.clone().dial_loop());
-    Host { id: NodeId(id), address, peers, inbox }
+    Host { id, address, peers, inbox }
 }
 
 async fn listen(listener: TcpListener, peers: Rc<Peers>) {
@@ -136,7 +147,7 @@ fn a_peer_that_appears_is_called_and_one_that_leaves_is_let_go_of() {
         assert_eq!(a.peer_events(), [(b.id, true), (b.id, false)]);
         a.ring(&[&b], &[]);
         until(|| a.sees(&b) && b.sees(&a)).await;
-        assert_eq!(a.peers.dial_wakeups.borrow().len(), 1);
+        assert_eq!(a.peers.links.dial_wakeups.borrow().len(), 1);
     });
 }
 
@@ -148,7 +159,7 @@ fn a_node_that_is_no_peer_calls_and_is_heard() {
         joiner.ring(&[&member], &[]);
         until(|| member.sees(&joiner) && joiner.sees(&member)).await;
         member.ring(&[&joiner], &[]);
-        until(|| !member.peers.dial_wakeups.borrow().is_empty()).await;
+        until(|| !member.peers.links.dial_wakeups.borrow().is_empty()).await;
         assert!(member.sees(&joiner), "it is let in, and keeps what it has");
     });
 }

@@ -9,14 +9,17 @@ use crate::config::tls::Secured;
 use crate::net::ConnectionPermit;
 use crate::net::emptied;
 use bytes::BytesMut;
+use gramme_core::NodeId;
 use gramme_node::request::{Call, Response};
 use gramme_node::{Event, Fact};
 use gramme_wire::hello::Hello;
-use gramme_wire::{Failure, Reason};
+use gramme_wire::pubsub::PubSub;
+use gramme_wire::{Failure, Message, Reason};
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 /// A message from another thread to a shard.
@@ -34,6 +37,28 @@ pub(crate) enum Envelope {
     Peer(Box<MovedConnection>),
     /// A request to refuse new calls, and to report when none is in flight and everything is durable.
     Drain(oneshot::Sender<()>),
+    /// Shard 0 is now connected to a peer with these features, or with `None`, no longer is.
+    Trunk { peer: NodeId, features: Option<u64> },
+    /// Something that shard 0 sends for another shard.
+    Outbound(Box<Outbound>),
+}
+
+/// What a shard sends through shard 0's connections.
+#[derive(Debug)]
+pub(crate) enum Outbound {
+    Message(NodeId, Message),
+    Frame(NodeId, PubSub),
+    /// A frame for all peers that it concerns, which do not reply.
+    Broadcast(PubSub),
+    /// Like `Broadcast`, but the replies that arrive within `limit` go back through the channel.
+    Query {
+        number: u64,
+        frame: PubSub,
+        limit: Duration,
+        replies: oneshot::Sender<Vec<PubSub>>,
+    },
+    /// A request to report when all earlier items have had their turn to be written.
+    Flush(oneshot::Sender<()>),
 }
 
 /// A peer connection that is moving from one shard to another.
@@ -152,6 +177,19 @@ impl Shards {
         mailbox.wakeup.notify_one();
     }
 
+    /// Passes something to shard 0 for sending. Returns `false` if its mailbox is half full: the other half is for its own work.
+    pub(crate) fn post_outbound(&self, outbound: Outbound) -> bool {
+        let (mailbox, envelope) = (&self.mailboxes[0], Envelope::Outbound(Box::new(outbound)));
+        let mut envelopes = mailbox.envelopes.lock().unwrap_or_else(PoisonError::into_inner);
+        if envelopes.len() >= ENVELOPES_MAX / 2 {
+            return false;
+        }
+        envelopes.push(envelope);
+        drop(envelopes);
+        mailbox.wakeup.notify_one();
+        true
+    }
+
     /// Sends a fact to every shard but `except`.
     pub(crate) fn broadcast(&self, fact: &Fact, except: Option<usize>) {
         for shard in (0..self.count()).filter(|&shard| Some(shard) != except) {
@@ -187,7 +225,6 @@ const ENVELOPES_MAX: usize = gramme_core::limits::PEER_QUEUE_MESSAGES_MAX;
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use gramme_core::NodeId;
     use gramme_node::request::Request;
 
     fn status() -> Call {

@@ -102,7 +102,7 @@ impl Runtime for TokioEnv {
     }
 
     fn send(&self, to: NodeId, message: Message) -> bool {
-        let sent = self.links.send(to, &message);
+        let sent = self.links.send(to, message);
         if !sent {
             self.metrics.dropped.inc();
         }
@@ -122,7 +122,11 @@ impl Runtime for TokioEnv {
     }
 
     fn yield_now(&self) -> Task {
-        Box::pin(tokio::task::yield_now())
+        if !self.links.needs_flush() {
+            return Box::pin(tokio::task::yield_now());
+        }
+        let links = self.links.clone();
+        Box::pin(async move { _ = tokio::join!(links.flush(), tokio::task::yield_now()) })
     }
 
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {

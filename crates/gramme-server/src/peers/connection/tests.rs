@@ -22,7 +22,7 @@ fn after_all_yields<T>(work: impl Future<Output = T>) -> Option<T> {
 
 #[test]
 fn what_was_queued_before_the_writer_came_leaves_together() {
-    let connection = Connection::new(1, NodeId(1), 0, true);
+    let connection = Connection::new(1, NodeId(1), 0, Default::default());
     let mut taken = Outgoing::new();
     assert!(connection.take(&mut taken).now_or_never().is_none(), "nothing is queued");
     for _ in 0..10 {
@@ -39,7 +39,8 @@ fn what_was_queued_before_the_writer_came_leaves_together() {
 fn the_messages_of_rounds_do_not_wait_for_further_requests() {
     let check = Message { body: PeerRequest::Check { keys: Vec::new() }.into(), ..ping() };
     let polls_for = |message: &Message| {
-        let (connection, mut taken) = (Connection::new(1, NodeId(1), COMMANDS, true), Outgoing::new());
+        let (connection, mut taken) =
+            (Connection::new(1, NodeId(1), COMMANDS, Default::default()), Outgoing::new());
         assert!(connection.queue(&ping()) && connection.queue(message));
         let mut taking = std::pin::pin!(connection.take(&mut taken));
         (1..).find(|_| taking.as_mut().now_or_never().is_some())
@@ -49,11 +50,11 @@ fn the_messages_of_rounds_do_not_wait_for_further_requests() {
 
 #[test]
 fn a_peer_that_does_not_read_fills_its_queue_and_no_more() {
-    let connection = Connection::new(1, NodeId(1), 0, true);
+    let connection = Connection::new(1, NodeId(1), 0, Default::default());
     let queued = (0..).take_while(|_| connection.queue(&ping())).count();
     assert_eq!(queued, PEER_QUEUE_MESSAGES_MAX);
 
-    let connection = Connection::new(2, NodeId(1), 0, true);
+    let connection = Connection::new(2, NodeId(1), 0, Default::default());
     let record = Bytes::from(vec![0; 16 << 20]);
     let body = PeerRequest::merge(Key::new("b", b"k").unwrap(), record, None, Default::default());
     let large = Message { body: body.into(), ..ping() };
@@ -67,15 +68,19 @@ fn a_peer_that_does_not_read_fills_its_queue_and_no_more() {
 #[test]
 fn what_clients_publish_leaves_room_for_writes_and_goes_only_to_peers_that_know_it() {
     let frame = PubSub::Received { number: 1, clients: 1 };
-    assert!(!Connection::new(1, NodeId(1), !PUBSUB, true).queue_pubsub(&frame), "the peer would skip it");
+    assert!(
+        !Connection::new(1, NodeId(1), !PUBSUB, Default::default()).queue_pubsub(&frame),
+        "the peer would skip it"
+    );
     let flush = PubSub::FlushScripts { number: 1 };
-    let is_queued = |features| Connection::new(1, NodeId(1), features, true).queue_pubsub(&flush);
+    let is_queued =
+        |features| Connection::new(1, NodeId(1), features, Default::default()).queue_pubsub(&flush);
     assert_eq!(
         [PUBSUB, PUBSUB | COMMANDS].map(is_queued),
         [false, true],
         "earlier releases share no scripts"
     );
-    let connection = Connection::new(2, NodeId(1), PUBSUB, true);
+    let connection = Connection::new(2, NodeId(1), PUBSUB, Default::default());
     let queued = (0..).take_while(|_| connection.queue_pubsub(&frame)).count();
     assert_eq!(queued, PUBSUB_QUEUE_FRAMES_MAX);
     assert!(connection.queue(&ping()));
@@ -83,11 +88,22 @@ fn what_clients_publish_leaves_room_for_writes_and_goes_only_to_peers_that_know_
 
 #[test]
 fn a_closed_connection_takes_nothing() {
-    let connection = Connection::new(1, NodeId(1), 0, true);
+    let connection = Connection::new(1, NodeId(1), 0, Default::default());
     connection.close();
     assert!(!connection.queue(&ping()));
     assert_eq!(connection.take(&mut Outgoing::new()).now_or_never(), Some(false));
     assert!(connection.severed().now_or_never().is_none(), "what is on its way here still arrives");
     connection.sever();
     assert!(connection.severed().now_or_never().is_some());
+}
+
+#[test]
+fn a_finishing_connection_sends_what_it_has_and_takes_no_more() {
+    let (connection, mut taken) = (Connection::new(1, NodeId(1), 0, Origin::default()), Outgoing::new());
+    assert!(connection.queue(&ping()));
+    connection.finish();
+    assert!(!connection.queue(&ping()));
+    assert_eq!(connection.take(&mut taken).now_or_never(), Some(true));
+    assert!(taken.has_remaining());
+    assert_eq!(connection.take(&mut Outgoing::new()).now_or_never(), Some(false));
 }

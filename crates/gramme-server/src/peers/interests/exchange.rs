@@ -42,6 +42,10 @@ impl Exchange {
         self.filter.replace(Filter::decode(bitmap));
     }
 
+    pub(super) fn peer_filter(&self) -> Option<Filter> {
+        self.filter.borrow().clone()
+    }
+
     /// Sends this node's filter to the peer, now and whenever it changes, until [`Exchange::stop`].
     pub(in crate::peers) fn start_announcing(&self, connection: &Rc<Connection>, interests: &Arc<Interests>) {
         self.announcer.get_or_init(|| {

@@ -85,6 +85,14 @@ impl Filter {
         self.0.clone()
     }
 
+    /// Adds the slots of another filter.
+    pub(super) fn add(&mut self, other: &Filter) {
+        let mut bitmap = Vec::from(std::mem::take(&mut self.0));
+        bitmap.resize(bitmap.len().max(other.0.len()), 0);
+        bitmap.iter_mut().zip(&other.0[..]).for_each(|(byte, more)| *byte |= more);
+        self.0 = bitmap.into();
+    }
+
     pub(super) fn contains_any(&self, slots: &[Slot]) -> bool {
         !self.0.is_empty()
             && slots.iter().any(|slot| self.0.get(slot.byte()).is_some_and(|byte| byte & slot.mask() != 0))

@@ -66,7 +66,8 @@ async fn a_slot_is_withdrawn_only_after_a_whole_interval_without_use() {
 
 #[tokio::test(start_paused = true)]
 async fn an_announcement_is_repeated_until_it_is_acknowledged() {
-    let (interests, connection) = (Interests::new(), Rc::new(Connection::new(1, NodeId(1), FEATURES, true)));
+    let (interests, connection) =
+        (Interests::new(), Rc::new(Connection::new(1, NodeId(1), FEATURES, Default::default())));
     let test = async {
         let queued_after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;
@@ -87,10 +88,10 @@ async fn an_announcement_is_repeated_until_it_is_acknowledged() {
 
 #[test]
 fn a_peer_gets_everything_until_it_has_sent_a_filter() {
-    let older = Connection::new(1, NodeId(1), PUBSUB, true);
+    let older = Connection::new(1, NodeId(1), PUBSUB, Default::default());
     assert!(older.interests.peer_wants(&older, &slots("news")));
     assert_eq!(older.waiting_bytes(), 0, "an earlier release is not asked");
-    let newer = Connection::new(2, NodeId(2), FEATURES, true);
+    let newer = Connection::new(2, NodeId(2), FEATURES, Default::default());
     assert!(newer.interests.peer_wants(&newer, &slots("news")) && newer.waiting_bytes() > 0);
     newer.interests.set_peer_filter(&[]);
     assert!(!newer.interests.peer_wants(&newer, &slots("news")));
