@@ -12,18 +12,20 @@ use crate::env::Mono;
 use gramme_core::NodeId;
 use gramme_core::limits::{CLOCK_REPORT_VALID_MS, CLOCKS_AGREE_MS, FREEZE_MS};
 use gramme_wire::TimeReport;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What one shard knows of its node's and its peers' clocks. Callers pass in the current time.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Clocks {
     peers: BTreeMap<NodeId, Peer>,
+    /// The connected peers that have not replied yet.
+    unreported: BTreeSet<NodeId>,
     /// Cluster time minus the monotonic clock, in milliseconds; `None` while this shard knows no cluster time.
     agreed: Option<i64>,
     sure: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Peer {
     /// The outstanding clock request: its correlation number, and when it was sent.
     pending: Option<(u64, Mono)>,
@@ -45,6 +47,7 @@ impl Clocks {
         let peer = self.peers.get_mut(&from)?;
         let (_, sent_at) = peer.pending.take_if(|(pending, _)| *pending == correlation)?;
         peer.answered = Some(sent_at);
+        self.unreported.remove(&from);
         Some(now.0.saturating_sub(sent_at.0))
     }
 
@@ -73,8 +76,33 @@ impl Clocks {
         before.is_some_and(|before| wall - before > FREEZE_MS as i64)
     }
 
+    /// Takes over the time and the peers' reports from another shard. A peer that has not replied to this shard must still do so.
+    pub(crate) fn adopt(&mut self, other: &Clocks) {
+        if other.agreed.is_none() {
+            return;
+        }
+        (self.agreed, self.sure) = (other.agreed, other.sure);
+        for (id, theirs) in other.peers.iter().filter(|(_, theirs)| theirs.wall.is_some()) {
+            let own = self.peers.entry(*id).or_default();
+            let answered = own.answered.and(own.answered.max(theirs.answered));
+            *own = Peer { pending: own.pending, answered, ..*theirs };
+        }
+    }
+
+    pub(crate) fn connected(&mut self, peer: NodeId) {
+        if !self.has_replied(peer, Mono(0)) {
+            self.unreported.insert(peer);
+        }
+    }
+
+    /// Returns the connected peers that have never replied.
+    pub(crate) fn unreported(&self) -> impl Iterator<Item = NodeId> {
+        self.unreported.iter().copied()
+    }
+
     /// Records that a peer has disconnected. Its earlier replies no longer count.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
+        self.unreported.remove(&peer);
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.pending = None;
             peer.answered = None;

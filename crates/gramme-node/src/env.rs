@@ -9,6 +9,7 @@ use crate::clocks::Clocks;
 use crate::data_state::DataState;
 use crate::live::{NewLayouts, SwitchReport};
 use crate::memory::Memory;
+use crate::peers::Observations;
 use crate::probe::Probe;
 use bytes::Bytes;
 use gramme_commands::script::{Meter, count_checks};
@@ -63,7 +64,8 @@ pub enum Event {
     Message {
         /// The sender, authenticated by the handshake.
         from: NodeId,
-        /// A unique connection number, so that delays measured on one connection are never applied to another.
+        /// A unique connection number, so that delays measured on one connection are never applied to another. In a large
+        /// cluster, the connections that are open to one process at the same time share a number.
         connection: u64,
         message: Message,
     },
@@ -107,10 +109,13 @@ pub enum Fact {
     /// A peer has rejected this node because it was removed from the cluster. The server sends this after a handshake. A shard ignores it
     /// while a majority of the members is connected.
     Removed,
-    /// A peer's port refuses connections, so its process has exited. The server sends this to the shard that dialed.
+    /// A peer's port refuses connections, so its process has exited. The server sends this to the shard that dialed, and in a large cluster
+    /// to all.
     Stopped(NodeId),
     /// A message about a round, for one shard.
     Transact(Box<Envelope>),
+    /// What shard 0 knows of the peers and their clocks. It sends them only in a large cluster.
+    Observations(Arc<Observations>),
 }
 
 /// A message about a round, in transit between two shards of one process.

@@ -44,6 +44,7 @@ pub use caches::CacheUsage;
 pub use data_state::DataState;
 pub use env::{Accounts, Env, Envelope, Event, Fact, Mono, Peer, Ring, Runtime};
 pub use memory::{Memory, MemoryLimits, Pressure};
+pub use peers::Observations;
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
 pub use shard::state::Guard;

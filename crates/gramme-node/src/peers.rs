@@ -12,6 +12,7 @@
 mod detector;
 mod fan_out;
 mod monitored;
+mod observations;
 mod once;
 mod pulse;
 mod reach;
@@ -19,6 +20,7 @@ mod transit;
 
 pub(crate) use detector::{Detector, RequestKind};
 pub(crate) use fan_out::{Gather, PeerOutcome, Routes, Step, is_peer_failure, request_kind};
+pub use observations::Observations;
 pub(crate) use once::Once;
 pub(crate) use pulse::{Arrival, Pulse};
 pub(crate) use reach::{REDIAL, Reach};

@@ -12,6 +12,7 @@
 //! tasks      spawns the shard's tasks, and counts the work in flight
 //! monitor    detects silent peers, and stalls of the disk or the event loop
 //! time       asks the peers for their clocks
+//! sharing    lets shard 0 do both for the whole node, in a large cluster
 //! state      the in-memory state of requests and background tasks
 //! ```
 //!
@@ -29,6 +30,7 @@ mod monitor;
 mod open;
 mod options;
 mod primary;
+mod sharing;
 pub(crate) mod state;
 mod tasks;
 mod time;
@@ -51,7 +53,7 @@ use crate::shard::state::{
 use crate::signal::Signal;
 use crate::store::Store;
 use gramme_core::bucket::Buckets;
-use gramme_core::{Hlc, PartitionId};
+use gramme_core::{Hlc, NodeId, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -106,6 +108,9 @@ pub(crate) struct Inner {
     clock_ahead_ms: Cell<i64>,
     /// Notified when a peer has reported its clock.
     clock_reported: Signal,
+    /// A peer that was heard from lately, so that a write need not look at all of them.
+    recent_peer: Cell<Option<NodeId>>,
+    sharing: sharing::Sharing,
     pub(crate) directory: Cell<DataState>,
     pub(crate) hedges: Cell<u64>,
     pub(crate) exchange: Exchange,

@@ -22,6 +22,7 @@ impl Node {
                 self.0.detector.borrow_mut().connected(peer, self.0.env.now());
                 self.choose_monitored();
                 transact::connected(self, peer);
+                self.0.env.clocks().connected(peer);
                 self.ask_clock(peer);
                 if self.sees_majority() {
                     self.0.rejected.set(false);
@@ -62,6 +63,7 @@ impl Node {
             Event::Fact(Fact::Transact(envelope)) => {
                 transact::receive(self, envelope.from, envelope.message, envelope.deadline)
             }
+            Event::Fact(Fact::Observations(observations)) => self.follow(&observations),
             Event::Fact(Fact::Removed) => {
                 self.0.rejected.set(!self.sees_majority());
             }

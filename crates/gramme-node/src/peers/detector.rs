@@ -116,6 +116,25 @@ impl Detector {
         }
     }
 
+    pub(crate) fn stop_monitoring(&mut self) {
+        self.peers.values_mut().for_each(|state| state.monitored_since = None);
+    }
+
+    /// Returns the connected peers that are suspect or down because they are quiet, each with the time since when it should have been heard.
+    pub(crate) fn unresponsive(&self, now: Mono) -> Vec<(NodeId, Mono)> {
+        let overdue = self.overdue(SUSPECT_AFTER * self.timeout_factor, now);
+        overdue.into_iter().map(|peer| (peer, now - self.peers[&peer].overdue_for(now))).collect()
+    }
+
+    /// Records that another shard has found a peer unresponsive. Unless this one has heard from it lately, that counts as if it had asked.
+    pub(crate) fn suspect(&mut self, peer: NodeId, since: Mono, now: Mono) {
+        self.change(peer, |state| {
+            if state.connected && now.since(state.heard_at) >= SUSPECT_AFTER {
+                state.asked_at = Some(state.asked_at.unwrap_or(now).min(since.max(state.heard_at)));
+            }
+        });
+    }
+
     fn connected_peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, state)| state.connected).map(|(id, _)| *id)
     }
@@ -220,7 +239,9 @@ impl Detector {
             .collect();
         let mut changed = Vec::new();
         for (id, zone, stats) in &intervals {
-            let neighbours: Vec<IntervalStats> = intervals
+            // Most peers of a large cluster have no samples, and comparing them all would take quadratic time.
+            let others = if stats.has_samples() { &intervals[..] } else { &[] };
+            let neighbours: Vec<IntervalStats> = others
                 .iter()
                 .filter(|(other, other_zone, _)| other != id && other_zone == zone)
                 .map(|(.., other_stats)| *other_stats)

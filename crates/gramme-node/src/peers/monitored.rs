@@ -5,21 +5,20 @@
 //! must still be heard constantly, because that is how a paused virtual machine notices its pause.
 
 use gramme_core::NodeId;
+use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use std::collections::BTreeSet;
 
 /// Returns the peers to monitor. `connected` are the connected peers, in order of id.
 ///
 /// They are the nearest ids on both sides, so two nodes usually monitor each other, and one ping serves both.
 pub(crate) fn choose(me: NodeId, connected: &[NodeId]) -> BTreeSet<NodeId> {
-    if connected.len() <= MONITORS_ALL_UP_TO {
+    if connected.len() <= SMALL_CLUSTER_PEERS_MAX {
         return connected.iter().copied().collect();
     }
     let first = connected.partition_point(|&peer| peer < me) + connected.len() - PER_SIDE;
     (first..first + 2 * PER_SIDE).map(|position| connected[position % connected.len()]).collect()
 }
 
-/// With no more connected peers than this, all of them are monitored.
-const MONITORS_ALL_UP_TO: usize = 9;
 const PER_SIDE: usize = 2;
 
 #[cfg(test)]

@@ -20,12 +20,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What this node has measured on the newest connection of each peer.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Transit {
     links: BTreeMap<NodeId, Link>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Link {
     connection: u64,
     /// The offset of the first message.
@@ -42,8 +42,10 @@ struct Link {
     before_pause: Option<(u64, i128)>,
     /// When this node last heard from the peer.
     heard_at: Mono,
-    /// The send time of the latest request that the peer has replied to on this connection.
-    asked_at: Mono,
+    /// When the peer sent the message just heard, by its own clock.
+    sent_ns: u64,
+    /// The send times of the latest request that the peer has replied to, and of that reply, each by its sender's clock.
+    exchanged: (Mono, u64),
 }
 
 impl Transit {
@@ -60,7 +62,8 @@ impl Transit {
             pause_noticed,
             before_pause,
             heard_at: now,
-            asked_at: Mono(0),
+            sent_ns,
+            exchanged: (Mono(0), 0),
         };
         let link = self.links.entry(from).or_insert(fresh);
         if link.connection != connection {
@@ -69,6 +72,7 @@ impl Transit {
         let drift = i128::from(now.0.saturating_sub(link.heard_at.0) / DRIFT);
         link.min_offset = offset_ns.min(link.min_offset + drift);
         link.heard_at = link.heard_at.max(now);
+        link.sent_ns = sent_ns;
         let (before, excess) = link.measured.unwrap_or((link.first, 0));
         let pause_ns = before - offset_ns;
         if pause_ns < i128::from(FREEZE_MS * 1_000_000) + excess {
@@ -94,7 +98,7 @@ impl Transit {
         let least = offset(sent_ns, now) - i128::from(took_ns);
         let was_paused = least - link.min_offset > i128::from(FREEZE_MS * 1_000_000);
         let asked = Mono(now.0.saturating_sub(took_ns));
-        link.asked_at = link.asked_at.max(asked);
+        link.exchanged = link.exchanged.max((asked, sent_ns));
         if was_paused && link.pause_noticed.is_none_or(|since| asked < since) {
             let is_new = link.pause_noticed.is_none();
             link.pause_noticed.get_or_insert(now);
@@ -111,10 +115,20 @@ impl Transit {
         false
     }
 
-    /// Returns a lower bound on when the peer sent the message just heard. A connection keeps messages in order, so anything that follows a
-    /// reply was sent after its request.
+    /// Returns a lower bound on when the peer sent the message just heard. Anything that it sent after a reply was also sent after the
+    /// request.
     pub(crate) fn sent_after(&self, from: NodeId) -> Mono {
-        self.links.get(&from).map_or(Mono(0), |link| link.asked_at)
+        let link = self.links.get(&from).filter(|link| link.sent_ns >= link.exchanged.1);
+        link.map_or(Mono(0), |link| link.exchanged.0)
+    }
+
+    /// Replaces the measurements with those of another shard, but remembers later replies.
+    pub(crate) fn adopt(&mut self, other: &Transit) {
+        for (peer, own) in std::mem::replace(&mut self.links, other.links.clone()) {
+            if let Some(link) = self.links.get_mut(&peer).filter(|link| link.connection == own.connection) {
+                link.exchanged = link.exchanged.max(own.exchanged);
+            }
+        }
     }
 
     /// Converts the time left for a message to a deadline on this node's clock.
@@ -277,6 +291,18 @@ mod tests {
             deadline(&mut transit, 1, 103 * MS, 300_000, now + 3 * MS) >= Mono(now + 302 * MS),
             "in time"
         );
+    }
+
+    /// Connections that share a number do not keep each other's order.
+    #[test]
+    fn a_message_that_a_reply_has_overtaken_may_be_older_than_the_request() {
+        let mut transit = Transit::default();
+        transit.heard(PEER, 1, 50 * MS, Mono(51 * MS));
+        transit.replied(PEER, 50 * MS, 2 * MS, Mono(51 * MS));
+        for (sent_ms, after_ms) in [(10, 0), (51, 49)] {
+            transit.heard(PEER, 1, sent_ms * MS, Mono(52 * MS));
+            assert_eq!(transit.sent_after(PEER), Mono(after_ms * MS));
+        }
     }
 
     #[test]

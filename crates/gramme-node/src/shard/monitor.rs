@@ -92,6 +92,9 @@ impl Node {
     }
 
     pub(crate) fn choose_monitored(&self) {
-        self.0.detector.borrow_mut().choose_monitored(self.id(), self.0.env.now());
+        match self.0.sharing.is_following() {
+            true => self.0.detector.borrow_mut().stop_monitoring(),
+            false => self.0.detector.borrow_mut().choose_monitored(self.id(), self.0.env.now()),
+        }
     }
 }

@@ -135,6 +135,8 @@ impl Node {
             ask_all_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),
             clock_reported: Signal::default(),
+            recent_peer: Cell::default(),
+            sharing: Default::default(),
             transit: RefCell::default(),
             once: RefCell::default(),
             pulse,

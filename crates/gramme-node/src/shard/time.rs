@@ -27,7 +27,10 @@ impl Node {
             inner.ask_clocks_at.set(now + Duration::from_millis(CLOCK_POLL_MS));
             self.poll_clocks(now);
         }
-        self.settle_time();
+        if !inner.sharing.is_following() {
+            self.settle_time();
+        }
+        self.keep_sharing(now);
         if inner.options.shard == 0 {
             self.report_clock();
         }
@@ -77,9 +80,11 @@ impl Node {
     pub(crate) fn heard_time(&self, from: NodeId, connection: u64, message: &Message) {
         let inner = &self.0;
         let now = inner.env.now();
-        if let Some(ns) = inner.transit.borrow_mut().heard(from, connection, message.sent_ns, now) {
+        let pause = inner.transit.borrow_mut().heard(from, connection, message.sent_ns, now);
+        if let Some(ns) = pause {
             inner.env.clocks().compensate_stall(ns);
             self.thaw(now);
+            self.note_pause(now);
         }
         let Body::Reply(PeerReply::Ping { time }) = message.body else { return };
         let Some(took_ns) = inner.env.clocks().reply_received(from, message.correlation, now) else { return };
@@ -90,9 +95,11 @@ impl Node {
         let jumped = inner.env.clocks().update_peer(from, time, took_ns, now);
         if jumped {
             self.thaw(now);
+            self.settle_time();
+            self.note_pause(now);
         }
         // The replies to a poll of all peers would take quadratic time. One more agreeing clock can wait for the next heartbeat.
-        let can_wait = inner.env.clocks().is_sure() && !jumped && !inner.detector.borrow().is_monitored(from);
+        let can_wait = inner.env.clocks().is_sure() && !inner.detector.borrow().is_monitored(from);
         if !can_wait {
             self.settle_time();
         }
@@ -144,16 +151,39 @@ impl Node {
 
     /// Returns whether all reachable peers have been quiet lately, and whether all of them have ever reported their time.
     fn heard_of_peers(&self, now: Mono) -> (bool, bool) {
-        let quiet =
-            |peer: NodeId| self.0.detector.borrow().quiet_for(peer, now) >= Duration::from_millis(FREEZE_MS);
-        let (mut all_quiet, mut all_heard) = (true, true);
-        let live = self.live();
-        let others = live.participants().iter().copied().filter(|&peer| peer != self.id());
-        for peer in others.filter(|&peer| self.is_reachable(peer)) {
-            all_quiet &= quiet(peer);
-            all_heard &= self.0.env.clocks().has_replied(peer, Mono(0));
+        let all_heard = !self.0.env.clocks().unreported().any(|peer| self.is_reachable_participant(peer));
+        (!self.has_heard_lately(now), all_heard)
+    }
+
+    /// Whether some reachable peer has been heard from lately. Looks at all peers only if the one that it found last has become quiet.
+    fn has_heard_lately(&self, now: Mono) -> bool {
+        let is_recent = |at: Mono| now.since(at) < Duration::from_millis(FREEZE_MS);
+        let is_heard =
+            |peer: NodeId| is_recent(self.heard_at(peer, now)) && self.is_reachable_participant(peer);
+        if self.0.sharing.heard_at().is_some_and(is_recent) || self.0.recent_peer.get().is_some_and(is_heard)
+        {
+            return true;
         }
-        (all_quiet, all_heard)
+        let last = self.last_heard();
+        self.0.recent_peer.set(last.map(|(_, peer)| peer));
+        last.is_some_and(|(at, _)| is_recent(at))
+    }
+
+    /// Returns when this shard last heard from a reachable peer, and from which.
+    pub(super) fn last_heard(&self) -> Option<(Mono, NodeId)> {
+        let now = self.0.env.now();
+        self.peers()
+            .filter(|&peer| self.is_reachable(peer))
+            .map(|peer| (self.heard_at(peer, now), peer))
+            .max()
+    }
+
+    fn heard_at(&self, peer: NodeId, now: Mono) -> Mono {
+        now - self.0.detector.borrow().quiet_for(peer, now)
+    }
+
+    fn is_reachable_participant(&self, peer: NodeId) -> bool {
+        self.0.live.borrow().participants().contains(&peer) && self.is_reachable(peer)
     }
 
     fn is_connected(&self, peer: NodeId) -> bool {

@@ -28,6 +28,7 @@ mod restores;
 mod ring;
 mod rounds;
 mod sets;
+mod sharing;
 mod silence;
 mod sizes;
 mod trees;

@@ -4,10 +4,12 @@
 mod disk;
 mod messages;
 mod runtime;
+mod shards;
 
 pub use disk::*;
 pub use messages::*;
 use runtime::ScriptEnv;
+pub use shards::TwoShards;
 
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::NodeFact;
@@ -172,6 +174,11 @@ impl Harness {
             exchange: true,
             mixes_paths: false,
         };
+        Harness::run(world, options, list, copies)
+    }
+
+    /// Opens a shard, and connects its peers.
+    fn run(world: Rc<World>, options: Options, list: Vec<NodeId>, copies: usize) -> Harness {
         let env = Env::new(ScriptEnv(world.clone()));
         let opened = Rc::new(RefCell::new(None));
         let slot = opened.clone();
@@ -394,6 +401,8 @@ pub struct World {
     inbox: RefCell<VecDeque<Event>>,
     reader: RefCell<Option<Waker>>,
     sent: RefCell<Vec<Sent>>,
+    /// What the node has sent to its other shards.
+    facts: RefCell<Vec<Fact>>,
     pub unreachable: RefCell<BTreeSet<NodeId>>,
     /// Peers that run release 5ab0ddf3. Their connections refuse messages that need a later feature.
     pub outdated: RefCell<BTreeSet<NodeId>>,
@@ -432,6 +441,7 @@ impl World {
             ready: Arc::default(),
             inbox: RefCell::default(),
             reader: RefCell::default(),
+            facts: RefCell::default(),
             sent: RefCell::default(),
             unreachable: RefCell::default(),
             frozen: RefCell::default(),

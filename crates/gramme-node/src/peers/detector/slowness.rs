@@ -32,6 +32,12 @@ pub(super) struct IntervalStats {
     best_us: [u64; 2],
 }
 
+impl IntervalStats {
+    pub(super) fn has_samples(&self) -> bool {
+        self.p99_us != [None; 2] || self.failed_percent.is_some()
+    }
+}
+
 impl Slowness {
     pub(super) fn new() -> Slowness {
         Slowness {

@@ -75,7 +75,9 @@ impl Runtime for ScriptEnv {
         Poll::Ready(())
     }
 
-    fn notify_shards(&self, _fact: Fact) {}
+    fn notify_shards(&self, fact: Fact) {
+        self.0.facts.borrow_mut().push(fact);
+    }
 
     fn notify_shard(&self, _shard: usize, _fact: Fact) {}
 
