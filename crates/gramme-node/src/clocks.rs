@@ -1,16 +1,20 @@
 //! Computes cluster time: the time according to most members' clocks, rather than this node's own. A node that trusted its own wrong clock
 //! would overwrite newer writes, and drop values that have not expired.
 //!
-//! A node queries its peers' clocks every second, or every few in a large cluster. *Cluster time* is the median of the largest group of clocks that agree, with this node's
-//! own among the candidates. The node is *sure* of the time while that group is a majority of the members. Between replies, and while it is
-//! not sure, the node advances cluster time by its monotonic clock. A node that has never been sure adopts a peer's cluster time, or else
-//! the median of at least three clocks.
+//! A node queries its peers' clocks every second, or in a large cluster [in turns](schedule). *Cluster time* is the median of the largest
+//! group of clocks that agree, with this node's own among the candidates. The node is *sure* of the time while that group is a majority of
+//! the members. Between replies, and while it is not sure, the node advances cluster time by its monotonic clock. A node that has never been
+//! sure adopts a peer's cluster time, or else the median of at least three clocks.
 //!
 //! If most clocks are wrong by the same amount, nodes follow them, because they are indistinguishable from correct ones.
 
+mod schedule;
+
+pub(crate) use schedule::Schedule;
+
 use crate::env::Mono;
 use gramme_core::NodeId;
-use gramme_core::limits::{CLOCK_REPORT_VALID_MS, CLOCKS_AGREE_MS, FREEZE_MS};
+use gramme_core::limits::{CLOCKS_AGREE_MS, FREEZE_MS};
 use gramme_wire::TimeReport;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,6 +118,12 @@ impl Clocks {
         self.peers.get(&peer).and_then(|peer| peer.answered).is_some_and(|sent_at| sent_at >= since)
     }
 
+    /// Whether this node has sent a peer a request at or after `since`.
+    pub(crate) fn has_asked(&self, peer: NodeId, since: Mono) -> bool {
+        let pending = self.peers.get(&peer).and_then(|peer| peer.pending);
+        pending.is_some_and(|(_, sent_at)| sent_at >= since) || self.has_replied(peer, since)
+    }
+
     /// Moves all known times forward, because this node's monotonic clock stopped for `ns` nanoseconds.
     pub(crate) fn compensate_stall(&mut self, ns: u64) {
         let ms = (ns / 1_000_000) as i64;
@@ -126,10 +136,9 @@ impl Clocks {
 
     /// Recomputes cluster time from this node's clock and those of the other members.
     pub(crate) fn recompute(&mut self, others: &[NodeId], wall_ms: u64, now: Mono) {
-        let fresh = |peer: &&Peer| {
-            peer.answered
-                .is_some_and(|sent_at| now.since(sent_at).as_millis() <= u128::from(CLOCK_REPORT_VALID_MS))
-        };
+        let valid_ms = Schedule::new(others.len()).report_valid_for().as_millis();
+        let fresh =
+            |peer: &&Peer| peer.answered.is_some_and(|sent_at| now.since(sent_at).as_millis() <= valid_ms);
         let fresh_peers = || others.iter().filter_map(|id| self.peers.get(id)).filter(fresh);
         let own = wall_ms as i64 - in_ms(now);
         let mut clocks: Vec<i64> = fresh_peers().filter_map(|peer| peer.wall).chain([own]).collect();
@@ -184,6 +193,7 @@ fn in_ms(mono: Mono) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gramme_core::limits::CLOCK_REPORT_VALID_MS;
 
     const DAY: u64 = 24 * 3600 * 1000;
     const WALL: u64 = 1_760_000_000_000;

@@ -101,9 +101,11 @@ pub(crate) struct Inner {
     pub(crate) transit: RefCell<Transit>,
     pub(crate) once: RefCell<Once>,
     pub(crate) pulse: RefCell<Pulse>,
-    /// When this shard asks the peers that it monitors for their clocks again, and when it asks the others too.
+    /// When this shard asks the peers that it monitors for their clocks again.
     ask_clocks_at: Cell<Mono>,
-    ask_all_clocks_at: Cell<Mono>,
+    /// How many polls there have been, and whether the next one asks all peers, even those whose turn it is not.
+    clock_polls: Cell<u64>,
+    asks_all_clocks: Cell<bool>,
     /// How far this node's own clock was ahead of cluster time when the shard last reported it.
     clock_ahead_ms: Cell<i64>,
     /// Notified when a peer has reported its clock.

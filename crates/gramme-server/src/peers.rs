@@ -281,7 +281,8 @@ async fn check_tls_matches(socket: &TcpStream, is_secured: bool) -> Result<(), P
 /// Configures a peer's socket: small messages are sent immediately, and the OS detects a peer that has vanished without closing its
 /// connection.
 fn prepare(socket: &TcpStream) {
-    let keepalive = socket2::TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(Duration::from_secs(1));
+    let keepalive =
+        socket2::TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(Duration::from_secs(1));
     let options = socket2::SockRef::from(socket);
     let set = socket
         .set_nodelay(true)
@@ -297,6 +298,8 @@ fn prepare(socket: &TcpStream) {
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long sent bytes may stay unacknowledged before the system closes the connection.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// When the system begins to probe a quiet connection. There is time for two probes, so one lost packet does not close it.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(3);
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const LOGGED_ERRORS_MAX: usize = 256;
 

@@ -35,6 +35,8 @@ struct Link {
     /// The minimum offset as of the peer's last reply, and an upper bound on its error: the round-trip time if the reply was slow,
     /// otherwise 0.
     measured: Option<(i128, i128)>,
+    /// The measured offset when [`Transit::has_drifted`] last returned `true`, or was first called.
+    baseline: Option<i128>,
     /// When this node noticed that the peer's clock had stopped. Cleared once the peer replies to a later request, since by then the peer
     /// has noticed its pause too.
     pause_noticed: Option<Mono>,
@@ -59,6 +61,7 @@ impl Transit {
             first: offset_ns,
             min_offset: offset_ns,
             measured,
+            baseline: None,
             pause_noticed,
             before_pause,
             heard_at: now,
@@ -115,6 +118,25 @@ impl Transit {
         false
     }
 
+    /// Whether the replies show that the two clocks have drifted apart since this last returned `true`.
+    pub(crate) fn has_drifted(&mut self, from: NodeId) -> bool {
+        let Some(link) = self.links.get_mut(&from) else { return false };
+        let Some((least, 0)) = link.measured else { return false };
+        let baseline = link.baseline.get_or_insert(least);
+        let has_drifted = baseline.abs_diff(least) > DRIFTED_NS;
+        if has_drifted {
+            *baseline = least;
+        }
+        has_drifted
+    }
+
+    /// Whether the message just heard is so early or so late that the last measurement may be outdated.
+    pub(crate) fn is_unexpected(&self, from: NodeId, now: Mono) -> bool {
+        self.links.get(&from).is_some_and(|link| {
+            link.measured.is_none_or(|(least, _)| least.abs_diff(offset(link.sent_ns, now)) > UNEXPECTED_NS)
+        })
+    }
+
     /// Returns a lower bound on when the peer sent the message just heard. Anything that it sent after a reply was also sent after the
     /// request.
     pub(crate) fn sent_after(&self, from: NodeId) -> Mono {
@@ -149,6 +171,10 @@ fn offset(sent_ns: u64, now: Mono) -> i128 {
 
 /// The maximum drift between two working clocks is 1 / `DRIFT`. The minimum offset may grow at that rate even without replies.
 const DRIFT: u64 = 5_000;
+/// A drift that must be measured before it grows enough to look like a pause.
+const DRIFTED_NS: u128 = FREEZE_MS as u128 * 1_000_000 / 4;
+/// Less than `DRIFTED_NS`, so that the peers of a node that has drifted notice it too.
+const UNEXPECTED_NS: u128 = DRIFTED_NS * 3 / 4;
 
 #[cfg(test)]
 mod tests {

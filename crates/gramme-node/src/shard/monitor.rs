@@ -26,7 +26,7 @@ impl Node {
         self.0.detector.borrow_mut().thawed(now);
         self.0.locks.thawed();
         self.0.ask_clocks_at.set(now);
-        self.0.ask_all_clocks_at.set(now);
+        self.0.asks_all_clocks.set(true);
     }
 
     /// Re-evaluates the health of all peers. `late` is how late this node's own timer fired.

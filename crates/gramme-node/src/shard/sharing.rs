@@ -100,10 +100,6 @@ impl Node {
             sharing.unconfirmed_pause.set(None);
             self.thaw(now);
         }
-        // A poll that is due follows a thaw, and must still happen.
-        if inner.ask_all_clocks_at.get() > now {
-            inner.ask_all_clocks_at.set(now + 2 * VALID_FOR);
-        }
         // Until shard 0 has noticed a pause too, its time is that of before the pause.
         if sharing.unconfirmed_pause.get().is_none_or(|at| observations.taken_at.since(at) > VALID_FOR) {
             inner.env.clocks().adopt(&observations.clocks);

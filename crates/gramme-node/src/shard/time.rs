@@ -1,12 +1,18 @@
 //! Asks the peers for their clocks, and delays writes while this node's time may be wrong. [`crate::clocks`] computes cluster time from the
 //! replies.
+//!
+//! In a very large cluster, a peer's turn is too rare to follow a clock that is being slewed. So a node whose clock drifts from those that it
+//! monitors asks all peers at once, and each of them notices the drift in that request and asks back.
 
 use super::Node;
+use crate::clocks::Schedule;
 use crate::env::Mono;
 use crate::peers::RequestKind;
 use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
-use gramme_core::limits::{CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS};
+use gramme_core::limits::{
+    CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS, SMALL_CLUSTER_PEERS_MAX,
+};
 use gramme_core::{NodeId, Stamp};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};
 use std::time::Duration;
@@ -19,7 +25,7 @@ impl Node {
         now.max(Stamp(before.0.saturating_add(1)))
     }
 
-    /// Recomputes cluster time, and asks the peers for their clocks: the monitored ones every second, the others less often.
+    /// Recomputes cluster time, and asks the peers for their clocks: the monitored ones every second, the others in turns.
     pub(crate) fn keep_time(&self) {
         let inner = &self.0;
         let now = inner.env.now();
@@ -37,18 +43,35 @@ impl Node {
     }
 
     fn poll_clocks(&self, now: Mono) {
-        let asks_all = now >= self.0.ask_all_clocks_at.get();
-        if asks_all {
-            self.0.ask_all_clocks_at.set(now + Duration::from_millis(CLOCK_POLL_ALL_MS));
+        let (schedule, asks_all) = (self.clock_schedule(), self.0.asks_all_clocks.take());
+        let poll = self.0.clock_polls.replace(self.0.clock_polls.get() + 1);
+        if self.0.sharing.is_following() && !asks_all {
+            return;
         }
         for peer in self.peers().filter(|&peer| self.is_connected(peer)) {
             if self.0.detector.borrow().is_monitored(peer) {
                 self.ask_clock(peer);
-            } else if asks_all {
+            } else if asks_all || schedule.is_due(peer, poll) {
                 // While there are no requests, only this one shows whether the peer still responds.
                 self.0.detector.borrow_mut().asked(peer, RequestKind::Ping, now);
                 self.ask_clock(peer);
             }
+        }
+    }
+
+    fn clock_schedule(&self) -> Schedule {
+        Schedule::new(self.0.live.borrow().reads().members().len().saturating_sub(1))
+    }
+
+    /// Asks a peer for its clock out of turn if its ping suggests that the clock has drifted.
+    fn ask_back(&self, from: NodeId, now: Mono) {
+        let last_poll = now - Duration::from_millis(CLOCK_POLL_MS);
+        // A ping that was merely queued looks the same, so two busy nodes must not keep asking each other.
+        if self.clock_schedule().is_slow()
+            && self.0.transit.borrow().is_unexpected(from, now)
+            && !self.0.env.clocks().has_asked(from, last_poll)
+        {
+            self.ask_clock(from);
         }
     }
 
@@ -86,6 +109,9 @@ impl Node {
             self.thaw(now);
             self.note_pause(now);
         }
+        if matches!(message.body, Body::Request(PeerRequest::Ping)) {
+            self.ask_back(from, now);
+        }
         let Body::Reply(PeerReply::Ping { time }) = message.body else { return };
         let Some(took_ns) = inner.env.clocks().reply_received(from, message.correlation, now) else { return };
         let peer_was_paused = inner.transit.borrow_mut().replied(from, message.sent_ns, took_ns, now);
@@ -98,8 +124,12 @@ impl Node {
             self.settle_time();
             self.note_pause(now);
         }
+        let is_monitored = inner.detector.borrow().is_monitored(from);
+        if is_monitored && self.clock_schedule().is_slow() && inner.transit.borrow_mut().has_drifted(from) {
+            inner.asks_all_clocks.set(true);
+        }
         // The replies to a poll of all peers would take quadratic time. One more agreeing clock can wait for the next heartbeat.
-        let can_wait = inner.env.clocks().is_sure() && !inner.detector.borrow().is_monitored(from);
+        let can_wait = inner.env.clocks().is_sure() && !is_monitored;
         if !can_wait {
             self.settle_time();
         }
@@ -130,7 +160,10 @@ impl Node {
         if reachable.is_empty() {
             return;
         }
-        reachable.iter().for_each(|&peer| self.ask_clock(peer));
+        // Otherwise, each write would ask hundreds of peers while it waits for one that has just connected.
+        let asks_all = all_quiet || reachable.len() <= SMALL_CLUSTER_PEERS_MAX;
+        let is_needed = |&&peer: &&NodeId| asks_all || !env.clocks().has_replied(peer, Mono(0));
+        reachable.iter().filter(is_needed).for_each(|&peer| self.ask_clock(peer));
         let since = if all_quiet { start } else { Mono(0) };
         let until = deadline.min(start + Duration::from_millis(CLOCK_WAIT_MS));
         let is_certain = || {
@@ -204,6 +237,3 @@ impl Node {
 
 /// The smallest change in this node's offset from cluster time that shard 0 reports, in milliseconds.
 const REPORT_THRESHOLD_MS: u64 = 100;
-/// How often a shard asks the peers that it does not monitor. A clock that is slewed by a twelfth must drift by less than [`FREEZE_MS`]
-/// meanwhile, or that would look like a pause.
-const CLOCK_POLL_ALL_MS: u64 = 4 * CLOCK_POLL_MS;

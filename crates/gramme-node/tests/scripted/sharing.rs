@@ -78,9 +78,13 @@ fn a_shard_that_notices_a_pause_first_keeps_the_new_time_and_counts_the_pause_on
 /// The second shard never asks this peer for its clock, and hears nothing else from it.
 #[test]
 fn after_a_long_quiet_a_slewed_clock_makes_no_request_late_and_a_queue_still_does() {
-    let node = TwoShards::new(20);
+    [20, 200].into_iter().for_each(check_requests_under_slew);
+}
+
+fn check_requests_under_slew(nodes: u64) {
+    let node = TwoShards::new(nodes);
     node.both().iter().for_each(|shard| shard.world.peers_slow_ppm.set(83_333));
-    node.pass_ms(60_000);
+    node.pass_ms(20_000);
     let is_late = |waited_ms: u64| {
         let sent_ns = node.second.world.peers_now() - waited_ms * 1_000_000;
         let body = PeerRequest::read(key("k")).into();
@@ -90,5 +94,32 @@ fn after_a_long_quiet_a_slewed_clock_makes_no_request_late_and_a_queue_still_doe
         node.second.post(Event::Message { from: NodeId(10), connection: 1, message });
         format!("{:?}", node.second.take_sent()).contains("TooLate")
     };
-    assert_eq!([1_000, 0].map(is_late), [true, false]);
+    for _ in 0..8 {
+        assert_eq!([1_000, 0].map(is_late), [true, false]);
+        node.pass_ms(2_000);
+    }
+}
+
+#[test]
+fn a_node_of_200_sends_hardly_more_pings_than_one_of_50_and_stays_sure_of_the_time() {
+    let [few, many] = [50, 200].map(|nodes| {
+        let node = TwoShards::new(nodes);
+        node.pass_ms(50_000);
+        assert!(node.both().iter().all(|shard| shard.node.status().clock.sure));
+        node.first.take_pings()
+    });
+    assert!(4 * many < 5 * few, "{few} and {many}");
+}
+
+#[test]
+fn a_ping_from_a_clock_that_has_drifted_is_answered_with_one_poll() {
+    let node = TwoShards::new(200);
+    let polls_after = |drift_ms: u64| {
+        let sent_ns = node.first.world.peers_now() - drift_ms * 1_000_000;
+        let (partition, body) = (Message::NO_PARTITION, PeerRequest::Ping.into());
+        let message = Message { correlation: 7, partition, remaining_us: 250_000, sent_ns, body };
+        node.first.post(Event::Message { from: NodeId(10), connection: 1, message });
+        node.first.take_pings()
+    };
+    assert_eq!([0, 200, 200].map(polls_after), [0, 1, 0]);
 }

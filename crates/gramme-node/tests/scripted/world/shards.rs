@@ -19,7 +19,7 @@ impl TwoShards {
             ..template.clone()
         };
         let layout =
-            Arc::new(Layout::first((1..=nodes).map(member).collect(), 3, 64).expect("a sound layout"));
+            Arc::new(Layout::first((1..=nodes).map(member).collect(), 3, 256).expect("a sound layout"));
         let [first, second] = [0, 1].map(|shard| {
             let options = Options {
                 fact: NodeFact { name: "n1".to_string(), ..NodeFact::default() },
