@@ -179,6 +179,9 @@ pub struct HistoryEntry {
     pub removed: Vec<String>,
     /// The number of replicas that moved.
     pub moved: usize,
+    /// N, if this layout has changed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub n: Option<usize>,
     /// The version that an abort returned to.
     pub back_to: Option<u64>,
 }

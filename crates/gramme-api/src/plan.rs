@@ -12,6 +12,9 @@ pub struct Plan {
     pub after: LayoutNumber,
     pub versions: Vec<PlannedLayout>,
     pub n: u64,
+    /// The present N, if the plan changes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub n_before: Option<u64>,
     pub partitions: u64,
     /// Sorted by name.
     pub shares: Vec<Share>,

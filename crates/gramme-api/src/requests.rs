@@ -34,6 +34,10 @@ pub enum RingChange {
         node: String,
         zone: String,
     },
+    /// A change of N, the replication factor.
+    Copies {
+        n: usize,
+    },
 }
 
 impl RingChange {

@@ -57,6 +57,19 @@ impl Level {
         }
     }
 
+    /// Returns the level that applies with `n` replicas. A count above `n`, which was set before N shrank, means all of them.
+    pub fn within(self, n: usize) -> Level {
+        match self {
+            Level::Count(count) if usize::from(count) > n => Level::All,
+            level => level,
+        }
+    }
+
+    /// Returns the number of nodes for a replication factor of `n`, but at most `n`.
+    pub fn count(self, n: usize) -> usize {
+        self.resolve(n).unwrap_or(n)
+    }
+
     /// Reads `one`, `quorum`, `all` or a number from 1.
     pub fn parse(text: &str) -> Option<Level> {
         match text {
@@ -230,6 +243,16 @@ impl BucketSettings {
             value_bytes_max: VALUE_BYTES_DEFAULT_MAX as u64,
             siblings_max: SIBLINGS_MAX as u64,
         }
+    }
+
+    /// Returns the settings that apply with `n` replicas; see [`Level::within`].
+    pub fn within(self, n: usize) -> BucketSettings {
+        BucketSettings { r: self.r.within(n), w: self.w.within(n), ..self }
+    }
+
+    /// Whether every read quorum overlaps every write quorum, with `n` replicas.
+    pub fn quorums_overlap(&self, n: usize) -> bool {
+        self.r.count(n) + self.w.count(n) > n
     }
 
     /// Checks that all settings are within their limits for a replication factor of `n`. The error names the first invalid setting.

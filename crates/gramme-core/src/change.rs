@@ -16,9 +16,11 @@
 //! Nodes move through committed layouts one at a time, so that at most one slot of each partition changes at once. But they jump straight
 //! to a layout that returns to an earlier version, declares a member lost, or begins a new lineage.
 //!
-//! This module does not know which nodes are up. It waits for an unresponsive node, unless a committed layout declares that node lost.
+//! Nodes wait for an unresponsive member, unless a committed layout declares it lost, or the change moves none of its partitions. In the
+//! second case they take two more steps, which keep it from reading by the old layout: see [`skip`].
 
 mod chain;
+pub mod skip;
 
 pub use chain::{BadLink, Cause, Chain, Link};
 
@@ -29,7 +31,7 @@ use crate::id::NodeId;
 use crate::paxos::{Decree, read_decree, write_decree};
 use alloc::collections::{BTreeMap, BTreeSet};
 
-/// One node's progress through ring changes. Each of the four numbers only grows.
+/// One node's progress through ring changes. Each of the numbers only grows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The latest layout that the node has adopted.
@@ -40,13 +42,17 @@ pub struct Progress {
     pub reads: Decree,
     /// The latest layout for which the node has handed over all data that the layout assigns to other nodes.
     pub emptied: Decree,
+    /// The node refuses reads from members that have not reported that they read from this layout or a later one.
+    pub fenced: Decree,
+    /// The node knows that no member can read from a layout before this one, although some have not reported that.
+    pub retired: Decree,
 }
 
 impl Progress {
     /// Returns the progress of a node that has taken all three steps to `decree`. It may still have data to hand
     /// over, so `emptied` is zero.
     pub fn at(decree: Decree) -> Progress {
-        Progress { adopted: decree, filled: decree, reads: decree, emptied: Decree::default() }
+        Progress { adopted: decree, filled: decree, reads: decree, ..Progress::default() }
     }
 
     /// Returns the gossip entry that reports this progress to the other nodes.
@@ -55,27 +61,38 @@ impl Progress {
         for decree in [self.adopted, self.filled, self.reads, self.emptied] {
             write_decree(&mut w, decree);
         }
+        if self.fenced.max(self.retired) > Decree::default() {
+            write_decree(&mut w, self.fenced);
+            write_decree(&mut w, self.retired);
+        }
         (Name::Progress(node), Entry { stamp, tie: boot, bytes: w.into_bytes() })
     }
 
     /// Reads the bytes of an entry that [`Progress::entry`] made. Skips what a newer release appends.
     pub fn read(entry: &Entry) -> Result<Progress, BadBytes> {
         let mut r = Reader::new(&entry.bytes);
-        Ok(Progress {
+        let mut progress = Progress {
             adopted: read_decree(&mut r)?,
             filled: read_decree(&mut r)?,
             reads: read_decree(&mut r)?,
             emptied: read_decree(&mut r)?,
-        })
+            ..Progress::default()
+        };
+        if r.position() < entry.bytes.len() {
+            (progress.fenced, progress.retired) = (read_decree(&mut r)?, read_decree(&mut r)?);
+        }
+        Ok(progress)
     }
 
-    /// Returns the greater value of each of the four numbers.
+    /// Returns the greater value of each number.
     pub fn join(self, other: Progress) -> Progress {
         Progress {
             adopted: self.adopted.max(other.adopted),
             filled: self.filled.max(other.filled),
             reads: self.reads.max(other.reads),
             emptied: self.emptied.max(other.emptied),
+            fenced: self.fenced.max(other.fenced),
+            retired: self.retired.max(other.retired),
         }
     }
 }
@@ -102,31 +119,50 @@ pub enum Step {
     Fill,
     /// Switch reads to the target, once `awaited` is empty.
     Read,
+    /// Refuse reads from the members that the change skips.
+    Fence,
+    /// Report that no member can read from an older layout, once `awaited` is empty.
+    Retire,
     /// Wait until the nodes in `awaited` have caught up with this node, or do nothing if there are none.
     Idle,
 }
 
 /// Decides what this node does next. `mine` is this node's last report, and `reports` has the last report of every other node. A node that
-/// has reported nothing counts as still using the first layout.
+/// has reported nothing counts as still using the first layout. `absent` are the members that seem to be down. That only decides whom this
+/// node waits for: any guess is safe.
 pub fn change_state(
     chain: &Chain,
     me: NodeId,
     mine: Progress,
     reports: &BTreeMap<NodeId, Progress>,
+    absent: &BTreeSet<NodeId>,
 ) -> ChangeState {
-    let mut counted = stragglers(chain, me, mine, reports);
+    let assumed = skip::assumed_progress(chain, me, mine, reports);
+    let mut counted = stragglers(chain, me, mine, &assumed);
     for decree in [mine.reads, mine.filled, mine.adopted] {
         add_members(chain, decree, &mut counted);
     }
-    let progress_of = |node: &NodeId| reports.get(node).copied().unwrap_or(Progress::at(chain.first));
+    let progress_of = |node: &NodeId| assumed.get(node).copied().unwrap_or(Progress::at(chain.first));
     let reading = lagging(chain, me, mine.adopted, &counted, |node| progress_of(node).reads == mine.reads);
     let is_settled = mine.reads == mine.adopted && reading.is_empty();
     let target = chain.next_target(mine, is_settled);
+    let missed = skip::missed(chain, me, mine, target, reports);
+    let may_jump = missed.awaited.is_empty() || mine.adopted == target;
+    let target = if may_jump { target } else { mine.adopted };
     add_members(chain, target, &mut counted);
+    // Lost nodes are ignored, so the layout that a lost node last read from does not stay live.
+    let is_lost = lost_by(chain, target);
+    let present = counted.iter().filter(|node| !is_lost(node));
+    let read_by = present.filter_map(|node| assumed.get(node)).map(|progress| progress.reads);
+    let live = [mine.reads, mine.filled, mine.adopted, target].into_iter().chain(read_by);
+    let live = live.chain(missed.live.into_iter().filter(|decree| *decree < target));
+    let live: BTreeSet<Decree> = live.filter(|decree| chain.layout(*decree).is_some()).collect();
     let waiting_for = |has_reached: fn(&Progress, Decree) -> bool| {
         lagging(chain, me, target, &counted, |node| has_reached(&progress_of(node), target))
     };
-    let (step, awaited) = if mine.adopted != target {
+    let (step, mut awaited) = if !may_jump {
+        return ChangeState { target, live, step: Step::Idle, awaited: missed.awaited };
+    } else if mine.adopted != target {
         (Step::Adopt, BTreeSet::new())
     } else if mine.filled != target {
         (Step::Fill, waiting_for(|progress, target| progress.adopted == target))
@@ -137,12 +173,20 @@ pub fn change_state(
     } else {
         (Step::Idle, reading)
     };
-    // Lost nodes are ignored, so the layout that a lost node last read from does not stay live.
-    let is_lost = lost_by(chain, target);
-    let present = counted.iter().filter(|node| !is_lost(node));
-    let read_by = present.filter_map(|node| reports.get(node)).map(|progress| progress.reads);
-    let live = [mine.reads, mine.filled, mine.adopted, target].into_iter().chain(read_by);
-    let live = live.filter(|decree| chain.layout(*decree).is_some()).collect();
+    let is_any_absent = !awaited.is_disjoint(absent);
+    let Some(involved) = is_any_absent.then(|| skip::required(chain, &live)).flatten() else {
+        return ChangeState { target, live, step, awaited };
+    };
+    let is_near = |node: &NodeId| skip::can_catch_up(chain, reports.get(node), target);
+    awaited.retain(|node| !absent.contains(node) || involved.contains(node) || !is_near(node));
+    let (step, awaited) = match step {
+        Step::Idle if !awaited.is_empty() => (step, awaited),
+        Step::Idle if involved.contains(&me) && mine.fenced < target => (Step::Fence, awaited),
+        Step::Idle => {
+            (Step::Retire, lagging(chain, me, target, &involved, |node| progress_of(node).fenced >= target))
+        }
+        _ => (step, awaited),
+    };
     ChangeState { target, live, step, awaited }
 }
 
@@ -189,12 +233,12 @@ fn stragglers(
     reports.iter().filter(straggles).map(|(node, _)| *node).collect()
 }
 
-/// Lets a new or returning node skip ahead. If other nodes already read from a layout that this node has not filled, returns the progress
-/// for that layout; otherwise `None`. The others did not wait for this node, so either they do not count it as a member, or it did report
-/// and has since lost that state.
+/// Lets a new or returning node skip ahead. If other nodes already read from a layout that this node has not filled, or refuse its reads,
+/// returns the progress for their layout; otherwise `None`. The others did not wait for this node. So they do not count it as a member, or
+/// they have skipped it, or it did report and has since lost that state.
 pub fn catch_up(chain: &Chain, mine: Progress, reports: &BTreeMap<NodeId, Progress>) -> Option<Progress> {
     let reads = reports.values().map(|progress| progress.reads);
     let top = reads.filter(|decree| chain.layout(*decree).is_some()).max()?;
-    let behind = Progress { emptied: mine.emptied, ..Progress::at(top) };
-    (top > mine.filled).then(|| mine.join(behind))
+    let is_skipped = skip::latest(chain, reports.values().map(|progress| progress.fenced)) > mine.reads;
+    (top > mine.filled || is_skipped && top > mine.reads).then(|| mine.join(Progress::at(top)))
 }

@@ -25,6 +25,7 @@ mod assign;
 mod flow;
 mod placement;
 pub mod plan;
+mod resize;
 pub mod staged;
 mod steps;
 
@@ -130,15 +131,18 @@ impl Layout {
         Ok(Layout::assemble(Header { version: 1, n, members, ..Header::default() }, slots))
     }
 
-    /// Returns the version after this one. For each partition, `homes` lists `n` of `members` in slot order. Members of this version that
-    /// are not in `members` are removed permanently. While the cluster moves to the new version, no node waits for the `lost` members.
+    /// Returns the version after this one. For each partition, `homes` lists the same number of `members` in slot order. Members of this
+    /// version that are not in `members` are removed permanently. While the cluster moves to the new version, no node waits for the `lost`
+    /// members.
     fn next(
         &self,
         mut members: Vec<Member>,
         homes: &[Vec<NodeId>],
         lost: BTreeSet<NodeId>,
     ) -> Result<Layout, BadLayout> {
-        check(&members, self.header.n, homes.len())?;
+        let n = homes[0].len();
+        assert!(homes.iter().all(|homes| homes.len() == n), "all partitions have N homes");
+        check(&members, n, homes.len())?;
         members.sort_by_key(|member| member.id);
         let at = |id: &NodeId| members.binary_search_by_key(id, |member| member.id);
         let gone = self.header.members.iter().map(|member| member.id).filter(|id| at(id).is_err());
@@ -147,7 +151,7 @@ impl Layout {
             return Err(BadLayout::TooManyRemoved);
         }
         let slots = homes.iter().flatten().map(|id| at(id).expect("homes are members") as u16).collect();
-        let (version, parent, n) = (self.header.version + 1, self.hash, self.header.n);
+        let (version, parent) = (self.header.version + 1, self.hash);
         let next = Layout::assemble(Header { version, parent, n, members, removed, lost, back_to: 0 }, slots);
         let bytes = next.encode().len();
         if bytes > LAYOUT_BYTES_MAX { Err(BadLayout::TooLarge(bytes)) } else { Ok(next) }

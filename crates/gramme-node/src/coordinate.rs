@@ -14,6 +14,7 @@ mod forward;
 mod get;
 mod list;
 mod locate;
+mod outdated;
 mod primary;
 mod put;
 mod quorums;

@@ -28,6 +28,8 @@ pub(crate) struct Live {
     participants: BTreeSet<NodeId>,
     /// The members of all these layouts.
     members: BTreeSet<NodeId>,
+    /// The members that a ring change has skipped, and whose reads this node refuses until they have caught up.
+    fenced_out: BTreeSet<NodeId>,
 }
 
 impl Live {
@@ -35,7 +37,8 @@ impl Live {
     pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> Live {
         let members: BTreeSet<NodeId> = layout.members().iter().map(|member| member.id).collect();
         let (lost, participants) = (BTreeSet::new(), members.clone());
-        Live { layouts: vec![(decree, layout)], reads: 0, lost, adopted: decree, participants, members }
+        let (layouts, fenced_out) = (vec![(decree, layout)], BTreeSet::new());
+        Live { layouts, reads: 0, lost, adopted: decree, participants, members, fenced_out }
     }
 
     /// Returns the live layouts of a chain, or `None` if `reads` is not among them. `reads` is the layout that reads use, `adopted` the
@@ -53,12 +56,28 @@ impl Live {
         let members = layouts.iter().flat_map(|(_, layout)| layout.members()).map(|member| member.id);
         let members: BTreeSet<NodeId> = members.collect();
         let participants = leaving.into_iter().collect();
-        let mut live = Live { layouts, reads, lost: chain.lost_nodes(), adopted, participants, members };
+        let (lost, fenced_out) = (chain.lost_nodes(), BTreeSet::new());
+        let mut live = Live { layouts, reads, lost, adopted, participants, members, fenced_out };
         let by_newest = live.newest().lost().clone();
         live.lost.extend(by_newest);
         let active: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
         live.participants.extend(active);
         Some(live)
+    }
+
+    /// Makes the shard refuse reads from these members.
+    pub(crate) fn fence_out(self, fenced_out: BTreeSet<NodeId>) -> Live {
+        Live { fenced_out, ..self }
+    }
+
+    /// Whether a peer may still use a layout that other nodes no longer write to ([`gramme_core::change::skip`]).
+    pub(crate) fn is_fenced_out(&self, peer: NodeId) -> bool {
+        self.fenced_out.contains(&peer)
+    }
+
+    /// Whether a read that used these layouts has asked the same homes as one that uses `other`.
+    pub(crate) fn reads_same_homes(&self, other: &Live, partition: PartitionId) -> bool {
+        self.reads().homes(partition) == other.reads().homes(partition)
     }
 
     pub(crate) fn reads(&self) -> &Arc<Layout> {
@@ -89,7 +108,22 @@ impl Live {
     pub(crate) fn is_same(&self, other: &Live) -> bool {
         let decrees = |live: &Live| live.layouts.iter().map(|(decree, _)| *decree).collect::<Vec<_>>();
         let rest = |live: &Live| (live.reads, live.adopted, live.lost.clone(), live.participants.clone());
-        decrees(self) == decrees(other) && rest(self) == rest(other)
+        decrees(self) == decrees(other) && rest(self) == rest(other) && self.fenced_out == other.fenced_out
+    }
+
+    /// Whether this node has durably reported the newest layout as adopted.
+    pub(crate) fn has_adopted_newest(&self) -> bool {
+        self.adopted >= self.newest_decree()
+    }
+
+    /// Whether the newest layout has a smaller N than another live one.
+    pub(crate) fn shrinks(&self) -> bool {
+        self.layouts.iter().any(|(_, layout)| layout.n() > self.newest().n())
+    }
+
+    /// Whether a node ceases to be a home of a partition while N shrinks.
+    pub(crate) fn drops(&self, partition: PartitionId, node: NodeId) -> bool {
+        self.shrinks() && self.is_home(partition, node) && !self.newest().is_home(partition, node)
     }
 
     /// The number that a write carries, so that replicas which have adopted a later layout refuse the write.

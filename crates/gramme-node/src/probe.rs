@@ -103,6 +103,10 @@ pub enum Probe {
     /// A replica has refused a client's write that used older layouts than its own. The coordinator sends the write
     /// to the replica again.
     WriteFenced,
+    /// This node has refused a read, because a ring change has skipped its sender.
+    ReadFenced,
+    /// This node has found that no member can read from the old layout any more, although some are absent.
+    LayoutRetired,
     /// A pull session that this shard asked for has ended.
     PullEnded {
         /// Whether everything arrived.

@@ -7,6 +7,7 @@
 //! steps           shard 0 reads every node's progress, and takes the next step when it may
 //! install         a shard switches to the layouts from shard 0: it opens new replicas and retires old ones
 //! leave           a former home offers its data to the homes, and deletes it once all of them have it
+//! copies          when N shrinks, a dropped home offers its data before reads switch; checks buckets against a new N
 //! transfers       reports what a shard pulls and hands over
 //! status          reports the state of the ring
 //! cluster_gossip  spreads layouts, users, and what each node publishes about itself
@@ -19,11 +20,12 @@
 //! layout.
 //!
 //! Invariant: a node stores its progress before it reports it, and reports a step only when all its shards have taken it. The exception is
-//! a node that is new or was offline: it immediately reports the layout that the others use for reads ([`gramme_core::change::catch_up`]).
+//! a node that is new or has lost its disk: it immediately reports the layout that the others use for reads ([`gramme_core::change::catch_up`]).
 
 pub(crate) mod bucket_gossip;
 pub(crate) mod cluster_gossip;
 pub(crate) mod commit;
+mod copies;
 pub(crate) mod install;
 pub(crate) mod leave;
 pub(crate) mod notifications;

@@ -21,7 +21,7 @@ use init::Init;
 pub(crate) use init::random_node_id;
 use plan::Plan;
 use show::Show;
-use stage::{Abort, Clear, Join, Leave, Replace, Weight, Zone};
+use stage::{Abort, Clear, Copies, Join, Leave, Replace, Weight, Zone};
 use upgrade::Upgrade;
 
 #[derive(Args)]
@@ -51,6 +51,8 @@ enum Action {
     Weight(Weight),
     /// Stage a new zone for a member
     Zone(Zone),
+    /// Stage a new number of copies (N) for all data
+    Copies(Copies),
     /// Remove all staged changes
     Clear(Clear),
     /// Show what a commit of the staged changes would do
@@ -78,6 +80,7 @@ impl Cluster {
             Action::Replace(replace) => replace.run(),
             Action::Weight(weight) => weight.run(),
             Action::Zone(zone) => zone.run(),
+            Action::Copies(copies) => copies.run(),
             Action::Clear(clear) => clear.run(),
             Action::Plan(plan) => plan.run(),
             Action::Commit(commit) => commit.run(),

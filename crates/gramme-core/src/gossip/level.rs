@@ -28,7 +28,13 @@ pub const HYPERLOGLOGS_FROM: u32 = 3;
 /// The level from which buckets can evict keys.
 pub const EVICTION_FROM: u32 = 3;
 
-/// The feature of level 3: streams with consumer groups and counters, HyperLogLogs that merge, and eviction.
+/// The level from which N can change.
+pub const COPIES_FROM: u32 = 3;
+
+/// The level from which a ring change can go on without absent members.
+pub const SKIPPING_FROM: u32 = 3;
+
+/// The feature of level 3: streams with consumer groups and counters, HyperLogLogs that merge, eviction, and more kinds of ring changes.
 pub const GROUPS: u64 = 1 << 7;
 
 /// For each level from 1, the bit that a node advertises if its data directory was created by a release with that level. If all founding

@@ -3,14 +3,15 @@
 //!
 //! Invariant: in the last layout of a plan, each partition has N distinct homes in min(N, zones) zones, and each member's slot count is
 //! less than one away from its fair share. Under these conditions the plan moves as few replicas as possible. Each version changes at most
-//! one slot of each partition.
+//! one slot of each partition, or adds or drops one.
 //!
 //! This module does not know which nodes are up or how large a partition is: it only counts replicas.
 
 use super::assign::{CurrentHomes, assign, spread_moves};
 use super::placement::{fair_shares, fixed, portion, zone_numbers};
+use super::resize::resize_by_one;
 use super::staged::{BadChange, Next, Staged};
-use super::steps::steps;
+use super::steps::{Step, steps};
 use super::{BadLayout, Layout, LayoutHash, Member};
 use crate::id::{NodeId, PartitionId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,8 @@ pub struct Plan {
     chain: Vec<Layout>,
     shares: Vec<Share>,
     moves: Vec<Move>,
+    n_before: usize,
+    added: Vec<NodeId>,
     warnings: Vec<Warning>,
     homes_kept: Vec<BTreeSet<Vec<NodeId>>>,
 }
@@ -139,30 +142,29 @@ impl core::error::Error for BadPlan {}
 
 /// Returns the layouts to commit, one after the other, to carry out the staged changes.
 pub fn plan(parent: &Layout, staged: &Staged) -> Result<Plan, BadPlan> {
-    let Next { members, replacements, lost } = staged.next(parent).map_err(BadPlan::Change)?;
-    let wanted = wanted(parent, &members, &replacements);
+    let Next { members, replacements, lost, n } = staged.next(parent).map_err(BadPlan::Change)?;
+    let wanted = wanted(parent, &members, &replacements, n);
     let versions = steps(parent, &members, &replacements, &wanted);
-    if versions.is_empty() && members == parent.members() {
+    let count = versions.len() + n.abs_diff(parent.n());
+    if count == 0 && members == parent.members() {
         return Err(BadPlan::Nothing);
     }
     let q = parent.partitions();
     let mut homes: Vec<Vec<NodeId>> = (0..q).map(|p| parent.homes(PartitionId(p as u16)).to_vec()).collect();
-    let (mut chain, mut moves, mut homes_kept): (Vec<Layout>, _, _) = (Vec::new(), Vec::new(), Vec::new());
-    for at in 0..versions.len().max(1) {
+    let (mut chain, mut homes_kept): (Vec<Layout>, _) = (Vec::new(), Vec::new());
+    let (mut moves, mut added) = (Vec::new(), Vec::new());
+    for at in 0..count.max(1) {
         let last = chain.last().unwrap_or(parent);
         let mut kept = homes.clone();
-        for step in versions.get(at).into_iter().flatten() {
-            let home = &mut homes[step.partition.0 as usize];
-            home[step.slot] = step.to;
-            kept[step.partition.0 as usize].remove(step.slot);
-            moves.push(Move {
-                version: last.version() + 1,
-                partition: step.partition,
-                slot: step.slot,
-                from: step.from,
-                to: step.to,
-            });
+        for &Step { partition, slot, from, to } in versions.get(at).into_iter().flatten() {
+            homes[partition.0 as usize][slot] = to;
+            moves.push(Move { version: last.version() + 1, partition, slot, from, to });
         }
+        if (versions.len()..count).contains(&at) {
+            let resized = resize_by_one(last, &members, &mut homes, &wanted);
+            added.extend(resized.into_iter().filter(|_| n > parent.n()));
+        }
+        kept.iter_mut().zip(&homes).for_each(|(kept, homes)| kept.retain(|home| homes.contains(home)));
         let step_members = members_of(last, &members, &homes);
         let is_member = |node: &&NodeId| last.member(**node).is_some();
         let lost = lost.iter().filter(is_member).copied().collect();
@@ -172,7 +174,7 @@ pub fn plan(parent: &Layout, staged: &Staged) -> Result<Plan, BadPlan> {
     }
     let last = chain.last().expect("a plan has a version");
     let (shares, warnings) = (shares(parent, last), warnings(last));
-    Ok(Plan { chain, shares, moves, warnings, homes_kept })
+    Ok(Plan { chain, shares, moves, n_before: parent.n(), added, warnings, homes_kept })
 }
 
 impl Plan {
@@ -199,6 +201,16 @@ impl Plan {
     /// Returns every replica that moves, in order of version, then of partition.
     pub fn moves(&self) -> &[Move] {
         &self.moves
+    }
+
+    /// Returns N in the layout that the plan starts from.
+    pub fn n_before(&self) -> usize {
+        self.n_before
+    }
+
+    /// Returns the home of each replica that a greater N adds.
+    pub fn added(&self) -> &[NodeId] {
+        &self.added
     }
 
     /// Returns how many replicas move from which member to which.
@@ -233,7 +245,12 @@ pub fn min_zones(layout: &Layout) -> usize {
 }
 
 /// Returns the homes of each partition after the plan.
-fn wanted(parent: &Layout, members: &[Member], replacements: &BTreeMap<NodeId, NodeId>) -> Vec<Vec<NodeId>> {
+fn wanted(
+    parent: &Layout,
+    members: &[Member],
+    replacements: &BTreeMap<NodeId, NodeId>,
+    n: usize,
+) -> Vec<Vec<NodeId>> {
     let index =
         |node: NodeId| members.binary_search_by_key(&node, |member| member.id).ok().map(|at| at as u16);
     let before: Vec<CurrentHomes> = (0..parent.partitions())
@@ -245,8 +262,8 @@ fn wanted(parent: &Layout, members: &[Member], replacements: &BTreeMap<NodeId, N
             }
         })
         .collect();
-    let mut wanted = assign(members, parent.n(), &before);
-    spread_moves(members, parent.n(), &before, &mut wanted);
+    let mut wanted = assign(members, n, &before);
+    spread_moves(members, n, &before, &mut wanted);
     let id = |at: &u16| members[*at as usize].id;
     wanted.iter().map(|homes| homes.iter().map(id).collect()).collect()
 }

@@ -1,5 +1,5 @@
-//! Ring changes that are staged but not yet committed: joins, leaves, replacements, weights and zones. They can be staged at any node, even
-//! without a majority, and gossip spreads them.
+//! Ring changes that are staged but not yet committed: joins, leaves, replacements, weights, zones and N. They can be staged at any node,
+//! even without a majority, and gossip spreads them.
 //!
 //! Invariant: for each node and each of its *aspects* (membership, weight, zone), the staged change with the greatest (stamp, author) wins.
 //! Merging is commutative, associative and idempotent, so all nodes that received the same changes have the same set. A change stays in the
@@ -11,7 +11,7 @@ use super::{BadLayout, Layout, Member, check, read_member, write_member};
 use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
 use crate::hlc::Stamp;
 use crate::id::NodeId;
-use crate::limits::{MEMBER_TEXT_BYTES_MAX, STAGED_MAX};
+use crate::limits::{MEMBER_TEXT_BYTES_MAX, N_MAX, STAGED_MAX};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -34,7 +34,12 @@ pub enum Change {
     Weight(u32),
     /// Sets the node's zone.
     Zone(String),
+    /// Sets N, the replication factor. The change must be staged under [`CLUSTER`].
+    Copies(usize),
 }
+
+/// The id under which changes of the whole cluster are staged.
+pub const CLUSTER: NodeId = NodeId(0);
 
 /// The property of a node that a change affects. For each aspect only the latest change counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +47,7 @@ enum Aspect {
     Membership,
     Weight,
     Zone,
+    Copies,
 }
 
 impl Change {
@@ -52,6 +58,7 @@ impl Change {
             }
             Change::Weight(_) => Aspect::Weight,
             Change::Zone(_) => Aspect::Zone,
+            Change::Copies(_) => Aspect::Copies,
         }
     }
 }
@@ -90,6 +97,8 @@ pub enum BadChange {
         /// The replication factor.
         n: usize,
     },
+    /// N would grow beyond the number of members.
+    TooManyCopies { members: usize, n: usize },
     /// Two staged changes bring in the same new member: a join and a replacement, or two replacements.
     JoinsTwice { name: String },
     /// The weight is 0.
@@ -126,6 +135,10 @@ impl fmt::Display for BadChange {
                 f,
                 "this would leave {members} members, but each partition needs {n} copies on distinct members: stage a join first, or replace the node"
             ),
+            BadChange::TooManyCopies { members, n } => write!(
+                f,
+                "{n} copies need {n} members, but there would be only {members}: stage more joins first"
+            ),
             BadChange::JoinsTwice { name } => write!(
                 f,
                 "{name} is already staged to join, or to replace another node: clear the staged changes, and stage it again"
@@ -140,6 +153,10 @@ impl fmt::Display for BadChange {
                 )
             }
             BadChange::OtherId(node) => write!(f, "a join of node {node} must name that node's own id"),
+            BadChange::Late(CLUSTER) => write!(
+                f,
+                "a later change of N is already staged: this node's clock is behind, correct it and try again"
+            ),
             BadChange::Late(node) => write!(
                 f,
                 "a later change of node {node} is already staged: this node's clock is behind, correct it and try again"
@@ -162,6 +179,7 @@ pub(super) struct Next {
     pub(super) replacements: BTreeMap<NodeId, NodeId>,
     /// The leaving members that are lost for good. No other node waits for them.
     pub(super) lost: BTreeSet<NodeId>,
+    pub(super) n: usize,
 }
 
 impl Staged {
@@ -243,7 +261,8 @@ impl Staged {
 
     /// Drops the changes to removed nodes, which no layout can carry out any more.
     pub fn forget(&mut self, layout: &Layout) {
-        self.entries.retain(|(node, _), _| !layout.removed().contains(node));
+        self.entries
+            .retain(|(node, aspect), _| *aspect == Aspect::Copies || !layout.removed().contains(node));
     }
 
     /// Returns the staged changes that the layout has not yet carried out, in order of node.
@@ -267,7 +286,7 @@ impl Staged {
         let mut members: BTreeMap<NodeId, Member> =
             layout.members().iter().map(|member| (member.id, member.clone())).collect();
         let (mut replacements, mut lost) = (BTreeMap::new(), BTreeSet::new());
-        let mut duplicate = None;
+        let (mut duplicate, mut n) = (None, layout.n());
         for (node, change, _) in self.pending(layout) {
             match change {
                 Change::Join(new) => {
@@ -283,6 +302,7 @@ impl Staged {
                 Change::Leave | Change::Lost => {
                     members.remove(&node).ok_or(BadChange::Unknown(node))?;
                 }
+                Change::Copies(copies) => n = *copies,
                 Change::Weight(_) | Change::Zone(_) => {}
             }
             if matches!(change, Change::Lost | Change::ReplaceLost(_)) {
@@ -304,8 +324,8 @@ impl Staged {
             }
         }
         let members: Vec<Member> = members.into_values().collect();
-        check_together(layout, &members)?;
-        Ok(Next { members, replacements, lost })
+        check_together(layout, &members, n)?;
+        Ok(Next { members, replacements, lost, n })
     }
 
     /// Adds a change if it is later than the known one for the same node and aspect.
@@ -334,6 +354,7 @@ impl Staged {
                     Aspect::Membership => NO_MEMBERSHIP,
                     Aspect::Weight => NO_WEIGHT,
                     Aspect::Zone => NO_ZONE,
+                    Aspect::Copies => NO_COPIES,
                 }),
             }
         }
@@ -353,6 +374,7 @@ impl Staged {
             let has_wrong_id = match &change {
                 Some(Change::Join(new)) => new.id != node,
                 Some(Change::Replace(new) | Change::ReplaceLost(new)) => new.id == node,
+                Some(Change::Copies(_)) => node != CLUSTER,
                 _ => false,
             };
             if has_wrong_id
@@ -372,6 +394,7 @@ fn is_done(layout: &Layout, node: NodeId, change: &Change) -> bool {
     let member = layout.member(node);
     match change {
         Change::Join(_) => member.is_some(),
+        Change::Copies(n) => layout.n() == *n,
         _ if layout.removed().contains(&node) => true,
         Change::Weight(weight) => member.is_some_and(|member| member.weight == *weight),
         Change::Zone(zone) => member.is_some_and(|member| member.zone == *zone),
@@ -387,6 +410,9 @@ fn check_alone(layout: &Layout, node: NodeId, change: &Change) -> Result<(), Bad
             Err(BadChange::ReplacesItself(node))
         }
         Change::Join(new) => check_join(layout, new),
+        Change::Copies(_) if node != CLUSTER => Err(BadChange::Unknown(node)),
+        Change::Copies(n) if !(1..=N_MAX).contains(n) => Err(BadChange::Layout(BadLayout::Copies(*n))),
+        Change::Copies(_) => Ok(()),
         _ if layout.removed().contains(&node) => Err(BadChange::Removed(node)),
         Change::Replace(new) | Change::ReplaceLost(new) => check_join(layout, new),
         Change::Weight(0) => Err(BadChange::NoWeight(node)),
@@ -417,8 +443,10 @@ fn check_join(layout: &Layout, new: &Member) -> Result<(), BadChange> {
 }
 
 /// Checks the members that result from all staged changes together.
-fn check_together(layout: &Layout, members: &[Member]) -> Result<(), BadChange> {
-    let n = layout.n();
+fn check_together(layout: &Layout, members: &[Member], n: usize) -> Result<(), BadChange> {
+    if members.len() < n && n > layout.n() {
+        return Err(BadChange::TooManyCopies { members: members.len(), n });
+    }
     if members.len() < n {
         return Err(BadChange::TooFew { members: members.len(), n });
     }
@@ -454,6 +482,10 @@ fn write_change(w: &mut Writer, change: &Change) {
             w.u8(ZONE);
             w.slice(zone.as_bytes());
         }
+        Change::Copies(n) => {
+            w.u8(COPIES);
+            w.varint(*n as u64);
+        }
     }
 }
 
@@ -466,6 +498,8 @@ fn read_change(r: &mut Reader<'_>) -> Result<(Aspect, Option<Change>), BadBytes>
         REPLACE_LOST => Change::ReplaceLost(read_member(r)?),
         WEIGHT => Change::Weight(r.count(u32::MAX as usize)? as u32),
         ZONE => Change::Zone(r.text()?.to_string()),
+        COPIES => Change::Copies(r.count(N_MAX)?),
+        NO_COPIES => return Ok((Aspect::Copies, None)),
         NO_MEMBERSHIP => return Ok((Aspect::Membership, None)),
         NO_WEIGHT => return Ok((Aspect::Weight, None)),
         NO_ZONE => return Ok((Aspect::Zone, None)),
@@ -482,6 +516,8 @@ const WEIGHT: u8 = 4;
 const ZONE: u8 = 5;
 const LOST: u8 = 6;
 const REPLACE_LOST: u8 = 7;
+const COPIES: u8 = 8;
 const NO_MEMBERSHIP: u8 = 0x11;
 const NO_WEIGHT: u8 = 0x14;
 const NO_ZONE: u8 = 0x15;
+const NO_COPIES: u8 = 0x18;

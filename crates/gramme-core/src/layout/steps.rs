@@ -6,6 +6,8 @@
 //!
 //! Within that constraint, leaving members lose their slots first. Then the members that are furthest above their share give slots to those
 //! that are furthest below.
+//!
+//! If N changes too, these steps come first, and leave each partition with a subset or a superset of its final homes ([`super::resize`]).
 
 use super::{Layout, Member};
 use crate::id::{NodeId, PartitionId};

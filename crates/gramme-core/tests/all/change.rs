@@ -18,7 +18,7 @@ fn first(members: u64) -> Layout {
     Layout::first(members, N, Q).expect("a layout")
 }
 
-fn staged(layout: &Layout, changes: &[(u64, Change)]) -> Staged {
+pub(crate) fn staged(layout: &Layout, changes: &[(u64, Change)]) -> Staged {
     let mut all = Staged::new();
     for (at, (node, change)) in changes.iter().enumerate() {
         let stamp = Stamp::from_ms(1 + at as u64);
@@ -27,12 +27,12 @@ fn staged(layout: &Layout, changes: &[(u64, Change)]) -> Staged {
     all
 }
 
-fn decree(lineage: u64, version: u64) -> Decree {
+pub(crate) fn decree(lineage: u64, version: u64) -> Decree {
     Decree { lineage, version }
 }
 
 /// Returns a link that all members have accepted.
-fn chosen(parent: &Layout, at: Decree, layout: Layout) -> Link {
+pub(crate) fn chosen(parent: &Layout, at: Decree, layout: Layout) -> Link {
     let accepted_by = parent.members().iter().map(|member| member.id).collect();
     let ballot = Ballot { round: 1, node: NodeId(1), attempt: 1 };
     let certificate =
@@ -114,7 +114,7 @@ impl Cluster {
 
     fn state(&self, me: NodeId) -> ChangeState {
         let node = &self.nodes[&me];
-        change_state(&node.chain, me, node.mine, &node.reports)
+        change_state(&node.chain, me, node.mine, &node.reports, &BTreeSet::new())
     }
 
     fn advance(&mut self, me: NodeId) {
@@ -314,6 +314,10 @@ fn links_and_progress_are_read_as_they_were_written_or_not_at_all() {
     let progress = Progress { emptied: decree(2, 9), ..Progress::at(decree(1, 300)) };
     let (_, entry) = progress.entry(NodeId(3), Stamp::from_ms(5), 6);
     assert_eq!(Progress::read(&entry), Ok(progress));
+    assert_eq!(entry.bytes[..], [1, 172, 2, 1, 172, 2, 1, 172, 2, 2, 9], "as released");
+    let progress = Progress { fenced: decree(1, 5), retired: decree(0, 4), ..progress };
+    let (_, entry) = progress.entry(NodeId(3), Stamp::from_ms(5), 6);
+    assert_eq!((Progress::read(&entry), &entry.bytes[11..]), (Ok(progress), &[1, 5, 0, 4][..]));
 }
 
 #[test]
@@ -323,7 +327,8 @@ fn where_nobody_has_said_anything_yet_the_first_change_begins() {
     for link in links(&one, decree(0, 1), &[(4, Change::Join(member(4, "z", 1)))]) {
         chain.add(&link).expect("a sound link");
     }
-    let state = change_state(&chain, NodeId(1), Progress::at(decree(0, 1)), &BTreeMap::new());
+    let state =
+        change_state(&chain, NodeId(1), Progress::at(decree(0, 1)), &BTreeMap::new(), &BTreeSet::new());
     assert_eq!((state.target, state.step), (decree(0, 2), Step::Adopt));
 }
 
@@ -355,7 +360,7 @@ fn a_stranger_that_has_filled_a_layout_reads_by_it_though_the_others_fill_the_ne
     let mine = Progress { reads: decree(0, 1), ..Progress::at(decree(0, 2)) };
     let theirs = Progress { reads: decree(0, 2), ..Progress::at(decree(0, 3)) };
     let reports = (1..=4).map(|id| (NodeId(id), theirs)).collect();
-    let state = change_state(&chain, NodeId(5), mine, &reports);
+    let state = change_state(&chain, NodeId(5), mine, &reports, &BTreeSet::new());
     assert_eq!((state.target, state.step, state.awaited), (decree(0, 2), Step::Read, BTreeSet::new()));
 }
 
@@ -392,6 +397,7 @@ fn a_node_that_hears_of_a_whole_forced_chain_at_once_takes_it_from_its_beginning
         chain.add(&link).expect("a sound link");
         parent = layout;
     }
-    let state = change_state(&chain, NodeId(2), Progress::at(decree(0, 1)), &BTreeMap::new());
+    let state =
+        change_state(&chain, NodeId(2), Progress::at(decree(0, 1)), &BTreeMap::new(), &BTreeSet::new());
     assert_eq!(state.target, forced[0]);
 }

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use gramme_core::bucket::{
     BucketFact, BucketSettings, Evict, Level, Mode, read_bucket_fact, write_bucket_fact,
 };
+use gramme_core::change::Progress;
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, encode_record};
 use gramme_core::collection::fetch::{Wanted, reply};
 use gramme_core::collection::{Changes, Elements, Kind, Version};
 use gramme_core::layout::plan::plan;
-use gramme_core::layout::staged::{Change, Staged};
+use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
 use gramme_core::record::{Spent, checksum};
 use gramme_core::{
@@ -279,6 +280,28 @@ fn the_staged_changes_of_format_1_open_and_are_written_alike() {
     let bytes = golden("staged_v1.bin", &staged().encode());
     assert_eq!(Staged::decode(&bytes), Ok(staged()));
     assert_eq!(staged().encode(), bytes);
+}
+
+#[test]
+fn a_staged_change_of_n_opens_and_is_written_alike() {
+    let mut staged = Staged::new();
+    staged.stage(&layout(), CLUSTER, Change::Copies(2), Stamp::from_ms(9), NodeId(7)).expect("staged");
+    let bytes = golden("staged_v1_copies.bin", &staged.encode());
+    assert_eq!(staged.encode(), bytes);
+    assert_eq!(Staged::decode(&bytes), Ok(staged));
+}
+
+#[test]
+fn progress_ends_with_two_more_layouts_only_if_a_member_was_skipped() {
+    let at = |version| Decree { lineage: 0, version };
+    let plain = Progress { emptied: at(2), ..Progress::at(at(3)) };
+    let skipping = Progress { fenced: at(3), retired: at(2), ..plain };
+    for (progress, bytes) in
+        [(plain, &[0, 3, 0, 3, 0, 3, 0, 2][..]), (skipping, &[0, 3, 0, 3, 0, 3, 0, 2, 0, 3, 0, 2])]
+    {
+        let (_, entry) = progress.entry(NodeId(1), Stamp(1), 1);
+        assert_eq!((&entry.bytes[..], Progress::read(&entry)), (bytes, Ok(progress)));
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod replies;
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
+use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::Live;
@@ -90,6 +91,8 @@ struct Reading {
     quorum: Quorum,
     /// Whether a home with a complete replica has replied.
     complete_home: bool,
+    /// Whether a node has refused the read, because this node may be using an old layout.
+    is_refused: bool,
     /// Whether the key's only home said that it cannot read its record.
     damaged: bool,
     /// The error of a node that had no memory to load the record, if any.
@@ -157,6 +160,7 @@ impl Reading {
             conflicts: false,
             replies: Vec::new(),
             complete_home: false,
+            is_refused: false,
             damaged: false,
             out_of_memory: None,
             incomplete: 0,
@@ -202,20 +206,39 @@ impl Reading {
     /// Waits until there are enough replies and this node has all their elements. Restarts the read if the elements cannot be fetched.
     async fn until_complete(&mut self) -> Result<Option<NodeId>, Failure> {
         for _ in 0..READ_ATTEMPTS_MAX {
-            let fastest = self.until_quorum().await?;
+            let fastest = self.until_current().await?;
             if self.fetch_elements().await {
                 return Ok(fastest);
             }
-            *self = Reading::begin(
-                &self.node,
-                self.partition,
-                self.get.clone(),
-                self.primary.map(Primary::node),
-                self.gather.deadline(),
-            )?;
+            self.restart()?;
             self.explain.line(|| "the elements of a large collection did not arrive: read again".to_string());
         }
         Err(self.failure())
+    }
+
+    /// Waits until there are enough replies from the homes of the current layout.
+    async fn until_current(&mut self) -> Result<Option<NodeId>, Failure> {
+        loop {
+            let result = self.until_quorum().await;
+            if !is_outdated(&self.node, &self.live, self.partition, self.is_refused) {
+                return result;
+            }
+            if !may_repeat(&self.node, self.is_refused, self.gather.deadline()).await {
+                return Err(result.err().unwrap_or_else(|| self.failure()));
+            }
+            self.restart()?;
+            self.explain.line(|| "the ring has changed: read again".to_string());
+        }
+    }
+
+    fn restart(&mut self) -> Result<(), Failure> {
+        let (primary, deadline) = (self.primary.map(Primary::node), self.gather.deadline());
+        // The quorums were valid when the read began, but N may have shrunk since.
+        let n = self.node.layout().n();
+        let get =
+            Get { r: self.get.r.map(|r| r.within(n)), pr: self.get.pr.min(n as u8), ..self.get.clone() };
+        *self = Reading::begin(&self.node, self.partition, get, primary, deadline)?;
+        Ok(())
     }
 
     /// Waits until there are enough replies. Returns the home that replied first.
@@ -223,6 +246,9 @@ impl Reading {
         loop {
             if self.is_enough() {
                 return Ok(self.fastest);
+            }
+            if self.is_refused {
+                return Err(self.failure());
             }
             if self.lacks_primary() {
                 return Err(Failure::not_applied(Reason::Locked));

@@ -1,6 +1,7 @@
 //! Lists one page of a partition's keys, merged from the pages of R replicas. If any of those pages were truncated, the merged page ends at
 //! the smallest of their last keys, because later keys would not have been read from all R replicas. The next page starts after that key.
 
+use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::Live;
@@ -9,6 +10,7 @@ use crate::probe::Operation;
 use crate::request::{ListPage, Listed};
 use crate::shard::{Node, fetch, local};
 use bytes::Bytes;
+use gramme_core::bucket::Level;
 use gramme_core::codec::{BadBytes, decode_record};
 use gramme_core::id::BadKey;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
@@ -35,12 +37,8 @@ async fn list_page(
     page: &ListPage,
     deadline: Mono,
 ) -> Result<(BTreeMap<Bytes, Record>, Option<Bytes>), Failure> {
-    let n = node.layout().n();
-    let need = page
-        .r
-        .unwrap_or(node.settings(&page.bucket).r)
-        .resolve(n)
-        .map_err(|e| Failure::invalid(format!("r: {e}")))?;
+    let need = page.r.unwrap_or(node.settings(&page.bucket).r);
+    need.resolve(node.layout().n()).map_err(|e| Failure::invalid(format!("r: {e}")))?;
     gramme_core::id::check_bucket(&page.bucket).map_err(Failure::invalid)?;
     let keys_max = page.keys_max.clamp(1, LIST_PAGE_KEYS_MAX as u32);
     let body = PeerRequest::List {
@@ -60,19 +58,39 @@ pub(super) async fn gather_page(
     node: &Node,
     partition: PartitionId,
     request: &PeerRequest,
-    need: usize,
+    need: Level,
     deadline: Mono,
 ) -> Result<MergedPages, Failure> {
     if partition.0 as usize >= node.layout().partitions() {
         return Err(Failure::invalid(format!("there is no partition {partition}")));
     }
-    // Hold `live` until the end: a switch to another layout waits for the requests that read from the old one.
-    let live = node.live();
+    loop {
+        // Hold `live` until the end: a switch to another layout waits for the requests that read from the old one.
+        let (live, mut joined) =
+            (node.live(), MergedPages { past_ms: node.past_ms(), ..MergedPages::default() });
+        let result = ask_homes(node, (&live, partition), request, need, deadline, &mut joined).await;
+        if !is_outdated(node, &live, partition, joined.is_refused) {
+            return result.map(|()| joined);
+        }
+        if !may_repeat(node, joined.is_refused, deadline).await {
+            return Err(result.err().unwrap_or_else(|| Failure::not_applied(Reason::Unavailable)));
+        }
+    }
+}
+
+async fn ask_homes(
+    node: &Node,
+    (live, partition): (&Live, PartitionId),
+    request: &PeerRequest,
+    need: Level,
+    deadline: Mono,
+    joined: &mut MergedPages,
+) -> Result<(), Failure> {
+    let need = need.count(live.reads().n());
     let mut quorum = Quorum::new(need, 0);
     let mut gather = node.0.routes.open(partition, deadline);
     gather.watch_silence(true);
-    let mut not_asked: VecDeque<NodeId> = best_homes(node, &live, partition);
-    let mut joined = MergedPages { past_ms: node.past_ms(), ..MergedPages::default() };
+    let mut not_asked: VecDeque<NodeId> = best_homes(node, live, partition);
     let mut overdue = false;
     loop {
         while (overdue || quorum.verdict() == Verdict::Impossible)
@@ -87,7 +105,7 @@ pub(super) async fn gather_page(
             }
         }
         if quorum.verdict() == Verdict::Reached {
-            return Ok(joined);
+            return Ok(());
         }
         let wait_until = if not_asked.is_empty() { deadline } else { node.0.env.now() + OVERDUE };
         match gather.next(wait_until).await {
@@ -123,6 +141,8 @@ pub(super) struct MergedPages {
     horizon: Option<Bytes>,
     /// For a backup: one hash from each home, of the writes that it had seen.
     seen: Vec<u64>,
+    /// Whether a home has refused, because this node may be using an old layout.
+    is_refused: bool,
     /// Whether the partition's only home said that it cannot read all its rows.
     damaged: bool,
     /// The number of homes whose replies do not count, because their replicas are incomplete.
@@ -139,10 +159,12 @@ impl MergedPages {
                 self.seen.push(seen);
                 (complete, entries, more, frontier)
             }
-            other => {
-                self.damaged |= matches!(other, PeerOutcome::Replied(PeerReply::Refused { failure }) if failure.reason == Reason::Damaged);
+            PeerOutcome::Replied(PeerReply::Refused { failure }) => {
+                self.damaged |= failure.reason == Reason::Damaged;
+                self.is_refused |= failure.reason == Reason::StaleLayout;
                 return quorum.fail(from);
             }
+            _ => return quorum.fail(from),
         };
         let frontier = if complete { frontier } else { Frontier::none() };
         let last = entries.last().map(|entry| entry.key.clone());

@@ -111,7 +111,10 @@ pub(crate) async fn read_into_own_copy(
     // Hold the layouts, so that a ring change cannot advance during this read.
     let _live = node.live();
     let homes = responsive_homes(node, partition);
-    let read = |pr: usize| Get { r: Some(Level::Count(need as u8)), pr: pr as u8, ..Get::new(key.clone()) };
+    // N may have shrunk since the caller computed `need`.
+    let within_n = |count: usize| count.min(node.layout().n()) as u8;
+    let read =
+        |pr: usize| Get { r: Some(Level::Count(within_n(need))), pr: within_n(pr), ..Get::new(key.clone()) };
     let mut got = get_with(node, partition, read(need.min(homes)), Some(node.id()), deadline).await;
     // An incomplete home is responsive, but its reply does not count towards `pr`. So retry without `pr`.
     if got.as_ref().is_err_and(|failure| matches!(failure.reason, Reason::Unproven(_))) {

@@ -149,7 +149,7 @@ pub(super) async fn begin(
     };
     let minted = within(node, deadline, minting).await.unwrap_or(Err(Reason::TooLate)).map_err(refuse)?;
     explain.line(|| format!("minted {} here, {} sibling(s)", minted.dot, minted.siblings));
-    let need = Need { nodes: need, homes: put.pw as usize };
+    let need = Need { nodes: put.w.unwrap_or(settings.w), homes: put.pw as usize };
     // If a fallback coordinates, the record is a hint, and no node acknowledges a hint before it is durable.
     let buffered = put.buffered.unwrap_or(settings.buffered) && own.hint_for.is_empty();
     Ok(Writing::start(node, put.key.clone(), partition, minted, need, buffered, deadline, explain))
@@ -224,13 +224,11 @@ async fn begin_own(
     let refuse = Failure::not_applied;
     let partition = node.partition_of(key);
     let Some(replica) = node.home(partition) else { return Err(refuse(Reason::Unsuitable)) };
-    let invalid = |e: gramme_core::bucket::LevelTooHigh| refuse(Reason::Invalid(format!("w: {e}")));
-    let need = node.settings(key.bucket()).w.resolve(node.layout().n()).map_err(invalid)?;
     let request = u128::from(node.0.env.random()) << 64 | u128::from(node.0.env.random());
     let minted = within(node, deadline, mint(&replica, RequestId(request))).await;
     let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(None) };
     let explain = Explain::new(node, false);
-    let need = Need { nodes: need, homes: 0 };
+    let need = Need { nodes: node.settings(key.bucket()).w, homes: 0 };
     Ok(Some(Writing::start(node, key.clone(), partition, minted, need, false, deadline, explain)))
 }
 

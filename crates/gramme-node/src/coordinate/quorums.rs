@@ -1,5 +1,5 @@
 //! Counts a write's acknowledgements separately for each live layout. The write succeeds once it has a quorum in every one
-//! (`docs/protocol.md#ring-changes`). Outside a ring change there is just one count.
+//! (`docs/protocol.md#ring-changes`). Outside a ring change there is just one count. While N changes, so does the size of a quorum.
 //!
 //! A home counts in each layout in which it is a home. A fallback counts in all layouts. A home of layout A counts in layout B only if it
 //! was asked to stand in for a home of B, because otherwise readers that use B would not query it.
@@ -7,6 +7,7 @@
 //! Invariant: distinct nodes are counted, never messages ([`Quorum`]).
 
 use crate::live::Live;
+use gramme_core::bucket::Level;
 use gramme_core::{Layout, NodeId, PartitionId, Quorum, Verdict};
 use gramme_wire::Acks;
 use std::rc::Rc;
@@ -25,7 +26,7 @@ pub(super) struct Quorums {
 /// How many nodes must have a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Need {
-    pub(super) nodes: usize,
+    pub(super) nodes: Level,
     /// How many of them must be homes, in each layout.
     pub(super) homes: usize,
 }
@@ -58,7 +59,7 @@ impl Quorums {
     pub(super) fn follow(&mut self, live: &Rc<Live>) {
         let count = |layout: &Arc<Layout>| Count {
             layout: layout.clone(),
-            quorum: Quorum::new(self.need.nodes, self.need.homes),
+            quorum: Quorum::new(self.need.nodes.count(layout.n()), self.need.homes.min(layout.n())),
         };
         self.counts = live.layouts().map(|(_, layout)| count(layout)).collect();
         for at in 0..self.history.len() {
@@ -162,15 +163,20 @@ impl Quorums {
         self.counts.iter().any(|count| count.quorum.is_pending(node))
     }
 
-    /// How many nodes must have the write.
+    /// How many nodes must have the write, in the layout that is furthest from its quorum.
     pub(super) fn need(&self) -> usize {
-        self.need.nodes
+        self.weakest().need()
     }
 
-    /// How many nodes have the write, in the layout with the lowest count.
+    /// How many nodes have the write, in the layout that is furthest from its quorum.
     pub(super) fn acks(&self) -> Acks {
-        let least = self.counts.iter().min_by_key(|count| (count.quorum.acks(), count.quorum.homes()));
-        least.map_or(Acks::default(), |count| super::acks(&count.quorum))
+        super::acks(self.weakest())
+    }
+
+    fn weakest(&self) -> &Quorum {
+        let surplus =
+            |quorum: &&Quorum| [quorum.acks(), quorum.homes()].map(|has| has as i64 - quorum.need() as i64);
+        self.counts.iter().map(|count| &count.quorum).min_by_key(surplus).expect("a layout is live")
     }
 }
 
@@ -181,7 +187,7 @@ mod tests {
     use gramme_core::Stamp;
     use gramme_core::change::{Cause, Chain, Link};
     use gramme_core::layout::plan::plan;
-    use gramme_core::layout::staged::{Change, Staged};
+    use gramme_core::layout::staged::{CLUSTER, Change, Staged};
     use gramme_core::paxos::Decree;
     use std::collections::BTreeSet;
 
@@ -196,30 +202,35 @@ mod tests {
         }
     }
 
-    /// A cluster of four members, of which the fourth is replaced. Returns the live layouts, a partition of which the
-    /// fourth member is a home, the homes that stay, the home that leaves, and the one that joins.
-    fn replaced() -> (Rc<Live>, PartitionId, Vec<NodeId>, NodeId, NodeId) {
+    /// The live layouts of four members that have adopted a change.
+    fn changing(node: NodeId, change: Change) -> Rc<Live> {
         let first = Layout::first((1..=4).map(member).collect(), 3, 8).expect("a layout");
         let mut staged = Staged::new();
-        let change = Change::Replace(member(5));
-        staged.stage(&first, NodeId(4), change, Stamp::from_ms(1), NodeId(1)).expect("staged");
+        staged.stage(&first, node, change, Stamp::from_ms(1), NodeId(1)).expect("staged");
         let next = plan(&first, &staged).expect("a plan").chain()[0].clone();
-        let partition = (0..8).map(PartitionId).find(|&p| first.is_home(p, NodeId(4))).expect("one");
-        let mut chain = Chain::new(Arc::new(first.clone()));
+        let mut chain = Chain::new(Arc::new(first));
         let one = Decree { lineage: 0, version: 1 };
         let two = Decree { lineage: 1, version: 2 };
         chain
             .add(&Link { decree: two, layout: next, cause: Cause::Forced { by: NodeId(1) } })
             .expect("taken");
-        let live = Live::from_chain(&chain, &BTreeSet::from([one, two]), one, two, []).expect("known");
+        Rc::new(Live::from_chain(&chain, &BTreeSet::from([one, two]), one, two, []).expect("known"))
+    }
+
+    /// A cluster of four members, of which the fourth is replaced. Returns the live layouts, a partition of which the
+    /// fourth member is a home, the homes that stay, the home that leaves, and the one that joins.
+    fn replaced() -> (Rc<Live>, PartitionId, Vec<NodeId>, NodeId, NodeId) {
+        let live = changing(NodeId(4), Change::Replace(member(5)));
+        let first = live.reads();
+        let partition = (0..8).map(PartitionId).find(|&p| first.is_home(p, NodeId(4))).expect("one");
         let stay = first.homes(partition).iter().copied().filter(|&home| home != NodeId(4)).collect();
-        (Rc::new(live), partition, stay, NodeId(4), NodeId(5))
+        (live, partition, stay, NodeId(4), NodeId(5))
     }
 
     #[test]
     fn who_goes_and_who_comes_count_by_one_layout_each() {
         let (live, partition, stay, leaving, joining) = replaced();
-        let mut quorums = Quorums::new(&live, partition, Need { nodes: 2, homes: 0 });
+        let mut quorums = Quorums::new(&live, partition, Need { nodes: Level::Count(2), homes: 0 });
         [stay[0], stay[1], leaving, joining].into_iter().for_each(|node| quorums.asked(node));
         quorums.ack(leaving);
         quorums.ack(joining);
@@ -230,9 +241,21 @@ mod tests {
     }
 
     #[test]
+    fn while_n_grows_a_quorum_is_a_majority_of_each_layout() {
+        let live = changing(CLUSTER, Change::Copies(4));
+        let homes = live.homes(PartitionId(0));
+        let mut quorums = Quorums::new(&live, PartitionId(0), Need { nodes: Level::Quorum, homes: 0 });
+        homes.iter().for_each(|&node| quorums.asked(node));
+        homes[..2].iter().for_each(|&node| quorums.ack(node));
+        assert_eq!((quorums.verdict(), quorums.need()), (Verdict::Pending, 3), "two of four are too few");
+        quorums.ack(homes[3]);
+        assert_eq!(quorums.verdict(), Verdict::Reached);
+    }
+
+    #[test]
     fn a_node_that_sits_for_a_home_counts_there_too() {
         let (live, partition, stay, leaving, joining) = replaced();
-        let mut quorums = Quorums::new(&live, partition, Need { nodes: 1, homes: 0 });
+        let mut quorums = Quorums::new(&live, partition, Need { nodes: Level::Count(1), homes: 0 });
         quorums.asked(joining);
         quorums.ack(joining);
         assert_eq!(quorums.verdict(), Verdict::Impossible, "nobody who is read by the old layout was asked");
@@ -247,7 +270,7 @@ mod tests {
     fn what_has_happened_counts_by_layouts_that_come_later() {
         let (live, partition, stay, leaving, joining) = replaced();
         let old = Rc::new(Live::single(live.reads_decree(), live.reads().clone()));
-        let mut quorums = Quorums::new(&old, partition, Need { nodes: 2, homes: 0 });
+        let mut quorums = Quorums::new(&old, partition, Need { nodes: Level::Count(2), homes: 0 });
         [stay[0], stay[1], leaving].into_iter().for_each(|node| quorums.asked(node));
         quorums.ack(leaving);
         quorums.ack(stay[0]);

@@ -22,10 +22,9 @@ use gramme_wire::{Acks, Failure};
 pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Result<Acks, Failure> {
     let settings = node.settings(restore.key.bucket());
     let live = node.live();
-    let need = settings.w.resolve(live.reads().n()).map_err(Failure::invalid)?;
     let partition = node.partition_of(&restore.key);
     let gather = node.0.routes.open(partition, deadline);
-    let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: 0 });
+    let quorum = Quorums::new(&live, partition, Need { nodes: settings.w, homes: 0 });
     for elements in restore.record.large_collections() {
         node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
     }
@@ -47,7 +46,7 @@ pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Re
         if !spread.step(deadline).await {
             return Err(Failure {
                 acks: spread.quorum.acks(),
-                needed: need as u8,
+                needed: spread.quorum.need() as u8,
                 outcome: Outcome::MaybeApplied,
                 ..Failure::not_applied(spread.shortfall)
             });

@@ -44,6 +44,17 @@ pub(crate) fn serve(
         PeerRequest::Transact { shard, message } => {
             transact::receive(node, Address { node: from, shard }, *message, deadline)
         }
+        PeerRequest::Read { .. }
+        | PeerRequest::ReadPrimary { .. }
+        | PeerRequest::Check { .. }
+        | PeerRequest::List { .. }
+        | PeerRequest::Copy { .. }
+            if node.0.live.borrow().is_fenced_out(from) =>
+        {
+            node.0.env.probe(Probe::ReadFenced);
+            steps::differs(node, from);
+            respond(refused(Reason::StaleLayout))
+        }
         PeerRequest::Check { keys } => respond(PeerReply::Checked { latest: transact::latest(node, &keys) }),
         PeerRequest::ReadPrimary { key, have, base } if node.may_read_unlocked(partition, &key) => {
             serve(node, from, correlation, partition, PeerRequest::Read { key, have, base }, deadline)

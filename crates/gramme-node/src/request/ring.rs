@@ -46,6 +46,8 @@ pub enum ChangeRequest {
         /// The new zone. Nodes that may fail together have the same zone.
         zone: String,
     },
+    /// Changes N, the replication factor.
+    Copies { n: usize },
 }
 
 /// One committed layout in the history of the ring.
@@ -61,6 +63,8 @@ pub struct HistoryItem {
     pub removed: Vec<String>,
     /// The number of slots whose home differs from the previous layout.
     pub moved: usize,
+    /// N, if it differs from that of the previous layout.
+    pub new_n: Option<usize>,
     /// The version of the earlier layout that this layout restores; 0 if it restores none.
     pub back_to: u64,
 }
@@ -121,6 +125,8 @@ pub struct Planned {
     pub live_homes_kept: usize,
     /// The smallest number of zones over which any partition is spread, before and after the commit.
     pub zones: (usize, usize),
+    /// Warnings about buckets whose quorums do not fit the new N.
+    pub bucket_warnings: Vec<String>,
 }
 
 /// The result of a commit.

@@ -8,7 +8,7 @@ use crate::store::disk;
 use gramme_core::NodeId;
 use gramme_core::bucket::{BucketFact, BucketSettings, Evict};
 use gramme_core::gossip::level::EVICTION_FROM;
-use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS};
+use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS, N_MAX};
 use gramme_wire::{Failure, Message, PeerRequest};
 use std::time::Duration;
 
@@ -27,11 +27,11 @@ pub(crate) fn compare(node: &Node, peer: NodeId, digest: u64) {
 
 /// Merges the settings that a peer has sent.
 pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)>, reply: bool) {
-    let n = node.layout().n();
     let changed: Vec<(String, BucketFact)> = {
         let mut buckets = node.0.buckets.borrow_mut();
         let try_merge = |(name, fact): &(String, BucketFact)| {
-            fact.settings.check(n).is_ok()
+            // The settings may have been made under another N.
+            fact.settings.check(N_MAX).is_ok()
                 && buckets.has_capacity_for(name)
                 && buckets.merge_one(name, fact.clone())
         };

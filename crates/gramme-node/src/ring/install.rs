@@ -129,7 +129,10 @@ pub(crate) fn report(node: &Node) {
         let has_taken_over = hints.is_none_or(|store| store.not_covered(&[me]).is_empty());
         let is_complete = node.generation_of(&replica).complete && has_taken_over;
         let is_alone = node.co_homes(partition).is_empty() && !replica.is_filling();
-        !live.newest().is_home(partition, me) || is_complete || is_alone
+        match live.newest().is_home(partition, me) {
+            true => is_complete || is_alone,
+            false => super::copies::unconfirmed(node, &live, partition).is_empty(),
+        }
     };
     let filled = node.homes().into_iter().all(holds_all);
     let empty = node.0.former_homes.borrow().is_empty() && node.0.hints.is_empty();

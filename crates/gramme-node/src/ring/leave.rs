@@ -10,6 +10,7 @@
 //!
 //! The node sends no frontier along with this data, so values that the homes know to be deleted stay deleted.
 
+use super::copies;
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
@@ -34,6 +35,7 @@ pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     loop {
         env.sleep_until(env.now() + Duration::from_millis(HANDOFF_MS)).await;
+        copies::offer_dropped(&node).await;
         let all: Vec<(PartitionId, Rc<FormerHome>)> = node
             .0
             .former_homes
@@ -61,7 +63,8 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
         scan_former_home(node, former.replica()).await?;
         former.scanned.set(is_former_home(node, former.replica()));
     }
-    offer(node, partition, former).await;
+    let lacking = former.lacking(&node.live().homes(partition));
+    offer(node, partition, former.replica(), lacking).await.into_iter().for_each(|home| former.cover(home));
     let live = node.live();
     let homes = live.homes(partition);
     let is_covered = former.lacking(&homes).is_empty();
@@ -86,25 +89,31 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     Ok(())
 }
 
-/// Offers the data to every reachable home that has not yet confirmed it. The home pulls what it lacks before it replies.
-async fn offer(node: &Node, partition: PartitionId, former: &FormerHome) {
-    let is_reachable = |home: &NodeId| node.health(*home) != Health::Down && !node.is_silent(*home);
-    let lacking =
-        former.lacking(&node.live().homes(partition)).into_iter().filter(is_reachable).collect::<Vec<_>>();
-    if lacking.is_empty() {
-        return;
+/// Offers a replica's data to those of `homes` that are reachable. A home pulls what it lacks before it replies. Returns the homes that
+/// have confirmed that they have everything.
+pub(super) async fn offer(
+    node: &Node,
+    partition: PartitionId,
+    replica: &Replica,
+    mut homes: Vec<NodeId>,
+) -> Vec<NodeId> {
+    homes.retain(|&home| node.health(home) != Health::Down && !node.is_silent(home));
+    let mut confirmed = Vec::new();
+    if homes.is_empty() {
+        return confirmed;
     }
-    node.admission().slice(Work::Handoff, OFFER_BYTES * lacking.len() as u64).await;
+    node.admission().slice(Work::Handoff, OFFER_BYTES * homes.len() as u64).await;
     // The offer leaves out void writes, because no home will ever have them.
-    let seen = former.replica().ended().without_void(&former.replica().seen()).into_owned();
+    let seen = replica.ended().without_void(&replica.seen()).into_owned();
     let deadline = node.0.env.now() + Duration::from_millis(OFFER_MS);
     let body = PeerRequest::Offer { seen, former_home: true };
-    let mut gather = node.0.routes.fan_out(&lacking, partition, body, deadline);
+    let mut gather = node.0.routes.fan_out(&homes, partition, body, deadline);
     while let Step::Outcome(home, outcome) = gather.next(deadline).await {
         if matches!(outcome, PeerOutcome::Replied(PeerReply::Offer { covered: true })) {
-            former.cover(home);
+            confirmed.push(home);
         }
     }
+    confirmed
 }
 
 /// Removes all rows of a former home. It first deletes the rows that record which writes the replica has seen, and deletes the replica's

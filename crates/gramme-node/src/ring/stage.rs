@@ -2,11 +2,12 @@
 //! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
 use crate::request::{ChangeRequest, Health, Planned};
-use crate::ring::{cluster_gossip, commit};
+use crate::ring::{cluster_gossip, commit, copies};
 use crate::shard::Node;
+use gramme_core::gossip::level::COPIES_FROM;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};
-use gramme_core::layout::staged::{Change, Staged};
+use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
 
@@ -46,7 +47,8 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
     })?;
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
-    Ok(Planned { plan, after, live_homes_kept, zones })
+    let bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());
+    Ok(Planned { plan, after, live_homes_kept, zones, bucket_warnings })
 }
 
 /// The last committed layout, on which the next commit builds.
@@ -151,6 +153,10 @@ fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(Nod
         ChangeRequest::Zone { node: name, zone } => {
             (find_node(node, head, name)?, Change::Zone(zone.clone()))
         }
+        ChangeRequest::Copies { .. } if node.0.cluster.known().level() < COPIES_FROM => {
+            return Err("older releases cannot change N: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string());
+        }
+        ChangeRequest::Copies { n } => (CLUSTER, Change::Copies(*n)),
     })
 }
 

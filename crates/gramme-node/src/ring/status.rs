@@ -17,7 +17,7 @@ pub(crate) fn status(node: &Node) -> RingStatus {
         let known = node.0.cluster.known();
         (steps::own_progress(node, &known), all_progress(&known, node.id()))
     };
-    let stand = change_state(&chain, node.id(), mine, &reported);
+    let stand = change_state(&chain, node.id(), mine, &reported, &steps::absent(node));
     let hash = |decree| chain.layout(decree).map_or_else(Default::default, |layout| layout.hash());
     let counts = |id: &NodeId| node.live().members().contains(id) || head.member(*id).is_some();
     let mut progress: Vec<_> = reported.into_iter().filter(|(id, _)| counts(id)).collect();
@@ -66,6 +66,7 @@ fn staged_items(node: &Node, head: &Layout) -> Vec<StagedItem> {
             }
             Change::Weight(weight) => (node.name_of(id), format!("weight {weight}")),
             Change::Zone(zone) => (node.name_of(id), format!("zone {zone}")),
+            Change::Copies(n) => ("(cluster)".to_string(), format!("N changes from {} to {n}", head.n())),
         };
         StagedItem { node: id, name, description, at_ms: wish.stamp.ms(), by: node.name_of(wish.author) }
     };
@@ -92,6 +93,7 @@ fn history(chain: &Chain) -> Vec<HistoryItem> {
             added: names(layout, before),
             removed: before.map_or(Vec::new(), |before| names(before, Some(layout))),
             moved: before.map_or(0, |before| moved(before, layout)),
+            new_n: before.is_some_and(|before| before.n() != layout.n()).then(|| layout.n()),
             back_to: layout.back_to(),
         });
         before = Some(layout);

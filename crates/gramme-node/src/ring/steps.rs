@@ -6,16 +6,20 @@
 //! adopt   every shard uses the target too
 //! fill    every node has adopted the target, and every shard here holds all that the target assigns to it
 //! read    every node has filled, every shard here uses the target for reads, and no older request is under way
+//! fence   only absent members still use the old layout, and every shard here refuses their reads
+//! retire  every node that the change involves has fenced
 //! rest    every node uses the target for reads, and the shards here have handed over what they no longer need
 //! ```
 
 use crate::env::{Fact, Mono, Peer, Ring};
 use crate::live::{Live, SwitchReport};
 use crate::probe::Probe;
+use crate::request::Health;
 use crate::ring::cluster_gossip;
 use crate::shard::Node;
 use crate::shard::load::{all_progress, progress_of};
-use gramme_core::change::{Chain, ChangeState, Progress, Step, catch_up, change_state};
+use gramme_core::change::{Chain, ChangeState, Progress, Step, catch_up, change_state, skip};
+use gramme_core::gossip::level::SKIPPING_FROM;
 use gramme_core::gossip::{Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
 use gramme_core::{NodeId, Stamp};
@@ -39,37 +43,56 @@ pub(crate) fn advance(node: &Node) {
         return;
     }
     let change = &node.0.ring_change;
-    let next = {
-        let (chain, known) = (change.chain.borrow(), node.0.cluster.known());
-        let reported = all_progress(&known, node.id());
-        let mine = own_progress(node, &known);
-        match catch_up(&chain, mine, &reported) {
-            Some(progress) => Err(progress),
-            None => Ok((change_state(&chain, node.id(), mine, &reported), mine, reported)),
-        }
+    let (stored, reported) = {
+        let known = node.0.cluster.known();
+        (own_progress(node, &known), all_progress(&known, node.id()))
     };
-    let (stand, mine, reported) = match next {
-        Ok(next) => next,
-        Err(progress) => return publish_progress(node, progress),
-    };
+    let caught_up = catch_up(&change.chain.borrow(), stored, &reported);
+    let mine = caught_up.unwrap_or(stored);
+    // The others accept a skipped member's reads again when it reports, so its shards must switch first. Any other node must report first:
+    // it becomes a home of other partitions, and may not be their old home again after a crash.
+    if caught_up.is_some() && !skip::is_bystander(&change.chain.borrow(), node.id(), stored.reads, mine.reads)
+    {
+        return publish_progress(node, mine);
+    }
+    let absent = absent(node);
+    let stand = change_state(&change.chain.borrow(), node.id(), mine, &reported, &absent);
+    let is_switching = mine.filled == stand.target && stand.live.len() > 1;
+    change.absent.replace(if is_switching { absent } else { BTreeSet::new() });
+    let fenced = if stand.step == Step::Fence { stand.target } else { mine.fenced };
+    change.fenced.set(change.fenced.get().max(fenced));
     let decommissioned = decommissioned(&change.chain.borrow(), mine, node.id(), &reported);
     let may_read = stand.step == Step::Read && stand.awaited.is_empty();
     let reads = if may_read { stand.target } else { mine.reads };
     let live = {
         let chain = change.chain.borrow();
         let leaving = leaving(&chain, &reported);
-        Live::from_chain(&chain, &stand.live, reads, mine.adopted, leaving)
+        let fenced_out = skip::fenced_out(&chain, node.id(), change.fenced.get(), &reported);
+        let live = Live::from_chain(&chain, &stand.live, reads, stored.adopted, leaving);
+        live.map(|live| live.fence_out(fenced_out))
     };
     *change.decommissioned.borrow_mut() = decommissioned;
     if let Some(live) = live {
         install(node, live);
     }
     update_runtime(node);
-    let reached = step_taken(node, &stand, mine, may_read);
+    let reached = match caught_up {
+        Some(progress) => change.all_shards(node.0.options.shards, |_| true).then_some(progress),
+        None => step_taken(node, &stand, mine, may_read),
+    };
     change.news.notify();
     if let Some(reached) = reached {
         publish_progress(node, reached);
     }
+}
+
+/// Returns the members that a ring change should skip if it does not involve them.
+pub(crate) fn absent(node: &Node) -> BTreeSet<NodeId> {
+    let mut absent = node.0.ring_change.absent.borrow().clone();
+    if node.0.cluster.known().level() >= SKIPPING_FROM {
+        absent.extend(node.peers().filter(|&peer| node.health(peer) == Health::Down));
+    }
+    absent
 }
 
 /// Reconciles gossip with a peer immediately, because its request has shown that it uses different layouts.
@@ -106,6 +129,11 @@ fn step_taken(node: &Node, stand: &ChangeState, mine: Progress, may_read: bool) 
             Some(Progress { filled: target, ..mine })
         }
         Step::Read if may_read && is_all(|report| report.drained) => Some(Progress { reads: target, ..mine }),
+        Step::Fence if is_all(|_| true) => Some(Progress { fenced: target, ..mine }),
+        Step::Retire if stand.awaited.is_empty() => {
+            node.0.env.probe(Probe::LayoutRetired);
+            Some(Progress { retired: target, ..mine })
+        }
         Step::Idle
             if stand.awaited.is_empty()
                 && mine.reads != first_decree(node)

@@ -13,14 +13,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 impl Node {
+    /// The settings of a bucket, with quorums of at most N.
     pub fn settings(&self, bucket: &str) -> BucketSettings {
-        self.0.buckets.borrow().settings(bucket)
+        self.0.buckets.borrow().settings(bucket).within(self.0.live.borrow().reads().n())
     }
 
     /// The settings of every configured bucket, sorted by name.
     pub fn all_settings(&self) -> Vec<(String, BucketSettings)> {
         let buckets = self.0.buckets.borrow();
-        buckets.facts().map(|(name, fact)| (name.to_string(), fact.settings.clone())).collect()
+        buckets.facts().map(|(name, _)| (name.to_string(), self.settings(name))).collect()
     }
 
     /// The layout that reads use.

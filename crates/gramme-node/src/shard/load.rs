@@ -10,12 +10,12 @@ use crate::store::Pages;
 use crate::store::rows::{self, KIND_ACCEPTOR, KIND_BUCKET, KIND_CLUSTER, decode_gossip};
 use gramme_core::NodeId;
 use gramme_core::bucket::Buckets;
-use gramme_core::change::{BadLink, Chain, Link, Progress, change_state};
+use gramme_core::change::{BadLink, Chain, Link, Progress, change_state, skip};
 use gramme_core::codec::BadBytes;
 use gramme_core::gossip::{Entry, Gossip, Name};
 use gramme_core::paxos::{Acceptor, Decree};
 use gramme_storage::EngineError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The stored state of the ring.
 pub(crate) struct StoredRing {
@@ -56,12 +56,13 @@ impl StoredRing {
     /// The layouts that the shard uses when it starts.
     pub(crate) fn live(&self, options: &Options) -> Live {
         let reported = all_progress(&self.known, options.id);
-        let stand = change_state(&self.chain, options.id, self.mine, &reported);
+        let stand = change_state(&self.chain, options.id, self.mine, &reported, &BTreeSet::new());
         // This node does not use a layout for writes before it has adopted it.
         let live = stand.live.into_iter().filter(|decree| *decree <= self.mine.adopted).collect();
         let first = Decree { lineage: 0, version: options.layout.version() };
         Live::from_chain(&self.chain, &live, self.mine.reads, self.mine.adopted, [])
             .unwrap_or_else(|| Live::single(first, options.layout.clone()))
+            .fence_out(skip::fenced_out(&self.chain, options.id, self.mine.fenced, &reported))
     }
 }
 

@@ -20,6 +20,8 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::HomeLeft => "home left",
         Probe::LeftWiped => "left wiped",
         Probe::WriteFenced => "write fenced",
+        Probe::ReadFenced => "read fenced",
+        Probe::LayoutRetired => "old layout retired",
         Probe::Forwarded => "forwarded",
         Probe::ForwardedAgain => "forwarded again",
         Probe::HintAsked => "hint asked",

@@ -37,7 +37,7 @@ fn render(history: &layout::History) -> String {
             entry.members.to_string(),
             names(&entry.added),
             names(&entry.removed),
-            entry.moved.to_string(),
+            entry.n.map_or_else(|| entry.moved.to_string(), |n| format!("{}, N={n}", entry.moved)),
             entry.back_to.map_or_else(|| "-".to_string(), |version| version.to_string()),
         ]);
     }

@@ -8,6 +8,7 @@ use crate::support::output::{counted, grouped, lines, print_json, print_text, ta
 use clap::Args;
 use gramme_api::plan;
 use gramme_server::figures::{bytes, span};
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 #[derive(Args)]
@@ -113,11 +114,28 @@ fn moves(moves: &[plan::Move]) -> String {
 
 fn cost(plan: &plan::Plan) -> String {
     let (replicas, estimate) = (plan.replicas, &plan.estimate);
-    if replicas == 0 {
-        return "no replicas move".to_string();
-    }
-    let total = plan.n * plan.partitions;
-    let moved = format!("{} of {} copies of partitions move", grouped(replicas), grouped(total));
+    let before = plan.n_before.unwrap_or(plan.n);
+    let resized = |verb: &str| {
+        let count = grouped(plan.n.abs_diff(before) * plan.partitions);
+        format!(
+            "N changes from {before} to {}: {count} copies of partitions are {verb}, and {} move",
+            plan.n,
+            grouped(replicas)
+        )
+    };
+    let moved = match plan.n.cmp(&before) {
+        Ordering::Less if replicas == 0 => return resized("dropped"),
+        Ordering::Less => resized("dropped"),
+        Ordering::Greater => resized("added"),
+        Ordering::Equal if replicas == 0 => return "no replicas move".to_string(),
+        Ordering::Equal => {
+            format!(
+                "{} of {} copies of partitions move",
+                grouped(replicas),
+                grouped(plan.n * plan.partitions)
+            )
+        }
+    };
     let Some(size) = estimate.bytes else {
         return format!("{moved}; the queried node has no data from which to estimate the size");
     };
@@ -216,6 +234,15 @@ mod tests {
             n3 and 97 more  3 zones  1       7           0.0%   8     0.0%\n";
         assert!(render(&plan, false).contains(expected), "{}", render(&plan, false));
         assert!(render(&plan, true).contains("\nn100 "));
+    }
+
+    #[test]
+    fn a_change_of_n_counts_the_copies_that_are_added_or_dropped() {
+        let cost = |before, n| cost(&plan::Plan { n, n_before: Some(before), replicas: 0, ..plan() });
+        let added =
+            "N changes from 3 to 5: 512 copies of partitions are added, and 0 move; nodes fetch about 40 MiB";
+        assert!(cost(3, 5).starts_with(added), "{}", cost(3, 5));
+        assert_eq!(cost(4, 3), "N changes from 4 to 3: 256 copies of partitions are dropped, and 0 move");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! `gramme cluster join`, `leave`, `replace`, `weight`, `zone` and `clear`: edit the staged changes. A staged change reaches all nodes
-//! within moments, but takes effect only after `gramme cluster commit`. `abort` returns to the layout before a committed change.
+//! `gramme cluster join`, `leave`, `replace`, `weight`, `zone`, `copies` and `clear`: edit the staged changes. A staged change reaches
+//! all nodes within moments, but takes effect only after `gramme cluster commit`. `abort` returns to the layout before a committed change.
 
 use crate::support::api::parse;
 use crate::support::failure::Failure;
@@ -10,6 +10,7 @@ use clap::Args;
 use gramme_api::layout::Layouts;
 use gramme_api::requests::RingChange;
 use gramme_client::{Client, Error};
+use gramme_core::limits::N_MAX;
 use serde_json::{Value as Json, json};
 use std::future::Future;
 
@@ -88,6 +89,18 @@ pub(super) struct Zone {
 }
 
 #[derive(Args)]
+#[command(
+    after_help = "Example:\n  gramme cluster copies 5\n\nThe cluster keeps serving, and adds or drops one copy at a time. `gramme cluster plan` names the buckets whose quorums would no longer fit."
+)]
+pub(super) struct Copies {
+    /// How many nodes store each key
+    #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=N_MAX as i64))]
+    n: u8,
+    #[command(flatten)]
+    how: StageOptions,
+}
+
+#[derive(Args)]
 #[command(after_help = "Example:\n  gramme cluster clear")]
 pub(super) struct Clear {
     #[command(flatten)]
@@ -144,6 +157,12 @@ impl Weight {
 impl Zone {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.how.stage(RingChange::Zone { node: self.who, zone: self.zone })
+    }
+}
+
+impl Copies {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        self.how.stage(RingChange::Copies { n: self.n.into() })
     }
 }
 

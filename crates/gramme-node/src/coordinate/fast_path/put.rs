@@ -121,7 +121,8 @@ impl LocalPut {
         if buffered {
             local::buffer(node, partition, &put.key, minted.batch);
         }
-        let written = Written { key: put.key.clone(), minted, need, pw: put.pw.into(), buffered };
+        let w = put.w.unwrap_or(settings.w);
+        let written = Written { key: put.key.clone(), minted, w, need, pw: put.pw.into(), buffered };
         Some(LocalPut { partition, live, asked, stamp: node.vouched_frontier(&replica), written })
     }
 

@@ -24,6 +24,7 @@ impl Reading {
             }
             PeerOutcome::Replied(PeerReply::Refused { failure }) => {
                 self.damaged |= failure.reason == Reason::Damaged;
+                self.is_refused |= failure.reason == Reason::StaleLayout;
                 self.fail(from, &failure.reason.to_string());
                 if matches!(failure.reason, Reason::OutOfMemory(_)) {
                     self.out_of_memory = Some(failure.reason);

@@ -56,7 +56,7 @@ impl Writing {
     pub(super) fn resume(node: &Node, handover: Handover) -> Writing {
         let Handover { open: FastRequest { partition, live, began, deadline, asked, op: what, .. }, gather } =
             handover;
-        let Written { key, minted, need, pw, buffered } =
+        let Written { key, minted, w, pw, buffered, .. } =
             *what.written().expect("a put has written something");
         let own = gather.ask_here(node.id());
         if buffered {
@@ -65,7 +65,7 @@ impl Writing {
             node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
         let stamp = node.home(partition).map(|home| node.vouched_frontier(&home)).unwrap_or_default();
-        let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: pw });
+        let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
         spread.element_bytes = minted.element_bytes;

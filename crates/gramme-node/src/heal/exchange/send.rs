@@ -47,6 +47,7 @@ pub(crate) async fn begin(
         PullSource::Home if full => node.home(partition).or_else(|| node.former_home(partition)),
         PullSource::Home => node.home(partition),
         PullSource::Hints => reading.as_ref().map(HintGuard::replica).cloned(),
+        PullSource::FormerHome if live.drops(partition, node.id()) => node.home(partition),
         PullSource::FormerHome => node.former_home(partition),
     };
     let Some(replica) = selected else {

@@ -7,6 +7,7 @@ use crate::peers::Gather;
 use crate::replica::Minted;
 use crate::signal::Signal;
 use crate::store::StoredRecord;
+use gramme_core::bucket::Level;
 use gramme_core::limits::FAST_PATH_HOMES_MAX;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{Acks, Done};
@@ -72,6 +73,7 @@ pub(crate) enum FastOp {
 pub(crate) struct Written {
     pub(crate) key: Key,
     pub(crate) minted: Minted,
+    pub(crate) w: Level,
     /// How many nodes must have the write.
     pub(crate) need: usize,
     /// How many of them must be homes.

@@ -33,6 +33,11 @@ pub(crate) struct RingChange {
     pub(crate) committing: Cell<bool>,
     /// Removed nodes that have handed over everything.
     pub(crate) decommissioned: RefCell<BTreeSet<NodeId>>,
+    /// The members that have been down since this node filled the target. One that returns stays in the set, because a step may already
+    /// have been reported and must not be undone.
+    pub(crate) absent: RefCell<BTreeSet<NodeId>>,
+    /// The latest layout that this process has fenced, whether or not it has reported that.
+    pub(crate) fenced: Cell<Decree>,
 }
 
 impl RingChange {
@@ -49,6 +54,8 @@ impl RingChange {
             compared_at: Cell::default(),
             committing: Cell::new(false),
             decommissioned: RefCell::default(),
+            absent: RefCell::default(),
+            fenced: Cell::default(),
         }
     }
 

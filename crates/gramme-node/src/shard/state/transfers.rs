@@ -1,7 +1,8 @@
 //! Counts what a shard pulls during a ring change, and tracks whether transfers are paused.
 
 use crate::env::Mono;
-use gramme_core::PartitionId;
+use gramme_core::paxos::Decree;
+use gramme_core::{NodeId, PartitionId};
 use gramme_wire::Pulled;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,6 +13,8 @@ use std::time::Duration;
 pub(crate) struct Transfers {
     /// Whether an administrator has paused transfers, so that this shard pulls and hands over nothing.
     pub(crate) paused: Cell<bool>,
+    /// While N shrinks: for which layout a remaining home of a partition has confirmed that it has this node's writes.
+    pub(crate) confirmed: RefCell<BTreeMap<(PartitionId, NodeId), Decree>>,
     counts: RefCell<BTreeMap<PartitionId, PullCounts>>,
     bytes: Cell<u64>,
     window: RefCell<Window>,

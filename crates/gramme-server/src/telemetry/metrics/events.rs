@@ -35,6 +35,8 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::HomeLeft => "home_left",
         Probe::LeftWiped => "left_wiped",
         Probe::WriteFenced => "write_fenced",
+        Probe::ReadFenced => "read_fenced",
+        Probe::LayoutRetired => "layout_retired",
         Probe::PullEnded { whole: true } => "pull_whole",
         Probe::PullEnded { whole: false } => "pull_broken",
         Probe::PullServedByKeys => "pull_served_by_keys",

@@ -148,7 +148,7 @@ fn set(
                 StatusCode::BAD_REQUEST,
                 "n_is_per_cluster",
                 format!(
-                    "n is one number for the whole cluster, here {}, because all keys of a partition share its homes and what those have seen: it is set with `gramme cluster init --n`",
+                    "n is one number for the whole cluster, here {}, because all keys of a partition share its homes and what those have seen: it is set with `gramme cluster init --n`, and changed with `gramme cluster copies`",
                     layout.n()
                 ),
             ));

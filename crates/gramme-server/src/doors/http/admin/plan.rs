@@ -74,7 +74,6 @@ impl LocalStats {
 fn describe(planned: &Planned, own: LocalStats) -> api::Plan {
     let plan = &planned.plan;
     let last = plan.last();
-    let slots = last.n() * last.partitions();
     let mut shares: Vec<&Share> = plan.shares().iter().collect();
     shares.sort_by_key(|share| &share.name);
     api::Plan {
@@ -82,14 +81,20 @@ fn describe(planned: &Planned, own: LocalStats) -> api::Plan {
         after: layout_number(planned.after),
         versions: versions(plan, planned.after),
         n: last.n() as u64,
+        n_before: (plan.n_before() != last.n()).then_some(plan.n_before() as u64),
         partitions: last.partitions() as u64,
-        shares: shares.into_iter().map(|share| describe_share(share, last, slots)).collect(),
+        shares: shares.into_iter().map(|share| describe_share(share, plan)).collect(),
         replicas: plan.moves().len() as u64,
         moves: moves(plan),
         estimate: estimate(plan, own),
         zones: Zones { before: planned.zones.0, after: planned.zones.1, possible: last.n().min(zones(last)) },
         live_homes_kept: planned.live_homes_kept as u64,
-        warnings: plan.warnings().iter().map(ToString::to_string).collect(),
+        warnings: plan
+            .warnings()
+            .iter()
+            .map(ToString::to_string)
+            .chain(planned.bucket_warnings.clone())
+            .collect(),
     }
 }
 
@@ -103,8 +108,10 @@ fn versions(plan: &Plan, after: Decree) -> Vec<PlannedLayout> {
     plan.chain().iter().map(entry).collect()
 }
 
-fn describe_share(share: &Share, last: &Layout, slots: usize) -> api::Share {
-    let percent = |count: usize| (count as f64 * 1000.0 / slots as f64).round() / 10.0;
+fn describe_share(share: &Share, plan: &Plan) -> api::Share {
+    let last = plan.last();
+    let percent =
+        |count: usize, n: usize| (count as f64 * 1000.0 / (n * last.partitions()) as f64).round() / 10.0;
     let member = last.member(share.node);
     api::Share {
         node: share.node.to_string(),
@@ -113,8 +120,8 @@ fn describe_share(share: &Share, last: &Layout, slots: usize) -> api::Share {
         weight: member.map(|member| member.weight),
         slots_before: share.before,
         slots_after: share.after,
-        percent_before: percent(share.before),
-        percent_after: percent(share.after),
+        percent_before: percent(share.before, plan.n_before()),
+        percent_after: percent(share.after, last.n()),
     }
 }
 
@@ -134,9 +141,11 @@ fn moves(plan: &Plan) -> Vec<Move> {
 /// Returns the estimate. Numbers that this node cannot estimate are null.
 fn estimate(plan: &Plan, own: LocalStats) -> Estimate {
     let mut receivers: BTreeMap<NodeId, u64> = BTreeMap::new();
-    plan.moves().iter().for_each(|one| *receivers.entry(one.to).or_default() += 1);
+    let new_homes = plan.moves().iter().map(|one| &one.to).chain(plan.added());
+    new_homes.for_each(|&home| *receivers.entry(home).or_default() += 1);
     // A new home fetches a full copy from each old home.
-    let copies = (plan.moves().len() * plan.last().n()) as u64;
+    let for_added = (plan.n_before()..plan.last().n()).sum::<usize>() * plan.last().partitions();
+    let copies = (plan.moves().len() * plan.n_before() + for_added) as u64;
     let bytes = own.bytes_per_replica.map(|bytes| bytes * copies);
     let bytes_per_s = own.bytes_per_s * receivers.len() as u64;
     // The budget charges a fixed cost per record, on top of its bytes.
@@ -187,7 +196,13 @@ mod tests {
         let plan = plan(&layout, &staged).unwrap();
         let zones = (min_zones(&layout), min_zones(plan.last()));
         let live_homes_kept = plan.live_homes_kept(|_| true);
-        Planned { plan, after: Decree { lineage: 0, version: 1 }, live_homes_kept, zones }
+        Planned {
+            plan,
+            after: Decree { lineage: 0, version: 1 },
+            live_homes_kept,
+            zones,
+            bucket_warnings: Vec::new(),
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::doors::http::problem::{Problem, unknown};
 use gramme_api::requests::RingChange;
+use gramme_core::limits::N_MAX;
 use gramme_node::request::{ChangeRequest, Request};
 use serde_json::{Map, Value};
 
@@ -13,6 +14,7 @@ pub(super) fn change(object: Map<String, Value>) -> Result<ChangeRequest, Proble
         RingChange::Replace { node, new, force } => ChangeRequest::Replace { old: node, new, force },
         RingChange::Weight { node, weight } => ChangeRequest::Weight { node, weight },
         RingChange::Zone { node, zone } => ChangeRequest::Zone { node, zone },
+        RingChange::Copies { n } => ChangeRequest::Copies { n },
     })
 }
 
@@ -42,6 +44,7 @@ fn ring_change(object: Map<String, Value>) -> Result<RingChange, Problem> {
             node: fields.required(&change, "node")?,
             weight: fields.weight()?.ok_or_else(|| missing(&change, "weight"))?,
         },
+        "copies" => RingChange::Copies { n: fields.copies()? },
         _ => RingChange::Zone {
             node: fields.required(&change, "node")?,
             zone: fields.required(&change, "zone")?,
@@ -103,6 +106,12 @@ impl Fields {
         }
         Ok(weight)
     }
+
+    fn copies(&mut self) -> Result<usize, Problem> {
+        let value = self.0.remove("n").ok_or_else(|| missing("change of copies", "n"))?;
+        let n = (1..=N_MAX).find(|&n| value.as_u64() == Some(n as u64));
+        n.ok_or_else(|| Problem::bad_request(format!("n is {value}: use a whole number from 1 to {N_MAX}")))
+    }
 }
 
 fn missing(kind: &str, name: &str) -> Problem {
@@ -110,12 +119,13 @@ fn missing(kind: &str, name: &str) -> Problem {
 }
 
 /// The kinds of changes, and the fields that each takes.
-const CHANGES: [(&str, &[&str]); 5] = [
+const CHANGES: [(&str, &[&str]); 6] = [
     ("join", &["change", "node", "weight", "zone"]),
     ("leave", &["change", "node", "lost"]),
     ("replace", &["change", "node", "new", "force"]),
     ("weight", &["change", "node", "weight"]),
     ("zone", &["change", "node", "zone"]),
+    ("copies", &["change", "n"]),
 ];
 pub(super) const CHANGE_EXAMPLE: &str = "{\"change\": \"join\", \"node\": \"n4\"}";
 pub(super) const COMMIT_EXAMPLE: &str = "{\"hash\": \"00c0ffee00c0ffee00c0ffee00c0ffee\"}";
@@ -149,6 +159,7 @@ mod tests {
                 json!({"change": "join", "node": "n4", "weight": 2, "zone": "b"}),
                 ChangeRequest::Join { node: node(), weight: Some(2), zone: Some("b".to_owned()) },
             ),
+            (json!({"change": "copies", "n": 5}), ChangeRequest::Copies { n: 5 }),
             (json!({"change": "leave", "node": "n4"}), ChangeRequest::Leave { node: node(), lost: false }),
             (
                 json!({"change": "leave", "node": "n4", "lost": true}),

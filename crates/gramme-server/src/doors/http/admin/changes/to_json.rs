@@ -112,6 +112,7 @@ fn history_entry(item: &HistoryItem) -> HistoryEntry {
         added: item.added.clone(),
         removed: item.removed.clone(),
         moved: item.moved,
+        n: item.new_n,
         back_to: Some(item.back_to).filter(|version| *version > 0),
     }
 }
@@ -121,7 +122,7 @@ fn step(step: Step) -> api::Step {
         Step::Adopt => api::Step::Adopt,
         Step::Fill => api::Step::Fill,
         Step::Read => api::Step::Read,
-        Step::Idle => api::Step::Idle,
+        Step::Fence | Step::Retire | Step::Idle => api::Step::Idle,
     }
 }
 
@@ -168,6 +169,7 @@ mod tests {
             is_decommissioned: false,
             contradiction: None,
             history: vec![HistoryItem {
+                new_n: None,
                 decree: decree(4),
                 hash: LayoutHash(0xa4),
                 members: 3,
