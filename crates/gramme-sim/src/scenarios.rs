@@ -3,7 +3,9 @@
 //! run. It generates an ordinary `Plan` for each run, so the run can be shrunk, saved and replayed like any other. `docs/simulator.md`
 //! lists the scenarios.
 
+mod absent;
 mod cache;
+mod copies;
 pub mod expectations;
 pub mod faults;
 mod large;
@@ -126,7 +128,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 61] = [
+pub const ALL: [Scenario; 69] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -408,6 +410,14 @@ pub const ALL: [Scenario; 61] = [
     ring::LONE_COPY,
     ring::LONE_LEFT,
     ring::LATE_WRITER,
+    copies::ROUND_TRIP,
+    copies::LONE,
+    copies::FAULTS,
+    copies::REDIS,
+    absent::DOWN,
+    absent::STALE,
+    absent::FAULTS,
+    absent::REDIS,
     ring::LOST_RETURNS,
     load::BULK,
     load::BULK_AWAY,

@@ -63,6 +63,8 @@ pub struct RingHistory {
     /// For each layout number, every layout that any node has ever known with that number.
     pub by_decree: BTreeMap<Decree, BTreeSet<LayoutHash>>,
     pub lost: BTreeSet<NodeId>,
+    /// Whether an administrator tries to change N.
+    pub changes_n: bool,
 }
 
 /// What the checkers may demand of a run, beyond the rules that always hold. Some fields instead relax the rules, for example after a lost
@@ -145,7 +147,12 @@ impl Evidence {
     /// Builds the evidence from a history and the disks at its end.
     pub fn new(layout: Arc<Layout>, history: History, dumps: Vec<Dump>, claims: Claims) -> Evidence {
         Evidence {
-            ring: RingHistory { first: layout.clone(), by_decree: BTreeMap::new(), lost: BTreeSet::new() },
+            ring: RingHistory {
+                first: layout.clone(),
+                by_decree: BTreeMap::new(),
+                lost: BTreeSet::new(),
+                changes_n: false,
+            },
             layout,
             history,
             dumps,

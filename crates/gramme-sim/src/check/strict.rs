@@ -2,6 +2,9 @@
 //! to the two must overlap. Then the read must return the write, or one that replaced it. The checker takes the numbers of homes from the
 //! responses, so a wrong count breaks the rule too.
 //!
+//! In a run in which N changes, the responses do not show which N they were counted for. Such a run must use only quorums that overlap for
+//! every N, and the rule applies to all requests that no fallback took part in.
+//!
 //! The rule also holds if a data directory was wiped: a read merges the reply of such a home, but does not count it until the home is
 //! refilled. Writes that only this home had acknowledged are excluded. A node that was declared lost may still run and use its old ring, so
 //! the checker ignores the requests that it coordinates.
@@ -34,7 +37,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             // `Evidence::forgotten_by`.
             let forgotten = evidence.forgotten_by.get(&op.request).copied().unwrap_or_default();
             let homes = usize::from(done.acks.homes).saturating_sub(forgotten);
-            let overlap = homes + usize::from(found.acks.homes) > n;
+            let overlap = match evidence.ring.changes_n {
+                true => forgotten == 0 && done.acks.fallbacks == 0 && found.acks.fallbacks == 0,
+                false => homes + usize::from(found.acks.homes) > n,
+            };
             if overlap && returned <= get.invoked && !shows(&writes, found, op) {
                 let text = format!(
                     "{} was acknowledged by {} homes; a read by client {} from {} to {} ms, answered by {}, shows {}",

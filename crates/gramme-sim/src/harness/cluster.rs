@@ -79,9 +79,7 @@ pub type OnResponse = Box<dyn FnOnce(Waited, &Response)>;
 impl Cluster {
     /// Returns a cluster whose hosts are all down.
     pub fn new(world: Rc<World>, options: &RunOptions) -> Cluster {
-        let members = (0..options.hosts).map(|host| member(host, options)).collect();
-        let layout = Layout::first(members, options.n, options.partitions)
-            .expect("generated options give a valid layout");
+        let layout = first_layout(options);
         let hosts = (0..options.machines())
             .map(|host| Machine {
                 nodes: vec![None; options.shards],
@@ -271,13 +269,13 @@ impl Cluster {
 
     fn fact(&self, host: usize) -> NodeFact {
         let member = member(host, &self.0.options);
+        let is_newest = self.0.options.newest_formats || self.0.options.cache.is_some();
         NodeFact {
             name: member.name,
             address: member.address,
             http: member.http,
             zone: member.zone,
-            // Only caches need the newest format level.
-            features: if self.0.options.cache.is_some() { features_of(LEVEL) | made_with(LEVEL) } else { 0 },
+            features: if is_newest { features_of(LEVEL) | made_with(LEVEL) } else { 0 },
             ..NodeFact::default()
         }
     }
@@ -553,6 +551,12 @@ impl Server for Inner {
         let others = others(host, &ring.newest);
         self.change(host, |directory| _ = directory.set_members(others, Hearsay::default()));
     }
+}
+
+/// Returns the layout in the cluster file.
+pub fn first_layout(options: &RunOptions) -> Layout {
+    let members = (0..options.hosts).map(|host| member(host, options)).collect();
+    Layout::first(members, options.n, options.partitions).expect("generated options give a valid layout")
 }
 
 fn others(host: usize, layout: &Layout) -> BTreeSet<NodeId> {

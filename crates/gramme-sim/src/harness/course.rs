@@ -157,6 +157,7 @@ impl<'a> Course<'a> {
                 first: self.cluster.layout().clone(),
                 by_decree: self.layouts.take(),
                 lost: self.lost().into_iter().map(node_id).collect(),
+                changes_n: self.plan.faults.iter().any(|timed| timed.fault.changes_n()),
             },
             ..Evidence::new(asker.layout.clone(), history, dumps, claims)
         };

@@ -71,6 +71,8 @@ pub const ALL: &[Planted] = &[
     within(Bug::WritesNewestOnly, "D14", 1000),
     within(Bug::NewHomeTrusted, "lone-copy", 200),
     within(Bug::ReadsSwitchEarly, "lone-copy", 200),
+    within(Bug::NoReadFence, "absent-stale", 500),
+    within(Bug::DroppedEarly, "copies-lone", 200),
     within(Bug::LeftDropped, "lone-left", 200),
     within(Bug::NoFence, "late-writer", 1000),
     within(Bug::LostHomeServed, "lost-returns", 200),

@@ -264,6 +264,11 @@ fn within_burst(s: &mut Script) -> u64 {
     BURST_MS + 1 + s.rng.between(request_us, 6 * request_us) / 1000
 }
 
+/// Spreads the bursts of `one_burst` over a longer run.
+pub(super) fn run_for(options: &mut RunOptions, length_ms: u64) {
+    (options.length_ms, redis(options).until_ms) = (length_ms, length_ms);
+}
+
 fn without_other_clients(options: &mut RunOptions) {
     (options.clients, options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0, 0);
     options.watches = false;

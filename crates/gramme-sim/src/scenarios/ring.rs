@@ -331,7 +331,7 @@ pub(super) const LATE_WRITER: Scenario = Scenario {
 };
 
 /// Sets how many machines may join.
-fn ring(options: &mut RunOptions, rng: &mut Rng, spares: usize) {
+pub(super) fn ring(options: &mut RunOptions, rng: &mut Rng, spares: usize) {
     options.spares = spares.max(1);
     (options.loses_node, options.lost_return) = (false, false);
     options.wall_offset_ms.truncate(options.hosts);

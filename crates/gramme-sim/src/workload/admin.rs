@@ -37,6 +37,8 @@ pub enum AdminCommand {
     Weight { node: usize, weight: u32 },
     /// Stages a new zone for a member.
     Zone { node: usize, zone: usize },
+    /// Stages a new N.
+    Copies { n: usize },
     /// Removes all staged changes.
     Unstage,
     /// Fetches the plan and commits it.
@@ -63,6 +65,7 @@ impl AdminCommand {
             AdminCommand::Zone { node, zone } => {
                 ChangeRequest::Zone { node: name(node), zone: format!("z{zone}") }
             }
+            AdminCommand::Copies { n } => ChangeRequest::Copies { n },
             AdminCommand::Unstage => return Some(Request::Unstage),
             AdminCommand::Abort => return Some(Request::Abort),
             AdminCommand::Commit | AdminCommand::Force => return None,

@@ -411,7 +411,7 @@ pub(crate) async fn response_to(
 
 /// Converts an R or W from the run's options, where 0 means the bucket's setting.
 pub(crate) fn level(count: u8) -> Option<Level> {
-    Some(count).filter(|&count| count > 0).map(Level::Count)
+    Level::from_byte(count).ok()
 }
 
 /// A tag that no key ever has.

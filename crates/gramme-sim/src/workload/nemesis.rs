@@ -147,6 +147,10 @@ pub enum Fault {
 }
 
 impl Fault {
+    pub fn changes_n(&self) -> bool {
+        matches!(self, Fault::Order { order: AdminCommand::Copies { .. }, .. })
+    }
+
     /// Returns the event that the log counts each time this fault takes effect. Returns `None` for the end of a fault, and for faults that
     /// always take effect.
     pub fn kind(&self) -> Option<&'static str> {

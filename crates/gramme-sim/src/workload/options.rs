@@ -121,6 +121,9 @@ pub struct RunOptions {
     /// The clients of caches, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheOptions>,
+    /// Whether the cluster uses the newest format level, as a new one does. Runs with caches always do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newest_formats: bool,
 }
 
 /// How the homes of a key converge after the faults.
@@ -275,6 +278,7 @@ impl RunOptions {
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
             redis: None,
             cache: None,
+            newest_formats: false,
         };
         options.draw_ring(seed, loses);
         options.draw_fields(seed);
