@@ -28,6 +28,7 @@ mod readiness;
 mod redis_clients;
 mod resp;
 mod ring;
+mod ring_changes;
 mod scripts;
 mod sentinels;
 mod sizes;
