@@ -9,7 +9,7 @@ use crate::clocks::Clocks;
 use crate::data_state::DataState;
 use crate::live::{NewLayouts, SwitchReport};
 use crate::memory::Memory;
-use crate::peers::Observations;
+use crate::observations::Observations;
 use crate::probe::Probe;
 use bytes::Bytes;
 use gramme_commands::script::{Meter, count_checks};

@@ -3,7 +3,6 @@
 //! ```text
 //! fan_out   sends a request to several nodes, and collects their replies
 //! detector  tracks which peers reply, how fast, and which to ask last or not at all
-//! transit   estimates a message's queueing delay, and subtracts it from its remaining time
 //! once      drops duplicates of a forwarded put
 //! reach     decides which peers count as unreachable when primaries are chosen
 //! pulse     detects when this node itself has stalled
@@ -12,19 +11,15 @@
 mod detector;
 mod fan_out;
 mod monitored;
-mod observations;
 mod once;
 mod pulse;
 mod reach;
-mod transit;
 
 pub(crate) use detector::{Detector, RequestKind};
 pub(crate) use fan_out::{Gather, PeerOutcome, Routes, Step, is_peer_failure, request_kind};
-pub use observations::Observations;
 pub(crate) use once::Once;
 pub(crate) use pulse::{Arrival, Pulse};
 pub(crate) use reach::{REDIAL, Reach};
-pub(crate) use transit::Transit;
 
 use crate::store::disk;
 use gramme_storage::EngineError;

@@ -43,7 +43,7 @@ use crate::by_partition::ByPartition;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::live::Live;
-use crate::peers::{Detector, Once, Pulse, Reach, Routes, Transit};
+use crate::peers::{Detector, Once, Pulse, Reach, Routes};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
@@ -52,6 +52,7 @@ use crate::shard::state::{
 };
 use crate::signal::Signal;
 use crate::store::Store;
+use crate::transit::Transit;
 use gramme_core::bucket::Buckets;
 use gramme_core::{Hlc, NodeId, PartitionId};
 use std::cell::{Cell, RefCell};

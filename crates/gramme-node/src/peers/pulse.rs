@@ -10,7 +10,7 @@
 //!
 //! On an overloaded machine, gaps are frequent and the timer is slow. So a write is accepted immediately if it was certainly sent after the
 //! gap. That is known for a client whose socket has been drained since the gap ([`Arrival::from_client`]), and for a peer that has replied
-//! to a request sent since the gap ([`Transit::sent_after`](super::Transit::sent_after)).
+//! to a request sent since the gap ([`Transit::sent_after`](crate::transit::Transit::sent_after)).
 
 use crate::env::Mono;
 use gramme_core::limits::{FREEZE_MS, THAW_MS, THAW_ROUNDS};

@@ -8,7 +8,7 @@
 
 use super::Node;
 use crate::env::{Fact, Mono};
-use crate::peers::Observations;
+use crate::observations::Observations;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use std::cell::Cell;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! What shard 0 knows of the peers and their clocks, for the other shards of its node.
 
-use super::Transit;
 use crate::clocks::Clocks;
 use crate::env::Mono;
+use crate::transit::Transit;
 use gramme_core::NodeId;
 
 /// A copy of shard 0's measurements. All shards of a process have the same monotonic clock.
