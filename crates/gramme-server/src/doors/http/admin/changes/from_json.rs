@@ -188,7 +188,7 @@ mod tests {
     fn a_change_that_says_too_little_or_too_much_is_refused_with_what_was_meant() {
         for (body, detail) in [
             (json!({"change": "jion", "node": "n4"}), "unknown change \"jion\": did you mean join?"),
-            (json!({}), "unknown change \"\": valid names are join, leave, replace, weight, zone"),
+            (json!({}), "unknown change \"\": valid names are join, leave, replace, weight, zone, copies"),
             (json!({"change": "join"}), "a join needs the field node"),
             (json!({"change": "weight", "node": "n4"}), "a weight needs the field weight"),
             (
