@@ -33,8 +33,9 @@ use crate::paxos::{Decree, read_decree, write_decree};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// The key under which an entry is kept: what the entry is about.
+/// The key under which an entry is kept: what the entry is about. Layouts sort first, the oldest before the others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
     /// The layout chosen for a decree, with its certificate.
@@ -88,8 +89,39 @@ pub struct Difference {
 /// The state that gossip reconciles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gossip {
-    entries: BTreeMap<Name, Entry>,
+    entries: BTreeMap<Name, Hashed>,
     sums: Sums,
+    /// The number of entries of each kind, by the kind's tag.
+    counts: [usize; NOTIFICATIONS as usize + 1],
+}
+
+/// An entry with its hashes, which every comparison with a peer needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Hashed {
+    entry: Entry,
+    name_hash: u64,
+    /// The hash of the name and the entry.
+    hash: u64,
+}
+
+impl Hashed {
+    fn new(name: &Name, entry: &Entry) -> Hashed {
+        let mut w = Writer::with_capacity(64 + entry.bytes.len());
+        write_entry(&mut w, name, entry);
+        Hashed { entry: entry.clone(), name_hash: xxh3_64(&name_bytes(name)), hash: xxh3_64(w.as_slice()) }
+    }
+
+    fn line(&self) -> Line {
+        Line { name: self.name_hash, stamp: self.entry.stamp, check: self.hash as u32 }
+    }
+
+    fn part(&self) -> usize {
+        self.name_hash as usize % PARTS
+    }
+
+    fn is_in(&self, parts: u16) -> bool {
+        parts & 1 << self.part() != 0
+    }
 }
 
 /// The number of parts into which the entries are divided, by the hash of their names. Nodes list only the parts that
@@ -106,24 +138,23 @@ impl Gossip {
 
     /// Returns all entries in order of name.
     pub fn entries(&self) -> impl Iterator<Item = (&Name, &Entry)> {
-        self.entries.iter()
+        self.entries.iter().map(|(name, hashed)| (name, &hashed.entry))
     }
 
     pub fn get(&self, name: &Name) -> Option<&Entry> {
-        self.entries.get(name)
+        self.entries.get(name).map(|hashed| &hashed.entry)
     }
 
     /// Returns the level whose formats the cluster uses; see [`level`].
     pub fn level(&self) -> u32 {
-        let level_of = |name: &Name| if let Name::Level(level) = name { Some(*level) } else { None };
-        self.entries.keys().filter_map(level_of).max().unwrap_or(0)
+        match self.entries.range(..=Name::Level(u32::MAX)).next_back() {
+            Some((Name::Level(level), _)) => *level,
+            _ => 0,
+        }
     }
 
-    fn layouts(&self) -> impl Iterator<Item = (Decree, LayoutHash)> {
-        self.entries.keys().filter_map(|name| match name {
-            Name::Layout(decree, hash) => Some((*decree, *hash)),
-            _ => None,
-        })
+    fn oldest_layout(&self) -> Option<&Name> {
+        self.entries.keys().next().filter(|name| matches!(name, Name::Layout(..)))
     }
 
     /// Returns a stamp for a new entry under this name: `now`, or a later one if the known entry is not older than
@@ -147,16 +178,18 @@ impl Gossip {
             return false;
         }
         self.remove(name);
-        let part = &mut self.sums[part_of(name)];
-        *part = part.wrapping_add(hash_of(name, entry));
-        self.entries.insert(name.clone(), entry.clone());
+        let hashed = Hashed::new(name, entry);
+        let part = &mut self.sums[hashed.part()];
+        *part = part.wrapping_add(hashed.hash);
+        self.counts[name.tag() as usize] += 1;
+        self.entries.insert(name.clone(), hashed);
         self.forget_old_layouts();
         self.entries.contains_key(name)
     }
 
     /// Adds every newer entry of `other`, and returns whether there was any.
     pub fn merge(&mut self, other: &Gossip) -> bool {
-        other.entries.iter().fold(false, |changed, (name, entry)| self.merge_one(name, entry) | changed)
+        other.entries().fold(false, |changed, (name, entry)| self.merge_one(name, entry) | changed)
     }
 
     /// Drops an entry that is out of date, or that this node must recreate.
@@ -165,21 +198,19 @@ impl Gossip {
     }
 
     fn remove(&mut self, name: &Name) {
-        if let Some(entry) = self.entries.remove(name) {
-            let part = &mut self.sums[part_of(name)];
-            *part = part.wrapping_sub(hash_of(name, &entry));
+        if let Some(hashed) = self.entries.remove(name) {
+            let part = &mut self.sums[hashed.part()];
+            *part = part.wrapping_sub(hashed.hash);
+            self.counts[name.tag() as usize] -= 1;
         }
     }
 
     fn has_capacity(&self, name: &Name) -> bool {
-        let same = |other: &&Name| core::mem::discriminant(*other) == core::mem::discriminant(name);
         let max = match name {
             // A node keeps only the latest layouts. At the limit, it rejects a layout that is older than all of them, since it would drop
             // that layout again at once.
-            Name::Layout(decree, hash) => {
-                let first = self.layouts().next();
-                return self.layouts().count() < CHAIN_MAX || first < Some((*decree, *hash));
-            }
+            Name::Layout(..) if self.oldest_layout() < Some(name) => return true,
+            Name::Layout(..) => CHAIN_MAX,
             Name::Staged(_) => STAGED_MAX,
             // Twice the member limit, since nodes that ask to join and nodes that have left have entries too.
             Name::Node(_) | Name::Progress(_) => 2 * MEMBERS_MAX,
@@ -188,22 +219,24 @@ impl Gossip {
             Name::User(_) => 2 * USERS_MAX,
             Name::Notifications => 1,
         };
-        self.entries.keys().filter(same).count() < max
+        self.counts[name.tag() as usize] < max
     }
 
     /// Forgets all layouts but the latest [`CHAIN_MAX`]. Nodes that received the same layouts keep the same ones, in
     /// whatever order they received them.
     fn forget_old_layouts(&mut self) {
-        let excess = self.layouts().count().saturating_sub(CHAIN_MAX);
-        let old: Vec<_> = self.layouts().take(excess).collect();
-        old.into_iter().for_each(|(decree, hash)| self.remove(&Name::Layout(decree, hash)));
+        while self.counts[LAYOUT as usize] > CHAIN_MAX
+            && let Some(oldest) = self.oldest_layout().cloned()
+        {
+            self.remove(&oldest);
+        }
     }
 
     /// Returns a hash of the whole state. Two nodes that know different entries almost never have the same hash.
     pub fn digest(&self) -> u64 {
         let mut w = Writer::with_capacity(8 * PARTS);
         self.sums.iter().for_each(|&sum| w.u64(sum));
-        xxhash_rust::xxh3::xxh3_64(w.as_slice())
+        xxh3_64(w.as_slice())
     }
 
     /// Returns the sums of all parts.
@@ -217,7 +250,7 @@ impl Gossip {
     }
 
     pub fn listing(&self, parts: u16) -> Vec<Line> {
-        self.entries.iter().filter(|(name, _)| is_in(parts, name)).map(|(name, e)| line(name, e)).collect()
+        self.entries.values().filter(|hashed| hashed.is_in(parts)).map(Hashed::line).collect()
     }
 
     /// Compares these parts with the other node's listing, and returns which entries to send to it and which to ask
@@ -225,8 +258,8 @@ impl Gossip {
     pub fn difference(&self, parts: u16, theirs: &[Line]) -> Difference {
         let mut theirs: BTreeMap<u64, Line> = theirs.iter().map(|line| (line.name, *line)).collect();
         let (mut send, mut want) = (Vec::new(), Vec::new());
-        for (name, entry) in self.entries.iter().filter(|(name, _)| is_in(parts, name)) {
-            let mine = line(name, entry);
+        for (name, hashed) in self.entries.iter().filter(|(_, hashed)| hashed.is_in(parts)) {
+            let mine = hashed.line();
             match theirs.remove(&mine.name) {
                 Some(line) if line == mine => {}
                 Some(line) => {
@@ -248,13 +281,14 @@ impl Gossip {
     /// Returns the entries whose names have these hashes, as many as fit into one message.
     pub fn wanted(&self, names: &[u64]) -> Vec<(Name, Entry)> {
         let names: BTreeSet<u64> = names.iter().copied().collect();
-        self.within_bytes(self.entries.keys().filter(|name| names.contains(&name_hash(name))))
+        let wanted = self.entries.iter().filter(|(_, hashed)| names.contains(&hashed.name_hash));
+        self.within_bytes(wanted.map(|(name, _)| name))
     }
 
     fn within_bytes<'a>(&'a self, names: impl Iterator<Item = &'a Name>) -> Vec<(Name, Entry)> {
         let mut remaining = GOSSIP_BYTES_MAX;
         let mut entries = Vec::new();
-        for (name, entry) in names.filter_map(|name| self.entries.get_key_value(name)) {
+        for (name, entry) in names.filter_map(|name| Some((name, self.get(name)?))) {
             // The first entry is sent whatever its size. Otherwise an entry larger than the limit would never be sent.
             let bytes = entry_bytes(name, entry);
             if bytes > remaining && !entries.is_empty() {
@@ -268,6 +302,19 @@ impl Gossip {
 }
 
 impl Name {
+    /// Returns the byte that names this kind of entry, on the wire and on disk.
+    fn tag(&self) -> u8 {
+        match self {
+            Name::Layout(..) => LAYOUT,
+            Name::Staged(_) => STAGED,
+            Name::Node(_) => NODE,
+            Name::Progress(_) => PROGRESS,
+            Name::Level(_) => LEVEL,
+            Name::User(_) => USER,
+            Name::Notifications => NOTIFICATIONS,
+        }
+    }
+
     /// Returns the features that a node needs to read an entry under this name.
     pub fn required_features(&self) -> u64 {
         match self {
@@ -316,33 +363,16 @@ pub fn read_entry(r: &mut Reader<'_>) -> Result<(Name, Entry), BadBytes> {
 }
 
 fn write_name(w: &mut Writer, name: &Name) {
+    w.u8(name.tag());
     match name {
         Name::Layout(decree, hash) => {
-            w.u8(LAYOUT);
             write_decree(w, *decree);
             w.u128(hash.0);
         }
-        Name::Staged(key) => {
-            w.u8(STAGED);
-            w.slice(key);
-        }
-        Name::Node(node) => {
-            w.u8(NODE);
-            w.u64(node.0);
-        }
-        Name::Progress(node) => {
-            w.u8(PROGRESS);
-            w.u64(node.0);
-        }
-        Name::Level(level) => {
-            w.u8(LEVEL);
-            w.varint((*level).into());
-        }
-        Name::User(user) => {
-            w.u8(USER);
-            w.slice(user);
-        }
-        Name::Notifications => w.u8(NOTIFICATIONS),
+        Name::Staged(bytes) | Name::User(bytes) => w.slice(bytes),
+        Name::Node(node) | Name::Progress(node) => w.u64(node.0),
+        Name::Level(level) => w.varint((*level).into()),
+        Name::Notifications => {}
     }
 }
 
@@ -356,28 +386,6 @@ fn is_within_limits(name: &Name, entry: &Entry) -> bool {
         Name::User(user) => user.len() <= USER_NAME_BYTES_MAX && entry.bytes.len() <= USER_BYTES_MAX,
         Name::Notifications => entry.bytes.len() <= NOTIFICATIONS_BYTES_MAX,
     }
-}
-
-fn line(name: &Name, entry: &Entry) -> Line {
-    Line { name: name_hash(name), stamp: entry.stamp, check: hash_of(name, entry) as u32 }
-}
-
-fn is_in(parts: u16, name: &Name) -> bool {
-    parts & 1 << part_of(name) != 0
-}
-
-fn part_of(name: &Name) -> usize {
-    name_hash(name) as usize % PARTS
-}
-
-fn name_hash(name: &Name) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(&name_bytes(name))
-}
-
-fn hash_of(name: &Name, entry: &Entry) -> u64 {
-    let mut w = Writer::with_capacity(64 + entry.bytes.len());
-    write_entry(&mut w, name, entry);
-    xxhash_rust::xxh3::xxh3_64(w.as_slice())
 }
 
 const LAYOUT: u8 = 1;
