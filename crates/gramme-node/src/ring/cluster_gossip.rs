@@ -26,15 +26,23 @@ use std::time::Duration;
 /// Sends a digest to one random peer every second. While some member has never been heard from, the digest goes to all peers, because a new
 /// cluster starts without that member only once all the others agree that it is missing. Bucket settings are gossiped separately, on the
 /// same schedule.
+///
+/// In a large cluster, the digest goes to all peers only once it has stopped changing, and then with exponential backoff.
 pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
+    let (mut last_digest, mut settled_rounds) = (0, 0u64);
     loop {
         env.sleep_until(env.now() + Duration::from_millis(GOSSIP_MS)).await;
         node.0.cluster.drop_future_entries(node.id(), node.0.env.time_ms());
         republish_if_superseded(&node);
         steps::advance(&node);
-        let is_complete = node.0.cluster.unheard(node.live().newest()).is_empty();
-        let peers = if is_complete { random_peers(&node, 1) } else { node.peers().collect() };
+        node.0.cluster.reconciling.borrow_mut().clear();
+        let digest = node.0.cluster.known().digest();
+        settled_rounds =
+            if std::mem::replace(&mut last_digest, digest) == digest { settled_rounds + 1 } else { 0 };
+        let may_broadcast = !is_large(&node) || settled_rounds.is_power_of_two();
+        let broadcasts = may_broadcast && !node.0.cluster.unheard(node.live().newest()).is_empty();
+        let peers = if broadcasts { node.peers().collect() } else { random_peers(&node, 1) };
         peers.into_iter().for_each(|peer| send_digest(&node, peer));
         random_peers(&node, 1).into_iter().for_each(|peer| bucket_gossip::send_digest(&node, peer));
     }
@@ -86,7 +94,27 @@ pub(crate) async fn apply_loop(node: Node) {
                 Reconcile::Entries(Difference { send: accepted.clone(), want: Vec::new() }),
             );
         }
+        // In a ring change every member publishes several entries, and each batch costs time in proportion to the members. Pausing makes
+        // the batches fewer and larger.
+        if is_large(&node) {
+            let pause = BATCH_PAUSE_PER_MEMBER * node.live().members().len() as u32;
+            node.0.env.sleep_until(node.0.env.now() + pause).await;
+        }
     }
+}
+
+fn is_large(node: &Node) -> bool {
+    node.live().members().len() > SMALL_MEMBERS_MAX
+}
+
+/// Whether to answer a peer whose digest differs. A node that starts gets such a digest from every peer, and needs only a few of them. The
+/// others try again in a later round.
+fn may_reconcile(node: &Node, peer: NodeId) -> bool {
+    let mut peers = node.0.cluster.reconciling.borrow_mut();
+    if !is_large(node) || peers.len() < RECONCILED_PER_ROUND_MAX {
+        peers.insert(peer);
+    }
+    peers.contains(&peer)
 }
 
 /// Merges the new and valid entries into `updated`, and layouts also into `chain`. Returns those entries.
@@ -195,7 +223,11 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
         let known = node.0.cluster.known();
         match &step {
             Reconcile::Digest { digest } => {
-                (*digest != known.digest()).then(|| Reconcile::Sums { sums: Box::new(known.sums()) })
+                let differs = *digest != known.digest();
+                if differs && !may_reconcile(node, from) {
+                    return;
+                }
+                differs.then(|| Reconcile::Sums { sums: Box::new(known.sums()) })
             }
             Reconcile::Sums { sums } => Some(known.differing(sums))
                 .filter(|&parts| parts != 0)
@@ -209,7 +241,8 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
         }
     };
     let agrees = reply.is_none() && matches!(step, Reconcile::Digest { .. });
-    if agrees && node.0.cluster.agreeing.borrow_mut().insert(from) {
+    let is_news = agrees && node.0.cluster.agreeing.borrow_mut().insert(from);
+    if is_news && (!is_large(node) || !node.0.cluster.unheard(node.live().newest()).is_empty()) {
         steps::update_runtime(node);
     }
     if let Some(reply) = reply {
@@ -271,3 +304,9 @@ fn random_peers(node: &Node, count: usize) -> Vec<NodeId> {
 fn send_step(node: &Node, peer: NodeId, step: Reconcile) {
     bucket_gossip::send_gossip(node, peer, PeerRequest::Reconcile(step));
 }
+
+/// A cluster with more members paces its gossip.
+const SMALL_MEMBERS_MAX: usize = 32;
+const RECONCILED_PER_ROUND_MAX: usize = 8;
+/// With 1,024 members that is a quarter of a second, and an entry reaches them in about seven hops.
+const BATCH_PAUSE_PER_MEMBER: Duration = Duration::from_micros(250);

@@ -40,6 +40,8 @@ pub(crate) struct ClusterGossip {
     pub(crate) progress_superseded: Cell<Option<(Stamp, Progress)>>,
     /// Connected peers whose gossip has matched this node's at some point.
     pub(crate) agreeing: RefCell<BTreeSet<NodeId>>,
+    /// The peers whose differing digests this node has answered in the current round of gossip.
+    pub(crate) reconciling: RefCell<BTreeSet<NodeId>>,
 }
 
 impl ClusterGossip {
