@@ -19,6 +19,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::Range;
 use md5::{Digest, Md5};
 
 mod assign;
@@ -51,8 +52,12 @@ pub struct Layout {
     header: Header,
     /// `n` indices into `members` per partition.
     slots: Vec<u16>,
-    /// All members per partition: homes in order, then fallbacks in order.
-    preference: Vec<NodeId>,
+    /// The ids of the members in `slots`.
+    homes: Vec<NodeId>,
+    /// For each member, the number of its zone.
+    zone_of: Vec<usize>,
+    /// For each member, how many slots it fills.
+    slot_counts: Vec<usize>,
     hash: LayoutHash,
 }
 
@@ -228,19 +233,31 @@ impl Layout {
 
     /// Returns the N homes of a partition, in order.
     pub fn homes(&self, partition: PartitionId) -> &[NodeId] {
-        &self.preference_list(partition)[..self.header.n]
+        &self.homes[self.slot_range(partition)]
     }
 
-    /// Returns the members that are not homes of a partition, in the order in which they stand in for its homes.
-    pub fn fallbacks(&self, partition: PartitionId) -> &[NodeId] {
-        &self.preference_list(partition)[self.header.n..]
+    fn slot_range(&self, partition: PartitionId) -> Range<usize> {
+        let first = partition.0 as usize * self.header.n;
+        first..first + self.header.n
+    }
+
+    /// Returns the members that are not homes of a partition, in the order in which they stand in for its homes. Each call sorts all
+    /// members, because storing the order for every partition would take up to 64 MiB per layout.
+    pub fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
+        let homes = &self.slots[self.slot_range(partition)];
+        let shares_zone =
+            |at: usize| homes.iter().any(|&home| self.zone_of[home as usize] == self.zone_of[at]);
+        let mut others: Vec<(bool, u64, NodeId)> = (self.header.members.iter().enumerate())
+            .filter(|(at, _)| !homes.contains(&(*at as u16)))
+            .map(|(at, member)| (shares_zone(at), rendezvous(member.id, partition.0.into()), member.id))
+            .collect();
+        others.sort_unstable();
+        others.into_iter().map(|(_, _, id)| id).collect()
     }
 
     /// Returns all members in order of preference: homes, then fallbacks.
-    pub fn preference_list(&self, partition: PartitionId) -> &[NodeId] {
-        let width = self.header.members.len();
-        let at = partition.0 as usize * width;
-        &self.preference[at..at + width]
+    pub fn preference_list(&self, partition: PartitionId) -> Vec<NodeId> {
+        [self.homes(partition), &self.fallbacks(partition)].concat()
     }
 
     pub fn is_home(&self, partition: PartitionId, node: NodeId) -> bool {
@@ -250,7 +267,7 @@ impl Layout {
     /// Returns how many slots a member fills.
     pub fn slots_of(&self, node: NodeId) -> usize {
         match self.header.members.binary_search_by_key(&node, |member| member.id) {
-            Ok(at) => self.slots.iter().filter(|&&slot| slot as usize == at).count(),
+            Ok(at) => self.slot_counts[at],
             Err(_) => 0,
         }
     }
@@ -303,13 +320,11 @@ impl Layout {
     }
 
     fn assemble(header: Header, slots: Vec<u16>) -> Layout {
-        let members = &header.members;
-        let mut preference = Vec::with_capacity(members.len() * slots.len() / header.n);
-        for (partition, homes) in slots.chunks(header.n).enumerate() {
-            preference.extend(homes.iter().map(|&home| members[home as usize].id));
-            preference.extend(fallback_order(members, homes, partition));
-        }
-        let mut layout = Layout { header, slots, preference, hash: LayoutHash::default() };
+        let homes = slots.iter().map(|&slot| header.members[slot as usize].id).collect();
+        let zone_of = placement::zone_numbers(&header.members);
+        let mut slot_counts = alloc::vec![0; header.members.len()];
+        slots.iter().for_each(|&slot| slot_counts[slot as usize] += 1);
+        let mut layout = Layout { header, slots, homes, zone_of, slot_counts, hash: LayoutHash::default() };
         let mut w = Writer::new();
         layout.write_body(&mut w);
         let digest: [u8; 16] = Md5::digest(w.as_slice()).into();
@@ -385,19 +400,6 @@ fn check(members: &[Member], n: usize, partitions: usize) -> Result<(), BadLayou
     distinct("id", |m| m.id.to_string())?;
     distinct("name", |m| m.name.clone())?;
     distinct("address", |m| m.address.clone())
-}
-
-/// Returns the members that are not homes, by rendezvous hash; members of zones without a home come first.
-fn fallback_order(members: &[Member], homes: &[u16], partition: usize) -> Vec<NodeId> {
-    let zones: BTreeSet<&str> = homes.iter().map(|&h| members[h as usize].zone.as_str()).collect();
-    let mut others: Vec<(bool, u64, NodeId)> = members
-        .iter()
-        .enumerate()
-        .filter(|(at, _)| !homes.contains(&(*at as u16)))
-        .map(|(_, m)| (zones.contains(m.zone.as_str()), rendezvous(m.id, partition), m.id))
-        .collect();
-    others.sort_unstable();
-    others.into_iter().map(|(_, _, id)| id).collect()
 }
 
 fn rendezvous(node: NodeId, partition: usize) -> u64 {

@@ -11,7 +11,7 @@ use gramme_core::limits::FAST_PATH_HOMES_MAX;
 use gramme_core::paxos::Decree;
 use gramme_core::{Layout, Member, NodeId, PartitionId};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The live layouts of a shard, with the members and the lost nodes that follow from them.
 #[derive(Clone, Debug)]
@@ -30,15 +30,19 @@ pub(crate) struct Live {
     members: BTreeSet<NodeId>,
     /// The members that a ring change has skipped, and whose reads this node refuses until they have caught up.
     fenced_out: BTreeSet<NodeId>,
+    fallbacks: FallbackCache,
 }
+
+/// The fallbacks of each partition, computed when a request first needs them.
+type FallbackCache = OnceLock<Box<[OnceLock<Box<[NodeId]>>]>>;
 
 impl Live {
     /// Returns a `Live` with this layout alone.
     pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> Live {
         let members: BTreeSet<NodeId> = layout.members().iter().map(|member| member.id).collect();
         let (lost, participants) = (BTreeSet::new(), members.clone());
-        let (layouts, fenced_out) = (vec![(decree, layout)], BTreeSet::new());
-        Live { layouts, reads: 0, lost, adopted: decree, participants, members, fenced_out }
+        let (layouts, fenced_out, fallbacks) = (vec![(decree, layout)], BTreeSet::new(), OnceLock::new());
+        Live { layouts, reads: 0, lost, adopted: decree, participants, members, fenced_out, fallbacks }
     }
 
     /// Returns the live layouts of a chain, or `None` if `reads` is not among them. `reads` is the layout that reads use, `adopted` the
@@ -56,8 +60,8 @@ impl Live {
         let members = layouts.iter().flat_map(|(_, layout)| layout.members()).map(|member| member.id);
         let members: BTreeSet<NodeId> = members.collect();
         let participants = leaving.into_iter().collect();
-        let (lost, fenced_out) = (chain.lost_nodes(), BTreeSet::new());
-        let mut live = Live { layouts, reads, lost, adopted, participants, members, fenced_out };
+        let (lost, fenced_out, fallbacks) = (chain.lost_nodes(), BTreeSet::new(), OnceLock::new());
+        let mut live = Live { layouts, reads, lost, adopted, participants, members, fenced_out, fallbacks };
         let by_newest = live.newest().lost().clone();
         live.lost.extend(by_newest);
         let active: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
@@ -203,15 +207,19 @@ impl Live {
     }
 
     /// The fallbacks of a partition, in order.
-    pub(crate) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
+    pub(crate) fn fallbacks(&self, partition: PartitionId) -> &[NodeId] {
+        let cache = self.fallbacks.get_or_init(|| vec![OnceLock::new(); self.partitions()].into());
+        cache[partition.0 as usize].get_or_init(|| self.sort_fallbacks(partition).into())
+    }
+
+    fn sort_fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
         if self.is_stable() {
-            return self.reads().fallbacks(partition).to_vec();
+            return self.reads().fallbacks(partition);
         }
         let all = [self.newest(), self.reads()];
         let all = all.into_iter().flat_map(|layout| layout.preference_list(partition));
         let mut distinct = BTreeSet::new();
-        all.copied()
-            .filter(|&node| !self.is_home(partition, node) && !self.is_lost(node) && distinct.insert(node))
+        all.filter(|&node| !self.is_home(partition, node) && !self.is_lost(node) && distinct.insert(node))
             .collect()
     }
 

@@ -20,13 +20,14 @@ use alloc::vec::Vec;
 /// or more, in order of id; `n` and `partitions` are at least 1.
 pub(super) fn place(members: &[Member], n: usize, partitions: usize) -> Vec<u16> {
     let zone_of = zone_numbers(members);
+    let zones = members_by_zone(&zone_of);
     let first = weighted_round_robin(members, partitions);
     let mut left = shares(members, &zone_of, n, partitions);
     let mut slots = Vec::with_capacity(n * partitions);
     for partition in 0..partitions {
         let clockwise = (0..partitions).map(|step| first[(partition + step) % partitions]);
         let candidates = clockwise.chain(0..members.len());
-        let homes = choose(&zone_of, &left, partitions - partition, n, candidates);
+        let homes = choose(&zone_of, &zones, &left, partitions - partition, n, candidates);
         assert_eq!(homes.len(), n, "shares that nest always split into partitions that do");
         for &home in &homes {
             left[home] -= 1;
@@ -40,13 +41,14 @@ pub(super) fn place(members: &[Member], n: usize, partitions: usize) -> Vec<u16>
 /// many slots each member still has to fill, in this partition and the `rest - 1` partitions after it.
 fn choose(
     zone_of: &[usize],
+    zones: &[Vec<usize>],
     left: &[usize],
     rest: usize,
     n: usize,
     candidates: impl Iterator<Item = usize>,
 ) -> Vec<usize> {
     let mut homes = Vec::with_capacity(n);
-    let mut zones = Zone::all(zone_of, left, rest, n);
+    let mut zones = Zone::all(zones, left, rest, n);
     for member in candidates {
         if homes.len() == n {
             break;
@@ -79,8 +81,7 @@ struct Zone {
 }
 
 impl Zone {
-    fn all(zone_of: &[usize], left: &[usize], rest: usize, n: usize) -> Vec<Zone> {
-        let zones = members_by_zone(zone_of);
+    fn all(zones: &[Vec<usize>], left: &[usize], rest: usize, n: usize) -> Vec<Zone> {
         let in_every_zone = zones.len() < n;
         let bounds = |zone: &Vec<usize>| {
             let total: usize = zone.iter().map(|&m| left[m]).sum();

@@ -266,8 +266,8 @@ fn the_layout_of_format_1_opens_and_is_written_alike() {
     assert_eq!(opened.hash().to_string(), LAYOUT_HASH, "nodes of two releases agree on the hash");
     let orders: Vec<String> = (0..16)
         .map(|p| {
-            let names = opened.preference_list(PartitionId(p)).iter();
-            names.map(|&id| opened.member(id).expect("a member").name.as_str()).collect::<Vec<_>>().join(" ")
+            let names = opened.preference_list(PartitionId(p)).into_iter();
+            names.map(|id| opened.member(id).expect("a member").name.as_str()).collect::<Vec<_>>().join(" ")
         })
         .collect();
     let orders = orders.join("\n") + "\n";

@@ -9,17 +9,20 @@
 
 use crate::request::Health;
 use crate::shard::Node;
+use gramme_core::limits::N_MAX;
 use gramme_core::{NodeId, PartitionId};
 use std::collections::VecDeque;
 
-/// Returns all nodes on the preference list, in the order in which a read asks them.
+/// Returns the homes and the first [`FALLBACKS_UP_MAX`] healthy fallbacks, in the order in which a read asks them. Unhealthy fallbacks that
+/// precede those on the preference list are included.
 pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
     let now = node.0.env.now();
     let detector = node.0.detector.borrow();
     let me = node.id();
     let live = node.live();
     let read_homes = live.reads().homes(partition);
-    let mut all: Vec<(u8, (u64, NodeId))> = Vec::with_capacity(live.members().len());
+    let mut all: Vec<(u8, (u64, NodeId))> =
+        Vec::with_capacity(live.members().len().min(N_MAX + FALLBACKS_UP_MAX));
     for &home in read_homes {
         let (class, cost) = match home == me {
             // This node's replica is incomplete. Its record is merged into the result, but does not count towards R, so it is asked late.
@@ -31,12 +34,15 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
         all.push((class, (cost, home)));
     }
     // Homes in the next layout come before the other fallbacks, since they have more of the partition's data.
-    let mut fallbacks = live.homes(partition);
-    fallbacks.retain(|home| !read_homes.contains(home));
-    fallbacks.extend(live.fallbacks(partition));
-    for (rank, fallback) in fallbacks.into_iter().enumerate() {
+    let next_homes = live.homes(partition).into_iter().filter(|home| !read_homes.contains(home));
+    let mut up = 0;
+    for (rank, fallback) in next_homes.chain(live.fallbacks(partition).iter().copied()).enumerate() {
         let health = if fallback == me { Health::Up } else { detector.health(fallback, now) };
         all.push((fallback_class(health), (rank as u64, fallback)));
+        up += usize::from(health == Health::Up);
+        if up == FALLBACKS_UP_MAX {
+            break;
+        }
     }
     all.sort_by_key(|&(class, _)| class);
     let mut order = VecDeque::with_capacity(all.len());
@@ -92,6 +98,9 @@ fn fallback_class(health: Health) -> u8 {
         Health::Down => 6,
     }
 }
+
+/// Twice as many fallbacks as any read needs. Considering all would make each read slower in a large cluster.
+const FALLBACKS_UP_MAX: usize = 2 * N_MAX;
 
 const HOME_UP: u8 = 0;
 const HOME_SLOW: u8 = 1;

@@ -177,8 +177,12 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
     let live = node.live();
     let homes = live.homes(partition);
     let n = homes.len();
-    let list = homes.into_iter().chain(live.fallbacks(partition)).enumerate();
-    let candidates = list.filter(|(_, id)| !tried.contains(id) && (*id != me || can_write));
+    let is_candidate = |id: &NodeId| !tried.contains(id) && (*id != me || can_write);
+    // No fallback is better than a home that is up.
+    let needs_fallbacks = !homes.iter().any(|home| is_candidate(home) && node.health(*home) == Health::Up);
+    let fallbacks = if needs_fallbacks { live.fallbacks(partition) } else { &[] };
+    let list = homes.iter().chain(fallbacks).copied().enumerate();
+    let candidates = list.filter(|(_, id)| is_candidate(id));
     let detector = node.0.detector.borrow();
     let now = node.0.env.now();
     // Nodes that are homes in all live layouts come first. One that is a home in only some counts as a fallback in the others.

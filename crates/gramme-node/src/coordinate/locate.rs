@@ -29,7 +29,7 @@ pub(crate) async fn locate(node: &Node, key: Key, deadline: Mono) -> Located {
         now_ms: node.reading_ms(),
         partition,
         homes: found,
-        fallbacks: node.live().fallbacks(partition),
+        fallbacks: node.live().fallbacks(partition).to_vec(),
     }
 }
 

@@ -292,7 +292,7 @@ pub(super) fn check_reachable(
 ) -> Result<(), Reason> {
     let is_reachable = |id: &&NodeId| node.health(**id) != Health::Down;
     let live = node.live();
-    let reachable = live.members().iter().filter(is_reachable).count();
+    let reachable = live.members().iter().filter(is_reachable).take(need).count();
     let reachable_homes = |layout: &Layout| layout.homes(partition).iter().filter(is_reachable).count();
     let fewest = live.layouts().map(|(_, layout)| reachable_homes(layout)).min().unwrap_or(0);
     if reachable < need || fewest < homes { Err(Reason::Unavailable) } else { Ok(()) }

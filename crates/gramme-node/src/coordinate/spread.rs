@@ -304,9 +304,11 @@ impl Spread {
             if need != Need::Unmet && self.skips_hints() {
                 continue;
             }
-            let fallbacks = self.live.fallbacks(self.partition).into_iter();
+            let fallbacks = self.live.fallbacks(self.partition).iter().copied();
             let candidates = fallbacks.filter(|&id| id != me && !self.seats.was_asked(id));
-            let best = candidates.min_by_key(|&id| (self.node.health(id), self.node.is_silent(id)));
+            let state = |id: &NodeId| (self.node.health(*id), self.node.is_silent(*id));
+            let responsive = candidates.clone().find(|id| state(id) == (Health::Up, false));
+            let best = responsive.or_else(|| candidates.min_by_key(state));
             let Some(fallback) = best else { return };
             self.node.0.env.probe(Probe::HintAsked);
             self.seats.ask_fallback(home, fallback, self.fallback_deadline(fallback));

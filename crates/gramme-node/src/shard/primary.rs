@@ -40,8 +40,10 @@ impl Node {
     /// nodes in `avoided`.
     pub(crate) fn first_reachable(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
         let live = self.0.live.borrow();
-        let mut list = live.reads().preference_list(partition).iter().copied();
-        list.find(|&node| !live.is_lost(node) && !avoided.contains(&node) && self.reaches(node))
+        let is_eligible =
+            |node: &NodeId| !live.is_lost(*node) && !avoided.contains(node) && self.reaches(*node);
+        let home = live.reads().homes(partition).iter().copied().find(is_eligible);
+        home.or_else(|| live.reads().fallbacks(partition).into_iter().find(is_eligible))
     }
 
     /// The number of the layout that reads use, in the form that a primary's term carries.

@@ -147,13 +147,16 @@ pub(super) async fn read(
     quorum_check: &QuorumCheck,
 ) -> Vec<(Key, ReadResult)> {
     let now_ms = node.reading_ms();
-    let are_all_up =
-        lock.exclusive && node.live().members().iter().all(|&member| node.health(member) == Health::Up);
+    let is_up = |member: &NodeId| node.health(*member) == Health::Up;
+    let has_n_up = lock.exclusive && {
+        let live = node.live();
+        live.members().iter().take(live.reads().n()).all(is_up)
+    };
     let finish = |at: usize, mut grant: Grant, batch| {
         let (partition, wanted) = &keys[at];
         if lock.exclusive {
             grant.refusal =
-                refusal(node, lock, *partition, &wanted.key, quorum_check, are_all_up).map(Box::new);
+                refusal(node, lock, *partition, &wanted.key, quorum_check, has_n_up).map(Box::new);
         }
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
@@ -267,10 +270,10 @@ fn refusal(
     partition: PartitionId,
     key: &Key,
     quorum_check: &QuorumCheck,
-    are_all_up: bool,
+    has_n_up: bool,
 ) -> Option<(Refused, Reason)> {
     let w = lock.w.unwrap_or_else(|| node.settings(key.bucket()).w);
-    let surely_reaches_w = are_all_up && w.resolve(node.0.live.borrow().reads().n()).is_ok();
+    let surely_reaches_w = has_n_up && w.resolve(node.0.live.borrow().reads().n()).is_ok();
     let reachable = if surely_reaches_w { Ok(()) } else { coordinate::can_reach_w(node, partition, w) };
     if let Err(reason) = reachable.and_then(|()| node.0.store.check().map_err(disk)) {
         return Some((Refused::All, reason));

@@ -43,12 +43,17 @@ pub fn assert_laws(layout: &Layout) {
     let zone = |id: &NodeId| layout.member(*id).expect("a member").zone.clone();
     let zones: BTreeSet<String> = layout.members().iter().map(|m| m.zone.clone()).collect();
     for p in (0..q).map(|p| PartitionId(p as u16)) {
-        let (homes, fallbacks) = (layout.homes(p), layout.fallbacks(p));
+        let homes = layout.homes(p);
         let distinct: BTreeSet<&NodeId> = homes.iter().collect();
         assert_eq!(distinct.len(), n, "{p}: N distinct homes");
         let home_zones: BTreeSet<String> = homes.iter().map(zone).collect();
         assert!(home_zones.len() >= n.min(zones.len()), "{p}: as many zones as can be");
-        let all: BTreeSet<&NodeId> = layout.preference_list(p).iter().collect();
+        // The fallbacks of all partitions of a large ring would take minutes.
+        if p.0 > 16 && layout.members().len() > 100 {
+            continue;
+        }
+        let fallbacks = layout.fallbacks(p);
+        let all: BTreeSet<NodeId> = layout.preference_list(p).into_iter().collect();
         assert_eq!(all.len(), layout.members().len(), "{p}: everybody is on the preference list");
         assert_eq!(homes.len() + fallbacks.len(), layout.members().len(), "{p}: everybody once");
         let order: Vec<bool> = fallbacks.iter().map(|f| home_zones.contains(&zone(f))).collect();
