@@ -27,6 +27,7 @@ mod flow;
 mod placement;
 pub mod plan;
 mod resize;
+mod shards;
 pub mod staged;
 mod steps;
 

@@ -7,7 +7,6 @@
 mod directory;
 mod list;
 mod operator;
-mod spread;
 mod steps;
 
 use super::SETTINGS_FILE;
@@ -88,7 +87,7 @@ impl Init {
         })?;
         // With N nodes, every node has all partitions, and so every shard has its share already.
         if specs.len() > self.n || self.cores.is_some() {
-            layout = spread::over_shards(&layout, size.shards as usize);
+            layout = layout.spread_over_shards(size.shards as usize);
         }
         check_reachable(&specs, &[])?;
         let is_local = specs.iter().all(NodeSpec::is_local);

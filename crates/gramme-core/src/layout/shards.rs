@@ -5,33 +5,20 @@
 //!
 //! Invariant: the layout keeps the same lists of homes, and so the same shares and zones. Only their partition numbers change.
 
-use gramme_core::codec::{Writer, seal};
-use gramme_core::{Layout, PartitionId};
-use std::collections::BTreeMap;
+use super::Layout;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 /// The homes of a partition, as indices into the members.
-type Homes = Vec<usize>;
+type Homes = Vec<u16>;
 
-/// Returns the layout with each node's partitions spread evenly over `shards` shards, and also over twice or half as many.
-pub(super) fn over_shards(layout: &Layout, shards: usize) -> Layout {
-    let index =
-        |id| layout.members().binary_search_by_key(id, |member| member.id).expect("homes are members");
-    let homes = |partition| layout.homes(PartitionId(partition as u16)).iter().map(index).collect();
-    let before: Vec<Homes> = (0..layout.partitions()).map(homes).collect();
-    let after = deal(before.clone(), shards >> shards.trailing_zeros());
-    // An encoded layout ends with its slots and a checksum: see docs/format/layout.md.
-    let encoded = layout.encode();
-    let mut writer = Writer::new();
-    writer.raw(&encoded[..encoded.len() - size_of::<u32>() - encode_slots(&before).len()]);
-    writer.raw(&encode_slots(&after));
-    seal(&mut writer, 0);
-    Layout::decode(writer.as_slice()).expect("a valid layout stays valid in any order")
-}
-
-fn encode_slots(partitions: &[Homes]) -> Vec<u8> {
-    let mut writer = Writer::new();
-    partitions.iter().flatten().for_each(|home| writer.varint(*home as u64));
-    writer.into_vec()
+impl Layout {
+    /// Returns this first layout with each node's partitions spread evenly over `shards` shards, and also over twice or half as many.
+    pub fn spread_over_shards(self, shards: usize) -> Layout {
+        assert_eq!(self.version(), 1, "reordering a later layout would move all data");
+        let partitions = self.slots.chunks(self.n()).map(<[u16]>::to_vec).collect();
+        Layout::assemble(self.header, deal(partitions, shards >> shards.trailing_zeros()).concat())
+    }
 }
 
 /// Orders the partitions so that each member occurs about equally often in every class of positions modulo `classes`. Each class is then
@@ -58,14 +45,14 @@ fn deal(partitions: Vec<Homes>, classes: usize) -> Vec<Homes> {
 struct Class {
     partitions: Vec<Homes>,
     /// For each member, of how many of these partitions it is a home.
-    replicas: BTreeMap<usize, usize>,
+    replicas: BTreeMap<u16, usize>,
     /// For each member, of how many it is the first home, which runs their Redis commands.
-    primaries: BTreeMap<usize, usize>,
+    primaries: BTreeMap<u16, usize>,
 }
 
 impl Class {
     /// Returns how much the class already has of what this partition would add.
-    fn cost(&self, homes: &[usize]) -> usize {
+    fn cost(&self, homes: &[u16]) -> usize {
         let replicas: usize = homes.iter().filter_map(|home| self.replicas.get(home)).sum();
         replicas + self.primaries.get(&homes[0]).unwrap_or(&0) + self.partitions.len()
     }
@@ -80,7 +67,8 @@ impl Class {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_core::{Member, NodeId};
+    use crate::{Member, NodeId, PartitionId};
+    use alloc::format;
 
     fn first(nodes: u64, zones: u64, partitions: usize) -> Layout {
         let member = |id: u64| Member {
@@ -117,16 +105,16 @@ mod tests {
         assert_eq!(per_shard(&first(8, 1, 256), 8), (0, 32), "placement alone leaves shards idle");
         for (nodes, shards, partitions) in [(4, 4, 256), (8, 8, 256), (6, 12, 256), (32, 16, 1024)] {
             let fair = 3 * partitions / nodes as usize / shards;
-            let (fewest, most) = per_shard(&over_shards(&first(nodes, 1, partitions), shards), shards);
+            let (fewest, most) = per_shard(&first(nodes, 1, partitions).spread_over_shards(shards), shards);
             assert!(fewest + 2 >= fair && most <= fair + 2, "{nodes} x {shards}: {fewest} to {most}");
         }
     }
 
     #[test]
     fn only_the_order_of_the_partitions_changes() {
-        // More than 128 members need slots of two bytes, and one partition is fewer than the shards.
+        // The last layout has fewer partitions than shards.
         for (before, shards) in [(first(130, 5, 256), 8), (first(7, 3, 64), 6), (first(3, 1, 1), 7)] {
-            let after = over_shards(&before, shards);
+            let after = before.clone().spread_over_shards(shards);
             assert_eq!((after.version(), after.members()), (1, before.members()));
             let (mut before, mut after) = (all_homes(&before), all_homes(&after));
             before.sort_unstable();
