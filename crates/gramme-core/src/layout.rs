@@ -28,6 +28,7 @@ mod placement;
 pub mod plan;
 mod resize;
 mod shards;
+pub mod size;
 pub mod staged;
 mod steps;
 

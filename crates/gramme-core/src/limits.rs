@@ -241,14 +241,14 @@ pub const SLOW_COMMANDS_MAX: usize = 128;
 /// A Redis command that takes at least this long counts as slow, in milliseconds.
 pub const SLOW_COMMAND_MS: u64 = 100;
 
-/// Partitions of a ring: a power of two.
-pub const PARTITIONS_MAX: usize = 4096;
+/// Partitions of a ring: a power of two. With more, the cursors of SCAN would not fit the numbers of JavaScript.
+pub const PARTITIONS_MAX: usize = 8192;
 /// Partitions of a new ring if the administrator names no number.
 pub const PARTITIONS_DEFAULT: usize = 256;
 /// Members of a cluster (the paper, 6.6: a couple of hundred, full membership everywhere).
-pub const MEMBERS_MAX: usize = 256;
+pub const MEMBERS_MAX: usize = 1024;
 /// Bytes of an encoded layout. Each slot takes at most two bytes, and each member a few hundred.
-pub const LAYOUT_BYTES_MAX: usize = 256 << 10;
+pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 /// Layouts that a node remembers: the latest ones, as the history of the ring.
 pub const CHAIN_MAX: usize = 256;
 /// Staged ring changes, including withdrawn and completed ones: three per member, plus headroom.
@@ -280,7 +280,7 @@ pub const USER_GRANTS_MAX: usize = 64;
 pub const USER_BYTES_MAX: usize = 8 << 10;
 /// Bytes of gossip entries that have arrived and wait until earlier ones are durable. A node drops entries beyond this
 /// limit, and gets them again in a later exchange.
-pub const GOSSIP_WAITING_BYTES_MAX: usize = 4 * GOSSIP_BYTES_MAX;
+pub const GOSSIP_WAITING_BYTES_MAX: usize = 4 * LAYOUT_BYTES_MAX;
 /// How far the timestamp of a node's facts may be ahead of a peer's system clock before the peer refuses them. The timestamp only orders
 /// facts from the same node, so a clock that is off by a time zone is harmless. But a timestamp that is years ahead would outrank that
 /// node's later updates.

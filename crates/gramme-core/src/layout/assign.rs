@@ -9,11 +9,17 @@
 //! leave each partition, at most one for each member. If there are at least N zones, each zone takes at most one unit of a partition;
 //! otherwise each takes at least one. Each member takes its fair share, rounded down or up. A unit costs nothing if its member already has
 //! that replica.
+//!
+//! The network has an edge for every pair of partition and member, which for the largest rings would take hundreds of megabytes. There,
+//! each partition gets edges only to a sample of the members, mostly those below their share. The moves are then the fewest that the
+//! sample allows; the other properties hold regardless.
 
 use super::flow::Network;
 use super::placement::{fair_shares, integer_bounds, members_by_zone, zone_numbers};
+use super::size::{OLD_MEMBERS_MAX, OLD_PARTITIONS_MAX};
 use super::{Member, rendezvous};
 use crate::limits::{N_MAX, PARTITIONS_MAX};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// The present homes of one partition, as indices into the future members.
@@ -27,36 +33,18 @@ pub(super) struct CurrentHomes {
 
 /// Returns the `n` future homes of each partition, not yet in order of slots.
 pub(super) fn assign(members: &[Member], n: usize, current: &[CurrentHomes]) -> Vec<Vec<u16>> {
-    let q = current.len();
     let zone_of = zone_numbers(members);
-    let fair = fair_shares(members, &zone_of, n, q);
-    let mut net = Network::new(SINK + 1);
-    let member_nodes: Vec<usize> = members.iter().map(|_| net.node()).collect();
-    let topology = Topology { members, n, zones: members_by_zone(&zone_of), zone_of, member_nodes };
-    let choices: Vec<Vec<Choice>> = current
-        .iter()
-        .enumerate()
-        .map(|(partition, current)| topology.partition(&mut net, partition, current))
-        .collect();
-    let mut minimums = Vec::with_capacity(members.len());
-    for (&node, &fair) in topology.member_nodes.iter().zip(&fair) {
-        let (least, most) = integer_bounds(fair);
-        minimums.push((net.edge(node, SINK, least, FREE), least));
-        net.edge(node, SINK, most - least, UNFAIR);
+    let bounds = fair_shares(members, &zone_of, n, current.len()).into_iter().map(integer_bounds).collect();
+    let topology = Topology { members, n, zones: members_by_zone(&zone_of), zone_of, bounds };
+    let mut sample_size = SAMPLE_SIZE;
+    while members.len() * current.len() > ALL_PAIRS_MAX && sample_size < members.len() as u128 {
+        match topology.solve(current, &topology.odds(current, sample_size)) {
+            Some(wanted) if wanted.iter().all(|homes| topology.spans_zones(homes)) => return wanted,
+            _ => sample_size *= 3,
+        }
     }
-    assert_eq!(net.send(SOURCE, SINK), n * q, "fair shares always split into partitions");
-    assert!(
-        minimums.into_iter().all(|(edge, least)| net.flow_on(edge) == least),
-        "everybody gets its fair share"
-    );
-    let chosen = |choices: Vec<Choice>| {
-        choices
-            .into_iter()
-            .filter(|choice| net.flow_on(choice.edge) > 0)
-            .map(|choice| choice.member)
-            .collect()
-    };
-    choices.into_iter().map(chosen).collect()
+    let everybody = alloc::vec![u64::MAX; members.len()];
+    topology.solve(current, &everybody).expect("fair shares always split into partitions")
 }
 
 /// Spreads the moves evenly over the partitions, without adding any. A partition that would change more homes than the average swaps with
@@ -125,14 +113,64 @@ struct Topology<'a> {
     n: usize,
     zone_of: Vec<usize>,
     zones: Vec<Vec<usize>>,
-    member_nodes: Vec<usize>,
+    /// For each member, the fewest and the most slots that it may get.
+    bounds: Vec<(usize, usize)>,
 }
 
 impl Topology<'_> {
+    /// Returns each member's odds of being a candidate for a partition, as a fraction of `u64::MAX`. A member's odds grow with its room:
+    /// the slots that it may still take.
+    fn odds(&self, current: &[CurrentHomes], sample_size: u128) -> Vec<u64> {
+        let mut room: Vec<usize> = self.bounds.iter().map(|&(_, most)| most).collect();
+        for &home in current.iter().flat_map(|current| &current.stay) {
+            room[home as usize] = room[home as usize].saturating_sub(1);
+        }
+        let (total, all) = (room.iter().sum::<usize>().max(1) as u128, u128::from(u64::MAX));
+        let odds = |&own: &usize| sample_size * (all * own as u128 / total + all / room.len() as u128);
+        room.iter().map(|own| odds(own).min(all) as u64).collect()
+    }
+
+    /// Returns the best assignment to the candidates, or `None` if they do not allow fair shares.
+    fn solve(&self, current: &[CurrentHomes], odds: &[u64]) -> Option<Vec<Vec<u16>>> {
+        let mut net = Network::new(FIRST_MEMBER + self.members.len());
+        let choices: Vec<Vec<Choice>> = current
+            .iter()
+            .enumerate()
+            .map(|(partition, current)| self.partition(&mut net, partition, current, odds))
+            .collect();
+        let mut minimums = Vec::with_capacity(self.members.len());
+        for (node, &(least, most)) in (FIRST_MEMBER..).zip(&self.bounds) {
+            minimums.push((net.edge(node, SINK, least, FREE), least));
+            net.edge(node, SINK, most - least, UNFAIR);
+        }
+        let is_fair = net.send(SOURCE, SINK) == self.n * current.len()
+            && minimums.into_iter().all(|(edge, least)| net.flow_on(edge) == least);
+        let chosen = |choices: Vec<Choice>| {
+            choices
+                .into_iter()
+                .filter(|choice| net.flow_on(choice.edge) > 0)
+                .map(|choice| choice.member)
+                .collect()
+        };
+        is_fair.then(|| choices.into_iter().map(chosen).collect())
+    }
+
+    /// Whether the homes are in as many zones as possible.
+    fn spans_zones(&self, homes: &[u16]) -> bool {
+        let zones: BTreeSet<usize> = homes.iter().map(|&home| self.zone_of[home as usize]).collect();
+        zones.len() == self.n.min(self.zones.len())
+    }
+
     /// Adds a partition to the flow network. The edges to its present homes come first, and edges of equal cost are ordered by rendezvous
     /// hash. As a result, a joining member takes slots evenly from all other members, and a leaving member's slots are spread evenly over
     /// them (the paper, 4.2).
-    fn partition(&self, net: &mut Network, partition: usize, current: &CurrentHomes) -> Vec<Choice> {
+    fn partition(
+        &self,
+        net: &mut Network,
+        partition: usize,
+        current: &CurrentHomes,
+        odds: &[u64],
+    ) -> Vec<Choice> {
         let at = net.node();
         net.edge(SOURCE, at, self.n, FREE);
         let cost = |member: u16| match () {
@@ -142,6 +180,7 @@ impl Topology<'_> {
         };
         let mut order: Vec<(i64, u64, u16)> = (0..self.members.len() as u16)
             .map(|member| (cost(member), rendezvous(self.members[member as usize].id, partition), member))
+            .filter(|&(cost, hash, member)| cost <= MOVE || hash <= odds[member as usize])
             .collect();
         order.sort_unstable();
         let mut gates: Vec<Option<usize>> = alloc::vec![None; self.zones.len()];
@@ -149,8 +188,7 @@ impl Topology<'_> {
         for (cost, _, member) in order {
             let zone = self.zone_of[member as usize];
             let gate = *gates[zone].get_or_insert_with(|| self.gate(net, at, zone));
-            choices
-                .push(Choice { member, edge: net.edge(gate, self.member_nodes[member as usize], 1, cost) });
+            choices.push(Choice { member, edge: net.edge(gate, FIRST_MEMBER + member as usize, 1, cost) });
         }
         choices
     }
@@ -170,14 +208,21 @@ impl Topology<'_> {
     }
 }
 
+/// Up to this many pairs of partition and member, every pair gets an edge. So older releases compute the same plans.
+const ALL_PAIRS_MAX: usize = OLD_MEMBERS_MAX * OLD_PARTITIONS_MAX;
+/// The first sample gives each partition about this many members with room, and as many others.
+const SAMPLE_SIZE: u128 = 12;
+
 const SOURCE: usize = 0;
 const SINK: usize = 1;
+/// The members' nodes follow the sink, in order.
+const FIRST_MEMBER: usize = 2;
 
 const FREE: i64 = 0;
 /// The extra cost of moving to a member other than the old home's named replacement.
 const ELSEWHERE: i64 = 1;
 /// The cost of one move. It exceeds the sum of all `ELSEWHERE` costs, so the number of moves is minimized first.
-const MOVE: i64 = 1 << 16;
+const MOVE: i64 = 1 << 17;
 /// The cost of a unit beyond the minimum that a zone or member must get. It exceeds the cost of all moves together, so every zone and
 /// member gets its minimum first.
 const UNFAIR: i64 = MOVE << 16;

@@ -276,6 +276,15 @@ fn the_layout_of_format_1_opens_and_is_written_alike() {
 }
 
 #[test]
+fn a_layout_with_more_than_256_members_opens_and_is_written_alike() {
+    let members = (1..=257).map(|id| crate::rings::member(id, "z", 1)).collect();
+    let large = Layout::first(members, 3, 128).expect("within every limit");
+    let bytes = golden("layout_v1_large.bin", &large.encode());
+    assert_eq!(bytes, large.encode(), "placement gives the same homes as ever");
+    assert_eq!(Layout::decode(&bytes), Ok(large));
+}
+
+#[test]
 fn the_staged_changes_of_format_1_open_and_are_written_alike() {
     let bytes = golden("staged_v1.bin", &staged().encode());
     assert_eq!(Staged::decode(&bytes), Ok(staged()));

@@ -66,6 +66,7 @@ fn the_largest_cluster_is_laid_out() {
         .collect();
     let layout = Layout::first(members, N_MAX, PARTITIONS_MAX).expect("within every limit");
     assert_laws(&layout);
+    assert_eq!(Layout::decode(&layout.encode()), Ok(layout));
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod gossip;
 mod hyperloglogs;
 mod kv679;
 mod large_collections;
+mod large_rings;
 mod layout;
 mod names;
 mod paxos;

@@ -247,8 +247,8 @@ fn every_refusal_is_one_sentence_and_changes_nothing() {
     }
     assert_eq!(plan(&layout, &Staged::new()), Err(BadPlan::Nothing));
     let full = even(1..=MEMBERS_MAX as u64, 3, 4);
-    let refused = staged(&full, [join(1000)]).expect_err("must be refused");
-    assert_eq!(refused.to_string(), "257 members: at most 256 are allowed");
+    let refused = staged(&full, [join(2000)]).expect_err("must be refused");
+    assert_eq!(refused.to_string(), "1025 members: at most 1024 are allowed");
 }
 
 #[test]
@@ -303,11 +303,11 @@ fn a_wish_that_is_fulfilled_asks_for_nothing_and_keeps_older_ones_away() {
 
 #[test]
 fn a_layout_that_could_not_be_committed_is_not_planned() {
-    let long = |id| Member { zone: "z".repeat(5000), ..member(id, "", 1) };
+    let long = |id| Member { zone: "z".repeat(10_000), ..member(id, "", 1) };
     let layout = Layout::first((1..=60).map(long).collect(), 3, 4).expect("a layout");
     let staged = staged(&layout, [(1, Change::Weight(2))]).expect("sound");
     let error = plan(&layout, &staged).expect_err("must be refused").to_string();
-    assert!(error.contains("262144 are allowed: use shorter names, addresses and zones"), "{error}");
+    assert!(error.contains("524288 are allowed: use shorter names, addresses and zones"), "{error}");
 }
 
 #[test]

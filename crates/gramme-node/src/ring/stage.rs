@@ -7,6 +7,7 @@ use crate::shard::Node;
 use gramme_core::gossip::level::COPIES_FROM;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};
+use gramme_core::layout::size;
 use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
@@ -45,6 +46,13 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
         }
         error => error.to_string(),
     })?;
+    if size::needs_upgrade(&head, plan.chain(), node.0.cluster.known().level()) {
+        return Err(format!(
+            "older releases cannot read a layout with more than {} members or {} KiB: once all nodes are up and run this release, run `gramme cluster upgrade`",
+            size::OLD_MEMBERS_MAX,
+            size::OLD_LAYOUT_BYTES_MAX >> 10
+        ));
+    }
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
     let bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());

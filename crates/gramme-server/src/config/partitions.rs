@@ -2,7 +2,7 @@
 //! has an uneven load and idle cores. The number cannot be changed later.
 
 use crate::text::numbers::counted;
-use gramme_core::limits::{PARTITIONS_DEFAULT, PARTITIONS_MAX};
+use gramme_core::layout::size::{REPLICAS_PER_NODE, REPLICAS_PER_SHARD, partitions_for, wanted_replicas};
 
 /// The size of a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -17,14 +17,13 @@ pub struct ClusterSize {
 impl ClusterSize {
     /// Returns the number of partitions for a new cluster that is expected to reach this size.
     pub fn partitions(self) -> u64 {
-        let wanted = self.wanted_replicas().div_ceil(self.n.max(1));
-        wanted.clamp(PARTITIONS_DEFAULT as u64, PARTITIONS_MAX as u64).next_power_of_two()
+        partitions_for(self.nodes, self.shards, self.n)
     }
 
     /// Returns a warning with a remedy if `partitions` give the nodes less than half of the replicas that they should have.
     pub fn outgrows(self, partitions: u64) -> Option<String> {
         let replicas = partitions.saturating_mul(self.n);
-        if self.nodes == 0 || replicas == 0 || replicas >= self.wanted_replicas() / 2 {
+        if self.nodes == 0 || replicas == 0 || replicas >= wanted_replicas(self.nodes, self.shards) / 2 {
             return None;
         }
         let per_node = replicas / self.nodes;
@@ -47,15 +46,7 @@ impl ClusterSize {
             remedies.join(", or ")
         ))
     }
-
-    fn wanted_replicas(self) -> u64 {
-        self.nodes.saturating_mul(self.shards.saturating_mul(REPLICAS_PER_SHARD).max(REPLICAS_PER_NODE))
-    }
 }
-
-const REPLICAS_PER_SHARD: u64 = 4;
-/// With fewer, one partition more or less changes a node's load too much.
-const REPLICAS_PER_NODE: u64 = 12;
 
 #[cfg(test)]
 mod tests {
@@ -68,7 +59,7 @@ mod tests {
     #[test]
     fn small_clusters_get_the_default_and_large_ones_more() {
         let sizes = [size(3, 64), size(24, 8), size(25, 8), size(100, 1), size(200, 8), size(256, 128)];
-        assert_eq!(sizes.map(ClusterSize::partitions), [256, 256, 512, 512, 4096, 4096]);
+        assert_eq!(sizes.map(ClusterSize::partitions), [256, 256, 512, 512, 4096, 8192]);
     }
 
     #[test]
@@ -86,7 +77,7 @@ mod tests {
 
     #[test]
     fn only_remedies_that_help_are_offered() {
-        let at_the_maximum = size(256, 64).outgrows(4096).unwrap_or_default();
+        let at_the_maximum = size(512, 64).outgrows(8192).unwrap_or_default();
         assert!(at_the_maximum.ends_with("64 shards: lower server.shards to 24"), "{at_the_maximum}");
         let one_shard = size(200, 1).outgrows(256).unwrap_or_default();
         assert!(one_shard.ends_with("--cores 1`, or use fewer nodes"), "{one_shard}");

@@ -293,7 +293,7 @@ async fn each_key(
     listing.each(service, PartitionId(partition as u16), take).await
 }
 
-/// The number of hash bits in a cursor. With the partition number that makes 52 bits, which JavaScript can represent exactly.
+/// The number of hash bits in a cursor. With the partition number that makes at most 53 bits, which JavaScript can represent exactly.
 const HASH_BITS: u32 = 40;
 /// The minimum limit on a reply's keys from one partition. It overrides a smaller COUNT, because each call has to read the whole partition.
 const KEYS_MIN: usize = 1024;
