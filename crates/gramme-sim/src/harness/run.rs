@@ -50,7 +50,8 @@ pub struct Verdict {
 
 impl Plan {
     pub fn from_seed(seed: u64) -> Plan {
-        let options = RunOptions::draw(seed);
+        let mut options = RunOptions::draw(seed);
+        options.draw_copies(seed);
         let faults = nemesis::draw(seed, &options);
         let clients = workload::draw(seed, &options);
         Plan { seed, schedule: seed, knobs: options, faults, clients }

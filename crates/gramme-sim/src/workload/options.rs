@@ -8,7 +8,7 @@ use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
 use crate::world::net::NetProfile;
 use crate::world::rng::Rng;
-use gramme_core::limits::{AUDIT_MS, SCRUB_MS};
+use gramme_core::limits::{AUDIT_MS, N_MAX, SCRUB_MS};
 use serde::{Deserialize, Serialize};
 
 /// The options of one run.
@@ -293,6 +293,22 @@ impl RunOptions {
         options
     }
 
+    /// Raises N above three in some ordinary runs. They are few, because their additional hosts make them several times slower.
+    pub fn draw_copies(&mut self, seed: u64) {
+        let rng = &mut Rng::stream(seed, "copies", 0);
+        if self.n < 3 || !rng.chance(MANY_COPIES_PERMILLE) {
+            return;
+        }
+        self.n = rng.between(4, N_MAX as u64) as usize;
+        self.hosts = self.n + rng.index(3);
+        self.zones = rng.pick(&[1, self.hosts, 3]);
+        if self.w > 0 {
+            self.r = rng.between(1, self.n as u64) as u8;
+            self.w = rng.between(self.w.min(2).into(), self.n as u64) as u8;
+        }
+        self.grow_machines(rng);
+    }
+
     /// Enables ring changes in some runs.
     fn draw_ring(&mut self, seed: u64, loses: bool) {
         let rng = &mut Rng::stream(seed, "ring knobs", 0);
@@ -365,6 +381,8 @@ fn never_buried() -> u64 {
     HOUR_MS
 }
 
+/// In how many runs per thousand N is 4 to 7 instead of 3.
+const MANY_COPIES_PERMILLE: u32 = 150;
 /// In how many runs per thousand the ring changes.
 const RING_PERMILLE: u32 = 300;
 /// In how many runs per thousand clients change a hash, if the disks allow it.
