@@ -60,7 +60,7 @@ enum Command {
     },
     /// Run scenarios by id, each with its own faults and rules.
     Scenario {
-        /// A scenario's id, such as D5, a family such as `redis`, or `all`; without one, the command lists them
+        /// A scenario's id, such as D5, a family such as `redis`, or `all` for all but the family `huge`; without one, the command lists them
         id: Option<String>,
         /// How many seeds to run of each scenario
         #[arg(long, default_value_t = 50)]
@@ -371,7 +371,7 @@ fn plan_of(scenario: Option<&str>, seed: u64) -> Option<(Plan, ExtraCheck)> {
 
 fn run_scenarios(id: Option<&str>, seeds: Seeds) -> bool {
     let Some(id) = id else {
-        scenarios::ALL.iter().for_each(|scenario| println!("{:<10} {}", scenario.id, scenario.about));
+        scenarios::every().for_each(|scenario| println!("{:<10} {}", scenario.id, scenario.about));
         return true;
     };
     let wanted: Vec<Scenario> = match id {

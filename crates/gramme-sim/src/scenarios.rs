@@ -8,6 +8,7 @@ mod cache;
 mod copies;
 pub mod expectations;
 pub mod faults;
+mod huge;
 mod large;
 mod load;
 mod redis;
@@ -48,15 +49,14 @@ pub const BATCH: u64 = 20;
 impl Scenario {
     /// Returns the scenario with this id, in upper or lower case.
     pub fn find(id: &str) -> Option<Scenario> {
-        ALL.into_iter().find(|scenario| scenario.id.eq_ignore_ascii_case(id))
+        every().find(|scenario| scenario.id.eq_ignore_ascii_case(id))
     }
 
     /// Returns the scenario with this id or, if there is none, all scenarios whose ids have the form `<id>-...`.
     pub fn family(id: &str) -> Vec<Scenario> {
         let is_member =
             |scenario: &Scenario| scenario.id.split_once('-').is_some_and(|(family, _)| family == id);
-        Scenario::find(id)
-            .map_or_else(|| ALL.into_iter().filter(is_member).collect(), |scenario| vec![scenario])
+        Scenario::find(id).map_or_else(|| every().filter(is_member).collect(), |scenario| vec![scenario])
     }
 
     /// Returns the scenario's rare event and its count, if that is too high for a batch of this size.
@@ -127,7 +127,12 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
     }
 }
 
-/// Every scenario, in order of id.
+/// Returns the scenarios of [`ALL`], and then those that are too slow for it.
+pub fn every() -> impl Iterator<Item = Scenario> {
+    ALL.into_iter().chain(huge::ALL)
+}
+
+/// The scenarios that `scenario all` runs, in order of id.
 pub const ALL: [Scenario; 69] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;

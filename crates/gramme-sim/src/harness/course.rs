@@ -227,9 +227,9 @@ impl<'a> Course<'a> {
             self.world.with_disk(host, |disk| {
                 let rows = disk.rows().range(from.clone()..).take_while(|(row, _)| row.starts_with(&from));
                 for (name, _) in rows.filter_map(|(_, value)| decode_gossip(value).ok()) {
-                    if let Name::Layout(decree, hash) = name {
-                        by_decree.entry(decree).or_default().insert(hash);
-                    }
+                    // The rows of layouts come first.
+                    let Name::Layout(decree, hash) = name else { break };
+                    by_decree.entry(decree).or_default().insert(hash);
                 }
             });
         }

@@ -84,7 +84,7 @@ fn ordinary_faults(s: &mut super::Script) {
     }
 }
 
-fn set_size(options: &mut RunOptions, rng: &mut Rng, hosts: usize, spares: usize) {
+pub(super) fn set_size(options: &mut RunOptions, rng: &mut Rng, hosts: usize, spares: usize) {
     (options.hosts, options.spares, options.zones) = (hosts, spares, 3);
     (options.partitions, options.shards) = (32, 1);
     options.grow_machines(rng);
