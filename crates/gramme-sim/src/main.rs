@@ -12,7 +12,7 @@ use gramme_sim::harness::regression::Regression;
 use gramme_sim::harness::run::Plan;
 use gramme_sim::harness::{meta, shrink};
 use gramme_sim::scenarios::{self, Scenario};
-use gramme_sim::studies::{balance, placement};
+use gramme_sim::studies::{balance, placement, plans, scale};
 use gramme_sim::world::log::Trace;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ struct Cli {
     command: Command,
 }
 
-/// Options for reproducing a figure from the Dynamo paper.
+/// Options of the commands that draw a figure.
 #[derive(clap::Args)]
 struct Figure {
     /// The seed
@@ -136,6 +136,23 @@ enum Command {
         #[command(flatten)]
         figure: Figure,
     },
+    /// Measure how traffic, and the time that a change of membership takes to spread, grow with the number of nodes.
+    Scale {
+        /// The sizes of the clusters; the first is the baseline
+        #[arg(long, value_delimiter = ',', default_value = "10,25,50,100,200", value_parser = clap::value_parser!(u16).range(3..1024))]
+        nodes: Vec<u16>,
+        #[command(flatten)]
+        figure: Figure,
+    },
+    /// Measure how long it takes to plan ring changes in a large cluster.
+    Plans {
+        /// The number of members
+        #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u16).range(24..=1024))]
+        nodes: u16,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Serve one kind of request repeatedly, for a profiler.
     Cost(gramme_sim::studies::cost::CostArguments),
     /// Plant each deliberate fault in turn; the simulator must find each within its budget.
@@ -223,6 +240,8 @@ fn main() -> ExitCode {
             }
             out.is_none_or(|path| draw(&path, &balance::svg(&day)))
         }
+        Command::Scale { nodes, figure } => show_scale(&nodes, &figure),
+        Command::Plans { nodes, json } => show_plans(nodes, json),
         #[cfg(planted)]
         Command::Planted { bug, budget, first, threads } => {
             gramme_sim::harness::planted::run_all(&bug, budget, first, threads)
@@ -247,6 +266,33 @@ fn show_placement(points: &[placement::Point], json: bool, out: Option<&Path>) -
         eprintln!("strategy {strategy} at {metadata} is more than {tolerance} off the paper's figure");
     }
     off.is_empty()
+}
+
+/// Measures clusters of these sizes, and prints the results. Returns whether all are within their bounds.
+fn show_scale(sizes: &[u16], figure: &Figure) -> bool {
+    let measure = |&nodes: &u16| {
+        eprintln!("simulating {nodes} nodes");
+        scale::measure(figure.first, nodes.into()).map_err(|error| eprintln!("{nodes} nodes: {error}"))
+    };
+    let Ok(points) = sizes.iter().map(measure).collect::<Result<Vec<_>, ()>>() else { return false };
+    if figure.json {
+        println!("{}", scale::report::as_json(&points));
+    } else {
+        print!("{}", scale::report::table(&points));
+    }
+    let misses = scale::misses(&points);
+    misses.iter().for_each(|miss| eprintln!("{miss}"));
+    figure.out.as_ref().is_none_or(|path| draw(path, &scale::report::svg(&points))) && misses.is_empty()
+}
+
+fn show_plans(members: u16, json: bool) -> bool {
+    let timings = plans::measure(members.into());
+    match &timings {
+        Ok(timings) if json => println!("{}", json!(timings)),
+        Ok(timings) => print!("{}", plans::table(timings)),
+        Err(error) => eprintln!("{error}"),
+    }
+    timings.is_ok()
 }
 
 fn draw(path: &Path, picture: &str) -> bool {

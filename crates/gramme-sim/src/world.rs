@@ -22,6 +22,7 @@ pub mod memory;
 pub mod net;
 pub mod rng;
 pub mod timer;
+pub mod traffic;
 
 use crate::world::agenda::{Agenda, ScheduledEvent};
 use crate::world::clock::HostClock;
@@ -32,6 +33,7 @@ use crate::world::memory::HostMemory;
 use crate::world::net::{Consequences, Flight, LinkChange, Net, NetEvent, NetProfile};
 use crate::world::rng::Rng;
 use crate::world::timer::Timers;
+use crate::world::traffic::Traffic;
 use bytes::{Bytes, BytesMut};
 use gramme_core::NodeId;
 use gramme_node::{Event, Fact, Ring};
@@ -70,6 +72,7 @@ pub struct World {
     pub(crate) hosts: RefCell<Vec<Host>>,
     pub(crate) net: RefCell<Net>,
     pub log: RefCell<Log>,
+    pub traffic: RefCell<Traffic>,
     /// The channel and the text of each message that a script has published, with a space between them.
     pub(crate) published: RefCell<Vec<String>>,
     /// The setting for keyspace notifications at all nodes.
@@ -148,6 +151,7 @@ impl World {
             hosts: RefCell::new((0..hosts).map(host).collect()),
             net: RefCell::new(Net::new(seed, hosts, net)),
             log: RefCell::new(Log::new(trace)),
+            traffic: RefCell::default(),
             published: RefCell::default(),
             notifications: Default::default(),
             fatal_error: RefCell::new(None),
@@ -320,6 +324,7 @@ impl World {
             return false;
         }
         let frame = frame.freeze();
+        self.traffic.borrow_mut().count(message, frame.len());
         let hash = xxhash_rust::xxh3::xxh3_64(&frame);
         self.note("send", ((from as u64) << 32) | to as u64, hash ^ arrivals.len() as u64, || {
             format!("{} to {}, {} copies: {message:?}", name(from), name(to), arrivals.len())

@@ -14,7 +14,6 @@
 use crate::world::rng::Rng;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{Change, Staged};
-use gramme_core::limits::PARTITIONS_MAX;
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -39,6 +38,8 @@ const STRATEGY_2_PARTITIONS: usize = 1024;
 const GROWN_FROM: usize = 10;
 /// The number of runs for Gramme's own placement. The results hardly differ, because only the node ids are random.
 const GRAMME_RUNS: usize = 3;
+/// The most partitions with which Gramme's own placement is measured.
+const GRAMME_PARTITIONS_MAX: usize = 4096;
 
 /// The mean and standard deviation of many runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -80,7 +81,8 @@ fn point(seed: u64, runs: usize, metadata: usize) -> Point {
         measure(runs, "strategy 3", &|rng| strategy_3(rng, metadata)),
     ];
     // Gramme needs a power of two, and the figure's values are 60 * 2^k. So Gramme uses 64 * 2^k, which is 7 % more.
-    let partitions = Some(metadata.next_power_of_two()).filter(|&partitions| partitions <= PARTITIONS_MAX);
+    let partitions =
+        Some(metadata.next_power_of_two()).filter(|&partitions| partitions <= GRAMME_PARTITIONS_MAX);
     let first = partitions
         .map(|q| measure(GRAMME_RUNS.min(runs), "first", &|rng| efficiency_of(&first(rng, NODES, q))));
     let grown =

@@ -1,0 +1,58 @@
+//! Counts the messages that hosts send each other, by purpose.
+
+use gramme_wire::{Body, Message, PeerReply, PeerRequest};
+
+/// What all hosts have sent. Bytes are those of whole frames, without the headers of TCP and TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Messages that serve the requests of clients.
+    pub request_messages: u64,
+    /// Messages of all other kinds.
+    pub background_messages: u64,
+    /// Bytes of failure detection and clock polls.
+    pub ping_bytes: u64,
+    /// Bytes of gossip, and of votes on layouts.
+    pub gossip_bytes: u64,
+    /// Bytes of anti-entropy and of all other background work.
+    pub repair_bytes: u64,
+}
+
+impl Traffic {
+    pub(super) fn count(&mut self, message: &Message, bytes: usize) {
+        use {PeerReply as Reply, PeerRequest as Request};
+        let total = match &message.body {
+            Body::Request(
+                Request::Read { .. }
+                | Request::ReadPrimary { .. }
+                | Request::Merge { .. }
+                | Request::MergeBatch { .. }
+                | Request::Forward { .. }
+                | Request::Set { .. }
+                | Request::Transact { .. },
+            )
+            | Body::Reply(
+                Reply::Read { .. }
+                | Reply::Same
+                | Reply::Changed { .. }
+                | Reply::Merge
+                | Reply::Forward { .. }
+                | Reply::Stored { .. },
+            ) => return self.request_messages += 1,
+            Body::Request(Request::Ping) | Body::Reply(Reply::Ping { .. }) => &mut self.ping_bytes,
+            Body::Request(
+                Request::Reconcile(_)
+                | Request::BucketsDigest { .. }
+                | Request::Buckets { .. }
+                | Request::Paxos(_),
+            )
+            | Body::Reply(Reply::Paxos(_)) => &mut self.gossip_bytes,
+            _ => &mut self.repair_bytes,
+        };
+        *total += bytes as u64;
+        self.background_messages += 1;
+    }
+
+    pub fn background_bytes(&self) -> u64 {
+        self.ping_bytes + self.gossip_bytes + self.repair_bytes
+    }
+}
