@@ -42,7 +42,8 @@ def parts(first, scale):
         "huge": [[SIM, "scenario", "huge", "--first", str(first), "--seeds", runs(2)], [SIM, "scale", "--first", str(first)]],
         "kept": [[SIM, "replay"]],
         "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
-        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(200_000), kind] for kind in ["--counts", "--sets"]],
+        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(200_000), kind] for kind in ["--counts", "--sets"]]
+        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(1_000_000), "--steps", "400", "--regions"]],
         "properties": [
             ["env", f"PROPTEST_RNG_SEED={first}", f"PROPTEST_CASES={runs(10_000)}", "cargo", "test", "--release"]
             + ["-p", "gramme-core", "-p", "gramme-wire", "--test", "all"],

@@ -116,3 +116,26 @@ groups:
           description: >-
             Once it expires, other nodes reject connections with this node, or clients do if the alert has the label
             of="clients". Replace the certificate and key files. The node reloads them without a restart.
+
+      - alert: GrammeRegionAway
+        expr: max by (job, region) (gramme_region_up) == 0
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.job }} exchanges no writes with region {{ $labels.region }}"
+          description: >-
+            Each region goes on serving, but new writes exist only where they were made, and tombstones pile up. Run
+            `gramme status`, and check that region's nodes and the network. It catches up by itself once it is back. If it
+            will be away for days, park it with `gramme cluster region park`.
+
+      - alert: GrammeRegionLags
+        expr: |
+          max by (job, region) (gramme_region_lag_seconds) > 30
+            and max by (job, region) (gramme_region_up) == 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Writes of {{ $labels.job }} take {{ $value | humanizeDuration }} to reach region {{ $labels.region }}"
+          description: >-
+            If this region were lost, so would be the writes that have not arrived. Run `gramme status` in both regions, and
+            check the bandwidth of the link. A region that is new or was away lags until it has caught up.

@@ -23,6 +23,8 @@ tests:
       # A one-day certificate that is renewed after two thirds of its lifetime.
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1", of="clients"}', values: "36000-60x120" }
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
+      - { series: 'gramme_region_up{job="g", instance="n1", region="eu"}', values: "1x120" }
+      - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "0.2x120" }
     alert_rule_test:
       - { eval_time: 2h, alertname: GrammeRequestsFail }
       - { eval_time: 2h, alertname: GrammeNodeNotReady }
@@ -34,6 +36,8 @@ tests:
       - { eval_time: 2h, alertname: GrammeHintsRefused }
       - { eval_time: 2h, alertname: GrammeRowsDamaged }
       - { eval_time: 2h, alertname: GrammeCertificateEnds }
+      - { eval_time: 2h, alertname: GrammeRegionAway }
+      - { eval_time: 2h, alertname: GrammeRegionLags }
 
   - name: each problem fires its alert
     interval: 1m
@@ -58,6 +62,11 @@ tests:
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1"}', values: "90000-60x120" }
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1", of="clients"}', values: "18000-60x120" }
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
+      # A region that is away does not also count as lagging.
+      - { series: 'gramme_region_up{job="g", instance="n1", region="ap"}', values: "0x120" }
+      - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="ap"}', values: "0+60x120" }
+      - { series: 'gramme_region_up{job="g", instance="n1", region="eu"}', values: "1x120" }
+      - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "45x120" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 2h
@@ -71,6 +80,8 @@ tests:
           - { labels: '{alertname="GrammeHintsRefused"}', value: 1 }
           - { labels: '{alertname="GrammeRowsDamaged"}', value: 1 }
           - { labels: '{alertname="GrammeCertificateEnds"}', value: 2 }
+          - { labels: '{alertname="GrammeRegionAway"}', value: 1 }
+          - { labels: '{alertname="GrammeRegionLags"}', value: 1 }
 
   - name: missing metrics fire an alert
     interval: 1m

@@ -66,6 +66,7 @@ pub mod layout;
 pub mod overview;
 pub mod plan;
 pub mod problem;
+pub mod regions;
 pub mod repair;
 pub mod requests;
 pub mod restore;

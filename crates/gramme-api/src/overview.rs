@@ -3,6 +3,7 @@
 use crate::Verbatim;
 use crate::layout::{HistoryEntry, Layouts};
 use crate::plan::Plan;
+use crate::regions::RegionOverview;
 use crate::status::{Colour, Member, Status};
 use crate::transfers::TransferSummary;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,9 @@ pub struct Overview {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures: Option<Problem>,
     pub change: Change,
+    /// The other regions, sorted by name. They do not affect the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionOverview>,
     /// The status of the responding node.
     #[serde(rename = "asked")]
     pub local: Status,

@@ -26,6 +26,9 @@ pub struct Plan {
     /// The fewest live homes that any partition has during the change.
     pub live_homes_kept: u64,
     pub warnings: Vec<String>,
+    /// What the plan does to the links with other regions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub region_effects: Vec<String>,
 }
 
 /// A layout that the commit creates.

@@ -38,6 +38,24 @@ pub enum RingChange {
     Copies {
         n: usize,
     },
+    /// A change of the link with another region, which is given by name or id.
+    Region {
+        region: String,
+        action: RegionAction,
+        /// Whether a region may be removed although it is unreachable.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        lost: bool,
+    },
+}
+
+/// What a [`RingChange::Region`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RegionAction {
+    Add,
+    Park,
+    Return,
+    Remove,
 }
 
 impl RingChange {
@@ -88,6 +106,11 @@ pub struct BucketChange {
     pub siblings_max: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Quorum>,
+    /// The name of a region. An empty one removes the setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commands_in: Option<String>,
 }
 
 impl BucketChange {

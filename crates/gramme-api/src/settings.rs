@@ -45,6 +45,12 @@ pub struct Bucket {
     /// `lru` or `volatile-lru`. Omitted if the bucket never evicts, so that older releases accept these settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<String>,
+    /// How many other regions must confirm a write: a number, or `all`. Omitted if none must.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Quorum>,
+    /// The region that runs the bucket's Redis commands. Omitted if each region runs its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commands_in: Option<String>,
 }
 
 impl Bucket {

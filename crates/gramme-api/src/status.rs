@@ -1,6 +1,7 @@
 //! `/v1/cluster/status`: one node's view of itself and of the other members.
 
 use crate::overview::Problem;
+use crate::regions::Region;
 use crate::traffic::{Conflicts, Latency, LoadSummary, Recent};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,6 +30,12 @@ pub struct Status {
     /// `None` from release 5ab0ddf3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recent: Option<Recent>,
+    /// The name of the node's own region, once it has been linked with another.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    /// The other regions, sorted by name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<Region>,
 }
 
 /// The status that a user without the `metrics` permission gets.

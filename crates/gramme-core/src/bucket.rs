@@ -6,8 +6,10 @@
 
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::hlc::Stamp;
-use crate::id::NodeId;
-use crate::limits::{BUCKETS_MAX, DATABASES, SIBLINGS_MAX, VALUE_BYTES_DEFAULT_MAX, VALUE_BYTES_MAX};
+use crate::id::{NodeId, RegionId};
+use crate::limits::{
+    BUCKETS_MAX, DATABASES, REGIONS_MAX, SIBLINGS_MAX, VALUE_BYTES_DEFAULT_MAX, VALUE_BYTES_MAX,
+};
 use crate::record::{Content, Record};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -227,7 +229,14 @@ pub struct BucketSettings {
     pub value_bytes_max: u64,
     /// The most siblings that a put may leave behind; at most [`SIBLINGS_MAX`]. A put that reduces their number is always allowed.
     pub siblings_max: u64,
+    /// How many other regions must confirm a write, as far as that many are linked. [`ALL_REGIONS`] stands for all of them.
+    pub regions: u8,
+    /// The region that runs the bucket's Redis commands. With `None`, each region runs those of its own clients.
+    pub commands_in: Option<RegionId>,
 }
+
+/// The value of [`BucketSettings::regions`] with which every linked region must confirm a write.
+pub const ALL_REGIONS: u8 = u8::MAX;
 
 impl BucketSettings {
     /// Returns the settings of an unconfigured bucket. The mode is `siblings`, except in the bucket `default`, where it is `lww`.
@@ -242,7 +251,14 @@ impl BucketSettings {
             evict: Evict::None,
             value_bytes_max: VALUE_BYTES_DEFAULT_MAX as u64,
             siblings_max: SIBLINGS_MAX as u64,
+            regions: 0,
+            commands_in: None,
         }
+    }
+
+    /// Whether a setting that concerns regions differs from its default.
+    pub fn uses_regions(&self) -> bool {
+        self.regions > 0 || self.commands_in.is_some()
     }
 
     /// Returns the settings that apply with `n` replicas; see [`Level::within`].
@@ -267,6 +283,14 @@ impl BucketSettings {
         }
         if self.siblings_max == 0 || self.siblings_max > SIBLINGS_MAX as u64 {
             return Err(alloc::format!("siblings_max is {}: use 1 to {SIBLINGS_MAX}", self.siblings_max));
+        }
+        if usize::from(self.regions) >= REGIONS_MAX && self.regions != ALL_REGIONS {
+            return Err(alloc::format!("regions is {}: use 0 to {}, or all", self.regions, REGIONS_MAX - 1));
+        }
+        if self.commands_in.is_some() && self.mode != Mode::Lww {
+            return Err(
+                "commands_in needs mode lww, since commands take no locks in a bucket with siblings".into()
+            );
         }
         Ok(())
     }
@@ -351,9 +375,15 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
     w.u8(settings.w.to_byte());
     w.u8(u8::from(settings.mode == Mode::Lww));
     w.varint(settings.ttl_ms);
-    w.u8(u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2);
+    let flags =
+        u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2;
+    w.u8(if settings.uses_regions() { flags | USES_REGIONS } else { flags });
     w.varint(settings.value_bytes_max);
     w.varint(settings.siblings_max);
+    if settings.uses_regions() {
+        w.u8(settings.regions);
+        w.u64(settings.commands_in.map_or(0, |region| region.0));
+    }
 }
 
 fn rank(fact: &BucketFact) -> (Stamp, NodeId, Vec<u8>) {
@@ -371,20 +401,29 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
     let mode = if r.flag()? { Mode::Lww } else { Mode::Siblings };
     let ttl_ms = r.varint()?;
     let flags = r.u8()?;
-    let settings = BucketSettings {
+    let mut settings = BucketSettings {
         r: r_level,
         w: w_level,
         mode,
         ttl_ms,
         require_context: flags & 1 != 0,
         buffered: flags & 2 != 0,
-        evict: *Evict::ALL.get(usize::from(flags >> 2)).ok_or(BadBytes::Malformed)?,
+        evict: *Evict::ALL.get(usize::from((flags & !USES_REGIONS) >> 2)).ok_or(BadBytes::Malformed)?,
         value_bytes_max: r.varint()?,
         siblings_max: r.varint()?,
+        regions: 0,
+        commands_in: None,
     };
+    if flags & USES_REGIONS != 0 {
+        settings.regions = r.u8()?;
+        settings.commands_in = Some(r.u64()?).filter(|&id| id != 0).map(RegionId);
+        settings.uses_regions().then_some(()).ok_or(BadBytes::Malformed)?;
+    }
     crate::id::check_bucket(&name).map_err(|_| BadBytes::Malformed)?;
     Ok((name, BucketFact { settings, stamp, author }))
 }
 
 /// The largest count that a level's one-byte encoding can hold. It is far above any replication factor.
 const COUNT_MAX: u8 = 252;
+/// The flag that says that the settings for regions follow.
+const USES_REGIONS: u8 = 16;

@@ -332,6 +332,11 @@ impl<'a> Reader<'a> {
         self.unread.as_ptr() as usize - self.start
     }
 
+    /// Skips the next byte if it has this value, and returns whether it has.
+    pub fn skip_if(&mut self, byte: u8) -> bool {
+        self.unread.first() == Some(&byte) && self.raw(1).is_ok()
+    }
+
     /// Reads the next `len` bytes.
     #[inline]
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], BadBytes> {

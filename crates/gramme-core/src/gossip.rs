@@ -22,12 +22,12 @@ pub use fact::NodeFact;
 
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::hlc::Stamp;
-use crate::id::NodeId;
+use crate::id::{NodeId, RegionId};
 use crate::layout::LayoutHash;
 use crate::limits::{
-    CHAIN_MAX, FACT_BYTES_MAX, GOSSIP_BYTES_MAX, LAYOUT_BYTES_MAX, LEVELS_MAX, MEMBERS_MAX,
-    NOTIFICATIONS_BYTES_MAX, STAGED_BYTES_MAX, STAGED_KEY_BYTES_MAX, STAGED_MAX, USER_BYTES_MAX,
-    USER_NAME_BYTES_MAX, USERS_MAX,
+    CHAIN_MAX, DESCRIPTION_BYTES_MAX, DESCRIPTIONS_MAX, FACT_BYTES_MAX, GOSSIP_BYTES_MAX, LAYOUT_BYTES_MAX,
+    LEVELS_MAX, MEMBERS_MAX, NOTIFICATIONS_BYTES_MAX, STAGED_BYTES_MAX, STAGED_KEY_BYTES_MAX, STAGED_MAX,
+    USER_BYTES_MAX, USER_NAME_BYTES_MAX, USERS_MAX,
 };
 use crate::paxos::{Decree, read_decree, write_decree};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -52,6 +52,8 @@ pub enum Name {
     User(Bytes),
     /// The setting for [`crate::notifications`].
     Notifications,
+    /// The [description](crate::region::Description) of another region.
+    Region(RegionId),
 }
 
 /// The content under one name. Of two entries under one name the greater wins.
@@ -92,7 +94,7 @@ pub struct Gossip {
     entries: BTreeMap<Name, Hashed>,
     sums: Sums,
     /// The number of entries of each kind, by the kind's tag.
-    counts: [usize; NOTIFICATIONS as usize + 1],
+    counts: [usize; REGION as usize + 1],
 }
 
 /// An entry with its hashes, which every comparison with a peer needs.
@@ -218,6 +220,7 @@ impl Gossip {
             // Twice the limit that each node enforces, since several nodes may create users concurrently.
             Name::User(_) => 2 * USERS_MAX,
             Name::Notifications => 1,
+            Name::Region(_) => DESCRIPTIONS_MAX,
         };
         self.counts[name.tag() as usize] < max
     }
@@ -237,6 +240,17 @@ impl Gossip {
         let mut w = Writer::with_capacity(8 * PARTS);
         self.sums.iter().for_each(|&sum| w.u64(sum));
         xxh3_64(w.as_slice())
+    }
+
+    /// Whether there is a description of another region.
+    pub fn has_regions(&self) -> bool {
+        self.counts[REGION as usize] > 0
+    }
+
+    /// Returns a hash of the users alone, which linked regions share.
+    pub fn users_digest(&self) -> u64 {
+        let users = self.entries.iter().filter(|(name, _)| matches!(name, Name::User(_)));
+        users.fold(0, |sum, (_, hashed)| sum.wrapping_add(hashed.hash))
     }
 
     /// Returns the sums of all parts.
@@ -312,6 +326,7 @@ impl Name {
             Name::Level(_) => LEVEL,
             Name::User(_) => USER,
             Name::Notifications => NOTIFICATIONS,
+            Name::Region(_) => REGION,
         }
     }
 
@@ -320,7 +335,7 @@ impl Name {
         match self {
             Name::Layout(..) | Name::Staged(_) | Name::Node(_) | Name::Progress(_) => 0,
             Name::Level(_) | Name::User(_) => level::USERS,
-            Name::Notifications => level::GROUPS,
+            Name::Notifications | Name::Region(_) => level::GROUPS,
         }
     }
 }
@@ -356,6 +371,7 @@ pub fn read_entry(r: &mut Reader<'_>) -> Result<(Name, Entry), BadBytes> {
         LEVEL => Name::Level(r.count(LEVELS_MAX as usize)? as u32),
         USER => Name::User(Bytes::copy_from_slice(r.slice()?)),
         NOTIFICATIONS => Name::Notifications,
+        REGION => Name::Region(RegionId(r.u64()?)),
         _ => return Err(BadBytes::Malformed),
     };
     let entry = Entry { stamp: Stamp(r.u64()?), tie: r.u64()?, bytes: Bytes::copy_from_slice(r.slice()?) };
@@ -373,6 +389,7 @@ fn write_name(w: &mut Writer, name: &Name) {
         Name::Node(node) | Name::Progress(node) => w.u64(node.0),
         Name::Level(level) => w.varint((*level).into()),
         Name::Notifications => {}
+        Name::Region(region) => w.u64(region.0),
     }
 }
 
@@ -385,6 +402,7 @@ fn is_within_limits(name: &Name, entry: &Entry) -> bool {
         Name::Level(level) => *level <= LEVELS_MAX && entry.bytes.is_empty(),
         Name::User(user) => user.len() <= USER_NAME_BYTES_MAX && entry.bytes.len() <= USER_BYTES_MAX,
         Name::Notifications => entry.bytes.len() <= NOTIFICATIONS_BYTES_MAX,
+        Name::Region(_) => entry.bytes.len() <= DESCRIPTION_BYTES_MAX,
     }
 }
 
@@ -395,3 +413,4 @@ const PROGRESS: u8 = 4;
 const LEVEL: u8 = 5;
 const USER: u8 = 6;
 const NOTIFICATIONS: u8 = 7;
+const REGION: u8 = 8;

@@ -65,6 +65,10 @@ hex_id!(
     RequestId, u128, 32
 );
 hex_id!(LayoutHash, u128, 32);
+hex_id!(
+    /// Identifies a cluster among the regions that it is linked with: the smallest node id in its first layout.
+    RegionId, u64, 16
+);
 
 impl RequestId {
     /// The high half of the id of every blind SET.

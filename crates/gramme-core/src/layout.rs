@@ -13,8 +13,9 @@
 
 use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
 pub use crate::id::LayoutHash;
-use crate::id::{NodeId, PartitionId};
+use crate::id::{NodeId, PartitionId, RegionId};
 use crate::limits::{LAYOUT_BYTES_MAX, MEMBERS_MAX, N_MAX, PARTITIONS_MAX, REMOVED_MAX};
+use crate::region::{Regions, read_regions, write_regions};
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -138,6 +139,15 @@ impl Layout {
         Ok(Layout::assemble(Header { version: 1, n, members, ..Header::default() }, slots))
     }
 
+    /// Returns the same layout with other regions.
+    pub fn with_regions(self, regions: Regions) -> Layout {
+        if regions == self.header.regions {
+            self
+        } else {
+            Layout::assemble(Header { regions, ..self.header }, self.slots)
+        }
+    }
+
     /// Returns the version after this one. For each partition, `homes` lists the same number of `members` in slot order. Members of this
     /// version that are not in `members` are removed permanently. While the cluster moves to the new version, no node waits for the `lost`
     /// members.
@@ -158,8 +168,9 @@ impl Layout {
             return Err(BadLayout::TooManyRemoved);
         }
         let slots = homes.iter().flatten().map(|id| at(id).expect("homes are members") as u16).collect();
-        let (version, parent) = (self.header.version + 1, self.hash);
-        let next = Layout::assemble(Header { version, parent, n, members, removed, lost, back_to: 0 }, slots);
+        let (version, parent, regions) = (self.header.version + 1, self.hash, self.header.regions.clone());
+        let header = Header { version, parent, n, members, removed, lost, back_to: 0, regions };
+        let next = Layout::assemble(header, slots);
         let bytes = next.encode().len();
         if bytes > LAYOUT_BYTES_MAX { Err(BadLayout::TooLarge(bytes)) } else { Ok(next) }
     }
@@ -169,7 +180,11 @@ impl Layout {
     /// are members again.
     pub fn revert_to(&self, base: &Layout) -> Layout {
         let (version, parent, back_to) = (self.version() + 1, self.hash, base.version());
-        Layout::assemble(Header { version, parent, back_to, ..base.header.clone() }, base.slots.clone())
+        let regions = self.regions().reverted_to(base.regions());
+        Layout::assemble(
+            Header { version, parent, back_to, regions, ..base.header.clone() },
+            base.slots.clone(),
+        )
     }
 
     /// Returns a next version whose only change is to declare these removed nodes permanently lost. No node waits for them any more.
@@ -233,6 +248,16 @@ impl Layout {
         self.header.back_to
     }
 
+    /// Returns this region's name, and the other regions.
+    pub fn regions(&self) -> &Regions {
+        &self.header.regions
+    }
+
+    /// Returns the id by which other regions know the cluster that has this first layout.
+    pub fn region_id(&self) -> RegionId {
+        RegionId(self.header.members[0].id.0)
+    }
+
     /// Returns the N homes of a partition, in order.
     pub fn homes(&self, partition: PartitionId) -> &[NodeId] {
         &self.homes[self.slot_range(partition)]
@@ -285,7 +310,7 @@ impl Layout {
     /// Decodes the output of [`Layout::encode`], and checks that it is a valid layout.
     pub fn decode(bytes: &[u8]) -> Result<Layout, BadBytes> {
         let format = match unseal(bytes, FORMAT_FIRST) {
-            Err(BadBytes::Version(later @ (FORMAT_LATER | FORMAT_WITH_LOST))) => later,
+            Err(BadBytes::Version(later @ (FORMAT_LATER..=FORMAT_WITH_REGIONS))) => later,
             opened => opened.map(|_| FORMAT_FIRST)?,
         };
         let mut r = unseal(bytes, format)?;
@@ -293,7 +318,8 @@ impl Layout {
         let parent = LayoutHash(r.u128()?);
         let is_first = version == 1;
         let has_parent = parent != LayoutHash::default();
-        if version == 0 || is_first != (format == FORMAT_FIRST) || is_first == has_parent {
+        let has_wrong_format = format != FORMAT_WITH_REGIONS && is_first != (format == FORMAT_FIRST);
+        if version == 0 || has_wrong_format || is_first == has_parent {
             return Err(BadBytes::Malformed);
         }
         let n = r.count(N_MAX)?;
@@ -306,10 +332,15 @@ impl Layout {
         }
         let removed = if is_first { BTreeSet::new() } else { read_ids(&mut r, REMOVED_MAX)? };
         let (lost, back_to) = match format {
-            FORMAT_WITH_LOST => (read_ids(&mut r, MEMBERS_MAX)?, r.varint()?),
+            FORMAT_WITH_LOST.. => (read_ids(&mut r, MEMBERS_MAX)?, r.varint()?),
             _ => (BTreeSet::new(), 0),
         };
-        if back_to >= version || members.iter().any(|member| removed.contains(&member.id)) {
+        let has_regions = format == FORMAT_WITH_REGIONS;
+        let regions = if has_regions { read_regions(&mut r)? } else { Regions::default() };
+        if has_regions == regions.is_empty()
+            || back_to >= version
+            || members.iter().any(|member| removed.contains(&member.id))
+        {
             return Err(BadBytes::Malformed);
         }
         let slots = r.list(n * partitions, |r| Ok(r.count(count - 1)? as u16))?;
@@ -318,7 +349,7 @@ impl Layout {
         if !distinct {
             return Err(BadBytes::Malformed);
         }
-        Ok(Layout::assemble(Header { version, parent, n, members, removed, lost, back_to }, slots))
+        Ok(Layout::assemble(Header { version, parent, n, members, removed, lost, back_to, regions }, slots))
     }
 
     fn assemble(header: Header, slots: Vec<u16>) -> Layout {
@@ -336,6 +367,7 @@ impl Layout {
 
     fn write_body(&self, w: &mut Writer) {
         let format = match self.header.version {
+            _ if !self.header.regions.is_empty() => FORMAT_WITH_REGIONS,
             1 => FORMAT_FIRST,
             _ if self.header.lost.is_empty() && self.header.back_to == 0 => FORMAT_LATER,
             _ => FORMAT_WITH_LOST,
@@ -353,10 +385,13 @@ impl Layout {
             w.varint(self.header.removed.len() as u64);
             self.header.removed.iter().for_each(|id| w.u64(id.0));
         }
-        if format == FORMAT_WITH_LOST {
+        if format >= FORMAT_WITH_LOST {
             w.varint(self.header.lost.len() as u64);
             self.header.lost.iter().for_each(|id| w.u64(id.0));
             w.varint(self.header.back_to);
+        }
+        if format == FORMAT_WITH_REGIONS {
+            write_regions(w, &self.header.regions);
         }
         for &slot in &self.slots {
             w.varint(u64::from(slot));
@@ -374,6 +409,7 @@ struct Header {
     removed: BTreeSet<NodeId>,
     lost: BTreeSet<NodeId>,
     back_to: u64,
+    regions: Regions,
 }
 
 fn check(members: &[Member], n: usize, partitions: usize) -> Result<(), BadLayout> {
@@ -440,3 +476,5 @@ const FORMAT_FIRST: u8 = 1;
 const FORMAT_LATER: u8 = 2;
 /// The format of layouts that also name lost nodes, or return to an earlier version.
 const FORMAT_WITH_LOST: u8 = 3;
+/// The format of layouts that also name other regions.
+const FORMAT_WITH_REGIONS: u8 = 4;

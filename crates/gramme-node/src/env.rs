@@ -11,6 +11,7 @@ use crate::live::{NewLayouts, SwitchReport};
 use crate::memory::Memory;
 use crate::observations::Observations;
 use crate::probe::Probe;
+use crate::request::Contacts;
 use bytes::Bytes;
 use gramme_commands::script::{Meter, count_checks};
 use gramme_core::bucket::Buckets;
@@ -75,6 +76,8 @@ pub enum Event {
     PeerDown(NodeId),
     /// A message from another shard of this process.
     Fact(Fact),
+    /// A node of another region has sent a message. The handshake has shown only that it knows the secret.
+    Region(Message),
 }
 
 /// A message between the shards of one process.
@@ -116,6 +119,8 @@ pub enum Fact {
     Transact(Box<Envelope>),
     /// What shard 0 knows of the peers and their clocks. It sends them only in a large cluster.
     Observations(Arc<Observations>),
+    /// What shard 0 knows of other regions. It sends this every second, if there are any.
+    Regions(Arc<Contacts>),
 }
 
 /// A message about a round, in transit between two shards of one process.
@@ -235,6 +240,11 @@ impl Env {
         self.runtime.send(to, message)
     }
 
+    /// See [`Runtime::send_to_region`].
+    pub fn send_to_region(&self, address: &str, message: Message) -> bool {
+        self.runtime.send_to_region(address, message)
+    }
+
     /// Waits for an event, then moves up to `max` events into `events`, in order of arrival.
     pub async fn recv_many(&self, events: &mut Vec<Event>, max: usize) {
         poll_fn(|cx| self.runtime.poll_events(cx, events, max)).await;
@@ -350,6 +360,12 @@ pub trait Runtime: 'static {
     /// Queues a message for a peer without blocking. `false` guarantees that none of it is ever sent: there is no connection, or the queue
     /// is full. `true` does not guarantee delivery.
     fn send(&self, to: NodeId, message: Message) -> bool;
+
+    /// Like [`Runtime::send`], for the node of another region that has this peer address. Opens a connection if there is none. The node gets
+    /// the message as [`Event::Region`].
+    fn send_to_region(&self, _address: &str, _message: Message) -> bool {
+        false
+    }
 
     /// Moves up to `max` events into `events`, in order of arrival; wakes the task once there are any.
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()>;

@@ -3,12 +3,14 @@
 //!
 //! ```text
 //! events  handles incoming events, and runs the shard's heartbeat
+//! regions serves requests from other regions
 //! serve   serves requests from peers
 //! sizes   reports the sizes of a partition's buckets
 //! status  reports the state of the shard to administrators
 //! ```
 
 mod events;
+mod regions;
 mod serve;
 mod sizes;
 mod status;
@@ -16,6 +18,7 @@ mod status;
 use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
+use crate::heal::regions::requests;
 use crate::heal::trees::{self, repair};
 use crate::heal::{closing, exchange, handoff, mend, reclaim, unite};
 use crate::peers::Arrival;
@@ -25,7 +28,7 @@ use crate::ring::{notifications, upgrade, users};
 use crate::shard::state::Guard;
 use crate::shard::{Node, Options};
 use crate::transact;
-use gramme_core::PartitionId;
+use gramme_core::{Frontier, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Done, Failure, PeerReply, Put, Reason};
@@ -109,6 +112,14 @@ impl Node {
             Box::pin(self.wait_for_eviction(deadline)).await;
         }
         Ok(match call.request {
+            Request::Get(get) if get.min.is_some() && self.has_regions() => {
+                let (_counted, partition) = (self.track_in_flight(), self.partition_of(&get.key));
+                Response::Got(Box::new(Box::pin(requests::get(self, partition, get, deadline)).await?))
+            }
+            Request::Replicate(key, dot) => {
+                Box::pin(requests::replicate(self, key, dot, call.regions, deadline)).await?;
+                Response::Replicated
+            }
             Request::Get(get) => {
                 let _counted = self.track_in_flight();
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
@@ -117,7 +128,12 @@ impl Node {
             Request::Put(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
                 let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
-                Response::Done(Box::new(self.put(partition, *put, arrival, deadline).await?))
+                let key = self.has_regions().then(|| put.key.clone());
+                let done = self.put(partition, *put, arrival, deadline).await?;
+                if let Some(key) = key.filter(|key| self.regions_needed(key, call.regions) > 0) {
+                    Box::pin(requests::replicate(self, key, done.dot, call.regions, deadline)).await?;
+                }
+                Response::Done(Box::new(done))
             }
             Request::GetString(get) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
@@ -126,7 +142,13 @@ impl Node {
             Request::SetString(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
                 let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
-                Response::Stored(transact::set(self, partition, *put, arrival, deadline).await?)
+                let key = (self.regions_needed(&put.key, None) > 0).then(|| put.key.clone());
+                let receipt = transact::set(self, partition, *put, arrival, deadline).await?;
+                if let Some(key) = key {
+                    let dot = receipt.map(|receipt| receipt.last_dot()).unwrap_or_default();
+                    Box::pin(requests::replicate(self, key, dot, None, deadline)).await?;
+                }
+                Response::Stored(receipt)
             }
             Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied, None).await?)),
             Request::Confirm(receipt, wanted) => {
@@ -153,7 +175,9 @@ impl Node {
                 Response::Watched(coordinate::watch(self, partition, &key, tag, deadline).await)
             }
             Request::Restore(restore) => {
-                let restored = async move |node: &Node| coordinate::restore(node, *restore, deadline).await;
+                let restored = async move |node: &Node| {
+                    coordinate::restore(node, *restore, &Frontier::none(), deadline).await
+                };
                 Response::Restored(self.task("restore", restored).await?)
             }
             Request::Buckets => Response::Buckets(self.all_settings()),

@@ -10,6 +10,7 @@
 //! evict     evicts the least recently used keys of caches when memory or disk space runs short
 //! unite     merges the siblings of a large collection into one
 //! closing   closes the holes that crashes leave in seen clocks, which block reclaiming
+//! regions   exchanges records and reports with other regions
 //! ```
 
 pub(crate) mod closing;
@@ -19,5 +20,6 @@ pub(crate) mod expiry;
 pub(crate) mod handoff;
 pub(crate) mod mend;
 pub(crate) mod reclaim;
+pub(crate) mod regions;
 pub(crate) mod trees;
 pub(crate) mod unite;

@@ -107,6 +107,24 @@ pub enum Probe {
     ReadFenced,
     /// This node has found that no member can read from the old layout any more, although some are absent.
     LayoutRetired,
+    /// A push to another region has ended.
+    RegionPushed {
+        /// The time from its first write to the confirmation; `None` if it was not confirmed.
+        took: Option<Duration>,
+    },
+    /// A pull from another region has ended.
+    RegionPulled {
+        /// Whether everything arrived.
+        whole: bool,
+    },
+    /// A home has removed a value that another region had deleted and forgotten.
+    RegionDeleteApplied,
+    /// An audit has sent another region a record with a sibling that the region lacks.
+    RegionRepairSent,
+    /// A read has fetched a key from another region, because its client had seen more than this region had.
+    RegionRead,
+    /// This node has run Redis commands for a door in another region.
+    RegionRan,
     /// A pull session that this shard asked for has ended.
     PullEnded {
         /// Whether everything arrived.

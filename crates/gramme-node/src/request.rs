@@ -1,15 +1,17 @@
 //! The requests that doors (HTTP, Redis) send to a node, and the node's responses. All of them are plain data, so
 //! that a request can move from the shard whose socket received it to the shard that owns its partition.
 
+mod regions;
 mod repair;
 mod ring;
 mod sizes;
 mod status;
 
+pub use regions::{Contact, Contacts, RegionStatus};
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, Verify};
 pub use ring::{
-    ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RingStatus, StagedItem,
-    TransfersStatus,
+    ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RegionChange, RingStatus,
+    StagedItem, TransfersStatus,
 };
 pub use sizes::{BucketSize, PartitionSizes};
 pub use status::{
@@ -37,12 +39,14 @@ pub struct Call {
     pub partition: Option<PartitionId>,
     /// When the client's socket was last drained, if known. The call arrived after that.
     pub emptied: Option<Mono>,
+    /// How many other regions must confirm a put; `None` uses the bucket's setting.
+    pub regions: Option<u8>,
 }
 
 impl Call {
     /// Makes a call whose partition the node computes.
     pub fn new(timeout_ms: u64, request: Request) -> Call {
-        Call { timeout_ms, request, partition: None, emptied: None }
+        Call { timeout_ms, request, partition: None, emptied: None, regions: None }
     }
 }
 
@@ -61,6 +65,8 @@ pub enum Request {
     Run(Box<Run>),
     /// Wait until the given number of homes have the receipt's writes on disk, and return how many do. Used by WAIT.
     Confirm(Receipt, u8),
+    /// Wait until as many other regions have a write of this key as its bucket requires.
+    Replicate(Key, gramme_core::Dot),
     /// Set which keyspace notifications the cluster sends; shard 0 only.
     SetNotifications(Flags),
     /// List one page of one partition's keys.
@@ -124,7 +130,7 @@ impl Request {
         use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
         matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
             || matches!(self, List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..))
-            || matches!(self, Request::Confirm(..) | Request::SetNotifications(_))
+            || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
     }
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
@@ -133,7 +139,7 @@ impl Request {
         match self {
             Request::Get(get) | Request::GetString(get) => for_key(&get.key),
             Request::Put(put) | Request::SetString(put) => for_key(&put.key),
-            Request::Locate(key) | Request::Watch(key, _) => for_key(key),
+            Request::Locate(key) | Request::Watch(key, _) | Request::Replicate(key, ..) => for_key(key),
             Request::Restore(restore) => for_key(&restore.key),
             Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
@@ -164,6 +170,8 @@ pub enum Response {
     Stored(Option<Receipt>),
     /// For `Confirm`.
     Confirmed(u8),
+    /// For `Replicate`.
+    Replicated,
     /// For `Run`.
     Ran(Box<Ran>),
     /// For `List`.

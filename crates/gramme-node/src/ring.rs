@@ -8,6 +8,8 @@
 //! install         a shard switches to the layouts from shard 0: it opens new replicas and retires old ones
 //! leave           a former home offers its data to the homes, and deletes it once all of them have it
 //! copies          when N shrinks, a dropped home offers its data before reads switch; checks buckets against a new N
+//! greetings       keeps in touch with other regions, and shares settings and users with them
+//! region_changes  stages the linking, parking and removal of regions
 //! transfers       reports what a shard pulls and hands over
 //! status          reports the state of the ring
 //! cluster_gossip  spreads layouts, users, and what each node publishes about itself
@@ -26,9 +28,11 @@ pub(crate) mod bucket_gossip;
 pub(crate) mod cluster_gossip;
 pub(crate) mod commit;
 mod copies;
+pub(crate) mod greetings;
 pub(crate) mod install;
 pub(crate) mod leave;
 pub(crate) mod notifications;
+mod region_changes;
 pub(crate) mod stage;
 pub(crate) mod status;
 pub(crate) mod steps;

@@ -9,6 +9,7 @@
 //! former     scans and removes the data of partitions of which this node is no longer a home
 //! eviction   records the use of keys, and delays writes that have outrun eviction
 //! primary    determines the primary of a partition
+//! remote     sends requests to other regions
 //! tasks      spawns the shard's tasks, and counts the work in flight
 //! monitor    detects silent peers, and stalls of the disk or the event loop
 //! time       asks the peers for their clocks
@@ -30,6 +31,7 @@ mod monitor;
 mod open;
 mod options;
 mod primary;
+mod remote;
 mod sharing;
 pub(crate) mod state;
 mod tasks;
@@ -48,7 +50,7 @@ use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
     Audits, ClusterGossip, Eviction, Exchange, Expiring, FastPath, Fetches, FormerHome, Holes, LayoutSwitch,
-    Locks, Repairs, RingChange, Rounds, Transfers,
+    Locks, RegionLinks, Repairs, RingChange, Rounds, Transfers,
 };
 use crate::signal::Signal;
 use crate::store::Store;
@@ -117,6 +119,7 @@ pub(crate) struct Inner {
     pub(crate) directory: Cell<DataState>,
     pub(crate) hedges: Cell<u64>,
     pub(crate) exchange: Exchange,
+    pub(crate) regions: RegionLinks,
     fetches: Fetches,
     pub(crate) repairs: RefCell<Repairs>,
     admission: Rc<Admission>,

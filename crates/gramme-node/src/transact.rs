@@ -5,6 +5,7 @@
 //! as a door        door      sends a run to its executor, and grants one claim on it at a time
 //!                  strings   GET and SET, which need a round only if their key is locked
 //!                  forward   passes a SET to its primary
+//!                  regions   sends a run to the region that runs its database's commands
 //! as an executor   queue     gathers runs for the next round
 //!                  round     locks keys, runs commands, commits their changes
 //! as a primary     grant     grants locks, with the values under them
@@ -28,6 +29,7 @@ mod grant;
 mod kept;
 mod queue;
 mod read;
+pub(crate) mod regions;
 mod round;
 mod strings;
 mod takeover;

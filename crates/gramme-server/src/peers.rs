@@ -9,6 +9,8 @@
 //! In a large cluster, two idle nodes have one connection, which all their shards share ([`trunks`]). Others open under load, and close
 //! when idle.
 //!
+//! Nodes of other regions use the same port, but are no peers ([`regions`]).
+//!
 //! Invariant: a shard receives messages only from peers that have proved that they know the cluster's secret, and that are not
 //! decommissioned. At most one process per node may be connected at a time ([`super::net::roster`]).
 
@@ -21,6 +23,7 @@ mod handshake;
 mod interests;
 mod links;
 mod presence;
+mod regions;
 mod relay;
 mod scripts;
 pub(crate) mod sentinel_events;
@@ -32,6 +35,7 @@ pub(crate) use deliveries::Delivery;
 pub(crate) use interests::Interest;
 pub(crate) use links::Links;
 pub(crate) use presence::{Absence, Presence};
+pub(crate) use regions::RegionSender;
 pub(crate) use relay::Relay;
 
 use crate::config::tls::{HANDSHAKE, Secured};
@@ -43,7 +47,7 @@ use bytes::BytesMut;
 use connection::Origin;
 use gramme_node::Fact;
 use gramme_wire::hello::Hello;
-use handshake::{Established, PeerError};
+use handshake::{Accepted, Established, PeerError};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -139,7 +143,10 @@ impl Peers {
         check_tls_matches(&socket, self.cluster.tls.is_some()).await?;
         let Some(tls) = &self.cluster.tls else {
             let met = timeout(HANDSHAKE_TIMEOUT, handshake::accept(self, &mut socket)).await;
-            let met = met.map_err(|_| PeerError::Timeout)??;
+            let met = match met.map_err(|_| PeerError::Timeout)?? {
+                Accepted::Peer(met) => *met,
+                Accepted::Region(read) => return regions::receive(self, socket, read).await,
+            };
             self.links.wake_dialer(met.peer.node);
             if self.owns_connection(&met.peer) {
                 let (reader, writer) = socket.into_split();
@@ -155,6 +162,10 @@ impl Peers {
             Ok::<_, PeerError>((socket, met))
         });
         let (mut secured, met) = met.await.map_err(|_| PeerError::Timeout)??;
+        let met = match met {
+            Accepted::Peer(met) => *met,
+            Accepted::Region(read) => return regions::receive(self, secured, read).await,
+        };
         self.links.wake_dialer(met.peer.node);
         if self.owns_connection(&met.peer) {
             let (reader, writer) = tokio::io::split(secured);

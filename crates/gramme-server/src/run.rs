@@ -201,6 +201,9 @@ impl Server {
         let first = Arc::new(file.layout);
         let cluster =
             ClusterState::new(hello, file.secret, identity, tls.clone(), first, settings.seeds.clone());
+        if let Some(proxy) = &settings.region_proxy {
+            cluster.regions.proxy.get_or_init(|| proxy.clone());
+        }
         let metrics = Metrics::new(store.name());
         let (phase, watched) = watch::channel(Phase::Serving);
         let service = Service::new(
@@ -226,6 +229,7 @@ impl Server {
         let upkeep = Upkeep {
             audit_ms: u64::from(settings.audit_seconds) * 1000,
             scrub_ms: u64::from(settings.scrub_hours) * 60 * 60 * 1000,
+            region_audit_ms: u64::from(settings.region_audit_hours) * 60 * 60 * 1000,
             ..Upkeep::default()
         };
         let hint_bytes_max = (u64::from(settings.hints_mb) << 20) / settings.shards as u64;

@@ -2,6 +2,7 @@
 
 pub(crate) mod node_auth;
 pub(crate) mod readiness;
+pub(crate) mod regions;
 pub(crate) mod sampling;
 pub(crate) mod user_changes;
 

@@ -53,7 +53,30 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         redis::check,
         cache::check,
     ];
-    let violations = checks.into_iter().flat_map(|check| check(evidence));
+    judge(evidence, &checks)
+}
+
+/// Returns the violations of the rules that also hold across regions. The others assume that quorums overlap.
+pub fn across_regions(evidence: &Evidence) -> Vec<Violation> {
+    let checks: [fn(&Evidence) -> Vec<Violation>; 12] = [
+        ring::check,
+        no_loss::check,
+        coverage::check,
+        resurrection::check,
+        sessions::check,
+        convergence::check,
+        siblings::check,
+        phantom::check,
+        frozen::check,
+        fields::check,
+        counter::check,
+        redis::check,
+    ];
+    judge(evidence, &checks)
+}
+
+fn judge(evidence: &Evidence, checks: &[fn(&Evidence) -> Vec<Violation>]) -> Vec<Violation> {
+    let violations = checks.iter().flat_map(|check| check(evidence));
     violations
         .filter(|violation| !evidence.claims.silent_loss || HOLDS_ALWAYS.contains(&violation.rule))
         .collect()

@@ -18,6 +18,7 @@ mod check;
 mod cli;
 mod counts;
 mod ending;
+mod regions;
 mod sets;
 mod step;
 mod streams;
@@ -40,6 +41,8 @@ pub struct Options {
     pub counts: bool,
     /// Whether clients change sets, instead of writing values.
     pub sets: bool,
+    /// Whether the walk is the one over several regions, which has none of the other options.
+    pub regions: bool,
 }
 
 /// How often each event happened. A walk in which nothing happened proves nothing.
@@ -77,7 +80,8 @@ pub struct Tally {
     pub stale: u64,
     /// The number of records that a node refused because of a void dot.
     pub void: u64,
-    /// How often a home lacked a value that another home had, although its frontier said that every home had seen that write.
+    /// How often a home lacked a value that another home had, although its frontier said that every home had seen that write. With
+    /// regions, how often a home removed values whose delete another region had forgotten.
     pub conflicts: u64,
 }
 
@@ -131,6 +135,8 @@ pub enum Invariant {
     Members,
     /// At the end, each entry of a stream is unread or pending in its group, unless a client has acknowledged or skipped it.
     Delivery,
+    /// Unless a region was parked, no region has a value whose delete another region has forgotten.
+    ForgottenEarly,
 }
 
 /// A walk that broke an invariant.

@@ -12,6 +12,7 @@ mod huge;
 mod large;
 mod load;
 mod redis;
+mod regions;
 mod ring;
 
 use crate::check::evidence::{Evidence, Violation};
@@ -133,7 +134,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 69] = [
+pub const ALL: [Scenario; 77] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -423,6 +424,14 @@ pub const ALL: [Scenario; 69] = [
     absent::STALE,
     absent::FAULTS,
     absent::REDIS,
+    regions::FAULTS,
+    regions::CUT,
+    regions::LINK,
+    regions::PARK,
+    regions::SET_BACK,
+    regions::LOST,
+    regions::COMMANDS,
+    regions::COMMANDS_FAULTS,
     ring::LOST_RETURNS,
     load::BULK,
     load::BULK_AWAY,

@@ -395,7 +395,11 @@ impl World {
                 self.note("arrive", ((from as u64) << 32) | to as u64, message.correlation, || {
                     format!("{} from {}: {}", name(to), name(from), kind(&message))
                 });
-                self.deliver(to, boot, shard, Event::Message { from: node_id(from), connection, message });
+                let event = match self.net.borrow().is_same_region(from, to) {
+                    true => Event::Message { from: node_id(from), connection, message },
+                    false => Event::Region(message),
+                };
+                self.deliver(to, boot, shard, event);
             }
             Err(error) => self.fail("codec", format!("a frame of {} to {}: {error}", name(from), name(to))),
         }
@@ -431,6 +435,12 @@ impl World {
 
     fn apply_consequences(&self, consequences: Consequences) {
         for change in consequences.changes {
+            // Nodes hear nothing of their connections to other regions.
+            let (LinkChange::Up(host, peer) | LinkChange::Down(host, peer) | LinkChange::Refused(host, peer)) =
+                change;
+            if !self.net.borrow().is_same_region(host, peer) {
+                continue;
+            }
             if let LinkChange::Up(host, peer) = change
                 && let Some(server) = self.server()
             {

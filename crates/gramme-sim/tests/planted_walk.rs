@@ -13,15 +13,19 @@ use gramme_sim::model::{Options, campaign};
 
 const STEPS: usize = 160;
 
-const PLAIN: Options = Options { silent_loss: false, calm: false, counts: false, sets: false };
+const PLAIN: Options =
+    Options { silent_loss: false, calm: false, counts: false, sets: false, regions: false };
 /// One key is also lost silently.
-const SILENT: Options = Options { silent_loss: true, calm: false, counts: false, sets: false };
-const CALM: Options = Options { silent_loss: false, calm: true, counts: false, sets: false };
+const SILENT: Options = Options { silent_loss: true, ..PLAIN };
+const CALM: Options = Options { calm: true, ..PLAIN };
 /// Clients add to counters.
 const COUNTS: Options = Options { counts: true, ..PLAIN };
 const CALM_COUNTS: Options = Options { counts: true, ..CALM };
 /// Clients change sets.
 const SETS: Options = Options { sets: true, ..PLAIN };
+const REGIONS: Options = Options { regions: true, ..PLAIN };
+/// Tombstones need more steps to go in several regions.
+const REGION_STEPS: usize = 400;
 
 #[test]
 fn every_planted_fault_is_found_within_its_budget() {
@@ -57,10 +61,17 @@ fn every_planted_fault_is_found_within_its_budget() {
         (Bug::OneVersionOfMember, SETS, 400),
         (Bug::RemovalForgotten, SETS, 100),
         (Bug::RunsForgottenEarly, CALM_COUNTS, 600),
+        (Bug::RegionUncounted, REGIONS, 50),
+        (Bug::RegionOneHome, REGIONS, 500),
+        (Bug::RegionUnsettled, REGIONS, 20_000),
+        (Bug::LinkEarly, REGIONS, 20_000),
+        (Bug::ParkedTrusted, REGIONS, 5_000),
     ];
     // The same walks pass without a fault, so a violation is due to the fault.
-    let counted = |seed: u64, runs: u64, options: Options| campaign(seed, runs, STEPS, options).violations();
-    for options in [PLAIN, SILENT, CALM, COUNTS, CALM_COUNTS, SETS] {
+    let counted = |seed: u64, runs: u64, options: Options| {
+        campaign(seed, runs, if options.regions { REGION_STEPS } else { STEPS }, options).violations()
+    };
+    for options in [PLAIN, SILENT, CALM, COUNTS, CALM_COUNTS, SETS, REGIONS] {
         let longest = budgets.iter().filter(|it| it.1 == options).map(|it| it.2).max().unwrap_or(0);
         assert_eq!(counted(1, longest, options), 0, "{options:?}");
     }

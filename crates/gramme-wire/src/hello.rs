@@ -71,6 +71,9 @@ pub struct Hello {
     pub nonce: [u8; 16],
 }
 
+/// What nodes of two different regions send as [`Hello::cluster`]. No cluster has this id.
+pub const REGIONS: ClusterId = ClusterId(u128::from_be_bytes(*b"gramme  regions "));
+
 /// What both sides of a connection have agreed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Negotiated {

@@ -21,5 +21,8 @@ pub use message::{
     Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled,
     Reconcile, Remembered, Replicated, TreeRoot,
 };
+pub use message::{
+    Greeting, NamedBucket, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+};
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

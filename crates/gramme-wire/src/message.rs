@@ -7,6 +7,7 @@
 mod client;
 mod op;
 mod reconcile;
+mod region;
 mod replica;
 mod reply;
 mod request;
@@ -14,6 +15,9 @@ mod request;
 pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
+pub use region::{
+    Greeting, NamedBucket, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+};
 pub use replica::{
     Compared, Difference, Digest, Entry, Generation, PullPage, PullSource, Pulled, Remembered, Replicated,
     TimeReport, TreeRoot,

@@ -11,6 +11,7 @@ mod client;
 mod field;
 mod read;
 mod reconcile;
+mod region;
 mod source;
 mod tags;
 mod transact;

@@ -7,6 +7,7 @@ mod follow;
 mod history;
 mod init;
 mod plan;
+mod region;
 mod show;
 mod stage;
 mod upgrade;
@@ -18,8 +19,9 @@ use commit::{Commit, ForceCommit};
 pub(crate) use follow::is_done;
 use history::History;
 use init::Init;
-pub(crate) use init::random_node_id;
+pub(crate) use init::{linked_region, random_node_id};
 use plan::Plan;
+use region::Region;
 use show::Show;
 use stage::{Abort, Clear, Copies, Join, Leave, Replace, Weight, Zone};
 use upgrade::Upgrade;
@@ -53,6 +55,8 @@ enum Action {
     Zone(Zone),
     /// Stage a new number of copies (N) for all data
     Copies(Copies),
+    /// Stage linking, parking or removing another region
+    Region(Region),
     /// Remove all staged changes
     Clear(Clear),
     /// Show what a commit of the staged changes would do
@@ -81,6 +85,7 @@ impl Cluster {
             Action::Weight(weight) => weight.run(),
             Action::Zone(zone) => zone.run(),
             Action::Copies(copies) => copies.run(),
+            Action::Region(region) => region.run(),
             Action::Clear(clear) => clear.run(),
             Action::Plan(plan) => plan.run(),
             Action::Commit(commit) => commit.run(),

@@ -6,13 +6,16 @@
 //!
 //! Before it starts any node, the command checks everything that it can: the directory, its lock, every port, and the open file limit.
 
+mod banner;
 mod control;
 mod directory;
 mod files;
 mod grow;
+mod link;
 mod membership;
 pub(crate) mod process;
 pub(crate) mod ready;
+mod regions;
 mod supervisor;
 
 use crate::support::failure::Failure;
@@ -23,7 +26,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that. Ctrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
+    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n  gramme dev --regions us,eu --region-delay 100ms\n  gramme dev cut; gramme dev restore        the link between the regions\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that. Ctrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
 )]
 pub(crate) struct Dev {
     #[command(subcommand)]
@@ -34,7 +37,7 @@ pub(crate) struct Dev {
 
 #[derive(Args, Clone, Debug)]
 struct Start {
-    /// The number of nodes, at most 100 [default: 3]
+    /// The number of nodes in each region; at most 100 in all [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     nodes: Option<u16>,
     /// The first port [default: 7400]
@@ -43,6 +46,12 @@ struct Start {
     /// The storage engine [default: log]
     #[arg(long, ignore_case = true)]
     engine: Option<Engine>,
+    /// Run a cluster for each of these regions, and link them
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    regions: Vec<String>,
+    /// The round trip time between regions, such as 100ms [default: as when the cluster was created, or 0]
+    #[arg(long, value_name = "TIME", value_parser = regions::parse_delay)]
+    region_delay: Option<u32>,
     #[command(flatten)]
     place: GlobalOptions,
 }
@@ -82,6 +91,12 @@ enum DevCommand {
     /// Resume a paused node
     #[command(after_help = "Example:\n  gramme dev resume 1")]
     Resume(NodeArgument),
+    /// Cut the link between the regions; each goes on serving
+    #[command(after_help = "Example:\n  gramme dev cut")]
+    Cut,
+    /// Restore the link between the regions
+    #[command(after_help = "Example:\n  gramme dev restore")]
+    Restore,
     /// Show the state of each node's process
     #[command(after_help = "Example:\n  gramme dev status --dir gramme-dev")]
     Status,
@@ -92,6 +107,9 @@ struct Add {
     /// Its zone: a failure domain, such as a rack [default: a new zone]
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
+    /// The region that it joins [default: the first]
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -129,17 +147,19 @@ impl Dev {
         let Some(command) = self.order else { return self.start.run() };
         if self.start.has_creation_flags() {
             return Err(Failure::usage(
-                "--nodes, --port and --engine only apply when starting a cluster: leave them out of a command to a running one",
+                "--nodes, --port, --engine, --regions and --region-delay only apply when starting a cluster: leave them out of a command to a running one",
             ));
         }
         let options = &self.start.place;
         match command {
-            DevCommand::Add(add) => membership::add(options, add.zone),
+            DevCommand::Add(add) => membership::add(options, add.region, add.zone),
             DevCommand::Remove(target) => membership::remove(options, target.node),
             DevCommand::Kill(target) => send_and_print(options, Request::Kill(target.node)),
             DevCommand::Start(target) => send_and_print(options, Request::Start(target.node)),
             DevCommand::Pause(target) => send_and_print(options, Request::Pause(target.node)),
             DevCommand::Resume(target) => send_and_print(options, Request::Resume(target.node)),
+            DevCommand::Cut => send_and_print(options, Request::Cut),
+            DevCommand::Restore => send_and_print(options, Request::Restore),
             DevCommand::Status => send_and_print(options, Request::Status),
         }
     }
@@ -148,7 +168,11 @@ impl Dev {
 impl Start {
     /// Returns whether any flag for creating a cluster was given.
     fn has_creation_flags(&self) -> bool {
-        self.nodes.is_some() || self.port.is_some() || self.engine.is_some()
+        self.nodes.is_some()
+            || self.port.is_some()
+            || self.engine.is_some()
+            || !self.regions.is_empty()
+            || self.region_delay.is_some()
     }
 
     fn run(self) -> Result<(), Failure> {

@@ -37,6 +37,9 @@ pub const SKIPPING_FROM: u32 = 3;
 /// The level from which a ring can grow beyond 256 members ([`crate::layout::size`]).
 pub const LARGE_RINGS_FROM: u32 = 3;
 
+/// The level from which a cluster can be linked with other regions.
+pub const REGIONS_FROM: u32 = 3;
+
 /// The feature of level 3: streams with consumer groups and counters, HyperLogLogs that merge, eviction, and more kinds of ring changes.
 pub const GROUPS: u64 = 1 << 7;
 

@@ -142,11 +142,11 @@ impl core::error::Error for BadPlan {}
 
 /// Returns the layouts to commit, one after the other, to carry out the staged changes.
 pub fn plan(parent: &Layout, staged: &Staged) -> Result<Plan, BadPlan> {
-    let Next { members, replacements, lost, n } = staged.next(parent).map_err(BadPlan::Change)?;
+    let Next { members, replacements, lost, n, regions } = staged.next(parent).map_err(BadPlan::Change)?;
     let wanted = wanted(parent, &members, &replacements, n);
     let versions = steps(parent, &members, &replacements, &wanted);
     let count = versions.len() + n.abs_diff(parent.n());
-    if count == 0 && members == parent.members() {
+    if count == 0 && members == parent.members() && regions == *parent.regions() {
         return Err(BadPlan::Nothing);
     }
     let q = parent.partitions();
@@ -170,7 +170,7 @@ pub fn plan(parent: &Layout, staged: &Staged) -> Result<Plan, BadPlan> {
         let lost = lost.iter().filter(is_member).copied().collect();
         let next = last.next(step_members, &homes, lost).map_err(BadPlan::Intermediate)?;
         homes_kept.push(kept.into_iter().collect());
-        chain.push(next);
+        chain.push(next.with_regions(regions.clone()));
     }
     let last = chain.last().expect("a plan has a version");
     let (shares, warnings) = (shares(parent, last), warnings(last));

@@ -1,5 +1,5 @@
-//! Ring changes that are staged but not yet committed: joins, leaves, replacements, weights, zones and N. They can be staged at any node,
-//! even without a majority, and gossip spreads them.
+//! Ring changes that are staged but not yet committed: joins, leaves, replacements, weights, zones, N and regions. They can be staged at any
+//! node, even without a majority, and gossip spreads them.
 //!
 //! Invariant: for each node and each of its *aspects* (membership, weight, zone), the staged change with the greatest (stamp, author) wins.
 //! Merging is commutative, associative and idempotent, so all nodes that received the same changes have the same set. A change stays in the
@@ -12,6 +12,7 @@ use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
 use crate::hlc::Stamp;
 use crate::id::NodeId;
 use crate::limits::{MEMBER_TEXT_BYTES_MAX, N_MAX, STAGED_MAX};
+use crate::region::{BadRegion, LinkState, Region, Regions, read_region, write_region};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -36,6 +37,12 @@ pub enum Change {
     Zone(String),
     /// Sets N, the replication factor. The change must be staged under [`CLUSTER`].
     Copies(usize),
+    /// Links, parks or removes another region. The change must be staged under that region's id.
+    Region {
+        /// The name that this region gets, unless it has one.
+        own_name: String,
+        region: Region,
+    },
 }
 
 /// The id under which changes of the whole cluster are staged.
@@ -48,6 +55,7 @@ enum Aspect {
     Weight,
     Zone,
     Copies,
+    Region,
 }
 
 impl Change {
@@ -59,6 +67,7 @@ impl Change {
             Change::Weight(_) => Aspect::Weight,
             Change::Zone(_) => Aspect::Zone,
             Change::Copies(_) => Aspect::Copies,
+            Change::Region { .. } => Aspect::Region,
         }
     }
 }
@@ -87,7 +96,10 @@ pub enum BadChange {
     /// The node was removed, and a removed node never comes back.
     Removed(NodeId),
     /// The node is a member already.
-    AlreadyMember { node: NodeId, name: String },
+    AlreadyMember {
+        node: NodeId,
+        name: String,
+    },
     /// The node would replace itself.
     ReplacesItself(NodeId),
     /// Fewer than N members would be left.
@@ -97,10 +109,16 @@ pub enum BadChange {
         /// The replication factor.
         n: usize,
     },
+    Region(BadRegion),
     /// N would grow beyond the number of members.
-    TooManyCopies { members: usize, n: usize },
+    TooManyCopies {
+        members: usize,
+        n: usize,
+    },
     /// Two staged changes bring in the same new member: a join and a replacement, or two replacements.
-    JoinsTwice { name: String },
+    JoinsTwice {
+        name: String,
+    },
     /// The weight is 0.
     NoWeight(NodeId),
     /// A name or an address is empty, or a text is longer than [`MEMBER_TEXT_BYTES_MAX`].
@@ -135,6 +153,7 @@ impl fmt::Display for BadChange {
                 f,
                 "this would leave {members} members, but each partition needs {n} copies on distinct members: stage a join first, or replace the node"
             ),
+            BadChange::Region(bad) => write!(f, "{bad}"),
             BadChange::TooManyCopies { members, n } => write!(
                 f,
                 "{n} copies need {n} members, but there would be only {members}: stage more joins first"
@@ -180,6 +199,7 @@ pub(super) struct Next {
     /// The leaving members that are lost for good. No other node waits for them.
     pub(super) lost: BTreeSet<NodeId>,
     pub(super) n: usize,
+    pub(super) regions: Regions,
 }
 
 impl Staged {
@@ -286,7 +306,7 @@ impl Staged {
         let mut members: BTreeMap<NodeId, Member> =
             layout.members().iter().map(|member| (member.id, member.clone())).collect();
         let (mut replacements, mut lost) = (BTreeMap::new(), BTreeSet::new());
-        let (mut duplicate, mut n) = (None, layout.n());
+        let (mut duplicate, mut n, mut changed_regions) = (None, layout.n(), Vec::new());
         for (node, change, _) in self.pending(layout) {
             match change {
                 Change::Join(new) => {
@@ -303,6 +323,7 @@ impl Staged {
                     members.remove(&node).ok_or(BadChange::Unknown(node))?;
                 }
                 Change::Copies(copies) => n = *copies,
+                Change::Region { own_name, region } => changed_regions.push((own_name, region)),
                 Change::Weight(_) | Change::Zone(_) => {}
             }
             if matches!(change, Change::Lost | Change::ReplaceLost(_)) {
@@ -325,7 +346,13 @@ impl Staged {
         }
         let members: Vec<Member> = members.into_values().collect();
         check_together(layout, &members, n)?;
-        Ok(Next { members, replacements, lost, n })
+        // Removals come first, so that a new region can take the name of the one that it replaces.
+        changed_regions.sort_by_key(|(_, region)| region.state != LinkState::Removed);
+        let regions =
+            changed_regions.into_iter().try_fold(layout.regions().clone(), |regions, (name, region)| {
+                regions.with(name, region.clone()).map_err(BadChange::Region)
+            })?;
+        Ok(Next { members, replacements, lost, n, regions })
     }
 
     /// Adds a change if it is later than the known one for the same node and aspect.
@@ -355,6 +382,7 @@ impl Staged {
                     Aspect::Weight => NO_WEIGHT,
                     Aspect::Zone => NO_ZONE,
                     Aspect::Copies => NO_COPIES,
+                    Aspect::Region => NO_REGION,
                 }),
             }
         }
@@ -375,6 +403,7 @@ impl Staged {
                 Some(Change::Join(new)) => new.id != node,
                 Some(Change::Replace(new) | Change::ReplaceLost(new)) => new.id == node,
                 Some(Change::Copies(_)) => node != CLUSTER,
+                Some(Change::Region { region, .. }) => region.id.0 != node.0,
                 _ => false,
             };
             if has_wrong_id
@@ -395,6 +424,10 @@ fn is_done(layout: &Layout, node: NodeId, change: &Change) -> bool {
     match change {
         Change::Join(_) => member.is_some(),
         Change::Copies(n) => layout.n() == *n,
+        Change::Region { region, .. } => layout
+            .regions()
+            .state(region.id)
+            .is_some_and(|state| state == region.state || state == LinkState::Removed),
         _ if layout.removed().contains(&node) => true,
         Change::Weight(weight) => member.is_some_and(|member| member.weight == *weight),
         Change::Zone(zone) => member.is_some_and(|member| member.zone == *zone),
@@ -413,6 +446,11 @@ fn check_alone(layout: &Layout, node: NodeId, change: &Change) -> Result<(), Bad
         Change::Copies(_) if node != CLUSTER => Err(BadChange::Unknown(node)),
         Change::Copies(n) if !(1..=N_MAX).contains(n) => Err(BadChange::Layout(BadLayout::Copies(*n))),
         Change::Copies(_) => Ok(()),
+        Change::Region { region, .. } if region.id.0 != node.0 => Err(BadChange::Unknown(node)),
+        Change::Region { region, .. } if layout.regions().state(region.id) == Some(LinkState::Removed) => {
+            Err(BadChange::Region(BadRegion::Removed(region.name.clone())))
+        }
+        Change::Region { .. } => Ok(()),
         _ if layout.removed().contains(&node) => Err(BadChange::Removed(node)),
         Change::Replace(new) | Change::ReplaceLost(new) => check_join(layout, new),
         Change::Weight(0) => Err(BadChange::NoWeight(node)),
@@ -486,6 +524,11 @@ fn write_change(w: &mut Writer, change: &Change) {
             w.u8(COPIES);
             w.varint(*n as u64);
         }
+        Change::Region { own_name, region } => {
+            w.u8(REGION);
+            w.slice(own_name.as_bytes());
+            write_region(w, region);
+        }
     }
 }
 
@@ -499,6 +542,8 @@ fn read_change(r: &mut Reader<'_>) -> Result<(Aspect, Option<Change>), BadBytes>
         WEIGHT => Change::Weight(r.count(u32::MAX as usize)? as u32),
         ZONE => Change::Zone(r.text()?.to_string()),
         COPIES => Change::Copies(r.count(N_MAX)?),
+        REGION => Change::Region { own_name: r.text()?.to_string(), region: read_region(r)? },
+        NO_REGION => return Ok((Aspect::Region, None)),
         NO_COPIES => return Ok((Aspect::Copies, None)),
         NO_MEMBERSHIP => return Ok((Aspect::Membership, None)),
         NO_WEIGHT => return Ok((Aspect::Weight, None)),
@@ -517,7 +562,9 @@ const ZONE: u8 = 5;
 const LOST: u8 = 6;
 const REPLACE_LOST: u8 = 7;
 const COPIES: u8 = 8;
+const REGION: u8 = 9;
 const NO_MEMBERSHIP: u8 = 0x11;
 const NO_WEIGHT: u8 = 0x14;
 const NO_ZONE: u8 = 0x15;
 const NO_COPIES: u8 = 0x18;
+const NO_REGION: u8 = 0x19;

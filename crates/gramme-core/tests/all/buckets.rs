@@ -23,9 +23,15 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
         ("[ab]", 0..3u64, 1..3u64),
         (level.clone(), level, mode),
         (any::<u64>(), (any::<bool>(), any::<bool>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
+        (prop_oneof![Just(0), any::<u8>()], proptest::option::of(1..u64::MAX)),
     )
         .prop_map(
-            |((name, stamp, author), (r, w, mode), (ttl_ms, flags, value_bytes_max, siblings_max))| {
+            |(
+                (name, stamp, author),
+                (r, w, mode),
+                (ttl_ms, flags, value_bytes_max, siblings_max),
+                (regions, commands_in),
+            )| {
                 let (require_context, buffered, evict) = flags;
                 let settings = BucketSettings {
                     r,
@@ -37,6 +43,8 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     evict: Evict::ALL[evict],
                     value_bytes_max,
                     siblings_max,
+                    regions,
+                    commands_in: commands_in.map(gramme_core::RegionId),
                 };
                 (name, BucketFact { settings, stamp: Stamp(stamp), author: NodeId(author) })
             },
@@ -143,6 +151,9 @@ fn settings_outside_their_limits_are_refused_by_name() {
     for siblings_max in [0, SIBLINGS_MAX as u64 + 1] {
         refused(BucketSettings { siblings_max, ..good.clone() }, "siblings_max");
     }
+    refused(BucketSettings { regions: 5, ..good.clone() }, "regions");
+    let commands_in = Some(gramme_core::RegionId(1));
+    refused(BucketSettings { commands_in, mode: Mode::Siblings, ..good.clone() }, "commands_in");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
 use gramme_core::record::{Spent, checksum};
+use gramme_core::region::{Description, LinkState};
 use gramme_core::{
     Clock, Content, Context, Dot, Incarnation, Layout, LayoutHash, Member, NodeId, PartitionId, Record,
     RequestId, Sibling, Stamp,
@@ -155,6 +156,8 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         evict: Evict::None,
         value_bytes_max: 1 << 20,
         siblings_max: 50,
+        regions: 0,
+        commands_in: None,
     };
     let stamp = Stamp(Stamp::from_ms(1_760_000_000_000).0 + 3);
     ("carts.v2", BucketFact { settings, stamp, author: NodeId(0x9999_9999_9999_9999) })
@@ -298,6 +301,36 @@ fn a_staged_change_of_n_opens_and_is_written_alike() {
     let bytes = golden("staged_v1_copies.bin", &staged.encode());
     assert_eq!(staged.encode(), bytes);
     assert_eq!(Staged::decode(&bytes), Ok(staged));
+}
+
+#[test]
+fn the_formats_of_regions_open_and_are_written_alike() {
+    let eu = crate::regions::region(0xe0, "eu", LinkState::Linked);
+    let mut staged = Staged::new();
+    let change = Change::Region { own_name: "us".to_owned(), region: eu };
+    staged.stage(&layout(), NodeId(0xe0), change, Stamp::from_ms(9), NodeId(7)).expect("staged");
+    let bytes = golden("staged_v1_region.bin", &staged.encode());
+    assert_eq!((staged.encode(), Staged::decode(&bytes)), (bytes, Ok(staged.clone())));
+
+    let linked = plan(&layout(), &staged).expect("a plan").last().clone();
+    let bytes = golden("layout_v4.bin", &linked.encode());
+    assert_eq!((bytes[0], Layout::decode(&bytes).as_ref()), (4, Ok(&linked)));
+    assert_eq!(linked.encode(), bytes);
+
+    let (own, regions) =
+        ((layout().region_id(), Decree { lineage: 0, version: 2 }), linked.regions().clone());
+    let description = Description::new(own, &linked, regions, |member| member.address.clone());
+    let bytes = golden("region_description_v1.bin", &description.encode());
+    assert_eq!(description.encode(), bytes);
+    assert_eq!(Description::decode(&bytes), Ok(description));
+
+    let (name, mut fact) = bucket_fact();
+    (fact.settings.regions, fact.settings.commands_in) = (1, Some(gramme_core::RegionId(0xe0)));
+    let mut w = Writer::new();
+    write_bucket_fact(&mut w, name, &fact);
+    let bytes = golden("bucket_v1_regions.bin", w.as_slice());
+    assert_eq!(w.as_slice(), bytes);
+    assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_owned(), fact)));
 }
 
 #[test]

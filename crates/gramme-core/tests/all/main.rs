@@ -30,6 +30,7 @@ mod plans;
 mod planted;
 mod quorums;
 mod reclaim;
+mod regions;
 mod retries;
 mod skipping;
 mod time;

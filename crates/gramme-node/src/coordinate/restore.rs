@@ -1,6 +1,6 @@
-//! Restores one record of a backup, by merging it into the homes' records of the key.
+//! Restores one record of a backup or of another region, by merging it into the homes' records of the key.
 //!
-//! The record is sent without a frontier. So if the homes know that a value was overwritten or deleted after the
+//! A backup's record is sent without a frontier. So if the homes know that a value was overwritten or deleted after the
 //! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
 //! the dots of its writes, so restoring a backup twice changes nothing.
 
@@ -18,8 +18,13 @@ use gramme_core::{Frontier, Outcome, Verdict};
 use gramme_wire::{Acks, Failure};
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once the bucket's W nodes have
-/// the record.
-pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Result<Acks, Failure> {
+/// the record. `stamp` is the frontier that the record is sent with.
+pub(crate) async fn restore(
+    node: &Node,
+    restore: Restore,
+    stamp: &Frontier,
+    deadline: Mono,
+) -> Result<Acks, Failure> {
     let settings = node.settings(restore.key.bucket());
     let live = node.live();
     let partition = node.partition_of(&restore.key);
@@ -35,9 +40,9 @@ pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Re
     let mut spread = Spread::new(node, parts, gather, counted, false, Explain::new(node, false));
     if is_home {
         let own = spread.gather.ask_here(node.id());
-        local::merge_here(node, node.id(), partition, spread.merge(None, Frontier::none()), own);
+        local::merge_here(node, node.id(), partition, spread.merge(None, stamp.clone()), own);
     }
-    spread.ask_homes(false, &Frontier::none());
+    spread.ask_homes(false, stamp);
     loop {
         spread.fill_seats();
         if spread.quorum.verdict() == Verdict::Reached {

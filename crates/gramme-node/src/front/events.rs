@@ -3,10 +3,10 @@
 use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Event, Fact};
-use crate::front::serve;
+use crate::front::{regions, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
-use crate::ring::{bucket_gossip, cluster_gossip, commit, install, steps};
+use crate::ring::{bucket_gossip, cluster_gossip, commit, greetings, install, steps};
 use crate::shard::Node;
 use crate::transact;
 use gramme_core::NodeId;
@@ -64,6 +64,8 @@ impl Node {
                 transact::receive(self, envelope.from, envelope.message, envelope.deadline)
             }
             Event::Fact(Fact::Observations(observations)) => self.follow(&observations),
+            Event::Region(message) => regions::handle_message(self, message),
+            Event::Fact(Fact::Regions(contacts)) => greetings::set_contacts(self, contacts),
             Event::Fact(Fact::Removed) => {
                 self.0.rejected.set(!self.sees_majority());
             }
@@ -110,6 +112,7 @@ impl Node {
             self.keep_time();
             transact::watch_expiry(&self);
             evict::start_if_needed(&self);
+            regions::start_if_needed(&self);
             install::report(&self);
         }
     }

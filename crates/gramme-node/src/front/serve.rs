@@ -204,6 +204,7 @@ pub(crate) fn serve(
                 roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::Unsuitable)
             })
         }
+        PeerRequest::Region(_) => respond(refused(Reason::Unsuitable)),
         PeerRequest::AuditDone => roots::done(node, partition, from),
     }
 }

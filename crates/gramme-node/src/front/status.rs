@@ -50,6 +50,7 @@ impl Node {
             conflicts: conflicts(self),
             busy: busy(self),
             audits: repair::audits(self),
+            regions: crate::heal::regions::status::status(self),
         }
     }
 }

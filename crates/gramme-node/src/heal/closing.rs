@@ -26,14 +26,16 @@
 mod answer;
 mod lead;
 mod plan;
+mod regions;
 
 pub(crate) use answer::{freeze, learn_all, send_closed, send_closed_on_void, survey};
 pub(crate) use lead::learn_from;
+pub(crate) use regions::{ends_for_region, freeze_for_region, learn_from_region, survey_for_region};
 
 use crate::replica::Replica;
 use crate::shard::Node;
 use gramme_core::closed::holds_back;
-use gramme_core::limits::CLOSING_MS;
+use gramme_core::limits::{CLOSING_MS, REGION_COMPARE_MS};
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +47,7 @@ pub(crate) async fn run_loop(node: Node) {
             let persistent =
                 node.0.holes.update(partition, holes_of(&replica), rounds_before_leading(&node, partition));
             let mut waits_for = BTreeSet::new();
-            if !persistent.is_empty() {
+            if !persistent.is_empty() && regions::participants(&node).is_some() {
                 waits_for = lead::round(&node, partition, persistent).await;
             }
             node.0.holes.set_waits_for(partition, waits_for);
@@ -53,10 +55,11 @@ pub(crate) async fn run_loop(node: Node) {
     }
 }
 
-/// How many rounds a hole must persist before this home leads: one, plus two for each home ahead of it in the preference list.
+/// How many rounds a hole must persist before this home leads: one, plus two for each home ahead of it in the preference list. With regions
+/// it takes longer, because most holes are then writes that the next pull brings.
 fn rounds_before_leading(node: &Node, partition: PartitionId) -> u32 {
     let before = node.live().homes(partition).into_iter().take_while(|&home| home != node.id()).count();
-    1 + 2 * before as u32
+    1 + 2 * before as u32 + if node.current_regions().is_empty() { 0 } else { REGION_ROUNDS }
 }
 
 /// The nodes whose missing replies keep a partition's holes open, as far as this node knows.
@@ -82,3 +85,5 @@ fn holes_of(replica: &Replica) -> BTreeMap<Incarnation, u64> {
     let all = with_holes.chain(frozen).chain(replica.due().waits_for()).filter(open);
     all.map(|incarnation| (incarnation, base(incarnation))).collect()
 }
+
+const REGION_ROUNDS: u32 = (3 * REGION_COMPARE_MS).div_ceil(CLOSING_MS) as u32;

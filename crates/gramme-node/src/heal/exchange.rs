@@ -22,7 +22,8 @@ mod send;
 
 pub(crate) use compare::{on_digests, on_reply};
 pub(crate) use receive::pull;
-pub(crate) use send::{begin, more};
+pub(super) use receive::{PullReceiver, waits_for_memory};
+pub(crate) use send::{begin, begin_for_region, more};
 
 use crate::replica::Replica;
 use crate::request::{Lag, Refilling};

@@ -12,11 +12,13 @@
 //! Invariant: the frontier that allows a row's removal is written in the same batch as the removal, or in an
 //! earlier one.
 //!
+//! In a cluster with [regions], "every home" includes the homes of all linked regions.
+//!
 //! While a home is down or refilling, the frontier of its partitions does not advance, and `gramme status` names the home. Nothing is
 //! reclaimed while a pull session reads from this home: the receiver would miss a removed record, but still count its writes as seen.
 
 use crate::caches;
-use crate::heal::{closing, exchange, expiry};
+use crate::heal::{closing, exchange, expiry, regions};
 use crate::probe::{Probe, Work};
 use crate::replica::{EntryOutcome, Replica};
 use crate::shard::Node;
@@ -27,8 +29,8 @@ use gramme_core::limits::{
     COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, RECLAIM_URGENT_MS,
     ROW_COST_BYTES,
 };
-use gramme_core::reclaim::{furthest, stable};
-use gramme_core::{Frontier, NodeId, PartitionId};
+use gramme_core::region::rules::Report;
+use gramme_core::{Frontier, NodeId, PartitionId, Seen};
 use gramme_storage::EngineError;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -114,13 +116,18 @@ async fn settled(node: &Node, partition: PartitionId, replica: &Replica) -> Resu
     if !generation.complete {
         return Ok(Frontier::none());
     }
-    let own = replica.bases_of(&seen);
+    let Report { all, any } = regions::with_regions(node, partition, report_of_homes(node, replica, &seen));
+    Ok(replica.reclaim().settle(all, any).unwrap_or_default())
+}
+
+/// Combines what this home has `seen` with the reports of the partition's other homes in this region.
+pub(super) fn report_of_homes(node: &Node, replica: &Replica, seen: &Seen) -> Report {
+    let (own, partition) = (replica.bases_of(seen), replica.partition());
     let members = replica.members();
     let reported =
         node.co_homes(partition).into_iter().map(|home| members.get(home).map(|known| &known.bases));
     let reports: Vec<_> = [Some(&own)].into_iter().chain(reported).collect();
-    let (all, any) = (stable(reports.iter().copied()), furthest(reports));
-    Ok(replica.reclaim().settle(all, any).unwrap_or_default())
+    Report::of_homes(&reports)
 }
 
 /// Checks a partition's records that are due for reclaiming. If none is due, the frontier advances only if `even_if_quiet` is set.

@@ -19,7 +19,7 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Merges the collections that are due at this home. Homes act one after another, in preference list order, because two concurrent writes
-/// would create siblings again.
+/// would create siblings again. For the same reason, regions act in order of id.
 async fn round(node: &Node) {
     let divided = node.0.store.conflicts().next_round();
     for (row, rounds) in divided {
@@ -30,7 +30,9 @@ async fn round(node: &Node) {
         };
         let homes = node.live().homes(replica.partition());
         let before = homes.iter().take_while(|&&home| home != node.id()).count();
-        if rounds > before * ROUNDS_PER_HOME {
+        let regions_before =
+            node.connected_regions().iter().filter(|&&region| region < node.region_id()).count();
+        if rounds > (before + regions_before * HOMES_PER_REGION) * ROUNDS_PER_HOME {
             let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS_MAX);
             // After a failure the next round tries again, unless this home has stored the write.
             if let Ok(false) = coordinate::unite(node, &key, deadline).await {
@@ -41,3 +43,5 @@ async fn round(node: &Node) {
 }
 
 const ROUNDS_PER_HOME: usize = 10;
+/// How many homes of a region get their turn before the next region does.
+const HOMES_PER_REGION: usize = 3;

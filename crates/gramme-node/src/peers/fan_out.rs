@@ -176,6 +176,16 @@ impl Routes {
         self.env.send(peer, message).then_some(correlation)
     }
 
+    /// Returns a request with a unique correlation id, for the caller to send and to match the reply itself.
+    pub(crate) fn new_message(
+        &self,
+        partition: PartitionId,
+        request: PeerRequest,
+        deadline: Mono,
+    ) -> Message {
+        self.message(self.next.replace(self.next.get() + 1), partition, request, deadline)
+    }
+
     /// Delivers an incoming reply to the request that waits for it.
     pub(crate) fn on_reply(&self, from: NodeId, correlation: u64, reply: PeerReply) {
         let now = self.env.now();

@@ -16,7 +16,7 @@ use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS, RECLAIM_DELAY_MS,
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
 use gramme_storage::EngineError;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ pub(crate) struct Reclaim {
     settling: RefCell<Settling>,
     /// The homes that are sending this home all their data, each with the frontier that it had when it began.
     filling: RefCell<BTreeMap<NodeId, Frontier>>,
-    /// The time until which a pull session may be reading from this home.
-    serving_until: Cell<Mono>,
+    /// For each pull session, the time until which it may be reading from this home.
+    leases: RefCell<BTreeMap<u64, Mono>>,
 }
 
 impl Reclaim {
@@ -102,14 +102,21 @@ impl Replica {
     }
 
     /// Notes that a pull session is reading from this home, and may continue for the length of its lease.
-    pub(crate) fn serve_session(&self, now: Mono) {
-        self.reclaim.serving_until.set(now + Duration::from_millis(PULL_LEASE_MS));
+    pub(crate) fn serve_session(&self, session: u64, now: Mono) {
+        let mut leases = self.reclaim.leases.borrow_mut();
+        leases.retain(|_, until| now < *until);
+        leases.insert(session, now + Duration::from_millis(PULL_LEASE_MS));
+    }
+
+    /// Notes that a pull session has read its last page.
+    pub(crate) fn end_session(&self, session: u64) {
+        self.reclaim.leases.borrow_mut().remove(&session);
     }
 
     /// Whether a pull session may be reading from this home. Nothing is reclaimed during a session: the receiver would miss a removed
     /// record, but still count its writes as seen.
     pub(crate) fn is_serving_session(&self, now: Mono) -> bool {
-        now < self.reclaim.serving_until.get()
+        self.reclaim.leases.borrow().values().any(|&until| now < until)
     }
 
     /// This home's reclaim queue.

@@ -48,6 +48,21 @@ pub enum ChangeRequest {
     },
     /// Changes N, the replication factor.
     Copies { n: usize },
+    /// Changes the link with another region, which is given by name or id.
+    Region { region: String, change: RegionChange },
+}
+
+/// What an administrator can do with another region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegionChange {
+    Add,
+    Park,
+    /// Links a parked region again.
+    Return,
+    Remove {
+        /// Whether the region may be unreachable, so that writes which only it has are given up.
+        lost: bool,
+    },
 }
 
 /// One committed layout in the history of the ring.
@@ -127,6 +142,8 @@ pub struct Planned {
     pub zones: (usize, usize),
     /// Warnings about buckets whose quorums do not fit the new N.
     pub bucket_warnings: Vec<String>,
+    /// What the plan does to the links with other regions.
+    pub region_effects: Vec<String>,
 }
 
 /// The result of a commit.

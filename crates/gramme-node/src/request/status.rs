@@ -63,6 +63,8 @@ pub struct Status {
     /// A few large collections that change often, sorted by size times change rate, highest first. Only a key's first reachable home lists
     /// it.
     pub busy: Vec<BusyCollection>,
+    /// The regions that are linked or parked, and those that ask to be linked.
+    pub regions: Vec<super::RegionStatus>,
 }
 
 /// A large collection that changes often.

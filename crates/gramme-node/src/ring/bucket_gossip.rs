@@ -7,7 +7,7 @@ use crate::shard::state::bucket_row;
 use crate::store::disk;
 use gramme_core::NodeId;
 use gramme_core::bucket::{BucketFact, BucketSettings, Evict};
-use gramme_core::gossip::level::EVICTION_FROM;
+use gramme_core::gossip::level::{EVICTION_FROM, REGIONS_FROM};
 use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS, N_MAX};
 use gramme_wire::{Failure, Message, PeerRequest};
 use std::time::Duration;
@@ -27,6 +27,14 @@ pub(crate) fn compare(node: &Node, peer: NodeId, digest: u64) {
 
 /// Merges the settings that a peer has sent.
 pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)>, reply: bool) {
+    merge(node, facts);
+    if reply {
+        send_all(node, from, false);
+    }
+}
+
+/// Merges and stores settings from another node, and gives them to all shards.
+pub(crate) fn merge(node: &Node, facts: Vec<(String, BucketFact)>) {
     let changed: Vec<(String, BucketFact)> = {
         let mut buckets = node.0.buckets.borrow_mut();
         let try_merge = |(name, fact): &(String, BucketFact)| {
@@ -47,9 +55,6 @@ pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)
         let _ = node.0.store.append_raw(changed.iter().map(|(name, fact)| bucket_row(name, fact)));
         node.0.env.notify_shards(Fact::Buckets(node.0.buckets.borrow().clone()));
     }
-    if reply {
-        send_all(node, from, false);
-    }
 }
 
 /// Sets a bucket's settings durably, and sends them to all shards and peers.
@@ -63,6 +68,11 @@ pub(crate) async fn set_bucket(
     if settings.evict != Evict::None && node.0.cluster.known().level() < EVICTION_FROM {
         return Err(Failure::invalid(
             "older releases cannot evict keys: once all nodes are up and run this release, run `gramme cluster upgrade`",
+        ));
+    }
+    if settings.uses_regions() && node.0.cluster.known().level() < REGIONS_FROM {
+        return Err(Failure::invalid(
+            "older releases know no regions: once all nodes are up and run this release, run `gramme cluster upgrade`",
         ));
     }
     if !node.0.buckets.borrow().has_capacity_for(name) {

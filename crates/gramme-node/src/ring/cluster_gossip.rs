@@ -20,6 +20,7 @@ use gramme_core::NodeId;
 use gramme_core::change::{BadLink, Chain, Link};
 use gramme_core::gossip::{Difference, Entry, Gossip, Name, name_bytes};
 use gramme_core::limits::{GOSSIP_MS, GOSSIP_PUSHES, REMOVED_KNOWN_VERSIONS, STAGE_MS};
+use gramme_core::region::LinkState;
 use gramme_wire::{PeerRequest, Reconcile};
 use std::time::Duration;
 
@@ -168,6 +169,7 @@ fn is_obsolete(chain: &Chain, name: &Name) -> bool {
     };
     match name {
         Name::Layout(..) | Name::Level(_) | Name::User(_) | Name::Notifications => false,
+        Name::Region(region) => head.1.regions().state(*region) == Some(LinkState::Removed),
         Name::Staged(key) => {
             let node = key.get(..8).and_then(|id| <[u8; 8]>::try_from(id).ok()).map(u64::from_le_bytes);
             node.is_some_and(|node| head.1.removed().contains(&NodeId(node)))
@@ -254,7 +256,7 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
 }
 
 /// Validates an entry from a peer, and queues it to be stored.
-fn receive_entry(node: &Node, name: Name, entry: Entry) {
+pub(super) fn receive_entry(node: &Node, name: Name, entry: Entry) {
     let gossip = &node.0.cluster;
     if !gossip.known().is_newer(&name, &entry) {
         return;

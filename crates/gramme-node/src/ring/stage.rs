@@ -2,7 +2,7 @@
 //! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
 use crate::request::{ChangeRequest, Health, Planned};
-use crate::ring::{cluster_gossip, commit, copies};
+use crate::ring::{cluster_gossip, commit, copies, region_changes};
 use crate::shard::Node;
 use gramme_core::gossip::level::COPIES_FROM;
 use gramme_core::gossip::{Entry, Name, NodeFact};
@@ -56,7 +56,8 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
     let bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());
-    Ok(Planned { plan, after, live_homes_kept, zones, bucket_warnings })
+    let region_effects = region_changes::effects(node, head.regions(), plan.last().regions());
+    Ok(Planned { plan, after, live_homes_kept, zones, bucket_warnings, region_effects })
 }
 
 /// The last committed layout, on which the next commit builds.
@@ -165,6 +166,7 @@ fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(Nod
             return Err("older releases cannot change N: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string());
         }
         ChangeRequest::Copies { n } => (CLUSTER, Change::Copies(*n)),
+        ChangeRequest::Region { region, change } => region_changes::change_of(node, head, region, *change)?,
     })
 }
 

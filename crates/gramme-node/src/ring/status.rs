@@ -6,6 +6,7 @@ use crate::shard::Node;
 use crate::shard::load::all_progress;
 use gramme_core::change::{Chain, Step, change_state};
 use gramme_core::layout::staged::Change;
+use gramme_core::region::LinkState;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::BTreeSet;
 
@@ -66,6 +67,14 @@ fn staged_items(node: &Node, head: &Layout) -> Vec<StagedItem> {
             }
             Change::Weight(weight) => (node.name_of(id), format!("weight {weight}")),
             Change::Zone(zone) => (node.name_of(id), format!("zone {zone}")),
+            Change::Region { region, .. } => {
+                let verb = match region.state {
+                    LinkState::Linked => "linked",
+                    LinkState::Parked => "parked",
+                    LinkState::Removed => "removed",
+                };
+                (format!("(region {})", region.name), format!("is {verb}"))
+            }
             Change::Copies(n) => ("(cluster)".to_string(), format!("N changes from {} to {n}", head.n())),
         };
         StagedItem { node: id, name, description, at_ms: wish.stamp.ms(), by: node.name_of(wish.author) }

@@ -9,6 +9,7 @@ use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica;
 use crate::shard::Node;
+use crate::shard::state::Source;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use crate::store::{StoredRecord, disk};
 use bytes::Bytes;
@@ -16,14 +17,14 @@ use gramme_core::collection::Elements;
 use gramme_core::collection::fetch::{self, Fetch, Wanted};
 use gramme_core::limits::FETCH_PAGE_MS;
 use gramme_core::{Dot, Key, NodeId, PartitionId, Record};
-use gramme_wire::{PeerReply, PeerRequest, Reason};
+use gramme_wire::{PeerReply, PeerRequest, Reason, RegionRequest};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Decodes a record that was sent for a merge, and fetches the elements of the siblings that are new here.
 pub(crate) async fn receive(
     node: &Node,
-    from: NodeId,
+    from: impl Into<Source>,
     partition: PartitionId,
     key: &Key,
     encoded: &Bytes,
@@ -50,7 +51,7 @@ pub(crate) async fn receive(
 /// holds for its dot when the fetch would start.
 pub(crate) async fn complete(
     node: &Node,
-    from: NodeId,
+    from: impl Into<Source>,
     partition: PartitionId,
     key: &Key,
     record: &mut Record,
@@ -65,7 +66,8 @@ pub(crate) async fn complete(
     if lacking(record).is_none() {
         return Ok(());
     }
-    let queue = node.0.fetches.queue(&row, from);
+    let from = from.into();
+    let queue = node.0.fetches.queue(&row, from.clone());
     let failures = queue.failures.get();
     let _guard = queue.mutex.lock().await;
     while let Some(summary) = lacking(record) {
@@ -75,12 +77,12 @@ pub(crate) async fn complete(
             return Err(Reason::Unavailable);
         }
         let resolved = match local_state(node, partition, key, summary.checksum()).await {
-            None if from != node.id() => {
+            None if from != Source::Member(node.id()) => {
                 // A fetch that builds on a state in memory shares most elements with it.
                 if store.base(&row).is_none_or(|base| base.bytes() < summary.bytes() / 2) {
                     store.check_load([&*summary].into_iter()).map_err(disk)?;
                 }
-                fetch(node, from, partition, key, &summary).await
+                fetch(node, &from, partition, key, &summary).await
             }
             local => local,
         };
@@ -112,7 +114,7 @@ pub(crate) async fn complete_joined<'a>(
 
 async fn fetch(
     node: &Node,
-    from: NodeId,
+    from: &Source,
     partition: PartitionId,
     key: &Key,
     summary: &Elements,
@@ -123,8 +125,19 @@ async fn fetch(
         while let wanted = fetch.wanted()
             && !wanted.is_empty()
         {
-            let request = PeerRequest::Fetch { key: key.clone(), state: summary.checksum(), wanted };
-            match node.0.routes.ask(from, partition, request, Duration::from_millis(FETCH_PAGE_MS)).await? {
+            let (key, state) = (key.clone(), summary.checksum());
+            let page = match from {
+                Source::Member(member) => {
+                    let request = PeerRequest::Fetch { key, state, wanted };
+                    node.0.routes.ask(*member, partition, request, Duration::from_millis(FETCH_PAGE_MS)).await
+                }
+                Source::Region(remote) => {
+                    Box::pin(node.ask_region(remote, partition, RegionRequest::Fetch { key, state, wanted }))
+                        .await
+                        .ok()
+                }
+            };
+            match page? {
                 PeerReply::Fetch { page } => fetch.apply_reply(&page).ok()?,
                 _ => return None,
             }

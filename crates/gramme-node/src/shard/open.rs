@@ -143,6 +143,7 @@ impl Node {
             pulse,
             hedges: Cell::new(0),
             exchange: Exchange::default(),
+            regions: Default::default(),
             fetches: Default::default(),
             repairs: RefCell::default(),
             admission,

@@ -2,7 +2,7 @@
 
 use crate::data_state::DataState;
 use gramme_core::gossip::NodeFact;
-use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, SCRUB_MS};
+use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, REGION_AUDIT_MS, SCRUB_MS};
 use gramme_core::{Layout, NodeId, PartitionId, StoreId};
 use std::sync::Arc;
 
@@ -51,10 +51,17 @@ pub struct Upkeep {
     /// The minimum delay between a value's expiry and its replacement by a tombstone, in milliseconds. The maximum is six times as long, so
     /// that values that expired together are not all replaced together.
     pub expiry_after_ms: u64,
+    /// The time in which all partitions are audited against each other region once, in milliseconds.
+    pub region_audit_ms: u64,
 }
 
 impl Default for Upkeep {
     fn default() -> Upkeep {
-        Upkeep { audit_ms: AUDIT_MS, scrub_ms: SCRUB_MS, expiry_after_ms: EXPIRY_AFTER_MS }
+        Upkeep {
+            audit_ms: AUDIT_MS,
+            scrub_ms: SCRUB_MS,
+            expiry_after_ms: EXPIRY_AFTER_MS,
+            region_audit_ms: REGION_AUDIT_MS,
+        }
     }
 }

@@ -16,6 +16,8 @@ use std::collections::{BTreeSet, VecDeque};
 pub(crate) struct Recent {
     dots: VecDeque<Dot>,
     rows: VecDeque<SmallBytes>,
+    /// How many entries have been evicted.
+    evicted: u64,
 }
 
 impl Recent {
@@ -24,9 +26,21 @@ impl Recent {
         if self.dots.len() == RECENT_DOTS_MAX {
             self.dots.pop_front();
             self.rows.pop_front();
+            self.evicted += 1;
         }
         self.dots.push_back(dot);
         self.rows.push_back(SmallBytes::new(row));
+    }
+
+    /// The position of the next entry. Positions only grow.
+    pub(crate) fn end(&self) -> u64 {
+        self.evicted + self.dots.len() as u64
+    }
+
+    /// Returns the entries from an earlier [`Recent::end`] on, as far as they have not been evicted.
+    pub(crate) fn since(&self, position: u64) -> impl Iterator<Item = (Dot, &[u8])> {
+        let first = position.saturating_sub(self.evicted) as usize;
+        self.dots.range(first..).copied().zip(self.rows.range(first..).map(|row| &row[..]))
     }
 
     /// Returns the rows of all `lacking` dots, in order. Returns `None` if one of the dots is not remembered, if its

@@ -4,7 +4,7 @@
 //! may resend the run elsewhere, or report `not_applied`. If the door loses the executor that holds the claim, the run may have been
 //! applied.
 
-use super::{announce_work, send, send_to_partition};
+use super::{announce_work, regions, send, send_to_partition};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::Node;
@@ -25,6 +25,19 @@ use std::time::Duration;
 /// Submits a run, and returns its replies.
 pub(crate) async fn submit(
     node: &Node,
+    run: Run,
+    arrival: Arrival,
+    guard: Option<Guard>,
+) -> Result<Ran, Failure> {
+    match regions::deciding_region(node, &run)? {
+        Some(region) => Box::pin(regions::forward(node, region, run, arrival, guard)).await,
+        None => submit_here(node, run, arrival, guard).await,
+    }
+}
+
+/// Submits a run to an executor in this region.
+pub(super) async fn submit_here(
+    node: &Node,
     mut run: Run,
     arrival: Arrival,
     guard: Option<Guard>,
@@ -40,10 +53,8 @@ pub(crate) async fn submit(
     }
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
-    // A script may run three times.
-    let allowed_ms = ROUND_MS + 4 * work_ms + if route.has_scripts { 3 * SCRIPT_MS } else { 0 };
     let (now, id) = (node.0.env.now(), node.0.rounds.next_number());
-    let deadline = now + Duration::from_millis(allowed_ms);
+    let deadline = now + Duration::from_millis(allowed_ms(&route, work_ms));
     if route.queue.is_none() && bytes <= RUN_RESENT_BYTES_MAX && node.0.rounds.contention.is_high(now) {
         route.queue = run.commands.first().and_then(|command| Key::new(command.bucket(), SHARED_QUEUE).ok());
     }
@@ -61,6 +72,11 @@ pub(crate) async fn submit(
     node.0.rounds.submitted.borrow_mut().insert(id, submitted);
     node.0.rounds.keep_ticking();
     Submission { node, id, route, run: Arc::new(run), deadline }.finish().await
+}
+
+/// How long a run may take until its commit begins. A script may run three times.
+pub(super) fn allowed_ms(route: &Route, work_ms: u64) -> u64 {
+    ROUND_MS + 4 * work_ms + if route.has_scripts { 3 * SCRIPT_MS } else { 0 }
 }
 
 struct Submission<'n> {

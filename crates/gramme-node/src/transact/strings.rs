@@ -5,6 +5,7 @@
 
 use super::door::submit;
 use super::forward::forward;
+use super::regions;
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -33,7 +34,7 @@ pub(crate) async fn get(
         true => node.may_read_unlocked(partition, &key),
         false => !node.is_silent(primary),
     });
-    if skips_round {
+    if skips_round && regions::other_region(node, key.bucket()).is_none() {
         let _in_flight = node.track_in_flight();
         match coordinate::get_string(node, partition, get, primary, deadline).await {
             Ok(reply) => return Ok(reply),
@@ -58,6 +59,9 @@ pub(crate) async fn set(
     put.request = RequestId::for_blind_set(node.0.env.random());
     let in_flight = node.track_in_flight();
     let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
+        _ if regions::other_region(node, put.key.bucket()).is_some() => {
+            Err(Failure::not_applied(Reason::Locked))
+        }
         None => match begin_as_primary(node, partition, &put, arrival, deadline).await {
             Ok(write) => write.finish().await.map(|done| Receipt::new(partition, &done)),
             Err(failure) => Err(failure),
@@ -67,7 +71,7 @@ pub(crate) async fn set(
     drop(in_flight);
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
-        // The key is locked, or the primary is lost or cannot store anything.
+        // The key is locked, another region runs the command, or the primary is lost or cannot store anything.
         Err(failure) if failure.reason == Reason::Locked => failure.outcome,
         Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
             failure.outcome

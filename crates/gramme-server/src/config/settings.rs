@@ -47,6 +47,10 @@ pub struct Settings {
     pub audit_seconds: u32,
     /// How long a full scrub of the stored data takes, in hours.
     pub scrub_hours: u32,
+    /// How long it takes to audit all partitions against each other region, in hours.
+    pub region_audit_hours: u32,
+    /// The HTTP proxy (`host:port`) through which this node connects to other regions.
+    pub region_proxy: Option<String>,
     /// The address at which the HTTP door listens: `host:port`.
     pub http: String,
     /// The address at which the Redis door listens: `host:port`.

@@ -5,9 +5,11 @@ use crate::os::random::Random;
 use crate::peers::Relay;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::ShardMetrics;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use gramme_core::bucket::Mode;
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::REQUEST_MS;
+use gramme_core::{Dot, Key, Outcome};
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
 use gramme_wire::resp::Reply;
@@ -17,6 +19,9 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// How many writes of one run wait for other regions at the same time.
+const REPLICATED_AT_ONCE: usize = 128;
 
 /// Routes calls to the shards of this process.
 pub(crate) trait Route {
@@ -83,6 +88,16 @@ impl ShardHandle {
         receipts.into_iter().for_each(|receipt| self.receipts.borrow_mut().add(receipt));
     }
 
+    /// Waits until other regions have confirmed these writes of a run, as their buckets require.
+    pub(crate) async fn replicate(&self, writes: Vec<(Key, Dot)>) -> Result<(), Box<Failure>> {
+        let replicate =
+            async |(key, dot)| match self.send(Call::new(REQUEST_MS, Request::Replicate(key, dot))).await {
+                Response::Replicated => Ok(()),
+                other => Err(Box::new(Failure { outcome: Outcome::MaybeApplied, ..*failure_of(other) })),
+            };
+        stream::iter(writes).map(replicate).buffer_unordered(REPLICATED_AT_ONCE).try_collect().await
+    }
+
     /// Asks the homes whether they have a receipt's writes, until `wanted` of them have confirmed.
     pub(crate) async fn confirm(&self, receipt: Receipt, wanted: u8) {
         if let Response::Confirmed(homes) =
@@ -114,7 +129,17 @@ pub(crate) fn expiring_at(service: &Service, put: Put, expires_ms: Option<u64>) 
 
 /// Writes or deletes a key.
 pub(crate) async fn put(route: &impl Route, timeout_ms: u64, put: Put) -> Result<Done, Box<Failure>> {
-    match route.send(Call::new(timeout_ms, Request::Put(Box::new(put)))).await {
+    put_in_regions(route, timeout_ms, put, None).await
+}
+
+/// Like [`put`], for a client that says how many other regions must confirm the write.
+pub(crate) async fn put_in_regions(
+    route: &impl Route,
+    timeout_ms: u64,
+    put: Put,
+    regions: Option<u8>,
+) -> Result<Done, Box<Failure>> {
+    match route.send(Call { regions, ..Call::new(timeout_ms, Request::Put(Box::new(put))) }).await {
         Response::Done(done) => Ok(*done),
         other => Err(failure_of(other)),
     }

@@ -45,6 +45,7 @@ pub(crate) struct ClusterState {
     /// The summary of the other nodes' subscriptions.
     pub(super) audience: Audience,
     pub(crate) scripts: Scripts,
+    pub(crate) regions: super::regions::RegionTraffic,
     /// How far this machine's clock is ahead of cluster time, in milliseconds.
     pub(crate) clock_ahead_ms: AtomicI64,
 }
@@ -78,6 +79,7 @@ impl ClusterState {
             interests: Interests::new(),
             audience: Audience::default(),
             scripts: Scripts::default(),
+            regions: Default::default(),
             clock_ahead_ms: AtomicI64::new(0),
         }
     }

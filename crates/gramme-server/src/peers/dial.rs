@@ -213,7 +213,7 @@ impl Peers {
 
 /// Opens a connection to `host:port`. The lookup is a separate step so that the error distinguishes a DNS failure from an unreachable
 /// address: resolvers report failures in many ways, and some never respond.
-async fn connect(address: &str) -> Result<TcpStream, PeerError> {
+pub(super) async fn connect(address: &str) -> Result<TcpStream, PeerError> {
     let resolved = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await;
     let resolved = resolved.unwrap_or_else(|_| {
         Err(io::Error::new(io::ErrorKind::TimedOut, "the DNS resolver does not respond"))

@@ -2,14 +2,15 @@
 //! before it sends the next frame.
 
 use super::dial::ExpectedPeer;
-use super::{Absence, Peers, Registration};
+use super::{Absence, ClusterState, Peers, Registration};
 use bytes::{Buf, BytesMut};
 use gramme_core::gossip::level::features_of;
 use gramme_core::{NodeId, StoreId};
 use gramme_node::Fact;
 use gramme_storage::EngineError;
-use gramme_wire::hello::{self, Dialer, EXTENDS, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello};
+use gramme_wire::hello::{self, Dialer, EXTENDS, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, REGIONS};
 use gramme_wire::{Frame, FrameReader, Refusal, WireError};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -20,6 +21,13 @@ pub(super) struct Established {
     /// The bytes that the peer has sent after the handshake.
     pub(super) read: BytesMut,
     pub(super) registration: Registration,
+}
+
+/// Who has opened a connection to this node.
+pub(super) enum Accepted {
+    Peer(Box<Established>),
+    /// A node of another region; carries the bytes that it has sent after the handshake.
+    Region(BytesMut),
 }
 
 /// Why a connection to a peer failed or ended.
@@ -155,17 +163,21 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         Ok((met, registration))
     };
     let met = met.await;
-    stream.end(met).await
+    stream.end(met).await.map(established)
 }
 
 /// Runs the handshake on the accepting side.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     peers: &Peers,
     socket: &mut S,
-) -> Result<Established, PeerError> {
+) -> Result<Accepted, PeerError> {
     let mut stream = HandshakeStream::new(socket);
+    let first = stream.read_frame().await?;
+    if Hello::parse_unverified(&first).is_ok_and(|hello| hello.cluster == REGIONS) {
+        let met = accept_region(&peers.cluster, &mut stream, &first).await;
+        return stream.end(met).await.map(|((), read)| Accepted::Region(read));
+    }
     let met = async {
-        let first = stream.read_frame().await?;
         let (decommissioned, secret) = (&peers.cluster.ring().decommissioned, &peers.cluster.secret);
         let met = hello::accept(&own_hello(peers), &first, decommissioned, secret, &mut stream.out)?;
         stream.flush().await?;
@@ -179,13 +191,53 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         Ok((met, registration))
     };
     let met = met.await;
-    stream.end(met).await
+    stream.end(met).await.map(|met| Accepted::Peer(Box::new(established(met))))
+}
+
+fn established(((met, registration), read): ((Handshake, Registration), BytesMut)) -> Established {
+    Established { peer: met.peer, read, registration }
+}
+
+/// Runs the handshake with a node of another region, on the dialling side. Each side only proves that it knows the secret.
+pub(super) async fn dial_region<S: AsyncRead + AsyncWrite + Unpin>(
+    cluster: &ClusterState,
+    socket: &mut S,
+) -> Result<(), PeerError> {
+    let mut stream = HandshakeStream::new(socket);
+    let met = async {
+        let dialer = Dialer::start(region_hello(cluster), &mut stream.out);
+        stream.flush().await?;
+        let met = dialer.take_welcome(&stream.read_frame().await?, &BTreeSet::new(), &cluster.secret)?;
+        met.remember(None, &mut stream.out);
+        stream.flush().await
+    };
+    let met = met.await;
+    stream.end(met).await.map(drop)
+}
+
+async fn accept_region<S: AsyncRead + AsyncWrite + Unpin>(
+    cluster: &ClusterState,
+    stream: &mut HandshakeStream<'_, S>,
+    first: &Frame,
+) -> Result<(), PeerError> {
+    let met =
+        hello::accept(&region_hello(cluster), first, &BTreeSet::new(), &cluster.secret, &mut stream.out)?;
+    stream.flush().await?;
+    met.take_remembered(&stream.read_frame().await?)?;
+    Ok(())
+}
+
+fn region_hello(cluster: &ClusterState) -> Hello {
+    let critical = EXTENDS | features_of(cluster.users.level());
+    Hello { cluster: REGIONS, critical, nonce: nonce(), ..cluster.hello.clone() }
+}
+
+fn nonce() -> [u8; 16] {
+    (u128::from(crate::os::random::word()) << 64 | u128::from(crate::os::random::word())).to_le_bytes()
 }
 
 fn own_hello(peers: &Peers) -> Hello {
-    let mut nonce = [0; 16];
-    nonce[..8].copy_from_slice(&crate::os::random::word().to_le_bytes());
-    nonce[8..].copy_from_slice(&crate::os::random::word().to_le_bytes());
+    let nonce = nonce();
     let layout = peers.cluster.ring().reads.hash();
     // Peers must support these features. That excludes nodes older than release 5feb7bb, and nodes that cannot read this cluster's formats.
     let critical = EXTENDS | features_of(peers.cluster.users.level());
@@ -254,13 +306,10 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> HandshakeStream<'s, S> {
         Ok(self.socket.flush().await?)
     }
 
-    /// Finishes the handshake. If this node refuses the peer, it sends the reason.
-    async fn end(
-        mut self,
-        met: Result<(Handshake, Registration), PeerError>,
-    ) -> Result<Established, PeerError> {
+    /// Finishes the handshake, and adds the bytes that followed it to the result. If this node refuses the peer, it sends the reason.
+    async fn end<T>(mut self, met: Result<T, PeerError>) -> Result<(T, BytesMut), PeerError> {
         match met {
-            Ok((met, registration)) => Ok(Established { peer: met.peer, read: self.read, registration }),
+            Ok(met) => Ok((met, self.read)),
             Err(e) => {
                 if let PeerError::Broken(HandshakeError::Refused(refusal)) = &e {
                     self.out.clear();

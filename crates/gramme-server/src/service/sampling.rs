@@ -1,6 +1,6 @@
 //! Samples the node-wide metrics once a second.
 
-use super::{Service, readiness};
+use super::{Service, readiness, regions};
 use crate::telemetry::metrics::Sample;
 use crate::telemetry::recent::Totals;
 use crate::telemetry::tally::{latency, requests};
@@ -14,11 +14,14 @@ pub(crate) async fn run_loop(service: &Service) {
         if readiness.has_quorum {
             service.cluster.presence.record_quorum();
         }
+        let has_regions = !service.cluster.ring().newest.regions().is_empty();
+        let shards = if has_regions { service.statuses().await } else { Vec::new() };
         service.metrics.node.update(Sample {
             disk: service.host.disk().await,
             memory: Some(service.memory.read()),
             certificates: service.host.certificates(),
             cluster: Some((readiness.is_ready(), readiness.members, readiness.reachable)),
+            regions: regions::status(service, &shards),
         });
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

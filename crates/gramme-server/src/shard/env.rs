@@ -6,7 +6,7 @@ use crate::config::store::Store;
 use crate::os::clock::{boot_time, mono, wall_ms};
 use crate::os::random::Random;
 use crate::os::script_timer;
-use crate::peers::{ClusterState, Links, Relay};
+use crate::peers::{ClusterState, Links, RegionSender, Relay};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mailbox::{Envelope, Shards};
 use crate::telemetry::memory::MemoryGauge;
@@ -37,6 +37,7 @@ pub(crate) struct TokioEnv {
     inbox: Rc<Inbox>,
     links: Rc<Links>,
     relay: Rc<Relay>,
+    regions: Rc<RegionSender>,
     store: Store,
     memory: Arc<MemoryGauge>,
     metrics: Rc<ShardMetrics>,
@@ -64,6 +65,7 @@ impl TokioEnv {
             start,
             shard,
             shards,
+            regions: RegionSender::new(cluster.clone(), inbox.clone()),
             cluster,
             inbox,
             links,
@@ -107,6 +109,10 @@ impl Runtime for TokioEnv {
             self.metrics.dropped.inc();
         }
         sent
+    }
+
+    fn send_to_region(&self, address: &str, message: Message) -> bool {
+        self.regions.send(address, &message)
     }
 
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()> {

@@ -9,6 +9,7 @@ mod failures;
 mod memory;
 mod outages;
 mod problems;
+mod regions;
 mod verdict;
 
 pub(crate) use verdict::Layouts;
@@ -110,7 +111,8 @@ pub(crate) fn overview(
         }
     };
     let failures = failures.as_ref().map(Failures::problem);
-    Overview { verdict, nodes, outages: Some(outages), failures, change, local }
+    let regions = regions::overview(&local, &members);
+    Overview { verdict, nodes, outages: Some(outages), failures, change, regions, local }
 }
 
 fn members<'a>(local: &'a Status, statuses: &'a [StatusResult]) -> Vec<Member<'a>> {

@@ -11,6 +11,7 @@ mod events;
 mod families;
 mod labels;
 mod node;
+mod regions;
 mod text;
 
 pub(crate) use labels::{Op, RequestResult};

@@ -42,6 +42,10 @@ fn misread(evidence: &Evidence) -> impl Iterator<Item = String> + '_ {
     // together.
     let is_claimed = evidence.claims.drained && evidence.claims.converged;
     late.filter(move |_| is_claimed).filter(settled).filter_map(|get| {
+        let canon = |record: &Record| match evidence.claims.has_regions {
+            true => canon_across_regions(record, evidence.last_writer_wins.contains(get.key.bucket())),
+            false => canon(record),
+        };
         let shown = canon(get.found.as_ref().map(|found| &found.record)?);
         let record = evidence.joined_from_homes(&get.key);
         let stored = canon(&record);
@@ -200,6 +204,14 @@ fn canon(record: &Record) -> Vec<(Dot, u64)> {
         return Vec::new();
     }
     record.siblings().iter().map(|s| (s.dot, s.checksum)).collect()
+}
+
+/// Like [`canon`], but without the tombstones that hide no value. Regions may disagree about those until their next audit.
+fn canon_across_regions(record: &Record, is_lww: bool) -> Vec<(Dot, u64)> {
+    let values = record.siblings().iter().filter(|s| s.content != Content::Tombstone);
+    let Some(latest) = values.map(|s| s.stamp).max() else { return Vec::new() };
+    let matters = |s: &&Sibling| s.content != Content::Tombstone || is_lww && s.stamp >= latest;
+    record.siblings().iter().filter(matters).map(|s| (s.dot, s.checksum)).collect()
 }
 
 type Runs<'a> = Vec<(gramme_core::Incarnation, &'a [(u64, u64)])>;

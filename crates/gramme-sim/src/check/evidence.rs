@@ -92,6 +92,10 @@ pub struct Claims {
     pub reclaimed: bool,
     /// Whether nodes replaced expired values with tombstones during the run, so that some tombstones were not written by a client.
     pub buries: bool,
+    /// Whether a region has removed values whose deletes another had forgotten, which also leaves tombstones that no client wrote.
+    pub has_region_deletes: bool,
+    /// Whether the run has regions. One of them may keep a tombstone that another has removed, until their next audit.
+    pub has_regions: bool,
     /// Whether all clocks were right and the nodes had time to replace every expired value.
     pub buried: bool,
     /// Whether at most one host ever had a wrong clock, so that the other hosts could correct it.

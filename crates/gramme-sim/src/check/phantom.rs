@@ -1,7 +1,7 @@
 //! Checks that a read never returns a write that no client made, an altered value, or a write that was refused.
 //!
 //! The exception is the tombstones with which nodes replace expired values. Each of them must have the timestamp of a value that was
-//! written to the same key with a TTL.
+//! written to the same key with a TTL. A region that has missed a delete also writes tombstones of its own.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;
@@ -22,7 +22,11 @@ const SILENCE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let known: BTreeMap<RequestId, &PutOp> =
         evidence.history.puts.iter().map(|op| (op.request, op)).collect();
-    let known = KnownWrites { by_request: known, burials: Burials::new(evidence) };
+    let known = KnownWrites {
+        by_request: known,
+        burials: Burials::new(evidence),
+        has_region_deletes: evidence.claims.has_region_deletes,
+    };
     let mut violations = Vec::new();
     // The hash, the counter, the queue and the keys of Redis clients have checkers of their own.
     let is_put_key = |key: &Key| ![hash(), counter_key(), queue_key()].contains(key) && !is_redis_key(key);
@@ -44,6 +48,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 struct KnownWrites<'a> {
     by_request: BTreeMap<RequestId, &'a PutOp>,
     burials: Burials<'a>,
+    has_region_deletes: bool,
 }
 
 /// The values that a node may have replaced with a tombstone: the writes with a TTL, by key, and all timestamps that were observed for each
@@ -94,6 +99,7 @@ fn judge(
     for sibling in record.siblings() {
         let wrong = match known.by_request.get(&sibling.request) {
             None if known.burials.contains(key, sibling) => None,
+            None if known.has_region_deletes && sibling.content == Content::Tombstone => None,
             None => Some("a write that no client made".to_string()),
             Some(op) if op.key != *key => Some(format!("{}, which belongs to another key", op.name())),
             Some(op) if !op.may_exist() => Some(format!("{}, which was refused", op.name())),

@@ -6,7 +6,7 @@
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::{Writes, replaced_by};
-use gramme_core::{Key, Record};
+use gramme_core::{Content, Key, Record, Sibling};
 
 pub const RULE: &str = "resurrection";
 
@@ -38,7 +38,8 @@ fn judge(
     key: &Key,
     record: &Record,
 ) -> Option<Violation> {
-    for sibling in record.siblings() {
+    let counts = |sibling: &&Sibling| !evidence.claims.has_regions || sibling.content != Content::Tombstone;
+    for sibling in record.siblings().iter().filter(counts) {
         let replaced = |op: &&&_| {
             let op: &crate::check::history::PutOp = op;
             let at_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);

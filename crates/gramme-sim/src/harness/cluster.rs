@@ -17,7 +17,8 @@ use bytes::Bytes;
 use gramme_core::gossip::NodeFact;
 use gramme_core::gossip::level::{LEVEL, features_of, made_with};
 use gramme_core::limits::FREEZE_MS;
-use gramme_core::{Layout, Member, NodeId, StoreId};
+use gramme_core::region::{LinkState, Region, Regions};
+use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
 use gramme_node::request::{Call, Response};
 use gramme_node::rows::KIND_DATA;
@@ -34,7 +35,8 @@ pub struct Cluster(Rc<Inner>);
 
 struct Inner {
     world: Rc<World>,
-    layout: Arc<Layout>,
+    /// The first layout of each region.
+    layouts: Vec<Arc<Layout>>,
     options: RunOptions,
     hosts: RefCell<Vec<Machine>>,
     /// Each process exit: the host and the time.
@@ -79,11 +81,13 @@ pub type OnResponse = Box<dyn FnOnce(Waited, &Response)>;
 impl Cluster {
     /// Returns a cluster whose hosts are all down.
     pub fn new(world: Rc<World>, options: &RunOptions) -> Cluster {
-        let layout = first_layout(options);
+        let layouts: Vec<_> =
+            (0..options.region_count()).map(|region| Arc::new(first_layout(options, region))).collect();
+        world.net.borrow_mut().regions = options.region_count();
         let hosts = (0..options.machines())
             .map(|host| Machine {
                 nodes: vec![None; options.shards],
-                directory: first_directory(host, &layout, options),
+                directory: first_directory(host, &layouts[options.region_of(host)], options),
                 directories: 1,
                 wiped: false,
                 needs_restart: false,
@@ -103,7 +107,7 @@ impl Cluster {
         let options = options.clone();
         let inner = Rc::new(Inner {
             world,
-            layout: Arc::new(layout),
+            layouts,
             options,
             hosts: RefCell::new(hosts),
             exits: RefCell::default(),
@@ -118,8 +122,13 @@ impl Cluster {
         &self.0.world
     }
 
-    pub fn layout(&self) -> &Arc<Layout> {
-        &self.0.layout
+    /// Returns the first layout of a host's region.
+    pub fn first_layout(&self, host: usize) -> &Arc<Layout> {
+        &self.0.layouts[self.0.options.region_of(host)]
+    }
+
+    pub fn options(&self) -> &RunOptions {
+        &self.0.options
     }
 
     /// Returns the shards of a host that are running.
@@ -178,7 +187,7 @@ impl Cluster {
             let options = Options {
                 id: node_id(host),
                 fact: self.fact(host),
-                layout: self.0.layout.clone(),
+                layout: self.first_layout(host).clone(),
                 shard,
                 shards: self.0.options.shards,
                 store,
@@ -190,6 +199,7 @@ impl Cluster {
                     expiry_after_ms: self.0.options.expiry_after_ms,
                     audit_ms: self.0.options.audit_ms,
                     scrub_ms: self.0.options.scrub_ms,
+                    region_audit_ms: REGION_AUDIT_MS,
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: true,
@@ -487,7 +497,7 @@ impl Cluster {
         let store = store_of(host, machine.directories, &self.0.options);
         machine.directories += 1;
         machine.wiped = true;
-        let others = others(host, &self.0.layout);
+        let others = others(host, self.first_layout(host));
         machine.directory = Directory::new(store, DataState::Unverified, Vec::new(), BTreeMap::new(), others);
     }
 
@@ -553,10 +563,27 @@ impl Server for Inner {
     }
 }
 
-/// Returns the layout in the cluster file.
-pub fn first_layout(options: &RunOptions) -> Layout {
-    let members = (0..options.hosts).map(|host| member(host, options)).collect();
-    Layout::first(members, options.n, options.partitions).expect("generated options give a valid layout")
+/// Returns the layout in the cluster file of a region.
+pub fn first_layout(options: &RunOptions, region: usize) -> Layout {
+    let hosts = (0..options.hosts).filter(|&host| options.region_of(host) == region);
+    let first =
+        Layout::first(hosts.map(|host| member(host, options)).collect(), options.n, options.partitions);
+    let is_linked = |other: &usize| {
+        *other != region && options.regions.is_some_and(|regions| regions.are_linked || *other == 0)
+    };
+    let link = |regions: Regions, other: usize| {
+        let (id, addresses) = (RegionId(node_id(other).0), vec![member(other, options).address]);
+        regions.with(
+            &region_name(region),
+            Region { id, name: region_name(other), state: LinkState::Linked, addresses },
+        )
+    };
+    let regions = (0..options.region_count()).filter(is_linked).try_fold(Regions::default(), link);
+    first.expect("generated options give a valid layout").with_regions(regions.expect("a few regions"))
+}
+
+pub fn region_name(region: usize) -> String {
+    format!("r{region}")
 }
 
 fn others(host: usize, layout: &Layout) -> BTreeSet<NodeId> {
@@ -593,10 +620,12 @@ fn member(host: usize, options: &RunOptions) -> Member {
         name: name(host),
         address: format!("{}:7402", name(host)),
         http: format!("{}:7400", name(host)),
-        zone: format!("z{}", host % options.zones.max(1)),
+        zone: format!("z{}", host / options.region_count() % options.zones.max(1)),
         weight: 1,
     }
 }
 
 /// The maximum size of one shard's hints, in bytes. No run reaches it.
 const HINT_BYTES_MAX: u64 = 1 << 30;
+/// The time in which regions audit each other. It is long enough that most runs converge without an audit.
+const REGION_AUDIT_MS: u64 = 200_000;

@@ -9,7 +9,9 @@
 //! No client reads between the work and the dump, so that read repair cannot hide what the checkers look for. Runs with [`Healer::Reads`]
 //! test the opposite: anti-entropy is off, and one read of each key must repair it.
 
-use crate::check::evidence::{Claims, Dump, Evidence, RingHistory};
+mod regions;
+
+use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
 use crate::check::history::{History, PutOp};
 use crate::check::{convergence, ring};
 use crate::harness::cluster::Cluster;
@@ -49,6 +51,8 @@ use std::sync::Arc;
 /// The phases of one run of a plan, and their shared state.
 pub struct Course<'a> {
     plan: &'a Plan,
+    /// The region whose layouts and disks are examined.
+    region: usize,
     world: Rc<World>,
     cluster: Cluster,
     keys: Rc<Vec<Key>>,
@@ -76,6 +80,7 @@ impl<'a> Course<'a> {
         let redis = Phases::new(plan, &cluster);
         Course {
             plan,
+            region: 0,
             world,
             cluster,
             keys: Rc::new(keys),
@@ -101,6 +106,9 @@ impl<'a> Course<'a> {
         let mut facts = Facts { worked_until: self.world.now(), tombstones, ..Facts::default() };
         self.heal();
         self.advance(self.now_ms() + self.plan.knobs.linger_ms);
+        if self.plan.knobs.regions.is_some() {
+            return Some(self.finish_regions(facts)).filter(|_| self.world.fatal_error().is_none());
+        }
         let mut unread = Vec::new();
         match self.plan.knobs.healer {
             Healer::Exchange => facts.converged_ms = self.converge(),
@@ -154,7 +162,7 @@ impl<'a> Course<'a> {
             forgotten_by: self.forgotten_by(&history),
             last_writer_wins: BTreeSet::from([LWW.to_string()]),
             ring: RingHistory {
-                first: self.cluster.layout().clone(),
+                first: self.first_layout().clone(),
                 by_decree: self.layouts.take(),
                 lost: self.lost().into_iter().map(node_id).collect(),
                 changes_n: self.plan.faults.iter().any(|timed| timed.fault.changes_n()),
@@ -168,6 +176,7 @@ impl<'a> Course<'a> {
         (0..self.plan.knobs.machines()).for_each(|host| self.cluster.start(host));
         self.advance(CONNECT_MS);
         self.spawn_settings();
+        self.spawn_commands_in();
         self.spawn_clients();
         for timed in &self.plan.faults {
             self.advance(timed.at_ms);
@@ -189,16 +198,32 @@ impl<'a> Course<'a> {
         self.cluster.heal(&self.lost());
     }
 
-    /// Returns the hosts that were declared lost.
+    /// Returns the hosts that were declared lost, alone or with their region.
     fn lost(&self) -> BTreeSet<usize> {
-        let dumps: Vec<Dump> = (0..self.plan.knobs.machines()).map(|host| dump(&self.world, host)).collect();
-        let lost = ring::lost(&ring::newest(self.cluster.layout(), &dumps));
-        lost.into_iter().filter_map(host_of).collect()
+        let (options, mut lost) = (&self.plan.knobs, BTreeSet::new());
+        for region in (0..options.region_count()).map(|region| self.for_region(region)) {
+            let dumps: Vec<Dump> = region.hosts().map(|host| dump(&self.world, host)).collect();
+            let chain = ring::newest(region.first_layout(), &dumps);
+            lost.extend(ring::lost(&chain).into_iter().filter_map(host_of));
+            lost.extend(
+                (0..options.machines())
+                    .filter(|&host| regions::is_removed(chain.head().1, options.region_of(host))),
+            );
+        }
+        lost
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = usize> {
+        (self.region..self.plan.knobs.machines()).step_by(self.plan.knobs.region_count())
+    }
+
+    fn first_layout(&self) -> &Arc<Layout> {
+        self.cluster.first_layout(self.region)
     }
 
     /// Returns the newest layout that any node knows.
     fn layout(&self) -> Arc<Layout> {
-        ring::newest(self.cluster.layout(), &self.dumps()).head().1.clone()
+        ring::newest(self.first_layout(), &self.dumps()).head().1.clone()
     }
 
     fn asker(&self) -> FinalReader<'_> {
@@ -210,7 +235,7 @@ impl<'a> Course<'a> {
     /// Waits, with no clients running, until the nodes have finished every committed ring change.
     fn await_ring(&self) {
         let until = self.now_ms() + CONVERGE_MS;
-        let is_changing = || !ring::differences(self.cluster.layout(), &self.dumps()).is_empty();
+        let is_changing = || !ring::differences(self.first_layout(), &self.dumps()).is_empty();
         while self.plan.knobs.spares > 0 && self.now_ms() < until && is_changing() {
             self.advance(self.now_ms() + POLL_MS);
         }
@@ -218,7 +243,7 @@ impl<'a> Course<'a> {
 
     /// Records every layout that any node knows, by number.
     fn record_layouts(&self) {
-        if self.plan.knobs.spares == 0 {
+        if self.plan.knobs.spares == 0 || self.plan.knobs.regions.is_some() {
             return;
         }
         let mut by_decree = self.layouts.borrow_mut();
@@ -248,7 +273,7 @@ impl<'a> Course<'a> {
     /// homes still differ at the end, the checkers report it.
     fn converge(&self) -> Option<u64> {
         let began = self.now_ms();
-        let first = self.cluster.layout();
+        let first = self.first_layout();
         while self.now_ms() < began + CONVERGE_MS && self.world.fatal_error().is_none() {
             let hosts = 0..self.plan.knobs.machines();
             let idle = hosts
@@ -291,9 +316,9 @@ impl<'a> Course<'a> {
     }
 
     fn dumps(&self) -> Vec<Dump> {
-        let hosts = (0..self.plan.knobs.machines()).filter(|&host| !self.cluster.is_away(host));
+        let hosts = self.hosts().filter(|&host| !self.cluster.is_away(host));
         let dumps: Vec<Dump> = hosts.map(|host| dump(&self.world, host)).collect();
-        let first = self.cluster.layout();
+        let first = self.first_layout();
         let chain = ring::newest(first, &dumps);
         let was_lost = |dump: &Dump| host_of(dump.node).is_some_and(|host| self.cluster.was_lost(host));
         let is_stranger = |dump: &Dump| ring::is_stranger(&chain, first, dump, &dumps, was_lost(dump));
@@ -356,6 +381,8 @@ impl<'a> Course<'a> {
         let claims = Claims {
             time_known,
             buries,
+            has_regions: self.plan.knobs.regions.is_some(),
+            has_region_deletes: self.counted("region delete applied") > 0,
             buried,
             steady_clocks,
             has_unknown_damaged_key,
@@ -595,6 +622,8 @@ pub struct Facts {
     pub counts: BTreeMap<&'static str, u64>,
     /// The number of keys for which a disk held nothing but tombstones when the faults ended, over all disks.
     pub tombstones: usize,
+    /// In a run with regions, the violations in all of them.
+    pub region_violations: Option<Vec<Violation>>,
 }
 
 /// Returns the durable contents of a host's disk.

@@ -3,6 +3,7 @@
 use crate::check;
 use crate::check::evidence::{Evidence, Violation};
 use crate::harness::course::{Course, Facts, RIGHT_CLOCK_MS};
+use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis;
 use crate::workload::nemesis::{Fault, TimedFault};
 use crate::workload::options::RunOptions;
@@ -102,6 +103,14 @@ impl Plan {
         {
             report("a node reported silent data loss at a home, but there was none");
         }
+        let parks = |timed: &TimedFault| {
+            matches!(timed.fault, Fault::Order { order: AdminCommand::ParkRegion { .. }, .. })
+        };
+        if was_raised("region delete applied")
+            && !self.faults.iter().any(|timed| parks(timed) || forgets(timed))
+        {
+            report("a region had forgotten a delete that a linked region had not seen");
+        }
         violations
     }
 
@@ -136,7 +145,7 @@ impl Plan {
         if let Some((evidence, facts)) = &ended
             && violations.is_empty()
         {
-            violations = check::all(evidence);
+            violations = facts.region_violations.clone().unwrap_or_else(|| check::all(evidence));
             violations.extend(needless_repairs(facts).filter(|_| evidence.claims.drained));
             violations.extend(facts.wrong_trees.iter().map(|text| Violation::new("trees", text.clone())));
             violations.extend(facts.wrong_sizes.iter().map(|text| Violation::new("sizes", text.clone())));
@@ -145,6 +154,8 @@ impl Plan {
         violations.extend(self.false_alarms(&world));
         let (polls, events) = (world.polls(), world.events());
         let ring = if options.spares > 0 { POLLS_MAX } else { 0 };
+        // With regions, each shard looks for writes to push 50 times a second, and tombstones take a minute to go.
+        let ring = ring + options.regions.map_or(0, |_| 4 * POLLS_MAX);
         let redis = options.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
         let cache = options.cache.as_ref().map_or(0, |cache| (cache.clients * cache.requests) as u64);
         let redis = redis + cache * PER_REDIS_REQUEST_MAX;

@@ -30,6 +30,9 @@ pub struct WalkArguments {
     /// Let clients change sets
     #[arg(long, conflicts_with = "counts")]
     pub sets: bool,
+    /// Walk over two or three regions that are linked and parked
+    #[arg(long, conflicts_with_all = ["counts", "sets", "silent", "calm"])]
+    pub regions: bool,
     /// Print every step; meant for a single walk
     #[arg(long)]
     pub trace: bool,
@@ -37,8 +40,8 @@ pub struct WalkArguments {
 
 /// Runs the command and prints the results. Fails if a walk broke an invariant.
 pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
-    let WalkArguments { silent: silent_loss, calm, counts, sets, .. } = *arguments;
-    let options = Options { silent_loss, calm, counts, sets };
+    let WalkArguments { silent: silent_loss, calm, counts, sets, regions, .. } = *arguments;
+    let options = Options { silent_loss, calm, counts, sets, regions };
     if arguments.trace {
         let (outcome, lines) = trace(arguments.first_seed, arguments.steps, options);
         lines.iter().for_each(|line| println!("{line}"));

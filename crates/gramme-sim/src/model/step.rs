@@ -11,6 +11,9 @@ pub(super) fn walk(
     options: Options,
     trace: Option<&mut Vec<String>>,
 ) -> Result<Tally, Violation> {
+    if options.regions {
+        return super::regions::walk(seed, steps, trace);
+    }
     let mut world = World::new(seed, trace);
     if options.counts {
         (world.counts, world.clients_retry) = (true, false);

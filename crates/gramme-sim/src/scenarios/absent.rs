@@ -129,7 +129,7 @@ fn bystander(s: &mut Script) -> usize {
 
 /// Returns the hosts that share no partition with the member that is replaced.
 fn bystanders(options: &RunOptions) -> Vec<usize> {
-    let layout = first_layout(options);
+    let layout = first_layout(options, 0);
     let partitions = (0..layout.partitions() as u16).map(PartitionId);
     let moving: Vec<PartitionId> =
         partitions.filter(|&partition| layout.is_home(partition, node_id(OLD))).collect();

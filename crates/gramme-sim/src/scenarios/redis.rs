@@ -220,7 +220,7 @@ pub(super) const FAULTS: Scenario = Scenario {
 };
 
 /// Configures a cluster with R + W > N, no straggling messages, and only Redis clients.
-fn healthy(options: &mut RunOptions, rng: &mut Rng, length_ms: u64, requests: usize) {
+pub(super) fn healthy(options: &mut RunOptions, rng: &mut Rng, length_ms: u64, requests: usize) {
     options.hosts = rng.pick(&[3, 3, 4, 5]);
     options.zones = rng.pick(&[1, 3]);
     (options.n, options.r, options.w) =

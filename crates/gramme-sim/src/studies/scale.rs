@@ -141,7 +141,7 @@ fn run(seed: u64, cluster: &Cluster, nodes: usize) -> Result<Point, String> {
     traffic_of(SETTLE_S);
     let (spread_s, finished_s) = join(cluster, nodes)?;
     let (acknowledged, lost) = load.stop_and_verify();
-    let partitions = cluster.layout().partitions();
+    let partitions = cluster.first_layout(0).partitions();
     Ok(Point { nodes, partitions, idle, loaded, requests, spread_s, finished_s, acknowledged, lost })
 }
 

@@ -6,24 +6,31 @@
 //!
 //! The administrators do not check whether a command makes sense. Nodes must decline what cannot be done.
 
-use crate::harness::cluster::{CallResult, Cluster};
+use crate::harness::cluster::{CallResult, Cluster, region_name};
 use crate::workload::nemesis::{BEGIN_MS, Fault, TimedFault};
 use crate::workload::options::RunOptions;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
-use gramme_node::request::{Call, ChangeRequest, Request, Response};
+use gramme_node::request::{Call, ChangeRequest, RegionChange, Request, Response};
 use serde::{Deserialize, Serialize};
 
 /// An admin command. Machines are identified by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminCommand {
     /// Stages the join of a machine.
-    Join { node: usize, weight: u32 },
+    Join {
+        node: usize,
+        weight: u32,
+    },
     /// Stages the departure of a member, which hands over its data.
-    Leave { node: usize },
+    Leave {
+        node: usize,
+    },
     /// Stages declaring a member lost.
-    Lost { node: usize },
+    Lost {
+        node: usize,
+    },
     /// Stages replacing a member with a machine. This also declares the member lost if it is down.
     Replace {
         /// The member that leaves.
@@ -34,11 +41,32 @@ pub enum AdminCommand {
         force: bool,
     },
     /// Stages a new weight for a member.
-    Weight { node: usize, weight: u32 },
+    Weight {
+        node: usize,
+        weight: u32,
+    },
     /// Stages a new zone for a member.
-    Zone { node: usize, zone: usize },
+    Zone {
+        node: usize,
+        zone: usize,
+    },
     /// Stages a new N.
-    Copies { n: usize },
+    Copies {
+        n: usize,
+    },
+    /// Stages a change of the link with another region.
+    AddRegion {
+        region: usize,
+    },
+    ParkRegion {
+        region: usize,
+    },
+    ReturnRegion {
+        region: usize,
+    },
+    RemoveRegion {
+        region: usize,
+    },
     /// Removes all staged changes.
     Unstage,
     /// Fetches the plan and commits it.
@@ -66,6 +94,12 @@ impl AdminCommand {
                 ChangeRequest::Zone { node: name(node), zone: format!("z{zone}") }
             }
             AdminCommand::Copies { n } => ChangeRequest::Copies { n },
+            AdminCommand::AddRegion { region } => region_change(region, RegionChange::Add),
+            AdminCommand::ParkRegion { region } => region_change(region, RegionChange::Park),
+            AdminCommand::ReturnRegion { region } => region_change(region, RegionChange::Return),
+            AdminCommand::RemoveRegion { region } => {
+                region_change(region, RegionChange::Remove { lost: true })
+            }
             AdminCommand::Unstage => return Some(Request::Unstage),
             AdminCommand::Abort => return Some(Request::Abort),
             AdminCommand::Commit | AdminCommand::Force => return None,
@@ -83,6 +117,10 @@ impl AdminCommand {
             _ => "ring staged",
         }
     }
+}
+
+fn region_change(region: usize, change: RegionChange) -> ChangeRequest {
+    ChangeRequest::Region { region: region_name(region), change }
 }
 
 /// Sends a command to a host, and retries for a while if the node declines. If the host does not respond, the next attempt goes to the next
@@ -103,7 +141,10 @@ pub async fn execute(cluster: Cluster, first: usize, command: AdminCommand) {
                 return;
             }
             CommandResult::Declined(_) => world.log.borrow_mut().count("ring declined"),
-            CommandResult::NoResponse => host = (host + 1) % world.host_count(),
+            CommandResult::NoResponse => {
+                let next = host + cluster.options().region_count();
+                host = if next < world.host_count() { next } else { cluster.options().region_of(host) };
+            }
         }
         if world.now() >= until {
             return;

@@ -387,7 +387,9 @@ pub(crate) async fn attempt(
     request: Request,
     on_response: OnResponse,
 ) -> AttemptResult {
-    let call = pin!(cluster.call(host, Call::new(options.request_ms, request), on_response));
+    let regions = options.regions.filter(|regions| regions.are_writes_confirmed).map(|_| 1);
+    let call =
+        pin!(cluster.call(host, Call { regions, ..Call::new(options.request_ms, request) }, on_response));
     let timeout = pin!(Sleep::span(cluster.world().clone(), options.attempt_ms * 1_000_000));
     match select(call, timeout).await {
         Either::Left((CallResult::Answered(response), _)) => AttemptResult::Answered(response),

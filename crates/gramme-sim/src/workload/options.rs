@@ -124,6 +124,19 @@ pub struct RunOptions {
     /// Whether the cluster uses the newest format level, as a new one does. Runs with caches always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newest_formats: bool,
+    /// The regions, which only scenarios have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<RegionOptions>,
+}
+
+/// How the hosts of a run are divided into regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionOptions {
+    pub count: usize,
+    /// Whether all regions are linked from the start. Otherwise the first knows of none, and the others ask it to link them.
+    pub are_linked: bool,
+    /// Whether a write counts as acknowledged only once another region has confirmed it.
+    pub are_writes_confirmed: bool,
 }
 
 /// How the homes of a key converge after the faults.
@@ -279,6 +292,7 @@ impl RunOptions {
             redis: None,
             cache: None,
             newest_formats: false,
+            regions: None,
         };
         options.draw_ring(seed, loses);
         options.draw_fields(seed);
@@ -350,6 +364,14 @@ impl RunOptions {
     /// Returns the number of all hosts: the first members, and the hosts that ask to join.
     pub fn machines(&self) -> usize {
         self.hosts + self.spares
+    }
+
+    pub fn region_count(&self) -> usize {
+        self.regions.map_or(1, |regions| regions.count)
+    }
+
+    pub fn region_of(&self, host: usize) -> usize {
+        host % self.region_count()
     }
 
     /// Whether a node or a disk may be lost, so that a write with a single copy may be lost.

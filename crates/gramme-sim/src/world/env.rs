@@ -86,6 +86,11 @@ impl Runtime for SimEnv {
         self.is_alive() && self.world.send(self.host, to, &message)
     }
 
+    fn send_to_region(&self, address: &str, message: Message) -> bool {
+        let number = address.strip_prefix('n').and_then(|rest| rest.split(':').next()?.parse().ok());
+        number.is_some_and(|number| self.send(NodeId(number), message))
+    }
+
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()> {
         if !self.is_alive() {
             return Poll::Pending;
@@ -123,7 +128,10 @@ impl Runtime for SimEnv {
 
     fn publish(&self, _: Subject, channel: &Bytes, message: &Bytes) {
         let (channel, message) = (String::from_utf8_lossy(channel), String::from_utf8_lossy(message));
-        self.world.published.borrow_mut().push(format!("{channel} {message}"));
+        // The first region runs the commands, and the others only repeat its messages.
+        if self.world.net.borrow().is_same_region(self.host, 0) {
+            self.world.published.borrow_mut().push(format!("{channel} {message}"));
+        }
     }
 
     fn notifications(&self) -> gramme_core::notifications::Notifications {

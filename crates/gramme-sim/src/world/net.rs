@@ -101,6 +101,8 @@ pub struct Net {
     profile: NetProfile,
     faults: NetFaults,
     hosts: usize,
+    /// Host h is in region h modulo this number.
+    pub regions: usize,
     pairs: Vec<Pair>,
     cut: Vec<bool>,
     /// For each pair of hosts, whether the first refuses connections with the second.
@@ -127,6 +129,7 @@ impl Net {
             profile,
             faults: NetFaults::default(),
             hosts,
+            regions: 1,
             pairs: vec![Pair::default(); hosts * hosts],
             cut: vec![false; hosts * hosts],
             shut: vec![false; hosts * hosts],
@@ -362,7 +365,12 @@ impl Net {
         if self.faults.slower_by > 0 {
             self.count_fault("fault: slow network");
         }
-        us * 1000 * u64::from(slow) * u64::from(1 + self.faults.slower_by)
+        let between_regions = if self.is_same_region(from, to) { 0 } else { BETWEEN_REGIONS_NS };
+        between_regions + us * 1000 * u64::from(slow) * u64::from(1 + self.faults.slower_by)
+    }
+
+    pub fn is_same_region(&self, one: usize, other: usize) -> bool {
+        one % self.regions == other % self.regions
     }
 
     fn count_fault(&mut self, kind: &'static str) {
@@ -395,6 +403,9 @@ impl Net {
         self.rng.between(200_000_000, 4_000_000_000)
     }
 }
+
+/// The latency that a frame between two regions has on top of the usual one, in nanoseconds.
+const BETWEEN_REGIONS_NS: u64 = 50_000_000;
 
 /// Returns the index of `host` in the two views of a pair: 0 for the lower number.
 fn side(host: usize, peer: usize) -> usize {

@@ -307,6 +307,8 @@ pub enum Reason {
     Unproven(u32),
     /// The key is locked, or this node is not its primary. The door then runs the command in a round.
     Locked,
+    /// The request needs another region, which has not answered; the text says which.
+    Region(String),
 }
 
 impl Reason {
@@ -325,6 +327,7 @@ impl Reason {
             | Reason::Void
             | Reason::StaleLayout
             | Reason::Locked
+            | Reason::Region(_)
             | Reason::Unproven(_) => true,
             Reason::TooManySiblings(_)
             | Reason::SiblingsTooLarge(_)
@@ -342,7 +345,7 @@ impl Reason {
     pub fn as_str(&self) -> &'static str {
         match self {
             // These share one code, since clients handle them in the same way.
-            Reason::Unavailable | Reason::Unproven(_) | Reason::Locked => "unavailable",
+            Reason::Unavailable | Reason::Unproven(_) | Reason::Locked | Reason::Region(_) => "unavailable",
             Reason::Stale => "stale",
             Reason::Overloaded => "overloaded",
             Reason::Frozen => "frozen",
@@ -405,7 +408,7 @@ impl fmt::Display for Reason {
                     "the value has {bytes} bytes, but its bucket allows {max}: see value_bytes_max of the bucket"
                 )
             }
-            Reason::Disk(cause) | Reason::OutOfMemory(cause) => write!(f, "{cause}"),
+            Reason::Disk(cause) | Reason::OutOfMemory(cause) | Reason::Region(cause) => write!(f, "{cause}"),
             Reason::Invalid(message) => write!(f, "{message}"),
             Reason::WrongType => {
                 write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")

@@ -135,4 +135,6 @@ pub enum PeerReply {
     },
     /// Reply to `Paxos`, sent only once the acceptor's state is durable.
     Paxos(Box<Reply>),
+    /// Reply to a request from another region.
+    Region(Box<super::RegionReply>),
 }

@@ -345,6 +345,10 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(19);
             w.slice(cause.as_bytes());
         }
+        Reason::Region(cause) => {
+            w.u8(21);
+            w.slice(cause.as_bytes());
+        }
     }
 }
 
@@ -376,6 +380,7 @@ pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         18 => Reason::Unproven(detail.u32()?),
         19 => Reason::OutOfMemory(text(&mut detail)?),
         20 => Reason::Locked,
+        21 => Reason::Region(text(&mut detail)?),
         _ => Reason::Unavailable,
     })
 }

@@ -1,5 +1,5 @@
-//! The [`Field`] trait, which encodes the types in the messages of rounds. A struct is encoded as its fields in order, and an enum as a tag
-//! byte followed by the variant's fields.
+//! The [`Field`] trait, which encodes the types in the messages of rounds and regions. A struct is encoded as its fields in order, and an enum
+//! as a tag byte followed by the variant's fields.
 
 use super::client::{read_failure, read_put, read_reason, write_failure, write_put, write_reason};
 use super::source::Source;
@@ -10,12 +10,13 @@ use crate::transact::Receipt;
 use crate::{Failure, Put, Reason, Replicated};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
+use gramme_core::closed::{Closed, read_closed, write_closed};
 use gramme_core::codec::{Mark, read_clock, read_sibling, write_clock, write_sibling};
 use gramme_core::collection::{Kind, elements_of};
 use gramme_core::gossip::Entry;
-use gramme_core::seen::write_seen;
+use gramme_core::seen::{SeenRow, read_row, write_row, write_seen};
 use gramme_core::{
-    Clock, Content, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, Seen, Sibling, Stamp,
+    Clock, Content, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, RegionId, Seen, Sibling, Stamp,
 };
 use std::sync::Arc;
 
@@ -94,6 +95,9 @@ fields! { value, w, r;
     String: w.slice(value.as_bytes()), r.r.text()?.to_owned();
     Key: w.slice(value.as_bytes()), r.key()?;
     NodeId: w.u64(value.0), NodeId(r.r.u64()?);
+    RegionId: w.u64(value.0), RegionId(r.r.u64()?);
+    SeenRow: w.core(|w| write_row(w, value)), read_row(&mut r.r)?;
+    Closed: w.core(|w| write_closed(w, value)), read_closed(&mut r.r)?;
     Incarnation: w.u64(value.0), Incarnation(r.r.u64()?);
     Stamp: w.u64(value.0), Stamp(r.r.u64()?);
     PartitionId: w.u16(value.0), PartitionId(r.u16()?);

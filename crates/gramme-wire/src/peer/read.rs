@@ -129,6 +129,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             fence: read_fence(r)?,
         },
         ENDS => PeerRequest::Ends { ends: read_closed(&mut r.r)? },
+        REGION => PeerRequest::Region(Field::read(r)?),
         PAXOS => PeerRequest::Paxos(Box::new(read_request(&mut r.r)?)),
         _ => return Ok(None),
     }))
@@ -196,6 +197,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
             ends: read_closed(&mut r.r)?,
         },
         FREEZE_REPLY => PeerReply::Freeze { frozen: r.flag()?, seen: read_row(&mut r.r)? },
+        REGION_REPLY => PeerReply::Region(Field::read(r)?),
         PAXOS_REPLY => PeerReply::Paxos(Box::new(read_reply(&mut r.r)?)),
         _ => return Ok(None),
     }))

@@ -20,7 +20,6 @@ structs! {
     Term { number, node, layout }
     Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
     Watched { key, has_value, tag }
-    Ran { replies, end, steps, receipts }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
     Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys }
@@ -56,6 +55,29 @@ enums! {
     Read { 0 => Nothing, 1 => Presence, 2 => Value, }
     Refused { 0 => All, 1 => Growth, 2 => Additions, }
     Latest { 0 => Nothing, 1 => Write(dot), 2 => Unknown, }
+}
+
+/// The byte that introduces [`Ran::unconfirmed`], which is omitted if it is empty. No [`End`] has this tag.
+const UNCONFIRMED: u8 = 128;
+
+impl Field for Ran {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.replies.write(w);
+        if !self.unconfirmed.is_empty() {
+            w.u8(UNCONFIRMED);
+            self.unconfirmed.write(w);
+        }
+        self.end.write(w);
+        self.steps.write(w);
+        self.receipts.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Ran, WireError> {
+        let replies = Field::read(r)?;
+        let unconfirmed = if r.r.skip_if(UNCONFIRMED) { Field::read(r)? } else { Vec::new() };
+        let (end, steps, receipts) = Field::read(r)?;
+        Ok(Ran { replies, end, steps, receipts, unconfirmed })
+    }
 }
 
 impl Field for Command {

@@ -2,7 +2,7 @@
 //! confirmations.
 
 use crate::Done;
-use gramme_core::{Incarnation, PartitionId};
+use gramme_core::{Dot, Incarnation, PartitionId};
 
 /// The writes of one incarnation with sequence numbers from `first` to `last`. The range may include other clients' writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,11 @@ impl Receipt {
     /// Where the writes were coordinated.
     pub fn source(&self) -> (PartitionId, Incarnation) {
         (self.partition, self.incarnation)
+    }
+
+    /// The latest of the writes. Its number is 0 if the receipt names none.
+    pub fn last_dot(&self) -> Dot {
+        Dot { incarnation: self.incarnation, n: self.last }
     }
 
     /// Merges this receipt into a sorted list that has one receipt for each source.

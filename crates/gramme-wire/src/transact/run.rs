@@ -3,11 +3,11 @@
 use super::Receipt;
 use crate::resp::Reply;
 use bytes::Bytes;
-use gramme_core::Key;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::collection::Kind;
 use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::DRAFT_BYTES_MAX;
+use gramme_core::{Dot, Key};
 use std::sync::Arc;
 
 /// A command, a MULTI block, or consecutive commands of a pipeline.
@@ -69,6 +69,8 @@ pub struct Ran {
     pub steps: Vec<String>,
     /// The writes of these commands, for WAIT.
     pub receipts: Vec<Receipt>,
+    /// Those of the writes that other regions must confirm before the door replies.
+    pub unconfirmed: Vec<(Key, Dot)>,
 }
 
 /// Why the run stopped. If some commands did not run, the door may send those again.
@@ -145,7 +147,7 @@ impl Command {
 
 impl Ran {
     pub fn new(replies: Vec<Reply>, end: End) -> Ran {
-        Ran { replies, end, steps: Vec::new(), receipts: Vec::new() }
+        Ran { replies, end, steps: Vec::new(), receipts: Vec::new(), unconfirmed: Vec::new() }
     }
 
     pub fn is_aborted(&self) -> bool {

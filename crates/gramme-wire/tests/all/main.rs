@@ -9,5 +9,6 @@ mod handshake;
 mod messages;
 mod operations;
 mod pubsub;
+mod regions;
 mod resp;
 mod rounds;

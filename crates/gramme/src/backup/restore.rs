@@ -19,6 +19,7 @@ use crate::support::nodes::Nodes;
 use crate::support::output::{counted, grouped, print_json, print_text, remark};
 use crate::support::progress::Progress;
 use clap::Args;
+use gramme_api::regions::{Link, Region};
 use gramme_api::restore::RestoreReport;
 use gramme_api::settings::{Bucket, Buckets};
 use gramme_client::{Back, Client, Kind, Restoring};
@@ -160,7 +161,16 @@ impl Restore {
                 && !has(name)
                 && (self.bucket.is_empty() || self.bucket.iter().any(|bucket| bucket == name))
             {
-                client.set_bucket(name, settings).await?;
+                let mut settings = settings.clone();
+                if let Some(region) = &saved.commands_in
+                    && !has_region(client, region).await?
+                {
+                    remark(&format!(
+                        "bucket {name} is restored without commands_in, since this cluster has no region {region}"
+                    ));
+                    settings["commands_in"] = json!(null);
+                }
+                client.set_bucket(name, &settings).await?;
             }
         }
         Ok(())
@@ -292,3 +302,10 @@ const CHUNK_BYTES: usize = 512 << 10;
 const ATTEMPTS_MAX: u32 = 6;
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(400);
 const REASONS_MAX: usize = 10;
+
+/// Whether the cluster is the region of this name, or has linked or parked it.
+async fn has_region(client: &Client, name: &str) -> Result<bool, Failure> {
+    let status = super::status(client).await?;
+    let is_named = |region: &Region| region.name == name && region.link != Link::Asking;
+    Ok(status.region == name || status.regions.iter().any(is_named))
+}

@@ -5,7 +5,7 @@ mod authority;
 mod files;
 mod info;
 
-pub(crate) use authority::{Authority, CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY};
+pub(crate) use authority::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_DAYS, NODE_KEY};
 pub(crate) use files::{Secrecy, write_new};
 
 use crate::support::failure::Failure;

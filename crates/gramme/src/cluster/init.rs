@@ -7,6 +7,7 @@
 mod directory;
 mod list;
 mod operator;
+mod region;
 mod steps;
 
 use super::SETTINGS_FILE;
@@ -23,12 +24,14 @@ use gramme_server::cluster_file::ClusterFile;
 use gramme_server::partitions::ClusterSize;
 use list::{NodeSpec, check_reachable, from_hosts, host_of, read_list, shares_a_machine};
 use operator::{OPERATOR, Operator, add_to_profile};
+use region::RegionFlags;
+pub(crate) use region::linked_region;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --nodes nodes.toml --expect-nodes 100 --cores 16\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
+    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --nodes nodes.toml --expect-nodes 100 --cores 16\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n  gramme cluster init --nodes eu.toml --region eu --of us=shop --out shop-eu\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
 )]
 pub(super) struct Init {
     /// The machines, as IP addresses or names at which they reach each other. Their nodes are named n1, n2 and so on, and use ports 7400 to
@@ -44,7 +47,7 @@ pub(super) struct Init {
     /// Add nodes to the cluster in --out: they ask to join when they start
     #[arg(long, conflicts_with_all = ["n", "partitions", "expect_nodes", "cores"])]
     add: bool,
-    /// The replication factor: the number of copies of each key; cannot be changed later
+    /// The replication factor: the number of copies of each key; `gramme cluster copies` changes it later
     #[arg(long, default_value_t = 3)]
     n: usize,
     /// The most nodes that you expect the cluster to have, which determines the number of partitions [default: those listed]
@@ -56,6 +59,8 @@ pub(super) struct Init {
     /// How many partitions the ring has, a power of two; cannot be changed later [default: 256, or more for a large cluster]
     #[arg(long, value_name = "Q")]
     partitions: Option<usize>,
+    #[command(flatten)]
+    region: RegionFlags,
     /// Where to write a directory for each node
     #[arg(long, value_name = "DIR", default_value = ".", value_parser = crate::support::paths::whole())]
     out: PathBuf,
@@ -74,7 +79,12 @@ impl Init {
         let members = specs.iter().map(NodeSpec::member).collect::<Result<Vec<_>, _>>()?;
         let prefix = self.nodes.as_ref().map(|file| format!("{}: ", file.display())).unwrap_or_default();
         let size = self.expected_size(specs.len())?;
-        let partitions = self.partitions.unwrap_or(size.partitions() as usize);
+        let origin = self.region.origin()?;
+        if let Some(origin) = &origin {
+            origin.check(&specs, self.partitions)?;
+        }
+        let inherited = origin.as_ref().map(|origin| origin.file.layout.partitions());
+        let partitions = inherited.or(self.partitions).unwrap_or(size.partitions() as usize);
         let mut layout = Layout::first(members, self.n, partitions).map_err(|error| {
             let reason = match error {
                 BadLayout::TooFewMembers { members, n } => format!(
@@ -97,11 +107,16 @@ impl Init {
             ));
         }
         self.refuse_existing(&specs, !is_local)?;
-        let file = ClusterFile::create(layout)
+        let mut file = ClusterFile::create(layout)
             .map_err(|e| Failure::failed(format!("no cluster id could be generated: {e}")))?;
+        if let Some(origin) = &origin {
+            file.secret = origin.file.secret;
+            file.layout = file.layout.with_regions(origin.regions.clone());
+        }
+        let shared = origin.as_ref().and_then(|origin| origin.operator.as_deref());
         let operator = match is_local {
             true => None,
-            false => Some(Operator::create(&self.out.join(OPERATOR), &file, &specs)?),
+            false => Some(Operator::create(&self.out.join(OPERATOR), &file, &specs, shared)?),
         };
         for node in &specs {
             let member = file.layout.members().iter().find(|member| member.name == node.name);
@@ -109,11 +124,14 @@ impl Init {
             self.directory(node, id, &file, &[], &self.host).write(operator.as_ref())?;
         }
         if size.partitions() > partitions as u64 && size.outgrows(partitions as u64).is_some() {
+            let advice = match origin {
+                Some(_) => "all regions must have the same number".to_string(),
+                None => format!("leave --partitions out to get {}", size.partitions()),
+            };
             remark(&format!(
-                "warning  {partitions} partitions are too few for an even load on {} with {}: leave --partitions out to get {}",
+                "warning  {partitions} partitions are too few for an even load on {} with {}: {advice}",
                 counted(size.nodes, "node", "nodes"),
                 counted(size.shards, "core", "cores"),
-                size.partitions()
             ));
         }
         if self.json {
@@ -122,12 +140,16 @@ impl Init {
         print(&file)?;
         if is_local || shares_a_machine(&specs) {
             let directory = self.out.join(&specs[0].name);
-            return print_text(&format!(
+            print_text(&format!(
                 "\nCopy each directory to its node, and start it there, for example\n  gramme server --config {}",
                 directory.join(SETTINGS_FILE).display()
-            ));
+            ))?;
+        } else if origin.is_some() {
+            print_text(&steps::to_deploy(&self.out, &specs))?;
+        } else {
+            print_text(&steps::to_start(&self.out, &specs))?;
         }
-        print_text(&steps::to_start(&self.out, &specs))
+        origin.map_or(Ok(()), |origin| print_text(&origin.next_steps(&self.out, &specs)))
     }
 
     /// Returns the size that a cluster that starts with `listed` nodes is expected to reach.

@@ -46,6 +46,9 @@ fn render(plan: &plan::Plan, with_moves: bool) -> String {
     if with_moves && !plan.moves.is_empty() {
         text.push_str(&format!("\n{}\n", moves(&plan.moves)));
     }
+    for effect in &plan.region_effects {
+        text.push_str(&format!("\n{effect}"));
+    }
     text.push_str(&format!("\n{}\n{}\n", cost(plan), safety(plan)));
     if !with_moves && !plan.moves.is_empty() {
         text.push_str(&format!("{}\n", moves_summary(&plan.moves)));
@@ -127,7 +130,10 @@ fn cost(plan: &plan::Plan) -> String {
         Ordering::Less if replicas == 0 => return resized("dropped"),
         Ordering::Less => resized("dropped"),
         Ordering::Greater => resized("added"),
-        Ordering::Equal if replicas == 0 => return "no replicas move".to_string(),
+        Ordering::Equal if replicas == 0 => {
+            let scope = if plan.region_effects.is_empty() { "" } else { " within this region" };
+            return format!("no replicas move{scope}");
+        }
         Ordering::Equal => {
             format!(
                 "{} of {} copies of partitions move",
@@ -207,6 +213,13 @@ mod tests {
             warning  mind the gap\n\
             commit it: gramme cluster commit 8f3c0000000000000000000000000000";
         assert_eq!(render(&plan(), false), expected);
+    }
+
+    #[test]
+    fn a_plan_says_what_happens_to_other_regions() {
+        let plan = plan::Plan { replicas: 0, region_effects: vec!["parks region eu".to_string()], ..plan() };
+        let text = render(&plan, false);
+        assert!(text.contains("%\n\nparks region eu\nno replicas move within this region\n"), "{text}");
     }
 
     #[test]

@@ -38,6 +38,10 @@ pub(super) fn print(file: &ClusterFile) -> Result<(), Failure> {
         layout.partitions(),
         counted(layout.n() as u64, "copy", "copies"),
     ))?;
+    for other in layout.regions().current() {
+        let (name, addresses) = (&layout.regions().name, other.addresses.join(", "));
+        print_text(&format!("region {name}; it looks for region {} at {addresses}\n", other.name))?;
+    }
     let mut table = table(["NODE", "ID", "ZONE", "WEIGHT", "SHARE", "PARTITIONS", "PEERS", "HTTP"]);
     for member in natural::sorted(layout.members(), |member| &member.name) {
         let slots = layout.slots_of(member.id);
@@ -66,14 +70,22 @@ pub(super) fn as_json(file: &ClusterFile) -> Json {
             })
         })
         .collect();
-    json!({
+    let mut json = json!({
         "cluster": file.cluster.to_string(),
         "layout": layout.version(),
         "hash": layout.hash().to_string(),
         "n": layout.n(),
         "partitions": layout.partitions(),
         "members": members,
-    })
+    });
+    if !layout.regions().is_empty() {
+        let others = layout.regions().current();
+        json["region"] = json!(layout.regions().name);
+        json["regions"] = others
+            .map(|other| json!({ "id": other.id.to_string(), "name": other.name, "addresses": other.addresses }))
+            .collect();
+    }
+    json
 }
 
 fn by_name(layout: &Layout) -> Vec<&Member> {

@@ -179,7 +179,7 @@ impl Abort {
 }
 
 impl StageOptions {
-    fn stage(self, change: RingChange) -> Result<(), Failure> {
+    pub(super) fn stage(self, change: RingChange) -> Result<(), Failure> {
         self.execute(|client| async move { client.stage(&json!(change)).await }, render)
     }
 

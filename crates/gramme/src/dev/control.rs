@@ -8,6 +8,7 @@ use super::directory::DevCluster;
 use crate::support::failure::Failure;
 use crate::support::nodes::runtime;
 use crate::support::output::{lines_hiding, print_json, print_text, table};
+use comfy_table::Table;
 use serde_json::{Value as Json, json};
 use std::fmt;
 use std::io::ErrorKind;
@@ -20,8 +21,11 @@ use tokio::sync::{mpsc, oneshot};
 /// A request to a running `gramme dev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    /// Create and start another node, optionally in this zone.
-    Add(Option<String>),
+    /// Create and start another node, optionally in this region and zone.
+    Add {
+        region: Option<String>,
+        zone: Option<String>,
+    },
     /// Return the addresses of nodes that can stage this node's leave.
     Remove(usize),
     /// Stop a node that is not a member, and never start it again.
@@ -30,6 +34,9 @@ pub(super) enum Request {
     Start(usize),
     Pause(usize),
     Resume(usize),
+    /// Cut the link between the regions.
+    Cut,
+    Restore,
     Status,
 }
 
@@ -39,8 +46,13 @@ pub(super) type PendingRequest = (Request, oneshot::Sender<Json>);
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Request::Add(None) => write!(f, "add"),
-            Request::Add(Some(zone)) => write!(f, "add {zone}"),
+            Request::Add { region, zone } => {
+                write!(f, "add")?;
+                region.iter().try_for_each(|region| write!(f, "@{region}"))?;
+                zone.iter().try_for_each(|zone| write!(f, " {zone}"))
+            }
+            Request::Cut => write!(f, "cut"),
+            Request::Restore => write!(f, "restore"),
             Request::Remove(node) => write!(f, "remove {node}"),
             Request::Forget(node) => write!(f, "forget {node}"),
             Request::Kill(node) => write!(f, "kill {node}"),
@@ -58,8 +70,12 @@ impl FromStr for Request {
         let unknown = || format!("unknown command {text:?}");
         let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
         let node = || rest.parse().map_err(|_| unknown());
+        let (word, region) = word.split_once('@').unwrap_or((word, ""));
+        let optional = |text: &str| Some(text.to_string()).filter(|text| !text.is_empty());
         match word {
-            "add" => Ok(Request::Add(Some(rest.to_string()).filter(|zone| !zone.is_empty()))),
+            "add" => Ok(Request::Add { region: optional(region), zone: optional(rest) }),
+            "cut" => Ok(Request::Cut),
+            "restore" => Ok(Request::Restore),
             "remove" => node().map(Request::Remove),
             "forget" => node().map(Request::Forget),
             "kill" => node().map(Request::Kill),
@@ -131,7 +147,22 @@ pub(super) fn send_and_print(options: &GlobalOptions, request: Request) -> Resul
         return print_json(&reply);
     }
     match reply["nodes"].as_array() {
-        Some(nodes) => print_nodes(nodes),
+        Some(nodes) => {
+            let columns = [
+                ("NODE", "node"),
+                ("REGION", "region"),
+                ("PROCESS", "process"),
+                ("PID", "pid"),
+                ("HTTP", "http"),
+                ("REDIS", "resp"),
+                ("PEERS", "peer"),
+            ];
+            let link = match reply["link"].as_str() {
+                Some(state) => format!("\nthe link between the regions is {state}"),
+                None => String::new(),
+            };
+            print_text(&(lines_hiding(&node_table(nodes, &columns), &["PEERS"]) + &link))
+        }
         None => print_text(reply["ok"].as_str().unwrap_or("done")),
     }
 }
@@ -160,17 +191,19 @@ async fn exchange(path: &Path, request: Request) -> std::io::Result<Json> {
     serde_json::from_str(&reply).map_err(|_| std::io::Error::other("it stopped before replying"))
 }
 
-fn print_nodes(nodes: &[Json]) -> Result<(), Failure> {
-    let mut table = table(["NODE", "PROCESS", "PID", "HTTP", "REDIS", "PEERS"]);
+/// Returns a table of nodes. Each column is a title and a key. A column that the nodes lack is left out.
+pub(super) fn node_table(nodes: &[Json], columns: &[(&str, &str)]) -> Table {
+    let columns = || columns.iter().filter(|(_, key)| nodes.iter().any(|node| node.get(key).is_some()));
+    let mut table = table(columns().map(|(title, _)| title));
     for node in nodes {
         let word = |key: &str| match &node[key] {
             Json::String(text) => text.clone(),
             Json::Null => "-".to_string(),
             other => other.to_string(),
         };
-        table.add_row(["node", "process", "pid", "http", "resp", "peer"].map(word));
+        table.add_row(columns().map(|(_, key)| word(key)).collect::<Vec<_>>());
     }
-    print_text(&lines_hiding(&table, &["PEERS"]))
+    table
 }
 
 /// The maximum length of a request: enough for its name and the longest zone.
@@ -185,8 +218,11 @@ mod tests {
     #[test]
     fn orders_are_read_as_they_are_written() {
         for request in [
-            Request::Add(None),
-            Request::Add(Some("rack a".to_string())),
+            Request::Add { region: None, zone: None },
+            Request::Add { region: None, zone: Some("rack a".to_string()) },
+            Request::Add { region: Some("eu".to_string()), zone: Some("rack@a".to_string()) },
+            Request::Cut,
+            Request::Restore,
             Request::Remove(3),
             Request::Forget(3),
             Request::Kill(0),

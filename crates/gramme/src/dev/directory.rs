@@ -2,16 +2,17 @@
 //! half-created cluster.
 //!
 //! ```text
-//! gramme-dev/dev.toml            how many nodes were ever made, which were removed, the first port, the engine
+//! gramme-dev/dev.toml            how many nodes were ever made, which were removed, the first port, the engine, the regions
 //! gramme-dev/dev.lock            locked by the `gramme dev` that owns it
 //! gramme-dev/dev.sock            takes orders from other commands; see `control`
-//! gramme-dev/cluster.gramme      the cluster file, the same for all nodes
+//! gramme-dev/cluster.gramme      the cluster file, the same for all nodes of the first region
+//! gramme-dev/cluster-eu.gramme   the cluster file of another region
 //! gramme-dev/node-0/gramme.toml  settings of node 0
 //! gramme-dev/node-0/data/        data of node 0
 //! gramme-dev/node-0/log          log of node 0
 //! ```
 
-use super::{Engine, Start, files};
+use super::{Engine, Start, files, regions};
 use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
 use crate::support::failure::Failure;
 use gramme_core::limits::PARTITIONS_DEFAULT;
@@ -24,6 +25,7 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub(super) struct DevCluster {
@@ -31,6 +33,8 @@ pub(super) struct DevCluster {
     pub(super) spec: ClusterSpec,
     /// Whether this command created the directory.
     pub(super) is_new: bool,
+    /// The round trip time between regions.
+    pub(super) region_delay: Duration,
 }
 
 /// The contents of `dev.toml`: how the cluster was created, and which nodes were added and removed since.
@@ -44,6 +48,15 @@ pub(super) struct ClusterSpec {
     /// Nodes that were removed from the cluster, which are never started again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) removed: BTreeSet<u16>,
+    /// The names of the regions; empty for a cluster without any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) regions: Vec<String>,
+    /// The region of each node that was added later; empty for a cluster without regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) added_to: Vec<String>,
+    /// The default for `--region-delay`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) region_delay_ms: Option<u32>,
 }
 
 /// The lock on the directory. While it is held, no other `gramme dev` can start there.
@@ -78,18 +91,29 @@ fn read(start: &Start) -> Result<DevCluster, Failure> {
             (spec, false)
         }
         Err(e) if e.kind() == ErrorKind::NotFound => {
+            let nodes = start.nodes.unwrap_or(NODES_DEFAULT);
+            regions::check(&start.regions, nodes)?;
             let spec = ClusterSpec {
-                nodes: start.nodes.unwrap_or(NODES_DEFAULT),
+                nodes: nodes * start.regions.len().max(1) as u16,
                 port: start.port.unwrap_or(PORT_DEFAULT),
                 engine: start.engine.unwrap_or(Engine::Log),
                 removed: BTreeSet::new(),
+                regions: start.regions.clone(),
+                added_to: Vec::new(),
+                region_delay_ms: start.region_delay,
             };
             check_port_range(&spec)?;
             (spec, true)
         }
         Err(e) => return Err(Failure::io("cannot read", &dir.join(DEV_FILE), &e)),
     };
-    Ok(DevCluster { dir, spec, is_new })
+    if start.region_delay.is_some() && spec.regions.is_empty() {
+        return Err(Failure::usage(
+            "--region-delay is for a cluster with regions: add --regions us,eu, or leave it out",
+        ));
+    }
+    let region_delay = Duration::from_millis(start.region_delay.or(spec.region_delay_ms).unwrap_or(0).into());
+    Ok(DevCluster { dir, spec, is_new, region_delay })
 }
 
 /// Locks the directory until this process exits.
@@ -127,6 +151,14 @@ impl DevCluster {
         self.spec.address(node, PEER)
     }
 
+    /// Returns a `gramme dev` command line for this directory.
+    pub(super) fn command(&self, subcommand: &str) -> String {
+        match self.dir.to_str() {
+            Some("gramme-dev") => format!("gramme dev {subcommand}"),
+            _ => format!("gramme dev {subcommand} --dir {}", self.dir.display()),
+        }
+    }
+
     pub(super) fn socket(&self) -> PathBuf {
         self.dir.join(SOCKET)
     }
@@ -142,6 +174,9 @@ impl DevCluster {
 
     /// Fails if another program listens on a port that a node needs.
     fn check_ports(&self) -> Result<(), Failure> {
+        if let Some(address) = self.spec.link() {
+            self.check_port(&address, "the link between the regions", "proxy")?;
+        }
         (0..self.nodes())
             .filter(|node| !self.is_removed(*node))
             .try_for_each(|node| self.check_ports_of(node))
@@ -151,15 +186,19 @@ impl DevCluster {
         for (protocol, address) in
             [("HTTP", self.http(node)), ("Redis", self.resp(node)), ("peer", self.peer(node))]
         {
-            TcpListener::bind(&address).map_err(|e| match e.kind() {
-                ErrorKind::AddrInUse => Failure::failed(format!(
-                    "{address} is in use, and node {node} needs it as its {protocol} port: stop what listens there{}",
-                    if self.is_new { ", or choose another --port" } else { "" }
-                )),
-                _ => Failure::failed(format!("node {node} could not listen on {address}: {e}")),
-            })?;
+            self.check_port(&address, &format!("node {node}"), protocol)?;
         }
         Ok(())
+    }
+
+    fn check_port(&self, address: &str, user: &str, protocol: &str) -> Result<(), Failure> {
+        TcpListener::bind(address).map(drop).map_err(|e| match e.kind() {
+            ErrorKind::AddrInUse => Failure::failed(format!(
+                "{address} is in use, and {user} needs it as its {protocol} port: stop what listens there{}",
+                if self.is_new { ", or choose another --port" } else { "" }
+            )),
+            _ => Failure::failed(format!("{user} could not listen on {address}: {e}")),
+        })
     }
 }
 
@@ -167,6 +206,11 @@ impl ClusterSpec {
     /// Returns the text of `dev.toml`.
     pub(super) fn to_toml(&self) -> Result<String, Failure> {
         toml::to_string(self).map_err(|e| Failure::failed(format!("{DEV_FILE} cannot be written: {e}")))
+    }
+
+    /// Returns the address of the proxy between the regions, if there are any.
+    pub(super) fn link(&self) -> Option<String> {
+        (!self.regions.is_empty()).then(|| self.address(0, LINK))
     }
 
     fn address(&self, node: usize, door: usize) -> String {
@@ -192,9 +236,19 @@ fn check_flags_match(dir: &Path, start: &Start, spec: &ClusterSpec) -> Result<()
             dir.display()
         ))
     };
+    if !start.regions.is_empty() && start.regions != spec.regions {
+        return Err(match spec.regions.is_empty() {
+            true => Failure::usage(format!(
+                "{} was made without regions: leave --regions out to start it again, or choose another --dir",
+                dir.display()
+            )),
+            false => differs("--regions", spec.regions.join(","), start.regions.join(",")),
+        });
+    }
+    let per_region = initial_nodes(dir, spec) / spec.clusters();
     match (start.nodes, start.port, start.engine) {
-        (Some(requested), ..) if requested != initial_nodes(dir, spec) => {
-            Err(differs("--nodes", initial_nodes(dir, spec).to_string(), requested.to_string()))
+        (Some(requested), ..) if requested != per_region => {
+            Err(differs("--nodes", per_region.to_string(), requested.to_string()))
         }
         (_, Some(requested), _) if requested != spec.port => {
             Err(differs("--port", spec.port.to_string(), requested.to_string()))
@@ -206,10 +260,12 @@ fn check_flags_match(dir: &Path, start: &Start, spec: &ClusterSpec) -> Result<()
     }
 }
 
-/// Returns how many nodes the cluster was created with. The cluster file lists exactly those, even if nodes were added or removed since.
+/// Returns how many nodes the cluster was created with. A cluster file lists exactly those of its region, even if nodes were added or
+/// removed since.
 fn initial_nodes(dir: &Path, spec: &ClusterSpec) -> u16 {
     let file = ClusterFile::read(&dir.join(CLUSTER_FILE)).ok();
-    file.and_then(|file| u16::try_from(file.layout.members().len()).ok()).unwrap_or(spec.nodes)
+    file.and_then(|file| u16::try_from(file.layout.members().len()).ok()?.checked_mul(spec.clusters()))
+        .unwrap_or(spec.nodes)
 }
 
 fn check_empty(dir: &Path) -> Result<(), Failure> {
@@ -240,12 +296,22 @@ fn populate(dir: &Path, spec: &ClusterSpec) -> Result<(), Failure> {
     fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
     let members =
         (0..usize::from(spec.nodes)).map(|node| member(spec, node)).collect::<Result<Vec<_>, _>>()?;
-    let layout =
-        Layout::first(members.clone(), usize::from(spec.nodes).min(REPLICATION_FACTOR), PARTITIONS_DEFAULT)
-            .map_err(|error| Failure::failed(format!("these nodes form no cluster: {error}")))?;
-    let file = ClusterFile::create(layout)
-        .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
-    file.write(&dir.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
+    let per_region = usize::from(spec.nodes / spec.clusters());
+    let layouts = members
+        .chunks(per_region)
+        .map(|members| {
+            Layout::first(members.to_vec(), per_region.min(REPLICATION_FACTOR), PARTITIONS_DEFAULT)
+        })
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| Failure::failed(format!("these nodes form no cluster: {error}")))?;
+    let mut secret = None;
+    for index in 0..layouts.len() {
+        let mut file = ClusterFile::create(regions::linked_layout(&spec.regions, &layouts, index)?)
+            .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
+        file.secret = *secret.get_or_insert(file.secret);
+        file.write(&dir.join(spec.cluster_file(index * per_region)))
+            .map_err(|e| Failure::failed(e.to_string()))?;
+    }
     for (node, member) in members.iter().enumerate() {
         let node_dir = dir.join(&member.name);
         fs::create_dir_all(&node_dir).map_err(|e| Failure::io("cannot make", &node_dir, &e))?;
@@ -279,9 +345,11 @@ pub(super) fn settings(spec: &ClusterSpec, node: usize, id: NodeId, join: &JoinS
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     format!(
         "# Node {node} of a development cluster. Every key is explained in docs/settings.md.\n\n\
-         [node]\nid = \"{id}\"\n{own}\n[cluster]\nfile = \"../{CLUSTER_FILE}\"\n{of_cluster}\n\
+         [node]\nid = \"{id}\"\n{own}\n[cluster]\nfile = \"../{cluster_file}\"\n{of_cluster}\n\
          [storage]\ndata_dir = \"data\"\nengine = \"{engine}\"\n\n\
-         [listen]\nhttp = \"{http}\"\nresp = \"{resp}\"\npeer = \"{peer}\"\n\n[server]\nshards = {shards}\n",
+         [listen]\nhttp = \"{http}\"\nresp = \"{resp}\"\npeer = \"{peer}\"\n\n[server]\nshards = {shards}\n{regions}",
+        cluster_file = spec.cluster_file(node),
+        regions = spec.link().map(|proxy| format!("\n[regions]\nproxy = \"{proxy}\"\n")).unwrap_or_default(),
         own = join.node,
         of_cluster = join.cluster,
         engine = spec.engine.as_str(),
@@ -306,6 +374,8 @@ const PORTS_PER_NODE: usize = 10;
 const HTTP: usize = 0;
 const RESP: usize = 1;
 const PEER: usize = 2;
+/// The proxy between regions uses a spare port of node 0.
+const LINK: usize = 3;
 
 #[cfg(test)]
 pub(super) mod tests {
@@ -314,7 +384,14 @@ pub(super) mod tests {
     use gramme_server::settings::Settings;
 
     pub(in crate::dev) fn start(dir: &Path, nodes: Option<u16>, port: Option<u16>) -> Start {
-        Start { nodes, port, engine: None, place: GlobalOptions { dir: dir.to_path_buf(), json: false } }
+        Start {
+            nodes,
+            port,
+            engine: None,
+            regions: Vec::new(),
+            region_delay: None,
+            place: GlobalOptions { dir: dir.to_path_buf(), json: false },
+        }
     }
 
     fn refusal(result: Result<(DevCluster, DirectoryLock), Failure>) -> String {

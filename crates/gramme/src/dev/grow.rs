@@ -13,9 +13,15 @@ use std::fs::{self, File};
 
 impl DevCluster {
     /// Creates the directory of a new node, which will reach the cluster through the peer addresses in `seeds`. Returns the node's number.
-    pub(super) fn add(&mut self, zone: Option<&str>, seeds: &[String]) -> Result<usize, Failure> {
+    pub(super) fn add(
+        &mut self,
+        region: Option<String>,
+        zone: Option<&str>,
+        seeds: &[String],
+    ) -> Result<usize, Failure> {
         let node = self.nodes();
-        let spec = ClusterSpec { nodes: self.spec.nodes + 1, ..self.spec.clone() };
+        let mut spec = ClusterSpec { nodes: self.spec.nodes + 1, ..self.spec.clone() };
+        spec.added_to.extend(region);
         if i64::from(spec.nodes) > NODES_MAX {
             return Err(Failure::failed(format!(
                 "a development cluster can have at most {NODES_MAX} nodes, including removed ones: for more, set up a real cluster"
@@ -98,8 +104,8 @@ mod tests {
         let dir = temp.path().join("dev");
         let (mut cluster, lock) = open(&start(&dir, Some(1), Some(free_port(2)))).unwrap();
         let seeds = [cluster.peer(0)];
-        assert_eq!(cluster.add(None, &seeds).unwrap(), 1);
-        assert_eq!(cluster.add(Some("rack \"a\""), &seeds).unwrap(), 2);
+        assert_eq!(cluster.add(None, None, &seeds).unwrap(), 1);
+        assert_eq!(cluster.add(None, Some("rack \"a\""), &seeds).unwrap(), 2);
         cluster.remove(1).unwrap();
         drop(lock);
 
@@ -120,9 +126,9 @@ mod tests {
         let (mut cluster, _lock) = open(&start(&dir, Some(1), Some(free_port(3)))).unwrap();
         fs::create_dir(cluster.node_dir(1)).unwrap();
         fs::write(cluster.node_dir(1).join(SETTINGS_FILE), "half of it").unwrap();
-        assert_eq!(cluster.add(None, &[]).unwrap(), 1);
+        assert_eq!(cluster.add(None, None, &[]).unwrap(), 1);
         fs::create_dir_all(cluster.node_dir(2).join(DATA_DIR)).unwrap();
-        let refusal = cluster.add(None, &[]).unwrap_err();
+        let refusal = cluster.add(None, None, &[]).unwrap_err();
         assert!(refusal.message().contains("knows nothing of"), "{}", refusal.message());
         assert_eq!(cluster.nodes(), 2);
     }

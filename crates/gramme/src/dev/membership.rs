@@ -13,14 +13,20 @@ use gramme_api::layout::History;
 use gramme_api::requests::RingChange;
 use gramme_api::status::Addresses;
 use gramme_client::Error;
+use gramme_core::region::check_name;
 use serde_json::{Value as Json, json};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// Adds a node, and stages its join.
-pub(super) fn add(options: &GlobalOptions, zone: Option<String>) -> Result<(), Failure> {
+pub(super) fn add(
+    options: &GlobalOptions,
+    region: Option<String>,
+    zone: Option<String>,
+) -> Result<(), Failure> {
     zone.as_deref().map_or(Ok(()), check_zone)?;
-    let reply = send_request(options, Request::Add(zone))?;
+    region.as_deref().map_or(Ok(()), check_name).map_err(|bad| Failure::usage(bad.to_string()))?;
+    let reply = send_request(options, Request::Add { region, zone })?;
     let (number, name) = (&reply["node"], reply["name"].as_str().unwrap_or_default());
     if !options.json {
         eprintln!("node {number} runs");
@@ -116,9 +122,9 @@ fn node_urls(reply: &Json) -> Vec<String> {
 /// Returns the `--node` flag that other commands need to find the cluster, or nothing if they find it by default.
 fn node_flag(reply: &Json) -> String {
     match node_urls(reply).first().map(String::as_str) {
-        None | Some("http://127.0.0.1:7400" | "http://127.0.0.1:7410" | "http://127.0.0.1:7420") => {
-            String::new()
-        }
+        None | Some("http://127.0.0.1:7400") => String::new(),
+        // With regions, these nodes may belong to another one than the default node.
+        Some("http://127.0.0.1:7410" | "http://127.0.0.1:7420") if reply["region"].is_null() => String::new(),
         Some(url) => format!(" --node {url}"),
     }
 }

@@ -3,12 +3,15 @@
 //!
 //! One loop handles all events and requests, one at a time, so that a request never finds a node between two states.
 
+use super::banner::{self, LISTED_MAX};
 use super::control::{PendingRequest, Request, listen};
 use super::directory::{DevCluster, DirectoryLock};
+use super::link::Link;
 use super::process::{LOG, Process, last_words};
 use super::ready::{gone, ready_or_joining};
+use super::regions::NO_REGIONS;
 use crate::support::failure::Failure;
-use crate::support::output::{counted, lines, print_line, print_text, remark, table};
+use crate::support::output::{print_line, print_text, remark};
 use rustix::process::Signal;
 use serde_json::{Value as Json, json};
 use std::process::ExitStatus;
@@ -56,6 +59,8 @@ struct Supervisor {
     initial_nodes: usize,
     json: bool,
     nodes: Vec<Node>,
+    /// The link between the regions, if there are any.
+    link: Option<Link>,
     events: mpsc::Sender<Event>,
 }
 
@@ -72,7 +77,11 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, lock: DirectoryLo
     let state = |node| if cluster.is_removed(node) { State::Removed } else { State::Dead };
     let nodes = (0..cluster.nodes()).map(|node| Node::new(state(node))).collect();
     let initial_nodes = cluster.initial_nodes();
-    let mut supervisor = Supervisor { cluster, initial_nodes, json, nodes, events: event_sender };
+    let link = match cluster.spec.link() {
+        Some(address) => Some(Link::listen(&address, cluster.region_delay).await?),
+        None => None,
+    };
+    let mut supervisor = Supervisor { cluster, initial_nodes, json, nodes, link, events: event_sender };
     let mut announced = false;
     let shows_progress = !json && supervisor.nodes.len() > LISTED_MAX;
     let mut progress = std::pin::pin!(sleep(PROGRESS_INTERVAL));
@@ -114,6 +123,9 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, lock: DirectoryLo
 impl Supervisor {
     fn start(&mut self, node: usize) -> Result<(), Failure> {
         let (process, mut child) = Process::start(&self.cluster.node_dir(node), node, self.nodes.len())?;
+        if let Some(link) = &self.link {
+            link.admit(self.cluster.peer(node));
+        }
         let generation = self.nodes[node].generation + 1;
         self.nodes[node].generation = generation;
         self.nodes[node].process = Some(process);
@@ -189,7 +201,10 @@ impl Supervisor {
                     .to_string(),
             );
         }
-        remark(&format!("{message}\n  start it again with: {}", self.command(&format!("start {node}"))));
+        remark(&format!(
+            "{message}\n  start it again with: {}",
+            self.cluster.command(&format!("start {node}"))
+        ));
         Ok(())
     }
 
@@ -235,11 +250,16 @@ impl Supervisor {
         })
     }
 
-    /// Returns the running nodes, except for one.
+    /// Returns the running nodes of a region, or of a cluster without regions.
+    fn running_in(&self, region: Option<&str>) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(move |node| {
+            self.nodes[*node].state == State::Running && self.cluster.spec.region_of(*node) == region
+        })
+    }
+
+    /// Returns the other running nodes of a node's region.
     fn running_except(&self, excluded: usize) -> Vec<usize> {
-        (0..self.nodes.len())
-            .filter(|node| *node != excluded && self.nodes[*node].state == State::Running)
-            .collect()
+        self.running_in(self.cluster.spec.region_of(excluded)).filter(|node| *node != excluded).collect()
     }
 
     /// Adds the node's name to a reply, and the URLs of the other nodes, through which its join or leave can be staged.
@@ -247,6 +267,9 @@ impl Supervisor {
         reply["node"] = node.into();
         reply["name"] = format!("node-{node}").into();
         reply["running"] = self.nodes[node].process.is_some().into();
+        if let Some(region) = self.cluster.spec.region_of(node) {
+            reply["region"] = region.into();
+        }
         let others = self.running_except(node);
         reply["through"] =
             others.iter().map(|other| format!("http://{}", self.cluster.http(*other))).collect();
@@ -261,8 +284,16 @@ impl Supervisor {
 
     fn request(&mut self, (request, sender): PendingRequest) {
         let (reply, node) = match request {
-            Request::Status => (Some(json!({ "dir": self.cluster.dir, "nodes": self.status() })), 0),
-            Request::Add(zone) => match self.add(zone.as_deref()) {
+            Request::Status => {
+                let mut status = json!({ "dir": self.cluster.dir, "nodes": self.status() });
+                if let Some(link) = &self.link {
+                    status["link"] = if link.is_cut() { "cut" } else { "up" }.into();
+                }
+                (Some(status), 0)
+            }
+            Request::Cut => (Some(self.set_cut(true)), 0),
+            Request::Restore => (Some(self.set_cut(false)), 0),
+            Request::Add { region, zone } => match self.add(region.as_deref(), zone.as_deref()) {
                 Ok(node) => (None, node),
                 Err(failure) => (Some(json!({ "error": failure.message() })), 0),
             },
@@ -292,13 +323,14 @@ impl Supervisor {
     }
 
     /// Creates and starts another node. The request gets its reply when the node is ready.
-    fn add(&mut self, zone: Option<&str>) -> Result<usize, Failure> {
-        let running = self.running_except(self.nodes.len());
-        if running.is_empty() {
+    fn add(&mut self, region: Option<&str>, zone: Option<&str>) -> Result<usize, Failure> {
+        let region = self.cluster.spec.region_to_join(region)?;
+        let seeds: Vec<String> =
+            self.running_in(region.as_deref()).map(|node| self.cluster.peer(node)).collect();
+        if seeds.is_empty() {
             return Err(Failure::failed("no node runs that another could join: start one first"));
         }
-        let seeds: Vec<String> = running.into_iter().map(|node| self.cluster.peer(node)).collect();
-        let node = self.cluster.add(zone, &seeds)?;
+        let node = self.cluster.add(region, zone, &seeds)?;
         self.nodes.push(Node::new(State::Dead));
         self.start(node)?;
         Ok(node)
@@ -348,7 +380,7 @@ impl Supervisor {
             return Some(json!({ "error": format!("node {node} is running already") }));
         }
         if self.nodes[node].state == State::Removed {
-            let add = self.command("add");
+            let add = self.cluster.command("add");
             return Some(
                 json!({ "error": format!("node {node} was removed for good: a new one comes with `{add}`") }),
             );
@@ -380,16 +412,35 @@ impl Supervisor {
         }
     }
 
+    /// Cuts or restores the link between the regions.
+    fn set_cut(&self, is_cut: bool) -> Json {
+        let Some(link) = &self.link else { return json!({ "error": NO_REGIONS }) };
+        let was_cut = link.is_cut();
+        link.set_cut(is_cut);
+        match (was_cut, is_cut) {
+            (false, true) => {
+                json!({ "ok": format!("the link between the regions is cut; restore it with: {}", self.cluster.command("restore")) })
+            }
+            (true, false) => json!({ "ok": "the link between the regions is restored" }),
+            (true, true) => json!({ "error": "the link between the regions is cut already" }),
+            (false, false) => json!({ "error": "the link between the regions is not cut" }),
+        }
+    }
+
     fn status(&self) -> Vec<Json> {
         let describe = |(index, node): (usize, &Node)| {
-            json!({
+            let mut status = json!({
                 "node": index,
                 "process": node.state.as_str(),
                 "pid": node.process.as_ref().map(Process::pid),
                 "http": format!("http://{}", self.cluster.http(index)),
                 "resp": format!("redis://{}", self.cluster.resp(index)),
                 "peer": self.cluster.peer(index),
-            })
+            });
+            if let Some(region) = self.cluster.spec.region_of(index) {
+                status["region"] = region.into();
+            }
+            status
         };
         self.nodes.iter().enumerate().map(describe).collect()
     }
@@ -404,46 +455,7 @@ impl Supervisor {
             let ready = json!({ "event": "ready", "dir": self.cluster.dir, "nodes": self.status() });
             return print_line(&ready.to_string());
         }
-        let mut nodes = table(["NODE", "HTTP", "REDIS", "PEERS"]);
-        let active = self.active_nodes();
-        let status = self.status();
-        for node in active.iter().take(LISTED_MAX).map(|node| &status[*node]) {
-            nodes.add_row(["node", "http", "resp", "peer"].map(|key| node[key].to_string().replace('"', "")));
-        }
-        let mut nodes = lines(&nodes);
-        if active.len() > LISTED_MAX {
-            nodes.push_str(&format!("\nand {} more: {}", active.len() - LISTED_MAX, self.command("status")));
-        }
-        // Never empty: a cluster has at least N members.
-        let (first, last) = (active.first().copied().unwrap_or(0), active.last().copied().unwrap_or(0));
-        let example = active.get(1).copied().unwrap_or(first);
-        let to_default = self.cluster.http(first) == "127.0.0.1:7400";
-        let node =
-            if to_default { String::new() } else { format!(" --node http://{}", self.cluster.http(first)) };
-        print_text(&format!(
-            "{} in {}, ready in {:.1} s\n\n{}\n\nIn a browser: http://{}/ui\n\nTry\n  curl -X PUT -d pen http://{}/v1/kv/carts/u42\n  curl -i http://{}/v1/kv/carts/u42\n  \
-             redis-cli -p {} set greeting hello\n  gramme import FILE.tsv --bucket packages --key COLUMN{node}\n  gramme status{node}\n  {}\n\n\
-             Ctrl-C stops all nodes; {} keeps the data.",
-            counted(active.len() as u64, "node", "nodes"),
-            self.cluster.dir.display(),
-            elapsed.as_secs_f64(),
-            nodes,
-            self.cluster.http(first),
-            self.cluster.http(first),
-            self.cluster.http(last),
-            self.cluster.resp(example).rsplit_once(':').map_or("", |(_, port)| port),
-            self.command(&format!("kill {example}")),
-            self.cluster.dir.display(),
-        ))
-    }
-
-    /// Returns a `gramme dev` command line for this directory.
-    fn command(&self, subcommand: &str) -> String {
-        let dir = &self.cluster.dir;
-        match dir.to_str() {
-            Some("gramme-dev") => format!("gramme dev {subcommand}"),
-            _ => format!("gramme dev {subcommand} --dir {}", dir.display()),
-        }
+        print_text(&banner::text(&self.cluster, &self.active_nodes(), &self.status(), elapsed))
     }
 
     /// Stops all nodes with SIGTERM, and kills those that do not exit in time.
@@ -501,6 +513,4 @@ const QUEUE_CAPACITY: usize = 64;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The nodes share the machine's cores, so many take longer to stop than a few.
 const STOP_TIMEOUT_PER_NODE: Duration = Duration::from_millis(200);
-/// How many nodes are listed when the cluster is ready. A larger cluster also reports its progress while it starts.
-const LISTED_MAX: usize = 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);

@@ -2,6 +2,7 @@
 //! (`/v1/cluster/overview`). This command only formats the result.
 
 pub(crate) mod load;
+pub(crate) mod regions;
 
 use crate::ops::ring_change::{describe_change, fetch_transfers, non_member_notice, partitions, remarks};
 use crate::ops::top::latency::Histogram;
@@ -177,6 +178,9 @@ fn render(overview: &Overview, ring: &[String]) -> String {
         ]);
     }
     text.push_str(&lines_hiding(&rows, &["IN FLIGHT", "OWNS", "FSYNC", "P99"]));
+    if let Some(regions) = regions::render(overview) {
+        text.push_str(&format!("\n\n{regions}"));
+    }
     if let Some(line) = buffered(nodes) {
         text.push_str(&format!("\n{line}"));
     }
@@ -192,6 +196,9 @@ fn render(overview: &Overview, ring: &[String]) -> String {
         text.push_str(&format!("\nwarning  the ring: {problem}"));
     }
     for NodeProblem { subject, problem, .. } in node_problems(overview) {
+        text.push_str(&format!("\nwarning  {subject}: {problem}"));
+    }
+    for (subject, problem) in regions::problems(overview) {
         text.push_str(&format!("\nwarning  {subject}: {problem}"));
     }
     text.push_str("\n* the queried node. P99: 99th percentile latency of its recent requests to each");

@@ -33,6 +33,15 @@ impl Local {
         Local::start_with_flags(nodes, &format!("--engine {engine}"), environment)
     }
 
+    /// Starts the regions `us` and `eu`, each with this many nodes.
+    pub(crate) fn start_regions(nodes: u16) -> Local {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(2 * nodes));
+        let flags = format!("--regions us,eu --region-delay 20ms --nodes {nodes} --port {port}");
+        let flags: Vec<String> = flags.split(' ').map(str::to_string).collect();
+        let (child, events) = spawn(&dir.path().join("dev"), &flags, &[]);
+        Local { child, events, dir, port }
+    }
+
     fn start_with_flags(nodes: u16, extra_flags: &str, environment: &[(String, String)]) -> Local {
         let dir = tempfile::tempdir().unwrap();
         let port = free_ports(nodes);
@@ -236,7 +245,7 @@ fn next_event(events: &mut BufReader<ChildStdout>, child: &mut Child) -> Json {
 
 /// Returns the first of enough free ports for up to five nodes. They are below the ephemeral range, and differ for each cluster of each
 /// test process, so that nothing takes them between this check and their use.
-fn free_ports(nodes: u16) -> u16 {
+pub(crate) fn free_ports(nodes: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
         let attempt = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -5,6 +5,7 @@
 
 use crate::heal::closing::answer::{self, learn_all};
 use crate::heal::closing::plan::{Next, Report, next};
+use crate::heal::closing::regions;
 use crate::peers::{PeerOutcome, Step, refused};
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -19,27 +20,42 @@ use std::time::Duration;
 /// Runs one round for the incarnations in `about`, which have holes in a partition's seen clocks. Returns the nodes whose missing replies
 /// kept an incarnation open.
 pub(super) async fn round(node: &Node, partition: PartitionId, about: Vec<Incarnation>) -> BTreeSet<NodeId> {
-    let fence = node.live().fence();
-    let survey = PeerRequest::Survey { about: about.clone(), fence };
-    let replies = ask_all(node, partition, &required_nodes(node), survey).await;
-    let reports: Vec<Report> = replies.into_iter().filter_map(|(from, body)| report(from, body)).collect();
-    let waits_for = missing_reports(node, partition, &reports);
-    if !waits_for.is_empty() {
-        node.0.env.probe(Probe::ClosingWaits);
-        return waits_for;
-    }
+    let mut reports = match survey(node, partition, &about).await {
+        Ok(reports) => reports,
+        Err(waits_for) => return waits_for,
+    };
+    let Some(remote_reports) = regions::survey(node, partition, &about).await else { return BTreeSet::new() };
+    reports.extend(remote_reports);
     let mut waits_for = BTreeSet::new();
     for incarnation in about {
         match next(incarnation, &reports) {
             Next::Wait => {}
             Next::Close(set) => waits_for.extend(close(node, partition, incarnation, set).await),
             Next::Widen(set) => {
-                freeze(node, partition, incarnation, &set).await;
+                freeze_everywhere(node, partition, incarnation, &set).await;
             }
             Next::Announce(set) => announce(node, partition, incarnation, set),
         }
     }
     waits_for
+}
+
+/// Returns the reports of all nodes of this region, or else the nodes whose reports are missing.
+pub(super) async fn survey(
+    node: &Node,
+    partition: PartitionId,
+    about: &[Incarnation],
+) -> Result<Vec<Report>, BTreeSet<NodeId>> {
+    let fence = node.live().fence();
+    let survey = PeerRequest::Survey { about: about.to_vec(), fence };
+    let replies = ask_all(node, partition, &required_nodes(node), survey).await;
+    let reports: Vec<Report> = replies.into_iter().filter_map(|(from, body)| report(from, body)).collect();
+    let waits_for = missing_reports(node, partition, &reports);
+    if !waits_for.is_empty() {
+        node.0.env.probe(Probe::ClosingWaits);
+        return Err(waits_for);
+    }
+    Ok(reports)
 }
 
 /// Asks every node to freeze an incarnation, and closes the incarnation if all nodes have frozen it. Returns the nodes
@@ -50,16 +66,16 @@ async fn close(
     incarnation: Incarnation,
     set: SeenRow,
 ) -> BTreeSet<NodeId> {
-    let (silent, more) = freeze(node, partition, incarnation, &set).await;
+    let Frozen { is_complete, silent, more } = freeze_everywhere(node, partition, incarnation, &set).await;
     match more {
         // A node has merged more writes since the survey. The nodes that have frozen the smaller set refuse these
         // writes until they freeze the larger one.
         Some(more) => {
             let mut all = set;
             all.join(&more);
-            freeze(node, partition, incarnation, &all).await;
+            freeze_everywhere(node, partition, incarnation, &all).await;
         }
-        None if silent.is_empty() => {
+        None if is_complete => {
             node.0.env.probe(Probe::IncarnationClosed);
             announce(node, partition, incarnation, set);
         }
@@ -68,9 +84,30 @@ async fn close(
     silent
 }
 
-/// Asks every node to freeze an incarnation at this set. Returns the nodes that have not frozen it. If a node refused
-/// because it has seen writes outside the set, also returns what it has seen.
-async fn freeze(
+/// The result of asking all nodes of all regions to freeze an incarnation.
+struct Frozen {
+    is_complete: bool,
+    /// The nodes of this region that have not frozen it.
+    silent: BTreeSet<NodeId>,
+    /// The writes of the nodes that refused because they have seen more.
+    more: Option<SeenRow>,
+}
+
+async fn freeze_everywhere(
+    node: &Node,
+    partition: PartitionId,
+    incarnation: Incarnation,
+    set: &SeenRow,
+) -> Frozen {
+    let (silent, mut more) = freeze(node, partition, incarnation, set).await;
+    let (is_frozen_in_regions, more_in_regions) = regions::freeze(node, partition, incarnation, set).await;
+    more_in_regions.iter().for_each(|seen| more.get_or_insert_default().join(seen));
+    Frozen { is_complete: silent.is_empty() && is_frozen_in_regions, silent, more }
+}
+
+/// Asks every node of this region to freeze an incarnation at this set. Returns the nodes that have not frozen it. If a node refused because
+/// it has seen writes outside the set, also returns what it has seen.
+pub(super) async fn freeze(
     node: &Node,
     partition: PartitionId,
     incarnation: Incarnation,

@@ -1,20 +1,9 @@
 //! Decides what to do about one incarnation, from the reports of all nodes. This code uses no clock and no network.
 
-use gramme_core::closed::{Closed, agreed, union};
+use gramme_core::Incarnation;
+use gramme_core::closed::{agreed, union};
 use gramme_core::seen::SeenRow;
-use gramme_core::{Incarnation, NodeId, Seen};
-use gramme_wire::Generation;
-
-/// The report of one node about a partition.
-#[derive(Clone, Debug)]
-pub(super) struct Report {
-    pub(super) node: NodeId,
-    /// The generation of the node's copy, if the node is a home.
-    pub(super) home: Option<Generation>,
-    pub(super) live: Option<Incarnation>,
-    pub(super) seen: Seen,
-    pub(super) ends: Closed,
-}
+pub(super) use gramme_wire::SurveyReport as Report;
 
 /// What the leader does next about an incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +47,9 @@ pub(super) fn next(incarnation: Incarnation, reports: &[Report]) -> Next {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_core::closed::End;
+    use gramme_core::closed::{Closed, End};
+    use gramme_core::{NodeId, Seen};
+    use gramme_wire::Generation;
 
     const DEAD: Incarnation = Incarnation(9);
 

@@ -14,6 +14,7 @@ use crate::heal::exchange::refill;
 use crate::memory::Pressure;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
+use crate::shard::state::Source;
 use crate::shard::{Node, fetch};
 use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
@@ -73,7 +74,7 @@ pub(crate) fn next(node: &Node) {
 
 /// Whether a session should be delayed for lack of memory. A node that is out of memory still pulls occasionally: it needs the deletes that
 /// it has missed, and no home can reclaim a tombstone before all have seen it.
-fn waits_for_memory(node: &Node, partition: PartitionId) -> bool {
+pub(in crate::heal) fn waits_for_memory(node: &Node, partition: PartitionId) -> bool {
     let refused_at = node.0.exchange.out_of_memory_at.borrow().get(&partition).copied();
     let was_refused = refused_at.is_some_and(|at| node.0.env.now().since(at) < OUT_OF_MEMORY_PAUSE);
     was_refused && node.0.store.is_under_pressure(Pressure::Critical)
@@ -128,21 +129,21 @@ impl Drop for PullSlot {
 }
 
 /// The receiver's state of one session.
-struct PullReceiver<'a> {
+pub(in crate::heal) struct PullReceiver<'a> {
     node: &'a Node,
     replica: &'a Rc<Replica>,
     partition: PartitionId,
-    peer: NodeId,
+    sender: Source,
     work: Work,
     /// The sender's seen clock at the start of the session, minus the writes in the clocks of broken records.
-    sigma: Seen,
+    pub(in crate::heal) sigma: Seen,
     /// Whether a record could not be read or decoded at all. Its writes are then unknown, so no write in `sigma` may count as seen.
-    has_unreadable: bool,
+    pub(in crate::heal) has_unreadable: bool,
     /// Whether a record was refused because it has a void dot.
     void: bool,
     /// Whether a record is still missing here because of a local disk error, a lack of memory, or a failed fetch of its elements.
     unsaved: bool,
-    stats: PullStats,
+    pub(in crate::heal) stats: PullStats,
 }
 
 async fn run(
@@ -158,23 +159,13 @@ async fn run(
         closing::learn_from(node, partition, peer).await?;
     }
     let (generation, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
-    let mut receiver = PullReceiver {
-        node,
-        replica,
-        partition,
-        peer,
-        work: if source == PullSource::Home { Work::Exchange } else { Work::Handoff },
-        sigma: Seen::new(),
-        has_unreadable: false,
-        void: false,
-        unsaved: false,
-        stats: PullStats::default(),
-    };
+    let work = if source == PullSource::Home { Work::Exchange } else { Work::Handoff };
+    let mut receiver = PullReceiver { work, ..PullReceiver::new(node, replica, peer.into()) };
     let _filling = full.then(|| FillGuard { replica, peer });
     let mut request = PeerRequest::Pull { generation, seen, source, full };
     let mut after: Option<Key> = None;
     let frontier = loop {
-        let page = receiver.page(request).await?;
+        let page = receiver.page(peer, request).await?;
         if let Some(sigma) = page.sigma {
             receiver.sigma = *sigma;
             if source == PullSource::Home {
@@ -243,11 +234,31 @@ impl Drop for FillGuard<'_> {
     }
 }
 
-impl PullReceiver<'_> {
-    async fn page(&self, request: PeerRequest) -> Result<PullPage, Reason> {
+impl<'a> PullReceiver<'a> {
+    pub(in crate::heal) fn new(node: &'a Node, replica: &'a Rc<Replica>, sender: Source) -> PullReceiver<'a> {
+        PullReceiver {
+            node,
+            replica,
+            partition: replica.partition(),
+            sender,
+            work: Work::Exchange,
+            sigma: Seen::new(),
+            has_unreadable: false,
+            void: false,
+            unsaved: false,
+            stats: PullStats::default(),
+        }
+    }
+
+    /// Waits until the background budget allows another page.
+    pub(in crate::heal) async fn pace(&self) {
         self.node.admission().slice(self.work, PULL_PAGE_BYTES_MAX as u64 / 4).await;
+    }
+
+    async fn page(&self, peer: NodeId, request: PeerRequest) -> Result<PullPage, Reason> {
+        self.pace().await;
         let timeout = Duration::from_millis(PULL_PAGE_MS);
-        match self.node.0.routes.ask(self.peer, self.partition, request, timeout).await {
+        match self.node.0.routes.ask(peer, self.partition, request, timeout).await {
             Some(PeerReply::Pull(page)) => Ok(page),
             Some(PeerReply::Refused { failure }) => Err(failure.reason),
             _ => Err(Reason::Unavailable),
@@ -255,7 +266,7 @@ impl PullReceiver<'_> {
     }
 
     /// Merges a page. Returns its records by key; `None` stands for a record that could not be decoded.
-    async fn merge_all(
+    pub(in crate::heal) async fn merge_all(
         &mut self,
         pulled: &[Pulled],
         frontier: &Frontier,
@@ -318,7 +329,8 @@ impl PullReceiver<'_> {
     /// Merges one record, retrying after a pause while the store is overloaded.
     async fn merge(&self, key: &Key, record: &bytes::Bytes, frontier: &Frontier) -> Result<(), Reason> {
         for _ in 0..OVERLOAD_TRIES {
-            let incoming = fetch::receive(self.node, self.peer, self.partition, key, record, &[]).await?;
+            let incoming =
+                fetch::receive(self.node, self.sender.clone(), self.partition, key, record, &[]).await?;
             match self.replica.merge(key, incoming, frontier, &[], || Ok(())).await {
                 Err(Reason::Overloaded) => {
                     let env = &self.node.0.env;

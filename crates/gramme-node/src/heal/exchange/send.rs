@@ -16,7 +16,7 @@ use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_KEYS_MAX, PULL_PAGE_BYTES_MAX, PULL_PAGE_RECORDS_MAX, PULL_SCAN_BYTES_MAX};
-use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
+use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, RegionId, Seen};
 use gramme_storage::{EngineError, Scan};
 use gramme_wire::{Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Reason};
 use std::collections::BTreeSet;
@@ -64,7 +64,8 @@ pub(crate) async fn begin(
     if !node.0.exchange.may_serve(now) {
         return Err(Reason::Overloaded);
     }
-    replica.serve_session(now);
+    let number = node.0.env.random();
+    replica.serve_session(number, now);
     if is_home {
         replica.note_member(from, theirs, replica.bases_of(&seen));
     }
@@ -98,7 +99,30 @@ pub(crate) async fn begin(
         frontier,
         generation,
     };
-    let number = node.0.env.random();
+    page(node, number, Rc::new(session), None, Some(sigma)).await
+}
+
+/// Opens a session for a home of another region that has `seen` these writes.
+pub(crate) async fn begin_for_region(
+    node: &Node,
+    region: RegionId,
+    partition: PartitionId,
+    seen: Seen,
+) -> Result<PeerReply, Reason> {
+    let replica =
+        node.home(partition).filter(|replica| node.is_complete(replica)).ok_or(Reason::Unsuitable)?;
+    let (number, now) = (node.0.env.random(), node.0.env.now());
+    if !node.0.exchange.may_serve(now) {
+        return Err(Reason::Overloaded);
+    }
+    replica.serve_session(number, now);
+    let frontier = replica.frontier();
+    let (generation, sigma) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let prefix = rows::row(partition.0, KIND_DATA, &[]);
+    let rows = node.0.store.recent().rows_of(seen.lacking(&sigma), &prefix, PULL_KEYS_MAX);
+    let (receiver, kind, seen) = (NodeId(region.0), KIND_DATA, Some(seen));
+    let session =
+        Session { receiver, replica, _reading: None, partition, kind, seen, rows, frontier, generation };
     page(node, number, Rc::new(session), None, Some(sigma)).await
 }
 
@@ -140,9 +164,10 @@ async fn page(
     let PageBuilder { pulled, next, unreadable } = batch.map_err(disk)?;
     let now = node.0.env.now();
     if next.is_some() {
-        session.replica.serve_session(now);
+        session.replica.serve_session(number, now);
         node.0.exchange.keep_session(number, &session, now);
     } else {
+        session.replica.end_session(number);
         node.0.exchange.end_session(number);
     }
     Ok(PeerReply::Pull(PullPage {

@@ -14,6 +14,7 @@ use gramme_core::gossip::{Entry, Gossip, Name, NodeFact, entry_bytes, name_bytes
 use gramme_core::layout::staged::Staged;
 use gramme_core::limits::{FACT_AHEAD_MS_MAX, GOSSIP_WAITING_BYTES_MAX};
 use gramme_core::notifications::Notifications;
+use gramme_core::region::Description;
 use gramme_core::{Hlc, Layout, NodeId, Stamp};
 use gramme_storage::EngineError;
 use std::cell::{Cell, Ref, RefCell};
@@ -204,6 +205,9 @@ impl ClusterGossip {
             Name::Progress(_) => Progress::read(entry).is_ok(),
             Name::Staged(_) => is_valid_staged(name, entry),
             Name::Level(_) => true,
+            Name::Region(region) => {
+                Description::decode(&entry.bytes).is_ok_and(|description| description.id == *region)
+            }
             Name::Notifications => Notifications::read(entry).is_ok(),
             Name::User(user) => {
                 std::str::from_utf8(user).is_ok_and(is_user_name) && User::read(entry).is_ok()

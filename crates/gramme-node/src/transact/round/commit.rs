@@ -64,9 +64,10 @@ impl Round {
             if let Some(earlier) = earlier {
                 _ = earlier.await;
             }
-            let messages = executed.messages.iter().filter(|_| result.is_ok());
-            messages
-                .for_each(|(subject, channel, message)| self.node.0.env.publish(*subject, channel, message));
+            if result.is_ok() {
+                let runs = self.jobs.iter().map(|job| &**job.program.run());
+                crate::transact::regions::publish(&self.node, runs, &executed.messages);
+            }
         }
         let is_shared = self.jobs.len() > 1;
         if let (Ok(receipts), true) = (&mut result, is_shared) {
@@ -77,7 +78,7 @@ impl Round {
             let Ending::Finished(finished) = ending else {
                 unreachable!("the other jobs have left the round")
             };
-            let mut reply = job_result(&job, finished, &result, is_shared);
+            let mut reply = job_result(&self.node, &job, finished, &result, is_shared);
             if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
                 ran.steps.clone_from(steps);
             }

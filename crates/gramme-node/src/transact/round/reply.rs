@@ -1,15 +1,17 @@
 //! Builds the reply to a job's door from the job's result and the outcome of the commit.
 
 use super::commit::Receipts;
+use crate::shard::Node;
 use crate::shard::state::Job;
 use gramme_commands::round::Finished;
-use gramme_core::Outcome;
+use gramme_core::{Key, Outcome};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt};
 use gramme_wire::{Failure, Reason};
 
 /// Builds the result to send to a job's door.
 pub(super) fn job_result(
+    node: &Node,
     job: &Job,
     finished: Finished,
     stored: &Result<Receipts, Box<Failure>>,
@@ -18,7 +20,7 @@ pub(super) fn job_result(
     let Finished { result, writers, .. } = finished;
     let failure = match stored {
         Ok(_) if writers.is_empty() => return result,
-        Ok(all) => return result.map(|ran| Ran { receipts: job_receipts(job, all, is_shared), ..ran }),
+        Ok(all) => return result.map(|ran| with_receipts(node, ran, job, all, is_shared)),
         Err(failure) => failure,
     };
     let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
@@ -42,15 +44,21 @@ pub(super) fn job_result(
     Ok(ran)
 }
 
-/// Returns the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
-fn job_receipts(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
-    let mut receipts = Vec::new();
+/// Adds the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
+fn with_receipts(node: &Node, mut ran: Ran, job: &Job, all: &Receipts, is_shared: bool) -> Ran {
+    let has_regions = node.has_regions();
+    let mut add = |(key, receipt): &(Key, Receipt)| {
+        receipt.add_to(&mut ran.receipts);
+        if has_regions && node.regions_needed(key, None) > 0 {
+            ran.unconfirmed.push((key.clone(), receipt.last_dot()));
+        }
+    };
     if is_shared && !job.program.may_use_any_key() {
         let positions =
             job.program.keys().filter_map(|(key, _)| all.binary_search_by(|(other, _)| other.cmp(key)).ok());
-        positions.for_each(|position| all[position].1.add_to(&mut receipts));
+        positions.for_each(|position| add(&all[position]));
     } else {
-        all.iter().for_each(|(_, receipt)| receipt.add_to(&mut receipts));
+        all.iter().for_each(add);
     }
-    receipts
+    ran
 }

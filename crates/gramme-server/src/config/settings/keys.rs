@@ -3,7 +3,9 @@
 use super::read;
 use super::{ClientFiles, ClientTls, EngineKind, LogFormat, Settings, TlsFiles, Token};
 use gramme_core::NodeId;
-use gramme_core::limits::{AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, SCRIPT_MS, SCRUB_MS};
+use gramme_core::limits::{
+    AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, REGION_AUDIT_MS, SCRIPT_MS, SCRUB_MS,
+};
 use std::path::{Path, PathBuf};
 
 pub struct Key {
@@ -68,6 +70,10 @@ pub const KEYS: &[Key] = &[
     }),
     key("repair.audit_seconds", Kind::Number, |d, v| number(&mut d.audit_seconds, v, 10, AUDIT_SECONDS_MAX)),
     key("repair.scrub_hours", Kind::Number, |d, v| number(&mut d.scrub_hours, v, 1, SCRUB_HOURS_MAX)),
+    key("repair.region_audit_hours", Kind::Number, |d, v| {
+        number(&mut d.region_audit_hours, v, 1, SCRUB_HOURS_MAX)
+    }),
+    key("regions.proxy", Kind::Text, |d, v| put_proxy(&mut d.region_proxy, v)),
     key("listen.http", Kind::Text, |d, v| put_address(&mut d.http, v)),
     key("listen.resp", Kind::Text, |d, v| put_address(&mut d.resp, v)),
     key("listen.peer", Kind::Text, |d, v| put_address(&mut d.peer, v)),
@@ -135,6 +141,8 @@ pub(super) struct Draft {
     obsolete_warning: Option<&'static str>,
     audit_seconds: Option<u32>,
     scrub_hours: Option<u32>,
+    region_audit_hours: Option<u32>,
+    region_proxy: Option<String>,
     http: Option<String>,
     resp: Option<String>,
     peer: Option<String>,
@@ -176,6 +184,8 @@ impl Draft {
             obsolete_warning: None,
             audit_seconds: None,
             scrub_hours: None,
+            region_audit_hours: None,
+            region_proxy: None,
             http: None,
             resp: None,
             peer: None,
@@ -279,6 +289,8 @@ impl Draft {
             obsolete_warning: self.obsolete_warning,
             audit_seconds: self.audit_seconds.unwrap_or((AUDIT_MS / 1000) as u32),
             scrub_hours: self.scrub_hours.unwrap_or((SCRUB_MS / MS_PER_HOUR) as u32),
+            region_audit_hours: self.region_audit_hours.unwrap_or((REGION_AUDIT_MS / MS_PER_HOUR) as u32),
+            region_proxy: self.region_proxy,
             http: self.http.unwrap_or_else(|| "127.0.0.1:7400".into()),
             resp: self.resp.unwrap_or_else(|| "127.0.0.1:7401".into()),
             peer: self.peer.unwrap_or_else(|| "127.0.0.1:7402".into()),
@@ -343,6 +355,19 @@ fn put_address(slot: &mut Option<String>, text: &str) -> Result<(), String> {
         return Err(format!("is {text:?}: write only host:port, such as {:?}", rest.trim_end_matches('/')));
     }
     port_of(text).ok_or_else(|| format!("is {text:?}: write host:port, such as \"127.0.0.1:7400\""))?;
+    put_text(slot, text)
+}
+
+fn put_proxy(slot: &mut Option<String>, text: &str) -> Result<(), String> {
+    // The text is not quoted here, because it may contain a password.
+    if text.contains('@') {
+        return Err(
+            "has a user name, but proxies that need one are not supported: write only host:port".into()
+        );
+    }
+    if text.contains('/') || !matches!(port_of(text), Some(1..)) {
+        return Err(format!("is {text:?}: write only host:port, such as \"proxy.example:3128\""));
+    }
     put_text(slot, text)
 }
 

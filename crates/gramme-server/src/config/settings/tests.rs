@@ -23,6 +23,7 @@ fn a_file_with_nothing_but_an_id_is_enough() {
     );
     assert_eq!(settings.engine, EngineKind::Log);
     assert_eq!((settings.audit_seconds, settings.scrub_hours), (300, 168));
+    assert_eq!((settings.region_audit_hours, &settings.region_proxy), (24, &None));
     assert!(settings.shards >= 1, "0 shards stands for the number of cores");
     assert!(settings.cluster_file.ends_with("cluster.gramme") && settings.cluster_file.is_absolute());
     assert_eq!(settings.check().unwrap(), Vec::<String>::new());

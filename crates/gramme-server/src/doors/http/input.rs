@@ -26,6 +26,8 @@ pub(crate) struct Consistency {
     pub(super) w: Option<Level>,
     pub(super) pr: u8,
     pub(super) pw: u8,
+    /// How many other regions must confirm a write; `None` uses the bucket's setting.
+    pub(super) regions: Option<u8>,
     pub(super) timeout_ms: u64,
 }
 
@@ -146,13 +148,32 @@ pub(super) fn parse_consistency(text: &str, layout: &Layout) -> Result<Consisten
             "w" => parsed.w = Some(level(name, value, layout)?),
             "pr" => parsed.pr = home_count()?,
             "pw" => parsed.pw = home_count()?,
+            "regions" => parsed.regions = Some(regions(value, layout)?),
             "timeout" => parsed.timeout_ms = timeout(value)?,
             other => {
-                return Err(unknown("part of Gramme-Consistency", other, &["r", "w", "pr", "pw", "timeout"]));
+                return Err(unknown(
+                    "part of Gramme-Consistency",
+                    other,
+                    &["r", "w", "pr", "pw", "regions", "timeout"],
+                ));
             }
         }
     }
     Ok(parsed)
+}
+
+fn regions(text: &str, layout: &Layout) -> Result<u8, Problem> {
+    let linked = layout.regions().linked().count();
+    match text.parse::<u8>() {
+        _ if text == "all" => Ok(gramme_core::bucket::ALL_REGIONS),
+        Ok(wanted) if usize::from(wanted) <= linked => Ok(wanted),
+        Ok(wanted) => Err(Problem::bad_request(format!(
+            "regions is {wanted}, but the number of other regions that are linked is {linked}: use at most that, or all"
+        ))),
+        Err(_) => {
+            Err(Problem::bad_request(format!("regions is {text:?}: use a number of other regions, or all")))
+        }
+    }
 }
 
 fn timeout(text: &str) -> Result<u64, Problem> {

@@ -175,6 +175,7 @@ impl From<Failure> for Problem {
             Reason::OutOfMemory(_) => StatusCode::INSUFFICIENT_STORAGE,
             Reason::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
             Reason::Locked
+            | Reason::Region(_)
             | Reason::Unavailable
             | Reason::Stale
             | Reason::Overloaded

@@ -4,6 +4,7 @@
 use crate::config::tls::Validity;
 use crate::telemetry::host_report::Disk;
 use crate::telemetry::memory::status_bytes;
+use gramme_api::regions::Region;
 use gramme_node::{Memory, Pressure};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -22,6 +23,7 @@ pub(crate) struct Sample {
     pub(crate) certificates: Vec<Validity>,
     /// Whether the node is ready, the number of members, and how many of them it reaches.
     pub(crate) cluster: Option<(bool, usize, usize)>,
+    pub(crate) regions: Vec<Region>,
 }
 
 /// Exports the latest [`Sample`], and the metrics of the process.
@@ -141,6 +143,7 @@ impl Collector for NodeMetrics {
             "Length of the TLS certificate's validity period.",
             &|term| float(term.lifetime),
         )?;
+        super::regions::encode(&mut encoder, &sample.regions)?;
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
         let help = "Processor time that this process has used.";

@@ -118,6 +118,7 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
     let claims =
         vec![Claim { id: 5, ticket: 6, taken: Some(taken) }, Claim { id: 7, ticket: 8, taken: None }];
     let explained = Ran {
+        unconfirmed: Vec::new(),
         steps: vec!["0 ms locked".into()],
         receipts: vec![RECEIPT],
         ..Ran::new(vec![Reply::Ok], End::Complete)

@@ -35,6 +35,14 @@ impl Authority {
         Authority::load(directory)
     }
 
+    /// Copies `ca.pem` and `ca.key` from one directory to another. Fails if either exists there.
+    pub(crate) fn copy(from: &Path, to: &Path) -> Result<Authority, Failure> {
+        for (name, secrecy) in [(CA_KEY, Secrecy::OwnerOnly), (CA_CERT, Secrecy::Public)] {
+            write_new(&to.join(name), read_text(&from.join(name))?.as_bytes(), secrecy)?;
+        }
+        Authority::load(to)
+    }
+
     /// Reads `ca.pem` and `ca.key` from a directory.
     pub(crate) fn load(directory: &Path) -> Result<Authority, Failure> {
         let (cert, key) = (directory.join(CA_CERT), directory.join(CA_KEY));

@@ -18,16 +18,28 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Creates the directory for a new cluster. Only its owner has access.
-    pub(super) fn create(path: &Path, file: &ClusterFile, nodes: &[NodeSpec]) -> Result<Operator, Failure> {
+    /// Creates the directory for a new cluster. Only its owner has access. A new region takes its CA and token from `origin`, the operator
+    /// directory of an existing one.
+    pub(super) fn create(
+        path: &Path,
+        file: &ClusterFile,
+        nodes: &[NodeSpec],
+        origin: Option<&Path>,
+    ) -> Result<Operator, Failure> {
+        let token = match origin {
+            Some(origin) => Operator::load(origin)?.token,
+            None => random_token()?,
+        };
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path)
             .map_err(|e| Failure::io("cannot make", path, &e))?;
-        let authority = Authority::create(path, &format!("Gramme cluster {}", file.cluster))?;
+        let authority = match origin {
+            Some(origin) => Authority::copy(origin, path)?,
+            None => Authority::create(path, &format!("Gramme cluster {}", file.cluster))?,
+        };
         file.write(&path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
-        let token = random_token()?;
         write_new(&path.join(TOKEN), token.as_bytes(), Secrecy::OwnerOnly)?;
         write_new(&path.join(PROFILE), profile(path, nodes)?.as_bytes(), Secrecy::Public)?;
         Ok(Operator { authority, token, file: file.clone() })
@@ -111,5 +123,5 @@ fn random_token() -> Result<String, Failure> {
 pub(super) const OPERATOR: &str = "operator";
 /// The name of the file with the administrator's token.
 pub(super) const TOKEN: &str = "token";
-const PROFILE: &str = "client.env";
+pub(super) const PROFILE: &str = "client.env";
 const NODES: &str = "export GRAMME_NODE=";

@@ -8,12 +8,19 @@ use std::path::Path;
 /// Returns the commands that start a new cluster.
 pub(super) fn to_start(out: &Path, nodes: &[NodeSpec]) -> String {
     format!(
+        "{}\n\nCheck the cluster's status:\n\n  . {}\n  gramme status",
+        to_deploy(out, nodes),
+        shell_profile(out)
+    )
+}
+
+/// Returns the commands that bring the nodes of a new cluster to their machines.
+pub(super) fn to_deploy(out: &Path, nodes: &[NodeSpec]) -> String {
+    format!(
         "\n{operator} stays with you. Keep it safe: its keys can issue certificates and add nodes to this cluster.\n\n\
-         Install gramme on each machine. Then copy each node's directory, and start it:\n\n{copy}\n\
-         Check the cluster's status:\n\n  . {profile}\n  gramme status",
+         Install gramme on each machine. Then copy each node's directory, and start it:\n\n{copy}",
         operator = out.join(OPERATOR).display(),
-        copy = deploy_commands(out, nodes),
-        profile = shell_profile(out),
+        copy = deploy_commands(out, nodes).trim_end(),
     )
 }
 

@@ -3,7 +3,7 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, node_problems, statuses};
+use crate::ops::status::{NodeProblem, node_problems, regions, statuses};
 use gramme_api::overview::{self, NodeOverview, Overview, State};
 use gramme_api::settings::{Buckets, Quorum};
 use gramme_api::status::{Colour, Health, Pressure, Status};
@@ -54,8 +54,14 @@ pub(super) fn all(
         ("conflicts", conflicts(nodes), "the nodes have seen no key with siblings since they started"),
         ("doors", for_each_node(doors), "no port is open to other machines without a token or TLS"),
     ];
+    let regions = (!overview.regions.is_empty()).then(|| {
+        let problems =
+            regions::problems(overview).map(|(subject, problem)| (Warn, format!("{subject}: {problem}")));
+        ("regions", problems.collect(), "the links with all other regions work")
+    });
     checks
         .into_iter()
+        .chain(regions)
         .flat_map(|(check, mut results, ok_message)| {
             if results.is_empty() {
                 results.push((Fine, ok_message.to_string()));

@@ -38,7 +38,7 @@ pub(super) fn response_line(view: &View, load: Option<&Load>, time_ms: u64) -> J
         })
     });
     let all = view.totals();
-    json!({
+    let mut line = json!({
         "time": iso(time_ms),
         "asked": overview.local.node.name,
         "cluster": overview.local.cluster,
@@ -50,7 +50,11 @@ pub(super) fn response_line(view: &View, load: Option<&Load>, time_ms: u64) -> J
         "going_on": Activity::from_view(view).json(),
         "change": ring::json(&overview.change),
         "load": load.map(|load| load_json(load, view.nodes())),
-    })
+    });
+    if !overview.regions.is_empty() {
+        line["regions"] = json!(overview.regions);
+    }
+    line
 }
 
 /// Returns the line for a request that failed at `time_ms`.

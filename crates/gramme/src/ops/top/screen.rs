@@ -8,7 +8,7 @@ use super::ring;
 use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};
 use crate::ops::status::load::Load;
-use crate::ops::status::node_problems;
+use crate::ops::status::{node_problems, regions};
 use crate::support::natural;
 use crate::support::wrap::sentence_lines;
 use gramme_api::overview::{Level, NodeOverview};
@@ -358,6 +358,9 @@ fn problem_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
     let mut problems: Vec<(Style, String, String)> = Vec::new();
     for problem in &frame.view.overview.change.problems {
         problems.push((Style::Warn, "the ring: ".to_string(), problem.to_string()));
+    }
+    for (subject, problem) in regions::problems(&frame.view.overview) {
+        problems.push((Style::Warn, format!("{subject}: "), problem.to_string()));
     }
     let mut of_nodes = node_problems(&frame.view.overview);
     of_nodes.sort_by_cached_key(|problem| problem.node.map(|node| natural::key(&node.name)));

@@ -1,5 +1,7 @@
 //! Handles `/v1/buckets`: bucket settings, names and removal.
 
+mod regions;
+
 use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::{Problem, level, level_problem, unknown};
@@ -12,7 +14,7 @@ use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
 use gramme_core::Layout;
 use gramme_core::bucket::{BucketSettings, Evict, Level, Mode};
-use gramme_core::gossip::level::EVICTION_FROM;
+use gramme_core::gossip::level::{EVICTION_FROM, REGIONS_FROM};
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request;
 use serde_json::{Map, Value};
@@ -22,7 +24,8 @@ use std::sync::Arc;
 pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Bucket>, Problem> {
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
-    Ok(Json(describe(&bucket, &request_settings(&service, request::Request::Bucket(bucket.clone())).await?)))
+    let settings = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
+    Ok(Json(describe(&service.layout(), &bucket, &settings)))
 }
 
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
@@ -30,7 +33,8 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
     input::query(&parts.uri, &[])?;
     match service.call(REQUEST_MS, request::Request::Buckets).await {
         request::Response::Buckets(all) => {
-            let buckets = all.iter().map(|(name, settings)| describe(name, settings)).collect();
+            let layout = service.layout();
+            let buckets = all.iter().map(|(name, settings)| describe(&layout, name, settings)).collect();
             Ok(Json(Buckets { buckets }))
         }
         other => Err(failed(other)),
@@ -77,11 +81,11 @@ pub(crate) async fn put(
     let wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout())?;
-    if settings.evict != Evict::None {
-        service.reaches_level(EVICTION_FROM).await;
+    if settings.evict != Evict::None || settings.uses_regions() {
+        service.reaches_level(EVICTION_FROM.max(REGIONS_FROM)).await;
     }
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
-    Ok(Json(describe(&bucket, &settings)))
+    Ok(Json(describe(&service.layout(), &bucket, &settings)))
 }
 
 /// Returns the settings with the options in `wanted` changed.
@@ -142,6 +146,8 @@ fn set(
         }
         "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
         "siblings_max" => settings.siblings_max = integer("siblings")?,
+        "regions" => settings.regions = regions::parse_count(value)?,
+        "commands_in" => settings.commands_in = regions::parse_commands_in(layout, bucket, value)?,
         "bucket" if value.as_str() == Some(bucket) => {}
         "n" => {
             return Err(Problem::refused(
@@ -173,7 +179,7 @@ async fn request_settings(service: &Service, request: request::Request) -> Resul
     }
 }
 
-fn describe(bucket: &str, settings: &BucketSettings) -> Bucket {
+fn describe(layout: &Layout, bucket: &str, settings: &BucketSettings) -> Bucket {
     let level = |level: Level| match level {
         Level::Count(count) => Quorum::Count(count.into()),
         word => Quorum::Named(word.to_string()),
@@ -189,12 +195,25 @@ fn describe(bucket: &str, settings: &BucketSettings) -> Bucket {
         value_bytes_max: settings.value_bytes_max,
         siblings_max: settings.siblings_max,
         evict: (settings.evict != Evict::None).then(|| settings.evict.as_str().to_owned()),
+        regions: regions::describe_count(settings.regions),
+        commands_in: settings.commands_in.map(|region| regions::name_of(layout, region)),
     }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
-const OPTIONS: [&str; 9] =
-    ["r", "w", "mode", "require_context", "buffered", "ttl", "value_bytes_max", "siblings_max", "evict"];
+const OPTIONS: [&str; 11] = [
+    "r",
+    "w",
+    "mode",
+    "require_context",
+    "buffered",
+    "ttl",
+    "value_bytes_max",
+    "siblings_max",
+    "evict",
+    "regions",
+    "commands_in",
+];
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
@@ -216,7 +235,9 @@ mod tests {
             ttl: Some(60),
             value_bytes_max: Some(1024),
             siblings_max: Some(8),
-            evict: Some("lru".to_owned())
+            evict: Some("lru".to_owned()),
+            regions: Some(Quorum::Count(1)),
+            commands_in: Some("us".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
     }
@@ -227,7 +248,7 @@ mod tests {
         let layout = ClusterFile::decode(file).unwrap().layout;
         let valid = [
             r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru"}"#,
-            r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8}"#,
+            r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8, "regions": "all"}"#,
         ];
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];
         samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {
@@ -235,7 +256,7 @@ mod tests {
             let Ok(settings) = changed(BucketSettings::default_for("b"), "b", &wanted, &layout) else {
                 return false;
             };
-            let shown = json!(describe("b", &settings));
+            let shown = json!(describe(&layout, "b", &settings));
             let again = changed(BucketSettings::default_for("b"), "b", shown.as_object().unwrap(), &layout);
             assert_eq!(again.unwrap(), settings);
             true

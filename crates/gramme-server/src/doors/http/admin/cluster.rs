@@ -11,7 +11,7 @@ use crate::doors::http::problem::Problem;
 use crate::keys::sizes::{self, Replicas};
 use crate::net::Door;
 use crate::service::Service;
-use crate::service::readiness;
+use crate::service::{readiness, regions};
 use crate::telemetry::host_report;
 use crate::telemetry::load::imbalance_of;
 use crate::telemetry::metrics::Format;
@@ -97,6 +97,8 @@ pub(super) async fn local_status(service: &Service) -> api::Status {
         conflicts: conflicts(&tallies, &shards),
         load: load::summary(service),
         recent: Some(service.metrics.recent.until(Totals::now(tally::requests(&tallies)))),
+        region: ring.newest.regions().name.clone(),
+        regions: regions::status(service, &shards),
         machine: service.host.status().await,
     }
 }

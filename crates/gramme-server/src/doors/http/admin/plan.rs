@@ -7,6 +7,7 @@ use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
+use crate::text::numbers::bytes;
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -37,7 +38,13 @@ pub(crate) async fn report(service: &Service) -> Result<api::Plan, Problem> {
     };
     let keys = super::repair::keys(service).await?;
     let own = LocalStats::new(service.store.stats().stored_bytes, keys, &service.statuses().await);
+    let total_bytes = own.bytes_per_replica.map(|bytes| bytes * planned.plan.last().partitions() as u64);
     let mut plan = describe(&planned, own);
+    let known = service.cluster.ring().newest.regions().linked().map(|region| region.id).collect::<Vec<_>>();
+    if planned.plan.last().regions().linked().any(|region| !known.contains(&region.id)) {
+        let size = |total| format!("this region has about {} of data, not counting its copies", bytes(total));
+        plan.region_effects.extend(total_bytes.map(size));
+    }
     plan.warnings.extend(outgrown(planned.plan.last(), service.shards.count()));
     Ok(plan)
 }
@@ -95,6 +102,7 @@ fn describe(planned: &Planned, own: LocalStats) -> api::Plan {
             .map(ToString::to_string)
             .chain(planned.bucket_warnings.clone())
             .collect(),
+        region_effects: planned.region_effects.clone(),
     }
 }
 
@@ -202,6 +210,7 @@ mod tests {
             live_homes_kept,
             zones,
             bucket_warnings: Vec::new(),
+            region_effects: Vec::new(),
         }
     }
 

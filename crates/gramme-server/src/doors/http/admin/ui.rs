@@ -113,6 +113,7 @@ const FILES: &[(&str, &str)] = &[
     ("elements.js", include_str!("ui/elements.js")),
     ("forms.js", include_str!("ui/forms.js")),
     ("nodes.js", include_str!("ui/nodes.js")),
+    ("regions.js", include_str!("ui/regions.js")),
     ("requests.js", include_str!("ui/requests.js")),
     ("svg.js", include_str!("ui/svg.js")),
     ("gramme.py", include_str!("../../../../../../clients/python/gramme/__init__.py")),

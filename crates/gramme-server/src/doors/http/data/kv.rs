@@ -186,6 +186,10 @@ impl Write {
         })
     }
 
+    async fn send(&self, service: &Service, put: Put) -> Result<Done, Box<Failure>> {
+        keys::put_in_regions(service, self.consistency.timeout_ms, put, self.consistency.regions).await
+    }
+
     /// Reads the key from a majority, as a write must that depends on its state.
     async fn read_quorum(&self, service: &Service) -> Result<Got, Problem> {
         read(service, &self.key, Consistency { r: Some(Level::Quorum), ..self.consistency }, None, false)
@@ -250,8 +254,7 @@ pub(crate) async fn execute(service: &Service, write: &Write, put: Put) -> Resul
 
 /// Sends a write to the coordinator. Returns `None` if the key does not meet the condition of the write.
 async fn send(service: &Service, write: &Write, put: Put) -> Result<Option<Response<Body>>, Problem> {
-    let timeout_ms = write.consistency.timeout_ms;
-    match keys::put(service, timeout_ms, put).await {
+    match write.send(service, put).await {
         Ok(done) => Ok(Some(write_response(service, write, &done))),
         Err(failure) if failure.reason == Reason::Unexpected => Ok(None),
         Err(failure) => Err(failure.into()),
@@ -294,7 +297,7 @@ pub(super) async fn read_modify_write(
                 precondition_failed(service, write, Failure::not_applied(Reason::Unexpected).into()).await
             );
         }
-        match keys::put(service, write.consistency.timeout_ms, prepare(&got)?).await {
+        match write.send(service, prepare(&got)?).await {
             Ok(done) => return Ok(write_response(service, write, &done)),
             Err(failure) if failure.reason != Reason::Unexpected => return Err(failure.into()),
             Err(failure) if failure.outcome == Outcome::NotApplied => {}

@@ -68,6 +68,9 @@ pub(crate) async fn run(
 async fn submit(shard: &RespShard, run: Run, guard: Option<Guard>) -> Result<Ran, Box<Failure>> {
     let mut ran = shard.node.submit(run, emptied::last(), guard).await?;
     shard.note_receipts(ran.receipts.drain(..));
+    if !ran.unconfirmed.is_empty() {
+        Box::pin(shard.replicate(std::mem::take(&mut ran.unconfirmed))).await?;
+    }
     Ok(ran)
 }
 

@@ -1,9 +1,9 @@
 //! Parses the bodies of ring change requests. A field that does not apply to the change is rejected, never ignored.
 
 use crate::doors::http::problem::{Problem, unknown};
-use gramme_api::requests::RingChange;
+use gramme_api::requests::{RegionAction, RingChange};
 use gramme_core::limits::N_MAX;
-use gramme_node::request::{ChangeRequest, Request};
+use gramme_node::request::{ChangeRequest, RegionChange, Request};
 use serde_json::{Map, Value};
 
 /// Parses the body of a change, such as `{"change": "join", "node": "n4"}`.
@@ -15,6 +15,20 @@ pub(super) fn change(object: Map<String, Value>) -> Result<ChangeRequest, Proble
         RingChange::Weight { node, weight } => ChangeRequest::Weight { node, weight },
         RingChange::Zone { node, zone } => ChangeRequest::Zone { node, zone },
         RingChange::Copies { n } => ChangeRequest::Copies { n },
+        RingChange::Region { region, action, lost } => {
+            let change = match action {
+                RegionAction::Remove => RegionChange::Remove { lost },
+                _ if lost => {
+                    return Err(Problem::bad_request(
+                        "lost is only for the action remove: leave it out".to_owned(),
+                    ));
+                }
+                RegionAction::Add => RegionChange::Add,
+                RegionAction::Park => RegionChange::Park,
+                RegionAction::Return => RegionChange::Return,
+            };
+            ChangeRequest::Region { region, change }
+        }
     })
 }
 
@@ -45,6 +59,11 @@ fn ring_change(object: Map<String, Value>) -> Result<RingChange, Problem> {
             weight: fields.weight()?.ok_or_else(|| missing(&change, "weight"))?,
         },
         "copies" => RingChange::Copies { n: fields.copies()? },
+        "region" => RingChange::Region {
+            region: fields.required("change of a region", "region")?,
+            action: fields.region_action()?,
+            lost: fields.flag("lost")?,
+        },
         _ => RingChange::Zone {
             node: fields.required(&change, "node")?,
             zone: fields.required(&change, "zone")?,
@@ -107,6 +126,14 @@ impl Fields {
         Ok(weight)
     }
 
+    fn region_action(&mut self) -> Result<RegionAction, Problem> {
+        let given = self.required("change of a region", "action")?;
+        let found = REGION_ACTIONS.into_iter().find(|(name, _)| *name == given);
+        found
+            .map(|(_, action)| action)
+            .ok_or_else(|| unknown("action", &given, &REGION_ACTIONS.map(|(name, _)| name)))
+    }
+
     fn copies(&mut self) -> Result<usize, Problem> {
         let value = self.0.remove("n").ok_or_else(|| missing("change of copies", "n"))?;
         let n = (1..=N_MAX).find(|&n| value.as_u64() == Some(n as u64));
@@ -119,13 +146,20 @@ fn missing(kind: &str, name: &str) -> Problem {
 }
 
 /// The kinds of changes, and the fields that each takes.
-const CHANGES: [(&str, &[&str]); 6] = [
+const CHANGES: [(&str, &[&str]); 7] = [
     ("join", &["change", "node", "weight", "zone"]),
     ("leave", &["change", "node", "lost"]),
     ("replace", &["change", "node", "new", "force"]),
     ("weight", &["change", "node", "weight"]),
     ("zone", &["change", "node", "zone"]),
     ("copies", &["change", "n"]),
+    ("region", &["change", "region", "action", "lost"]),
+];
+const REGION_ACTIONS: [(&str, RegionAction); 4] = [
+    ("add", RegionAction::Add),
+    ("park", RegionAction::Park),
+    ("return", RegionAction::Return),
+    ("remove", RegionAction::Remove),
 ];
 pub(super) const CHANGE_EXAMPLE: &str = "{\"change\": \"join\", \"node\": \"n4\"}";
 pub(super) const COMMIT_EXAMPLE: &str = "{\"hash\": \"00c0ffee00c0ffee00c0ffee00c0ffee\"}";
@@ -160,6 +194,17 @@ mod tests {
                 ChangeRequest::Join { node: node(), weight: Some(2), zone: Some("b".to_owned()) },
             ),
             (json!({"change": "copies", "n": 5}), ChangeRequest::Copies { n: 5 }),
+            (
+                json!({"change": "region", "region": "eu", "action": "return"}),
+                ChangeRequest::Region { region: "eu".to_owned(), change: RegionChange::Return },
+            ),
+            (
+                json!({"change": "region", "region": "eu", "action": "remove", "lost": true}),
+                ChangeRequest::Region {
+                    region: "eu".to_owned(),
+                    change: RegionChange::Remove { lost: true },
+                },
+            ),
             (json!({"change": "leave", "node": "n4"}), ChangeRequest::Leave { node: node(), lost: false }),
             (
                 json!({"change": "leave", "node": "n4", "lost": true}),
@@ -188,7 +233,19 @@ mod tests {
     fn a_change_that_says_too_little_or_too_much_is_refused_with_what_was_meant() {
         for (body, detail) in [
             (json!({"change": "jion", "node": "n4"}), "unknown change \"jion\": did you mean join?"),
-            (json!({}), "unknown change \"\": valid names are join, leave, replace, weight, zone, copies"),
+            (json!({"change": "region", "region": "eu"}), "a change of a region needs the field action"),
+            (
+                json!({"change": "region", "region": "eu", "action": "prak"}),
+                "unknown action \"prak\": did you mean park?",
+            ),
+            (
+                json!({"change": "region", "region": "eu", "action": "park", "lost": true}),
+                "lost is only for the action remove: leave it out",
+            ),
+            (
+                json!({}),
+                "unknown change \"\": valid names are join, leave, replace, weight, zone, copies, region",
+            ),
             (json!({"change": "join"}), "a join needs the field node"),
             (json!({"change": "weight", "node": "n4"}), "a weight needs the field weight"),
             (

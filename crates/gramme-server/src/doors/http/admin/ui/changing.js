@@ -111,8 +111,9 @@ export function showPlan(overview) {
     write(words, value);
   });
   const warnings = byId('warnings');
-  fit(warnings, told.warnings.length, () => made('li'));
-  told.warnings.forEach((words, i) => write(warnings.children[i], words));
+  const notes = [...(told.region_effects ?? []), ...told.warnings];
+  fit(warnings, notes.length, () => made('li'));
+  notes.forEach((words, i) => write(warnings.children[i], words));
   write(byId('commit'), plan.commit(told));
 }
 

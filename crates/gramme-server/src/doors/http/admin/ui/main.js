@@ -11,6 +11,7 @@ import * as ring from './ring.js';
 import { showChange, showHistory, showPlan } from './changing.js';
 import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
+import { showRegions } from './regions.js';
 import { byId, write } from './write.js';
 
 const EVERY_MS = 2000;
@@ -42,6 +43,7 @@ async function show() {
   showVerdict(overview);
   showIdentity(overview.asked);
   showProblems(overview);
+  showRegions(overview);
   showFigures(overview);
   showNodes(byId('nodes'), overview);
   showChange(overview);

@@ -15,7 +15,8 @@ export function showVerdict(overview) {
 
 export function showIdentity(asked) {
   const { layout } = asked;
-  write(byId('identity'), `cluster ${asked.cluster.slice(0, 8)}, layout ${layout.version}, N=${layout.n}, ${layout.partitions} partitions, seen from ${asked.node.name} (v${asked.version})`);
+  const region = asked.region ? `region ${asked.region}, ` : '';
+  write(byId('identity'), `${region}cluster ${asked.cluster.slice(0, 8)}, layout ${layout.version}, N=${layout.n}, ${layout.partitions} partitions, seen from ${asked.node.name} (v${asked.version})`);
 }
 
 export function showProblems(overview) {

@@ -1,0 +1,72 @@
+//! Decides what a home may forget when its cluster is linked with other regions (`docs/protocol.md#regions`).
+//!
+//! Invariant: a home's frontier covers only writes that all homes of all linked regions have durably seen. The rules of [`crate::reclaim`]
+//! then hold across regions.
+//!
+//! A region that was parked, or has lost data, was not waited for. The other region may then have forgotten deletes that this one has never
+//! seen, and a pull would not bring them. So before a home counts another region's writes as seen, it must have seen everything below that
+//! region's frontier. Otherwise it first finds out which of its own values are [`doubtful`], asks that region about them, and
+//! [removes](without_deleted) those that the region no longer has.
+
+use crate::codec::Writer;
+use crate::frontier::{Frontier, write_frontier};
+use crate::id::Dot;
+use crate::reclaim::{furthest, stable};
+use crate::record::{Content, Record, Sibling};
+use alloc::vec::Vec;
+
+/// What a group of homes has durably seen. Both frontiers come from the same reports, as [`crate::reclaim::Settling`] requires.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// What all of them have seen.
+    pub all: Frontier,
+    /// The most that any of them has seen.
+    pub any: Frontier,
+}
+
+impl Report {
+    /// Combines the reports of a partition's homes in one region. `None` stands for a home that has not reported.
+    pub fn of_homes(homes: &[Option<&Frontier>]) -> Report {
+        Report { all: stable(homes.iter().copied()), any: furthest(homes.iter().copied()) }
+    }
+
+    /// Adds the homes of a linked region. `None` stands for a region that has not reported.
+    pub fn with_region(self, region: Option<&Report>) -> Report {
+        match region {
+            Some(region) => Report {
+                all: self.all.meet(&region.all),
+                any: furthest([Some(&self.any), Some(&region.any)]),
+            },
+            None => Report { all: Frontier::none(), ..self },
+        }
+    }
+
+    /// Returns a hash of this report and of the frontier of the home that makes it.
+    pub fn digest(&self, frontier: &Frontier) -> u64 {
+        let mut w = Writer::new();
+        [&self.all, &self.any, frontier].into_iter().for_each(|frontier| write_frontier(&mut w, frontier));
+        xxhash_rust::xxh3::xxh3_64(w.as_slice())
+    }
+}
+
+/// Returns the siblings of a record that a region with this frontier may have deleted or overwritten, and then forgotten. A record of
+/// tombstones has none, since it shows nothing either way.
+pub fn doubtful(record: &Record, frontier: &Frontier) -> Vec<Dot> {
+    let has_value = record.siblings().iter().any(|sibling| sibling.content != Content::Tombstone);
+    let dots = record.siblings().iter().map(|sibling| sibling.dot);
+    dots.filter(|&dot| has_value && frontier.covers(dot)).collect()
+}
+
+/// Returns a record without the siblings that another region has deleted, or `None` if it has none of them. The removal is a new event, so
+/// that anti-entropy spreads it: `tombstone` has its dot, and is stored if no other sibling remains. It takes the latest stamp of the
+/// removed siblings, so in an `lww` bucket it hides nothing that they did not.
+pub fn without_deleted(record: &Record, deleted: &[Dot], tombstone: Sibling) -> Option<Record> {
+    let (gone, mut kept): (Vec<Sibling>, Vec<Sibling>) =
+        record.siblings().iter().cloned().partition(|sibling| deleted.contains(&sibling.dot));
+    let (stamp, mut clock) = (gone.iter().map(|sibling| sibling.stamp).max()?, record.clock.clone());
+    clock.add_dot(tombstone.dot);
+    if kept.is_empty() {
+        kept.push(Sibling { stamp, ..tombstone });
+    }
+    Some(record.join(&Record::from_parts(clock, kept, Vec::new()).expect("the clock covers the siblings")))
+}

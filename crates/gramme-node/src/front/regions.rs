@@ -1,0 +1,108 @@
+//! Serves the requests of other regions, and starts the tasks that regions need. A cluster without regions runs none of them.
+
+use crate::env::Mono;
+use crate::heal::regions::{audit, compare, push, requests, verify};
+use crate::heal::{closing, exchange};
+use crate::peers::refused;
+use crate::ring::greetings;
+use crate::shard::state::Remote;
+use crate::shard::{Node, fetch, now_or_later};
+use crate::transact::regions as commands;
+use gramme_core::limits::{REGION_REQUEST_MS, SERVED_MAX};
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::{Body, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
+use std::time::Duration;
+
+/// Starts the background tasks once a layout names a region, or a region asks to be linked.
+pub(super) fn start_if_needed(node: &Node) {
+    let is_needed = || node.has_regions() || node.0.cluster.known().has_regions();
+    if node.0.regions.is_started.get() || !is_needed() {
+        return;
+    }
+    node.0.regions.is_started.set(true);
+    node.0.env.spawn("compare with regions", compare::run_loop(node.clone()));
+    node.0.env.spawn("push to regions", push::run_loop(node.clone()));
+    node.0.env.spawn("audit regions", audit::run_loop(node.clone()));
+    if node.0.options.shard == 0 {
+        node.0.env.spawn("greet regions", greetings::run_loop(node.clone()));
+    }
+}
+
+/// Handles a message from another region.
+pub(super) fn handle_message(node: &Node, message: Message) {
+    let Message { correlation, partition, remaining_us, body, .. } = message;
+    let call = match body {
+        Body::Request(PeerRequest::Region(call)) => call,
+        Body::Request(_) => return,
+        Body::Reply(reply) => return node.on_region_reply(correlation, reply),
+    };
+    if matches!(call.request, RegionRequest::Run { id, expires_ms, .. } if commands::is_duplicate(node, id, expires_ms))
+    {
+        return;
+    }
+    let remaining = Duration::from_micros(remaining_us.into()).min(Duration::from_millis(REGION_REQUEST_MS));
+    let deadline = node.0.env.now() + remaining;
+    now_or_later(node, "serve a region", async move |node| {
+        let reply_to = call.reply_to.clone();
+        let body = serve(&node, partition, *call, deadline).await.unwrap_or_else(refused).into();
+        // If the reply cannot be sent, the request times out.
+        node.0
+            .env
+            .send_to_region(&reply_to, Message { correlation, partition, remaining_us: 0, sent_ns: 0, body });
+    });
+}
+
+async fn serve(
+    node: &Node,
+    partition: PartitionId,
+    call: RegionCall,
+    deadline: Mono,
+) -> Result<PeerReply, Reason> {
+    let RegionCall { from, to, reply_to, request } = call;
+    let is_for_node = matches!(request, RegionRequest::Greet { .. } | RegionRequest::Settings { .. });
+    let is_in_range = usize::from(partition.0) < node.live().partitions();
+    if to != node.region_id() || from == to || node.is_leaving() || is_for_node == is_in_range {
+        return Err(Reason::Unsuitable);
+    }
+    match request {
+        RegionRequest::Greet { known, description } if node.0.options.shard == 0 => {
+            greetings::answer(node, from, known, description)
+        }
+        _ if !node.is_linked(from) => Err(Reason::StaleLayout),
+        _ if node.0.served.get() >= SERVED_MAX => Err(Reason::Overloaded),
+        RegionRequest::Settings { buckets, users } if node.0.options.shard == 0 => {
+            Ok(greetings::merge_settings(node, buckets, users))
+        }
+        RegionRequest::Greet { .. } | RegionRequest::Settings { .. } => Err(Reason::Unsuitable),
+        RegionRequest::Compare { digests } => compare::answer(node, digests).await,
+        RegionRequest::Push { records, stamp } => Ok(push::receive(
+            node,
+            Remote { region: from, address: reply_to.into() },
+            records,
+            &stamp,
+            deadline,
+        )
+        .await),
+        RegionRequest::Pull { seen } => exchange::begin_for_region(node, from, partition, seen).await,
+        RegionRequest::PullMore { session, after } => {
+            exchange::more(node, NodeId(from.0), session, after).await
+        }
+        RegionRequest::Fetch { key, state, wanted } => {
+            fetch::serve_fetch(node, partition, &key, state, &wanted).await
+        }
+        RegionRequest::Verify { frontier, siblings } => {
+            verify::answer(node, partition, &frontier, siblings).await
+        }
+        RegionRequest::Read { key, .. } if node.partition_of(&key) != partition => Err(Reason::Unsuitable),
+        RegionRequest::Read { key, min } => requests::answer_read(node, key, min, deadline).await,
+        RegionRequest::Run { expires_ms, run, .. } => Ok(commands::serve_run(node, *run, expires_ms).await),
+        RegionRequest::Publish { messages } => Ok(commands::serve_publish(node, &messages)),
+        RegionRequest::Ends => closing::ends_for_region(node, partition),
+        RegionRequest::Survey { about, regions } => {
+            closing::survey_for_region(node, partition, about, regions).await
+        }
+        RegionRequest::Freeze { incarnation, set, regions } => {
+            closing::freeze_for_region(node, partition, (incarnation, set), regions).await
+        }
+    }
+}

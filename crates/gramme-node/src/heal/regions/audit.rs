@@ -1,0 +1,60 @@
+//! Audits partitions against other regions, once a day by default. Seen clocks cannot show a record that a disk had silently lost when
+//! another region pulled from it: that region then counts the write as seen, but has no copy.
+//!
+//! A partition's first healthy home lists its siblings below the other region's frontier, as for a [verification](super::verify), and pushes
+//! the records of those that the region lacks. Each region audits its own values, so both directions are covered.
+//!
+//! Invariant: a repair carries what this home had seen before it read the record. The receiver accepts it only if that reaches its own
+//! frontier, so this home cannot have missed a delete that the receiver has forgotten.
+
+use super::verify::{DoubtfulPages, lacking_at};
+use super::{complete_home, healthy_homes_ahead, push};
+use crate::probe::Probe;
+use crate::shard::Node;
+use crate::store::disk;
+use gramme_core::{PartitionId, RegionId};
+use gramme_wire::{Pulled, Reason, RegionRequest};
+use std::time::Duration;
+
+/// Audits this shard's partitions one after another, forever. It starts at a random one, so that restarts do not starve any.
+pub(crate) async fn run_loop(node: Node) {
+    let partitions: Vec<PartitionId> = node.own_partitions().collect();
+    let Some(pause_ms) = node.0.options.upkeep.region_audit_ms.checked_div(partitions.len() as u64) else {
+        return;
+    };
+    for &partition in partitions.iter().cycle().skip(node.0.env.random() as usize % partitions.len()) {
+        node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(pause_ms.max(1))).await;
+        for region in node.connected_regions() {
+            // An audit that fails is repeated in the next cycle.
+            let _ = audit(&node, region, partition).await;
+        }
+    }
+}
+
+async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
+    let is_first = |_: &_| healthy_homes_ahead(node, partition).is_empty();
+    let replica = complete_home(node, partition).filter(is_first).ok_or(Reason::Unsuitable)?;
+    let remote = node.remote_homes(region, partition).into_iter().next().ok_or(Reason::Unavailable)?;
+    let reported =
+        node.0.regions.partitions.borrow().get(&(region, partition)).map(|link| link.frontier.clone());
+    let frontier = reported.filter(|frontier| !frontier.is_none()).ok_or(Reason::Stale)?;
+    let mut pages = DoubtfulPages::new(&replica, &frontier);
+    while let Some(siblings) = pages.next(node).await? {
+        let lacking = lacking_at(node, &remote, partition, siblings, &frontier).await?;
+        for siblings in lacking.chunk_by(|one, next| one.0 == next.0) {
+            let (key, stamp) = (siblings[0].0.clone(), replica.bases_of(&replica.seen()));
+            node.0.store.wait_all().await.map_err(disk)?;
+            let record = push::durable_record(node, &replica.row(&key)).await.map_err(disk)?;
+            if !record.is_empty() && node.is_complete(&replica) {
+                node.0.env.probe(Probe::RegionRepairSent);
+                node.ask_region(
+                    &remote,
+                    partition,
+                    RegionRequest::Push { records: vec![Pulled { key, record }], stamp },
+                )
+                .await?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! Pulls a partition from another region, with the same session as between the homes of a cluster.
+//!
+//! Invariant: a home adds the sender's seen clock to its own only if the session has brought every write in it, or the effect of that write.
+//! For writes below the sender's frontier, whose tombstones may be gone, the home must have seen them already or have [verified](verify) its
+//! values against that frontier.
+
+use super::{complete_home, verify};
+use crate::heal::closing;
+use crate::heal::exchange::{self, PullReceiver, waits_for_memory};
+use crate::probe::Probe;
+use crate::replica::Replica;
+use crate::shard::Node;
+use crate::shard::state::{Remote, Source};
+use crate::store::disk;
+use gramme_core::limits::REGION_PULLS_MAX;
+use gramme_core::{Frontier, PartitionId, RegionId};
+use gramme_wire::{PeerReply, PullSource, Reason, RegionRequest};
+use std::rc::Rc;
+
+/// Starts as many of the queued pulls as the limit allows.
+pub(super) fn start_wanted(node: &Node) {
+    let regions = &node.0.regions;
+    while regions.pulling.borrow().len() < REGION_PULLS_MAX && !node.0.store.is_full() {
+        let Some((partition, region)) = regions.wanted.borrow_mut().pop_first() else { return };
+        // The next round queues the partition again, if it still lacks something.
+        if waits_for_memory(node, partition) || !regions.pulling.borrow_mut().insert(partition) {
+            continue;
+        }
+        node.spawn("pull from a region", async move |node| {
+            let is_whole = pull(&node, region, partition).await.is_ok();
+            node.0.env.probe(Probe::RegionPulled { whole: is_whole });
+            if let Some(link) = node.0.regions.partitions.borrow_mut().get_mut(&(region, partition)) {
+                match is_whole {
+                    true => link.missed = None,
+                    false => link.turn += 1,
+                }
+            }
+            node.0.regions.pulling.borrow_mut().remove(&partition);
+            start_wanted(&node);
+        });
+    }
+}
+
+async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
+    let replica =
+        complete_home(node, partition).filter(|_| node.is_linked(region)).ok_or(Reason::Unsuitable)?;
+    let homes = node.remote_homes(region, partition);
+    let remote = homes.first().ok_or(Reason::Unavailable)?;
+    let generation = node.generation_of(&replica).number;
+    let reported = node
+        .0
+        .regions
+        .partitions
+        .borrow()
+        .get(&(region, partition))
+        .map(|link| (link.frontier.clone(), link.closed));
+    let (frontier, closed) = reported.unwrap_or_default();
+    if closed != replica.ended().closed().digest() {
+        closing::learn_from_region(node, remote, partition).await?;
+    }
+    let mut deleted = Vec::new();
+    if !replica.bases_of(&replica.seen()).reaches(&frontier) {
+        gather_values(node, &replica, region, &frontier).await?;
+        deleted = verify::find_deleted(node, &replica, &homes, &frontier).await?;
+    }
+    let receiver = pull_records(node, &replica, remote, Some(&frontier)).await?;
+    if receiver.has_unreadable || receiver.stats.broken > 0 && !deleted.is_empty() {
+        return Err(Reason::Unavailable);
+    }
+    verify::remove_deleted(node, &replica, deleted).await?;
+    match replica.join_seen(&receiver.sigma, generation).await.map_err(disk)? {
+        true => Ok(()),
+        false => Err(Reason::Unsuitable),
+    }
+}
+
+/// Fetches the values that only the other homes here have, or only a third region that has not seen everything below `frontier` either.
+/// They will take this home's word for having seen those deletes, so this home must check their values too. A new region has no old values,
+/// and does not wait for nodes that are down.
+async fn gather_values(
+    node: &Node,
+    replica: &Rc<Replica>,
+    region: RegionId,
+    frontier: &Frontier,
+) -> Result<(), Reason> {
+    let (partition, is_new) = (replica.partition(), replica.frontier().is_none());
+    for home in node.co_homes(partition) {
+        let pulled = exchange::pull(node, partition, home, PullSource::Home).await;
+        if !is_new || node.0.detector.borrow().is_connected(home) {
+            pulled?;
+        }
+    }
+    for third in node.awaited_regions().into_iter().filter(|&third| third != region && !is_new) {
+        let seen = node
+            .0
+            .regions
+            .partitions
+            .borrow()
+            .get(&(third, partition))
+            .map(|link| replica.bases_of(&link.seen));
+        if !seen.unwrap_or_default().reaches(frontier) {
+            let remote = node.remote_homes(third, partition).into_iter().next().ok_or(Reason::Unavailable)?;
+            pull_records(node, replica, &remote, None).await?;
+        }
+    }
+    node.0.store.wait_all().await.map_err(disk)
+}
+
+/// Runs a pull session, and merges its records durably. `verified` is a frontier of the other region whose forgotten deletes this home
+/// knows, or `None` if the caller will not count the session's writes as seen.
+async fn pull_records<'a>(
+    node: &'a Node,
+    replica: &'a Rc<Replica>,
+    remote: &Remote,
+    verified: Option<&Frontier>,
+) -> Result<PullReceiver<'a>, Reason> {
+    let (_, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let known = verified.map(|verified| replica.bases_of(&seen).join(verified));
+    let mut receiver = PullReceiver::new(node, replica, Source::Region(remote.clone()));
+    let mut request = RegionRequest::Pull { seen };
+    loop {
+        receiver.pace().await;
+        let PeerReply::Pull(page) = node.ask_region(remote, replica.partition(), request).await? else {
+            return Err(Reason::Unavailable);
+        };
+        // The region has forgotten more since its last report. The next report has the new frontier.
+        if known.as_ref().is_some_and(|known| !known.reaches(&page.frontier)) && !page.frontier.is_full() {
+            return Err(Reason::Stale);
+        }
+        if let Some(sigma) = page.sigma {
+            receiver.sigma = *sigma;
+        }
+        receiver.has_unreadable |= page.unreadable > 0;
+        receiver.merge_all(&page.pulled, &Frontier::none()).await?;
+        node.0.store.wait_all().await.map_err(disk)?;
+        let Some(after) = page.next else { return Ok(receiver) };
+        request = RegionRequest::PullMore { session: page.session, after };
+    }
+}

@@ -1,0 +1,196 @@
+//! Pushes the writes that this shard has coordinated to the linked regions. The store logs the dots of recent writes anyway, so a write
+//! does nothing for its push: every few milliseconds this task reads the log, and sends the current records of the new writes' keys.
+//!
+//! A push is only a shortcut. If it fails, or too many are unconfirmed, it is dropped, and the other region pulls what it lacks.
+//!
+//! Invariant: a record leaves only once it is durable here.
+
+use super::reply;
+use crate::coordinate;
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::request::Restore;
+use crate::shard::state::{Remote, Source};
+use crate::shard::{Node, fetch};
+use crate::store::rows;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use gramme_core::limits::{PUSH_BYTES_MAX, PUSH_MS, PUSHES_UNCONFIRMED_BYTES_MAX};
+use gramme_core::{Dot, Frontier, Key, PartitionId, RegionId};
+use gramme_wire::{PeerReply, Pulled, Reason, RegionReply, RegionRequest};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The record of a key, and the latest write to it that this shard has coordinated.
+#[derive(Clone)]
+struct Write {
+    partition: PartitionId,
+    dot: Dot,
+    record: Pulled,
+}
+
+/// Pushes new writes, forever.
+pub(crate) async fn run_loop(node: Node) {
+    let mut position = node.0.store.recent().end();
+    loop {
+        let began = node.0.env.now();
+        node.0.env.sleep_until(began + Duration::from_millis(PUSH_MS)).await;
+        let rows = own_writes(&node, &mut position);
+        if !rows.is_empty() && !node.awaited_regions().is_empty() {
+            node.spawn("push", async move |node| push_rows(&node, rows, began).await);
+        }
+    }
+}
+
+/// Returns the rows that this shard's homes have written since `position` in the log, each with its latest dot.
+fn own_writes(node: &Node, position: &mut u64) -> BTreeMap<Bytes, (PartitionId, Dot)> {
+    let (recent, homes) = (node.0.store.recent(), node.0.homes.borrow());
+    let own = |(dot, row): (Dot, &[u8])| {
+        let partition = rows::partition_of_home_data(row)?;
+        (homes.get(partition)?.incarnation() == dot.incarnation)
+            .then(|| (Bytes::copy_from_slice(row), (partition, dot)))
+    };
+    recent.since(std::mem::replace(position, recent.end())).filter_map(own).collect()
+}
+
+async fn push_rows(node: &Node, rows: BTreeMap<Bytes, (PartitionId, Dot)>, began: Mono) {
+    let connected = node.connected_regions();
+    let is_congested = |region: &RegionId| {
+        let pushes = node.0.regions.pushes.borrow();
+        pushes.get(region).is_some_and(|pushes| pushes.unconfirmed_bytes > PUSHES_UNCONFIRMED_BYTES_MAX)
+    };
+    let (open, closed): (Vec<RegionId>, Vec<RegionId>) = node
+        .awaited_regions()
+        .into_iter()
+        .partition(|region| connected.contains(region) && !is_congested(region));
+    for region in closed {
+        note_unpushed(node, region, rows.values().copied(), began);
+    }
+    if open.is_empty() {
+        return;
+    }
+    let mut writes = Vec::with_capacity(rows.len());
+    for (row, (partition, dot)) in rows {
+        // If the record cannot be read, a pull brings it once it has been repaired.
+        if let (Ok(key), Ok(record)) = (Key::from_joined(rows::rest(&row)), durable_record(node, &row).await)
+            && !record.is_empty()
+        {
+            writes.push(Write { partition, dot, record: Pulled { key, record } });
+        }
+    }
+    let batches = open.into_iter().flat_map(|region| batches(node, region, &writes));
+    join_all(batches.map(|(remote, shard, writes)| send(node, remote, shard, writes, began))).await;
+}
+
+/// Returns a row's record once it is durable. Keeps the state of a large collection for a while, since the receiver will fetch it.
+pub(super) async fn durable_record(node: &Node, row: &Bytes) -> Result<Bytes, gramme_storage::EngineError> {
+    let stored = node.0.store.durable(row).await?;
+    if stored.element_bytes() > 0 {
+        stored.record().large_collections().for_each(|elements| node.0.store.keep_state(row, elements));
+    }
+    Ok(stored.encoded.clone())
+}
+
+/// Groups writes by the remote shard that should get them.
+fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, PartitionId, Vec<Write>)> {
+    let mut open: BTreeMap<(Remote, PartitionId), (usize, Vec<Write>)> = BTreeMap::new();
+    let mut full = Vec::new();
+    for writes in writes.chunk_by(|one, next| one.partition == next.partition) {
+        let Some(remote) = node.remote_homes(region, writes[0].partition).into_iter().next() else {
+            continue;
+        };
+        let shard = node.remote_shard(&remote, writes[0].partition);
+        let (bytes, batch) = open.entry((remote.clone(), shard)).or_default();
+        for write in writes {
+            batch.push(write.clone());
+            *bytes += write.record.record.len();
+            if *bytes > PUSH_BYTES_MAX {
+                full.push((remote.clone(), shard, std::mem::take(batch)));
+                *bytes = 0;
+            }
+        }
+    }
+    let rest = open.into_iter().map(|((remote, shard), (_, batch))| (remote, shard, batch));
+    full.into_iter().chain(rest).filter(|(.., batch)| !batch.is_empty()).collect()
+}
+
+async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
+    let (region, bytes) =
+        (remote.region, writes.iter().map(|write| write.record.record.len()).sum::<usize>());
+    let number = {
+        let mut all = node.0.regions.pushes.borrow_mut();
+        let pushes = all.entry(region).or_default();
+        pushes.next_number += 1;
+        pushes.unconfirmed_bytes += bytes;
+        pushes.unconfirmed.insert(pushes.next_number, began);
+        pushes.next_number
+    };
+    let records = writes.iter().map(|write| write.record.clone()).collect();
+    let is_stored = is_confirmed(
+        node.ask_region(&remote, shard, RegionRequest::Push { records, stamp: Frontier::none() }).await,
+    );
+    let (now, mut all) = (node.0.env.now(), node.0.regions.pushes.borrow_mut());
+    let pushes = all.entry(region).or_default();
+    pushes.unconfirmed.remove(&number);
+    pushes.unconfirmed_bytes -= bytes;
+    match is_stored {
+        true => pushes.last_confirmed = (now, now.since(began)),
+        false => note_unpushed(node, region, writes.iter().map(|write| (write.partition, write.dot)), began),
+    }
+    node.0.env.probe(Probe::RegionPushed { took: is_stored.then(|| now.since(began)) });
+}
+
+pub(super) fn is_confirmed(answer: Result<PeerReply, Reason>) -> bool {
+    matches!(answer, Ok(PeerReply::Region(answer)) if matches!(*answer, RegionReply::Pushed { is_stored: true, .. }))
+}
+
+fn note_unpushed(
+    node: &Node,
+    region: RegionId,
+    writes: impl Iterator<Item = (PartitionId, Dot)>,
+    began: Mono,
+) {
+    let mut links = node.0.regions.partitions.borrow_mut();
+    for (partition, dot) in writes {
+        let (since, last) =
+            links.entry((region, partition)).or_default().unpushed.get_or_insert((began, dot));
+        *since = began.min(*since);
+        if last.incarnation != dot.incarnation || last.n < dot.n {
+            *last = dot;
+        }
+    }
+}
+
+/// Stores the records that another region has pushed.
+pub(crate) async fn receive(
+    node: &Node,
+    from: Remote,
+    records: Vec<Pulled>,
+    stamp: &Frontier,
+    deadline: Mono,
+) -> PeerReply {
+    let stored =
+        join_all(records.into_iter().map(|record| store(node, &from, record, stamp, deadline))).await;
+    reply(RegionReply::Pushed {
+        shards: node.0.options.shards as u8,
+        is_stored: stored.iter().all(Result::is_ok),
+    })
+}
+
+/// Replicates a record from another region within this one. Returns once W nodes have it.
+pub(super) async fn store(
+    node: &Node,
+    from: &Remote,
+    pulled: Pulled,
+    stamp: &Frontier,
+    deadline: Mono,
+) -> Result<(), Reason> {
+    let (Pulled { key, record }, options) = (pulled, &node.0.options);
+    let partition = node.partition_of(&key);
+    if usize::from(partition.0) % options.shards != options.shard {
+        return Err(Reason::Unsuitable);
+    }
+    let incoming = fetch::receive(node, Source::Region(from.clone()), partition, &key, &record, &[]).await?;
+    let restore = Restore { key, record: incoming.record().clone() };
+    coordinate::restore(node, restore, stamp, deadline).await.map(drop).map_err(|failure| failure.reason)
+}

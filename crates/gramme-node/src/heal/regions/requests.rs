@@ -1,0 +1,155 @@
+//! The two requests for which a client waits for another region: a write that must survive the loss of this region, and a read by a client
+//! that has just come from another one.
+
+use super::push;
+use crate::coordinate;
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::request::{Get, Got};
+use crate::shard::Node;
+use crate::store::StoredRecord;
+use crate::store::rows::{self, KIND_DATA};
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use gramme_core::bucket::Level;
+use gramme_core::{Clock, Context, Dot, Frontier, Key, PartitionId, Record, RegionId};
+use gramme_wire::{Failure, PeerReply, Pulled, Reason, RegionRequest};
+use std::time::Duration;
+
+/// Reads a key. If this region lacks something that the client has already seen, fetches the key from the other regions first.
+pub(crate) async fn get(
+    node: &Node,
+    partition: PartitionId,
+    get: Get,
+    deadline: Mono,
+) -> Result<Got, Failure> {
+    let mut result = coordinate::get(node, partition, get.clone(), deadline).await;
+    let min = get.min.as_ref().map(|min| &min.clock);
+    let read =
+        |region| read_from(node, region, (partition, &get.key), min.cloned().unwrap_or_default(), deadline);
+    let mut reads: FuturesUnordered<_> = node.connected_regions().into_iter().map(read).collect();
+    while result.as_ref().is_err_and(|failure| failure.reason == Reason::Stale)
+        && let Some(fetched) = reads.next().await
+    {
+        if fetched.is_ok() {
+            node.0.env.probe(Probe::RegionRead);
+            result = coordinate::get(node, partition, get.clone(), deadline).await;
+        }
+    }
+    result
+}
+
+/// Has another region read a key, and stores the result in this one.
+async fn read_from(
+    node: &Node,
+    region: RegionId,
+    (partition, key): (PartitionId, &Key),
+    min: Clock,
+    deadline: Mono,
+) -> Result<(), Reason> {
+    let remote = node.remote_homes(region, partition).into_iter().next().ok_or(Reason::Unavailable)?;
+    let request = RegionRequest::Read { key: key.clone(), min };
+    match node.ask_region_until(&remote, partition, request, deadline).await? {
+        PeerReply::Read { record: Some(record), .. } => {
+            push::store(node, &remote, Pulled { key: key.clone(), record }, &Frontier::none(), deadline).await
+        }
+        _ => Err(Reason::Stale),
+    }
+}
+
+/// Reads a key for another region. The client may have written in both regions, so a record that has only part of `min` helps too.
+pub(crate) async fn answer_read(
+    node: &Node,
+    key: Key,
+    min: Clock,
+    deadline: Mono,
+) -> Result<PeerReply, Reason> {
+    let partition = node.partition_of(&key);
+    let with_min = Get { min: Some(Context { clock: min, ..Context::blind() }), ..Get::new(key.clone()) };
+    let got = match coordinate::get(node, partition, with_min, deadline).await {
+        Err(failure) if failure.reason == Reason::Stale => {
+            coordinate::get(node, partition, Get::new(key.clone()), deadline).await
+        }
+        result => result,
+    };
+    let record = encode(node, partition, &key, &got.map_err(|failure| failure.reason)?.record);
+    Ok(PeerReply::Read { complete: true, record, frontier: Frontier::none() })
+}
+
+/// Waits until enough other regions have a write that has succeeded: `requested` of them, or else as many as its bucket requires.
+pub(crate) async fn replicate(
+    node: &Node,
+    key: Key,
+    dot: Dot,
+    requested: Option<u8>,
+    deadline: Mono,
+) -> Result<(), Failure> {
+    let (_in_flight, needed) = (node.track_in_flight(), node.regions_needed(&key, requested));
+    let confirmed = send_to_regions(node, key, dot, needed, deadline).await;
+    if confirmed.len() >= needed {
+        return Ok(());
+    }
+    let silent = node.linked_regions().into_iter().filter(|region| !confirmed.contains(region));
+    let names = silent.map(|region| node.region_name(region)).collect::<Vec<_>>().join(" or ");
+    Err(Failure::maybe_applied(Reason::Region(format!(
+        "the write is stored, but region {names} has not confirmed it in time: it is sent there as soon as possible"
+    ))))
+}
+
+/// Sends a record that has this write, or has replaced it, to all connected regions. Returns those in which W nodes have it, as soon as
+/// there are `needed` of them, or else at the deadline.
+async fn send_to_regions(node: &Node, key: Key, dot: Dot, needed: usize, deadline: Mono) -> Vec<RegionId> {
+    let (partition, mut written) = (node.partition_of(&key), Context::blind());
+    // A write whose dot is unknown was stored by an earlier attempt, and only a read from all homes is sure to find it.
+    let r = (dot.n == 0).then_some(Level::All);
+    if dot.n > 0 {
+        written.clock.add_dot(dot);
+    }
+    let read = get(node, partition, Get { min: Some(written), r, ..Get::new(key.clone()) }, deadline).await;
+    let Some(record) = read.ok().and_then(|got| encode(node, partition, &key, &got.record)) else {
+        return Vec::new();
+    };
+    let send = |region| {
+        send_to(node, region, partition, Pulled { key: key.clone(), record: record.clone() }, deadline)
+    };
+    let mut sending: FuturesUnordered<_> = node.connected_regions().into_iter().map(send).collect();
+    let mut confirmed = Vec::new();
+    while confirmed.len() < needed
+        && let Some(region) = sending.next().await
+    {
+        confirmed.extend(region);
+    }
+    confirmed
+}
+
+/// Pushes a record to a region's homes, one more whenever there is no confirmation in time. Returns the region if one confirms.
+async fn send_to(
+    node: &Node,
+    region: RegionId,
+    partition: PartitionId,
+    record: Pulled,
+    deadline: Mono,
+) -> Option<RegionId> {
+    let patience = 2 * node.contact(region).round_trip + PATIENCE_EXTRA;
+    let send = async |(position, remote)| {
+        if position > 0 {
+            node.0.env.sleep_until(deadline.min(node.0.env.now() + patience * position)).await;
+        }
+        let request = RegionRequest::Push { records: vec![record.clone()], stamp: Frontier::none() };
+        node.0.env.now() < deadline
+            && push::is_confirmed(node.ask_region_until(&remote, partition, request, deadline).await)
+    };
+    let attempts: FuturesUnordered<_> =
+        (0u32..).zip(node.remote_homes(region, partition)).map(send).collect();
+    attempts.any(std::future::ready).await.then_some(region)
+}
+
+/// Encodes a record that a read has found, and keeps its large collections for the fetches that follow. `None` if the record is empty.
+fn encode(node: &Node, partition: PartitionId, key: &Key, record: &Record) -> Option<Bytes> {
+    let row = rows::key_row(partition, KIND_DATA, key);
+    record.large_collections().for_each(|elements| node.0.store.keep_state(&row, elements));
+    (!record.is_empty()).then(|| StoredRecord::new(record).encoded.clone())
+}
+
+/// How long a remote home has to store a record, beyond two round trips, before the next one gets it too.
+const PATIENCE_EXTRA: Duration = Duration::from_millis(50);

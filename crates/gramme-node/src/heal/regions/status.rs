@@ -1,0 +1,87 @@
+//! Reports a shard's view of the other regions.
+
+use super::healthy_homes_ahead;
+use crate::request::RegionStatus;
+use crate::shard::Node;
+use crate::shard::state::PartitionLink;
+use gramme_core::limits::REGION_SILENCE_MS;
+use gramme_core::region::LinkState;
+use gramme_core::{Frontier, RegionId, Seen};
+use std::time::Duration;
+
+/// Returns the regions that are linked or parked, and those that ask to be linked.
+pub(crate) fn status(node: &Node) -> Vec<RegionStatus> {
+    let (live, contacts) = (node.live(), node.0.regions.contacts.borrow().clone());
+    let regions = live.newest().regions();
+    let current = regions.current().map(|region| (region.id, region.name.clone(), Some(region.state)));
+    let unknown = contacts.iter().filter(|(id, _)| regions.get(**id).is_none());
+    let asking = unknown
+        .filter_map(|(&id, contact)| Some((id, contact.description.as_ref()?.regions.name.clone(), None)));
+    current.chain(asking).map(|(id, name, state)| region_status(node, id, name, state)).collect()
+}
+
+fn region_status(node: &Node, id: RegionId, name: String, state: Option<LinkState>) -> RegionStatus {
+    let contact = node.contact(id);
+    let mut status = RegionStatus {
+        id,
+        name,
+        state,
+        unchanged_for: node.0.env.now().since(contact.since),
+        contact,
+        lag: Duration::ZERO,
+        outgoing_writes: 0,
+        incoming_writes: 0,
+        waiting_tombstones: 0,
+        filling_partitions: 0,
+    };
+    if state == Some(LinkState::Linked) {
+        status.lag = lag(node, id);
+        count_backlog(node, &mut status);
+    }
+    status
+}
+
+fn lag(node: &Node, region: RegionId) -> Duration {
+    let (links, pushes, now) =
+        (node.0.regions.partitions.borrow(), node.0.regions.pushes.borrow(), node.0.env.now());
+    let unpushed = links
+        .iter()
+        .filter(|((other, _), _)| *other == region)
+        .filter_map(|(_, link)| Some(link.unpushed?.0));
+    let unconfirmed = pushes.get(&region).and_then(|pushes| pushes.unconfirmed.values().min().copied());
+    let last_confirmed = pushes.get(&region).map(|pushes| pushes.last_confirmed);
+    let recent = last_confirmed.filter(|(at, _)| now.since(*at) < Duration::from_millis(REGION_SILENCE_MS));
+    let waiting = unpushed.chain(unconfirmed).map(|since| now.since(since));
+    waiting.chain(recent.map(|(_, took)| took)).max().unwrap_or_default()
+}
+
+fn count_backlog(node: &Node, status: &mut RegionStatus) {
+    let is_connected = node.connected_regions().contains(&status.id);
+    let links = node.0.regions.partitions.borrow();
+    for (partition, replica) in node.homes() {
+        if !healthy_homes_ahead(node, partition).is_empty() {
+            continue;
+        }
+        let (own, link) =
+            (replica.seen(), links.get(&(status.id, partition)).filter(|link| link.contact_since.is_some()));
+        status.outgoing_writes += match link {
+            Some(PartitionLink { seen, backlog, .. }) if is_connected => {
+                backlog.as_ref().map_or(0, |backlog| seen.count_lacking(backlog))
+            }
+            Some(link) => link.seen.count_lacking(&own),
+            None => count_above(&own, &replica.frontier()),
+        };
+        let overdue = link.and_then(|link| link.missed.as_ref()).filter(|missed| missed.is_overdue);
+        status.incoming_writes += overdue.map_or(0, |missed| own.count_lacking(&missed.seen));
+        status.waiting_tombstones += if is_connected { 0 } else { replica.due().tombstones() };
+        // A frontier shows that the region has been in sync before.
+        let lacks_old_writes =
+            link.is_none() && is_connected || overdue.is_some_and(|missed| !own.contains(&missed.seen));
+        status.filling_partitions += usize::from(lacks_old_writes && replica.frontier().is_none());
+    }
+}
+
+/// How many writes of a seen clock lie above a frontier.
+fn count_above(seen: &Seen, frontier: &Frontier) -> u64 {
+    seen.rows().map(|(incarnation, row)| row.top().saturating_sub(frontier.base(incarnation))).sum()
+}

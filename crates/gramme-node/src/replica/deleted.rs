@@ -1,0 +1,37 @@
+//! Removes values that another region has deleted and forgotten: see [`crate::heal::regions::verify`].
+
+use super::Replica;
+use bytes::Bytes;
+use gramme_core::record::checksum;
+use gramme_core::region::rules::without_deleted;
+use gramme_core::{Content, Context, Dot, Key, RequestId, Sibling, Stamp};
+use gramme_wire::Reason;
+
+impl Replica {
+    /// Removes these siblings from a key's record, in a write that this home coordinates. Returns `false` if the record has none of them.
+    pub(crate) async fn remove_deleted(
+        &self,
+        key: &Key,
+        dots: &[Dot],
+        request: RequestId,
+    ) -> Result<bool, Reason> {
+        self.check_capacity()?;
+        let row = self.row(key);
+        let _lock = self.store.lock(&row).await;
+        let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
+        let dot = self.next_dot();
+        let tombstone = Sibling {
+            dot,
+            checksum: checksum(&Content::Tombstone),
+            content: Content::Tombstone,
+            stamp: Stamp::default(),
+            request,
+            author: self.node,
+            ttl_ms: 0,
+            content_type: Bytes::new(),
+            meta: Vec::new(),
+        };
+        let Some(record) = without_deleted(local.record(), dots, tombstone) else { return Ok(false) };
+        self.mint(row, &local, record, Vec::new(), dot, Context::blind()).map(|_| true)
+    }
+}

@@ -1,0 +1,259 @@
+//! Keeps in touch with other regions. Every second, shard 0 of each node greets one node of each region that its layout names. The greeting
+//! measures the link, and exchanges whatever differs: the regions' descriptions, bucket settings and users.
+//!
+//! A region that is greeted by an unknown one stores that region's description. Gossip spreads it, and `gramme status` shows that the
+//! region asks to be linked.
+
+use crate::env::{Fact, Mono};
+use crate::heal::regions::reply;
+use crate::request::{Contact, Contacts, Health};
+use crate::ring::{bucket_gossip, cluster_gossip, stage};
+use crate::shard::Node;
+use crate::shard::state::Remote;
+use bytes::Bytes;
+use gramme_core::RegionId;
+use gramme_core::gossip::level::REGIONS_FROM;
+use gramme_core::gossip::{Entry, Name, NodeFact};
+use gramme_core::layout::Member;
+use gramme_core::limits::{GREET_MS, REGION_SILENCE_MS};
+use gramme_core::region::{Description, LinkState, Region};
+use gramme_wire::{Greeting, Message, NamedBucket, PeerReply, Reason, RegionReply, RegionRequest};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The state of the greetings to one region.
+#[derive(Default)]
+struct Greeter {
+    contact: Contact,
+    /// The digest of [`Contact::description`].
+    digest: u64,
+    /// The last node that has answered, and when.
+    answered: Option<(Rc<str>, Mono)>,
+    /// The digest of the description that the region has of this one.
+    known: u64,
+    greetings: usize,
+    settings_sent_at: Option<Mono>,
+}
+
+type Greeters = Rc<RefCell<BTreeMap<RegionId, Greeter>>>;
+
+/// Greets all other regions, forever.
+pub(crate) async fn run_loop(node: Node) {
+    let greeters = Greeters::default();
+    loop {
+        share_contacts(&node, &greeters);
+        let (_, head) = stage::head(&node);
+        for region in head.regions().current().filter(|_| !node.is_leaving()) {
+            let (greeters, region) = (greeters.clone(), region.clone());
+            node.spawn("greet", async move |node| greet(&node, &greeters, &region).await);
+        }
+        node.sleep_with_jitter(GREET_MS).await;
+    }
+}
+
+async fn greet(node: &Node, greeters: &Greeters, region: &Region) {
+    let (own, began) = (own_description(node), node.0.env.now());
+    let (remote, request) = {
+        let mut greeters = greeters.borrow_mut();
+        let greeter = greeters.entry(region.id).or_default();
+        let Some(address) = greeter.next_address(region, began) else { return };
+        let description = (greeter.known != Description::digest(&own)).then_some(own);
+        (Remote { region: region.id, address }, RegionRequest::Greet { known: greeter.digest, description })
+    };
+    let greeting = match node.ask_region(&remote, Message::NO_PARTITION, request).await {
+        Ok(PeerReply::Region(answer)) => match *answer {
+            RegionReply::Greeted(greeting) => greeting,
+            _ => return,
+        },
+        Err(Reason::Invalid(refusal)) => {
+            return greeters.borrow_mut().entry(region.id).or_default().contact.refusal = Some(refusal);
+        }
+        _ => return,
+    };
+    if let Some(description) = greeting.description.clone() {
+        // An invalid description is ignored, so the region is never connected.
+        _ = store_description(node, region.id, description);
+    }
+    let has_other_settings =
+        node.is_linked(region.id) && greeting.is_linked && greeting.settings != settings_digest(node);
+    let should_send = {
+        let mut greeters = greeters.borrow_mut();
+        let greeter = greeters.entry(region.id).or_default();
+        greeter.note_answer(node, &remote, &greeting, began);
+        has_other_settings && greeter.may_send_settings(began)
+    };
+    share_contacts(node, greeters);
+    if should_send {
+        // If this fails, a later greeting shows the difference again.
+        _ = node.ask_region(&remote, Message::NO_PARTITION, settings(node)).await;
+    }
+}
+
+impl Greeter {
+    /// Returns the address of the node that answered the last greeting, or else the next address of the region.
+    fn next_address(&mut self, region: &Region, now: Mono) -> Option<Rc<str>> {
+        let is_recent = |(_, at): &&(Rc<str>, Mono)| now.since(*at) < Duration::from_millis(GREET_MS * 3 / 2);
+        if let Some((address, _)) = self.answered.as_ref().filter(is_recent) {
+            return Some(address.clone());
+        }
+        let described = self.contact.description.iter().flat_map(|description| description.addresses());
+        let mut addresses: Vec<&String> = described.chain(&region.addresses).collect();
+        addresses.sort();
+        addresses.dedup();
+        self.greetings += 1;
+        addresses.get(self.greetings.checked_rem(addresses.len())?).map(|address| address.as_str().into())
+    }
+
+    fn note_answer(&mut self, node: &Node, remote: &Remote, greeting: &Greeting, began: Mono) {
+        let (now, contact) = (node.0.env.now(), &mut self.contact);
+        if !contact.is_reachable || contact.has_linked != greeting.is_linked {
+            contact.since = now;
+        }
+        (contact.is_reachable, contact.has_linked, contact.refusal) = (true, greeting.is_linked, None);
+        (contact.round_trip, contact.members_up) = (now.since(began), greeting.members_up);
+        let own_ms = node.0.env.time_ms().saturating_sub(contact.round_trip.as_millis() as u64 / 2);
+        contact.clock_ahead_ms = greeting.time_ms.wrapping_sub(own_ms) as i64;
+        (self.answered, self.known) = (Some((remote.address.clone(), now)), greeting.known);
+    }
+
+    fn may_send_settings(&mut self, now: Mono) -> bool {
+        let is_due = self.settings_sent_at.is_none_or(|at| now.since(at) > SETTINGS_PAUSE);
+        self.settings_sent_at = if is_due { Some(now) } else { self.settings_sent_at };
+        is_due
+    }
+}
+
+/// Brings the contacts up to date with gossip and with the time, and gives them to all shards.
+fn share_contacts(node: &Node, greeters: &Greeters) {
+    let (mut greeters, now, (_, head)) = (greeters.borrow_mut(), node.0.env.now(), stage::head(node));
+    for (name, entry) in node.0.cluster.known().entries() {
+        let Name::Region(region) = name else { continue };
+        let (greeter, digest) = (greeters.entry(*region).or_default(), Description::digest(&entry.bytes));
+        if std::mem::replace(&mut greeter.digest, digest) != digest {
+            greeter.contact.description = Description::decode(&entry.bytes).ok().map(Arc::new);
+        }
+    }
+    greeters.retain(|&region, _| head.regions().state(region) != Some(LinkState::Removed));
+    for Greeter { contact, answered, .. } in greeters.values_mut() {
+        let silent_since = answered.as_ref().map(|(_, at)| *at).unwrap_or_default();
+        if contact.is_reachable && now.since(silent_since) > Duration::from_millis(REGION_SILENCE_MS) {
+            (contact.is_reachable, contact.since) = (false, silent_since);
+        }
+    }
+    let contacts: Arc<Contacts> =
+        Arc::new(greeters.iter().map(|(&id, greeter)| (id, greeter.contact.clone())).collect());
+    node.0.env.notify_shards(Fact::Regions(contacts.clone()));
+    set_contacts(node, contacts);
+}
+
+pub(crate) fn set_contacts(node: &Node, contacts: Arc<Contacts>) {
+    node.0.regions.contacts.replace(contacts);
+    node.0.regions.news.notify();
+}
+
+/// Answers a greeting.
+pub(crate) fn answer(
+    node: &Node,
+    from: RegionId,
+    known: u64,
+    description: Option<Bytes>,
+) -> Result<PeerReply, Reason> {
+    let refuse = |text: &str| Err(Reason::Invalid(text.to_string()));
+    if stage::head(node).1.regions().state(from) == Some(LinkState::Removed) {
+        return refuse("it has removed this region for good");
+    }
+    if node.0.cluster.known().level() < REGIONS_FROM {
+        return refuse("it uses older formats, which have no regions: run `gramme cluster upgrade` there");
+    }
+    description.map(|description| store_description(node, from, description)).transpose()?;
+    let own = own_description(node);
+    let stored =
+        node.0.cluster.known().get(&Name::Region(from)).map(|entry| Description::digest(&entry.bytes));
+    let members_up =
+        node.layout().members().iter().filter(|member| node.health(member.id) != Health::Down).count();
+    Ok(reply(RegionReply::Greeted(Greeting {
+        known: stored.unwrap_or(0),
+        description: (known != Description::digest(&own)).then_some(own),
+        is_linked: node.is_linked(from),
+        settings: settings_digest(node),
+        time_ms: node.0.env.time_ms(),
+        members_up: members_up as u32,
+    })))
+}
+
+/// Stores and gossips another region's description. One with an older layout comes from a node that lags, or from a region that was restored
+/// from old disks, so it counts only after a while.
+fn store_description(node: &Node, region: RegionId, bytes: Bytes) -> Result<(), Reason> {
+    let description = Description::decode(&bytes).ok().filter(|description| description.id == region);
+    let description =
+        description.ok_or_else(|| Reason::Invalid("it cannot read this region's description".to_string()))?;
+    let (theirs, ours) = (description.partitions(), node.layout().partitions());
+    if theirs != ours {
+        return Err(Reason::Invalid(format!(
+            "it has {ours} partitions and this region has {theirs}: create the new region with `gramme cluster init --of`"
+        )));
+    }
+    let (name, known) = (Name::Region(region), node.0.cluster.known());
+    let is_better = |entry: &Entry| {
+        let is_newer =
+            Description::decode(&entry.bytes).is_ok_and(|stored| stored.decree > description.decree);
+        entry.bytes == bytes
+            || is_newer && node.0.env.time_ms() < entry.stamp.ms().saturating_add(OLDER_AFTER_MS)
+    };
+    if known.level() >= REGIONS_FROM && !known.get(&name).is_some_and(is_better) {
+        let stamp = node.stamp_after(known.get(&name).map(|entry| entry.stamp).unwrap_or_default());
+        node.0
+            .cluster
+            .enqueue(name, Entry { stamp, tie: node.id().0, bytes: Bytes::copy_from_slice(&bytes) });
+    }
+    Ok(())
+}
+
+fn own_description(node: &Node) -> Bytes {
+    let (known, (decree, head)) = (node.0.cluster.known(), stage::head(node));
+    let address = |member: &Member| {
+        let fact = known.get(&Name::Node(member.id)).and_then(|entry| NodeFact::read(entry).ok());
+        let advertised = fact.map(|fact| fact.address).filter(|address| !address.is_empty());
+        advertised.unwrap_or_else(|| member.address.clone())
+    };
+    Description::new((node.region_id(), decree), &node.layout(), head.regions().clone(), address).encode()
+}
+
+fn settings_digest(node: &Node) -> u64 {
+    node.0.buckets.borrow().digest() ^ node.0.cluster.known().users_digest()
+}
+
+fn settings(node: &Node) -> RegionRequest {
+    let (buckets, known) = (node.0.buckets.borrow(), node.0.cluster.known());
+    let bucket = |(name, fact): (&str, &_)| NamedBucket { name: name.to_string(), fact: Clone::clone(fact) };
+    let user = |(name, entry): (&Name, &Entry)| match name {
+        Name::User(user) => Some((user.clone(), entry.clone())),
+        _ => None,
+    };
+    RegionRequest::Settings {
+        buckets: buckets.facts().map(bucket).collect(),
+        users: known.entries().filter_map(user).collect(),
+    }
+}
+
+/// Merges another region's bucket settings and users. The later change of each wins, as within a cluster.
+pub(crate) fn merge_settings(
+    node: &Node,
+    buckets: Vec<NamedBucket>,
+    users: Vec<(Bytes, Entry)>,
+) -> PeerReply {
+    bucket_gossip::merge(node, buckets.into_iter().map(|bucket| (bucket.name, bucket.fact)).collect());
+    for (name, entry) in users {
+        let entry = Entry { bytes: Bytes::copy_from_slice(&entry.bytes), ..entry };
+        cluster_gossip::receive_entry(node, Name::User(Bytes::copy_from_slice(&name)), entry);
+    }
+    PeerReply::Merge
+}
+
+/// The shortest time between two messages with settings to one region.
+const SETTINGS_PAUSE: Duration = Duration::from_secs(3);
+/// How long a region's description must have been unchanged before one with an older layout replaces it, in milliseconds.
+const OLDER_AFTER_MS: u64 = 60_000;

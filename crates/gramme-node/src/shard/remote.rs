@@ -1,0 +1,210 @@
+//! Sends requests to nodes of other regions, and says which regions a shard exchanges records with.
+//!
+//! Nodes of other regions are no peers: the failure detector, gossip and quorums know nothing of them. They are known by address only, and a
+//! node that does not reply is avoided for a while.
+
+use crate::env::Mono;
+use crate::peers::refused;
+use crate::request::Contact;
+use crate::shard::Node;
+use crate::shard::state::{PendingCall, Remote};
+use gramme_core::limits::{REGION_REQUEST_MS, REGION_SILENCE_MS};
+use gramme_core::region::LinkState;
+use gramme_core::{Key, PartitionId, RegionId};
+use gramme_wire::{Failure, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionReply, RegionRequest};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+impl Node {
+    pub(crate) fn region_id(&self) -> RegionId {
+        self.0.options.layout.region_id()
+    }
+
+    /// Whether this cluster has ever been linked with a region.
+    pub(crate) fn has_regions(&self) -> bool {
+        !self.0.live.borrow().newest().regions().is_empty()
+    }
+
+    /// Returns a region's name, or its id if the layout does not have it.
+    pub(crate) fn region_name(&self, region: RegionId) -> String {
+        let live = self.0.live.borrow();
+        live.newest().regions().get(region).map_or_else(|| region.to_string(), |region| region.name.clone())
+    }
+
+    /// The regions that the newest layout links.
+    pub(crate) fn linked_regions(&self) -> Vec<RegionId> {
+        self.0.live.borrow().newest().regions().linked().map(|region| region.id).collect()
+    }
+
+    /// How many other regions must confirm a write of this key, if the client has asked for `requested`.
+    pub(crate) fn regions_needed(&self, key: &Key, requested: Option<u8>) -> usize {
+        let linked = self.0.live.borrow().newest().regions().linked().count();
+        if linked == 0 {
+            0
+        } else {
+            linked.min(requested.unwrap_or_else(|| self.settings(key.bucket()).regions).into())
+        }
+    }
+
+    /// The regions that have one of these states in any live layout.
+    fn regions_with(&self, states: &[LinkState]) -> BTreeSet<RegionId> {
+        let live = self.0.live.borrow();
+        let regions = live.layouts().flat_map(|(_, layout)| layout.regions().all());
+        regions.filter(|region| states.contains(&region.state)).map(|region| region.id).collect()
+    }
+
+    /// The regions that must have seen a write before a home here may forget it.
+    pub(crate) fn awaited_regions(&self) -> BTreeSet<RegionId> {
+        self.regions_with(&[LinkState::Linked])
+    }
+
+    /// The regions that may have writes of this one, and may be linked now or later.
+    pub(crate) fn current_regions(&self) -> BTreeSet<RegionId> {
+        self.regions_with(&[LinkState::Linked, LinkState::Parked])
+    }
+
+    /// Whether this node exchanges records with a region. All live layouts must link it, including the one that reads use: then every
+    /// member has adopted the link, and waits for the region before it forgets anything.
+    pub(crate) fn is_linked(&self, region: RegionId) -> bool {
+        let live = self.0.live.borrow();
+        live.layouts().all(|(_, layout)| layout.regions().state(region) == Some(LinkState::Linked))
+    }
+
+    pub(crate) fn contact(&self, region: RegionId) -> Contact {
+        self.0.regions.contacts.borrow().get(&region).cloned().unwrap_or_default()
+    }
+
+    /// The regions with which records flow: each side has linked the other, and can be reached.
+    pub(crate) fn connected_regions(&self) -> Vec<RegionId> {
+        let contacts = self.0.regions.contacts.borrow();
+        let connected = contacts.iter().filter(|(_, contact)| contact.is_reachable && contact.has_linked);
+        connected.map(|(&region, _)| region).filter(|&region| self.is_linked(region)).collect()
+    }
+
+    /// The homes of a partition in another region, best first.
+    pub(crate) fn remote_homes(&self, region: RegionId, partition: PartitionId) -> Vec<Remote> {
+        let contacts = self.0.regions.contacts.borrow();
+        let description = contacts.get(&region).and_then(|contact| contact.description.as_ref());
+        let addresses = description.into_iter().flat_map(|description| description.homes(partition));
+        let mut homes: Vec<Remote> =
+            addresses.map(|address| Remote { region, address: address.into() }).collect();
+        let turn = self.0.regions.partitions.borrow().get(&(region, partition)).map_or(0, |link| link.turn);
+        let count = homes.len().max(1);
+        homes.rotate_left(turn % count);
+        let (nodes, now) = (self.0.regions.nodes.borrow(), self.0.env.now());
+        homes.sort_by_key(|home| nodes.get(&home.address).is_some_and(|node| now < node.avoided_until));
+        homes
+    }
+
+    /// Returns a partition that the same shard of a remote node owns as this one. A request about several partitions must be about those
+    /// of one shard.
+    pub(crate) fn remote_shard(&self, remote: &Remote, partition: PartitionId) -> PartitionId {
+        let shards = self.0.regions.nodes.borrow().get(&remote.address).map_or(0, |node| node.shards);
+        PartitionId(partition.0.checked_rem(shards.into()).unwrap_or(partition.0))
+    }
+
+    /// Sends a request to a node of another region, and returns its reply. A refusal, or no reply in time, is an error.
+    pub(crate) async fn ask_region(
+        &self,
+        remote: &Remote,
+        partition: PartitionId,
+        request: RegionRequest,
+    ) -> Result<PeerReply, Reason> {
+        let deadline = self.0.env.now() + Duration::from_millis(REGION_REQUEST_MS);
+        self.ask_region_until(remote, partition, request, deadline).await
+    }
+
+    /// Like [`Node::ask_region`], with the deadline of a client's request.
+    pub(crate) async fn ask_region_until(
+        &self,
+        remote: &Remote,
+        partition: PartitionId,
+        request: RegionRequest,
+        deadline: Mono,
+    ) -> Result<PeerReply, Reason> {
+        self.call_region(remote, partition, request, deadline).await.map_err(|failure| failure.reason)
+    }
+
+    /// Like [`Node::ask_region_until`], and also says whether a request that has failed may have been served.
+    pub(crate) async fn call_region(
+        &self,
+        remote: &Remote,
+        partition: PartitionId,
+        request: RegionRequest,
+        deadline: Mono,
+    ) -> Result<PeerReply, Failure> {
+        let call =
+            RegionCall { from: self.region_id(), to: remote.region, reply_to: self.own_address(), request };
+        let message = self.0.routes.new_message(partition, PeerRequest::Region(Box::new(call)), deadline);
+        let guard = CallGuard::register(self, &message);
+        let reply = match self.0.env.send_to_region(&remote.address, message) {
+            true => self.wait_until(deadline, &guard.call.replied, || guard.call.reply.take()).await,
+            false => Some(refused(Reason::Unsuitable)),
+        };
+        self.note_reply(remote, reply.as_ref());
+        match reply {
+            Some(PeerReply::Refused { failure }) => Err(*failure),
+            reply => reply.ok_or_else(|| Failure::maybe_applied(Reason::Unavailable)),
+        }
+    }
+
+    /// Hands a reply from another region to the request that waits for it.
+    pub(crate) fn on_region_reply(&self, correlation: u64, reply: PeerReply) {
+        if let Some(call) = self.0.regions.calls.borrow().get(&correlation) {
+            call.reply.set(Some(reply));
+            call.replied.notify();
+        }
+    }
+
+    fn note_reply(&self, remote: &Remote, reply: Option<&PeerReply>) {
+        let mut nodes = self.0.regions.nodes.borrow_mut();
+        if nodes.len() > REMOTE_NODES_MAX {
+            nodes.clear();
+        }
+        let node = nodes.entry(remote.address.clone()).or_default();
+        match reply {
+            Some(PeerReply::Region(reply)) => {
+                if let RegionReply::Compared { shards, .. } | RegionReply::Pushed { shards, .. } = **reply {
+                    node.shards = shards;
+                }
+            }
+            Some(PeerReply::Refused { failure }) if failure.reason != Reason::Unsuitable => {}
+            None | Some(PeerReply::Refused { .. }) => {
+                node.avoided_until = self.0.env.now() + Duration::from_millis(2 * REGION_SILENCE_MS)
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// The address at which other regions reach this node.
+    fn own_address(&self) -> String {
+        let in_layout = || self.live().member(self.id()).map(|member| member.address.clone());
+        let advertised = Some(self.0.options.fact.address.clone()).filter(|address| !address.is_empty());
+        advertised.or_else(in_layout).unwrap_or_default()
+    }
+}
+
+/// Keeps a request registered for its reply.
+struct CallGuard<'a> {
+    node: &'a Node,
+    correlation: u64,
+    call: Rc<PendingCall>,
+}
+
+impl CallGuard<'_> {
+    fn register<'a>(node: &'a Node, message: &Message) -> CallGuard<'a> {
+        let call = Rc::<PendingCall>::default();
+        node.0.regions.calls.borrow_mut().insert(message.correlation, call.clone());
+        CallGuard { node, correlation: message.correlation, call }
+    }
+}
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        self.node.0.regions.calls.borrow_mut().remove(&self.correlation);
+    }
+}
+
+/// Beyond this many, a shard forgets what it has learned about remote nodes, most of which must be long gone.
+const REMOTE_NODES_MAX: usize = 16 << 10;

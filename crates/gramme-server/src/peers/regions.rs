@@ -1,0 +1,299 @@
+//! Connections to the nodes of other regions. They use the peer port, TLS and the peer handshake, but name [`REGIONS`] in place of a
+//! cluster, and remember nothing about the other node.
+//!
+//! A connection carries messages in one direction only. Each shard dials the addresses that it sends to, and closes a connection that has
+//! been idle for a while. The shard that accepts a connection routes each message to the shard that it is for.
+//!
+//! Invariant: a message from such a connection reaches the node only as [`Event::Region`], so it can never pass for one from a member.
+
+use super::connection::{self, Connection, Origin};
+use super::dial::connect;
+use super::handshake::{self, PeerError};
+use super::{ClusterState, HANDSHAKE_TIMEOUT, Peers, prepare};
+use crate::runtime::inbox::Inbox;
+use bytes::BytesMut;
+use gramme_core::NodeId;
+use gramme_node::Event;
+#[cfg(doc)]
+use gramme_wire::hello::REGIONS;
+use gramme_wire::{Body, Failure, FrameReader, Kind, Message, PeerReply, Reason, WireError, peer};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+/// What all shards share about the connections to other regions.
+#[derive(Default)]
+pub(crate) struct RegionTraffic {
+    /// The HTTP proxy through which these connections go, as `host:port`.
+    pub(crate) proxy: OnceLock<String>,
+    destinations: Mutex<BTreeMap<String, Arc<Destination>>>,
+}
+
+/// One address in another region.
+#[derive(Default)]
+struct Destination {
+    sent_bytes: AtomicU64,
+    /// Why the last attempt to connect has failed; `None` if it has succeeded.
+    error: Mutex<Option<String>>,
+}
+
+impl Destination {
+    fn error(&self) -> MutexGuard<'_, Option<String>> {
+        self.error.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RegionTraffic {
+    /// Returns how many bytes of messages this process has sent to these addresses, and why it cannot connect to some of them.
+    pub(crate) fn to<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> (u64, Vec<String>) {
+        let destinations = self.destinations.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut sent_bytes, mut errors) = (0, Vec::new());
+        for (address, destination) in
+            addresses.into_iter().filter_map(|address| destinations.get_key_value(address))
+        {
+            sent_bytes += destination.sent_bytes.load(Ordering::Relaxed);
+            errors.extend(destination.error().as_ref().map(|error| format!("{address}: {error}")));
+        }
+        (sent_bytes, errors)
+    }
+
+    fn destination(&self, address: &str) -> Arc<Destination> {
+        let mut destinations = self.destinations.lock().unwrap_or_else(PoisonError::into_inner);
+        if destinations.len() >= DESTINATIONS_MAX {
+            destinations.retain(|_, destination| Arc::strong_count(destination) > 1);
+        }
+        destinations.entry(address.to_owned()).or_default().clone()
+    }
+}
+
+/// The connections that one shard has dialled, by address.
+pub(crate) struct RegionSender {
+    cluster: Arc<ClusterState>,
+    inbox: Rc<Inbox>,
+    connections: RefCell<BTreeMap<String, Rc<Outbound>>>,
+}
+
+struct Outbound {
+    address: String,
+    connection: Rc<Connection>,
+    destination: Arc<Destination>,
+    /// The correlation ids of the latest requests. If the connection fails, they fail at once instead of timing out.
+    requests: RefCell<VecDeque<u64>>,
+    /// Whether the handshake has succeeded, so that messages may have been sent.
+    is_established: Cell<bool>,
+}
+
+impl RegionSender {
+    pub(crate) fn new(cluster: Arc<ClusterState>, inbox: Rc<Inbox>) -> Rc<RegionSender> {
+        Rc::new(RegionSender { cluster, inbox, connections: RefCell::default() })
+    }
+
+    /// Queues a message, and dials the address if there is no connection. Returns `false` if the queue is full, or dialling has just failed.
+    pub(crate) fn send(self: &Rc<Self>, address: &str, message: &Message) -> bool {
+        let Some(outbound) = self.outbound(address) else { return false };
+        let (connection, mut requests) = (&outbound.connection, outbound.requests.borrow_mut());
+        let before = connection.waiting_bytes();
+        let is_queued = connection.queue(message);
+        connection.was_used.set(true);
+        outbound
+            .destination
+            .sent_bytes
+            .fetch_add((connection.waiting_bytes() - before) as u64, Ordering::Relaxed);
+        if is_queued && matches!(message.body, Body::Request(_)) {
+            if requests.len() == REQUESTS_KEPT {
+                requests.pop_front();
+            }
+            requests.push_back(message.correlation);
+        }
+        is_queued
+    }
+
+    fn outbound(self: &Rc<Self>, address: &str) -> Option<Rc<Outbound>> {
+        let mut connections = self.connections.borrow_mut();
+        if !connections.contains_key(address) && connections.len() < DESTINATIONS_MAX {
+            let mut connection = Connection::new(0, NodeId::default(), u64::MAX, Origin::default());
+            connection.queue_bytes_max = QUEUE_BYTES_MAX;
+            let outbound = Rc::new(Outbound {
+                address: address.to_owned(),
+                connection: Rc::new(connection),
+                destination: self.cluster.regions.destination(address),
+                requests: RefCell::default(),
+                is_established: Cell::new(false),
+            });
+            connections.insert(address.to_owned(), outbound.clone());
+            tokio::task::spawn_local(self.clone().run(outbound));
+        }
+        connections.get(address).cloned()
+    }
+
+    /// Runs one connection until it ends. After a failure, the closed connection stays for a moment, so that messages fail at once.
+    async fn run(self: Rc<Self>, outbound: Rc<Outbound>) {
+        let result = self.dial(&outbound).await;
+        outbound.connection.close();
+        self.fail_requests(&outbound);
+        if let Err(error) = result {
+            let text = Some(error.to_string());
+            let before = std::mem::replace(&mut *outbound.destination.error(), text.clone());
+            if before != text && !error.is_ordinary() {
+                tracing::warn!(peer = outbound.address, "cannot connect to another region: {error}");
+            }
+            sleep(REDIAL_PAUSE).await;
+        }
+        self.forget(&outbound);
+    }
+
+    /// Answers the requests of a connection that has ended. The node ignores the answers to those that have had a reply.
+    fn fail_requests(&self, outbound: &Outbound) {
+        let failure = match outbound.is_established.get() {
+            true => Failure::maybe_applied(Reason::Unsuitable),
+            false => Failure::not_applied(Reason::Unsuitable),
+        };
+        for correlation in outbound.requests.take() {
+            let body = PeerReply::Refused { failure: Box::new(failure.clone()) }.into();
+            let partition = Message::NO_PARTITION;
+            self.inbox.push(Event::Region(Message {
+                correlation,
+                partition,
+                remaining_us: 0,
+                sent_ns: 0,
+                body,
+            }));
+        }
+    }
+
+    /// Lets the next message to this address open a new connection.
+    fn forget(&self, outbound: &Outbound) {
+        let mut connections = self.connections.borrow_mut();
+        if connections.get(&outbound.address).is_some_and(|known| std::ptr::eq(&**known, outbound)) {
+            connections.remove(&outbound.address);
+        }
+    }
+
+    async fn dial(&self, outbound: &Outbound) -> Result<(), PeerError> {
+        let address = &outbound.address;
+        let socket = match self.cluster.regions.proxy.get() {
+            Some(proxy) => within_timeout(tunnel(proxy, address)).await?,
+            None => connect(address).await?,
+        };
+        prepare(&socket);
+        match &self.cluster.tls {
+            None => self.send_all(socket, outbound).await,
+            Some(tls) => {
+                let secured = within_timeout(async { Ok(tls.connect(address, socket).await?) }).await?;
+                self.send_all(secured, outbound).await
+            }
+        }
+    }
+
+    /// Runs the handshake, and then sends until the connection is idle or the other side closes it.
+    async fn send_all(
+        &self,
+        mut socket: impl AsyncRead + AsyncWrite + Unpin,
+        outbound: &Outbound,
+    ) -> Result<(), PeerError> {
+        within_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
+        outbound.is_established.set(true);
+        outbound.destination.error().take();
+        let (mut reader, writer) = tokio::io::split(socket);
+        let finish_when_idle = async {
+            while outbound.connection.was_used.replace(false) {
+                sleep(IDLE_INTERVAL).await;
+            }
+            self.forget(outbound);
+            outbound.requests.take();
+            outbound.connection.finish();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = connection::write_loop(outbound.connection.clone(), writer) => {}
+            _ = reader.read_u8() => {}
+            () = finish_when_idle => {}
+        }
+        Ok(())
+    }
+}
+
+async fn within_timeout<T>(work: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
+    timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| PeerError::Timeout)?
+}
+
+/// Opens a connection through an HTTP proxy, with the method CONNECT.
+async fn tunnel(proxy: &str, address: &str) -> Result<TcpStream, PeerError> {
+    if !address.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(
+            io::Error::new(io::ErrorKind::InvalidInput, "the address is not of the form host:port").into()
+        );
+    }
+    let mut socket = connect(proxy).await?;
+    socket.write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    // Reads single bytes, since whatever follows the response belongs to the other node.
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") && response.len() < PROXY_RESPONSE_BYTES_MAX {
+        response.push(socket.read_u8().await?);
+    }
+    let status = String::from_utf8_lossy(response.split(|&byte| byte == b'\r').next().unwrap_or_default());
+    match status.split(' ').nth(1) {
+        Some("200") => Ok(socket),
+        _ => Err(io::Error::new(
+            io::ErrorKind::ConnectionRefused,
+            format!("the proxy {proxy} answers {status:?}"),
+        )
+        .into()),
+    }
+}
+
+/// Reads the messages of another region's node, and routes each to its shard, until that node disconnects.
+pub(super) async fn receive(
+    peers: &Peers,
+    mut socket: impl AsyncRead + Unpin,
+    mut read: BytesMut,
+) -> Result<(), PeerError> {
+    let mut frames = FrameReader::new();
+    loop {
+        while let Some(frame) = frames.next(&mut read)? {
+            let decoded = match frame.kind {
+                Kind::Message => peer::decode(frame.body),
+                other => Err(WireError::Unexpected(other)),
+            };
+            match decoded {
+                Ok(message) => route(peers, message),
+                Err(error) if error.is_skippable() => {
+                    tracing::debug!("a message from another region is skipped: {error}")
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        peers.inbox.wait_for_capacity().await;
+        read.reserve(frames.missing(&read).max(READ_BYTES));
+        if socket.read_buf(&mut read).await? == 0 {
+            return Ok(());
+        }
+    }
+}
+
+fn route(peers: &Peers, message: Message) {
+    let (shard, event) = (message.shard(peers.shards.count()), Event::Region(message));
+    if shard == peers.shard {
+        peers.inbox.push(event);
+    } else {
+        peers.metrics.dropped.inc_by(peers.shards.post_events(shard, &mut vec![event]) as u64);
+    }
+}
+
+/// How many addresses a shard sends to at the same time: all members of four regions.
+const DESTINATIONS_MAX: usize = 4 * gramme_core::limits::MEMBERS_MAX;
+/// How many bytes may wait for one connection. A larger message is accepted if the queue is shorter than this.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+/// How many of a connection's requests fail with it. Older ones time out.
+const REQUESTS_KEPT: usize = 1024;
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const REDIAL_PAUSE: Duration = Duration::from_millis(500);
+const PROXY_RESPONSE_BYTES_MAX: usize = 8 << 10;
+const READ_BYTES: usize = 16 << 10;

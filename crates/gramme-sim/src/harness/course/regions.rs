@@ -1,0 +1,191 @@
+//! The end of a run with several regions. Each region is checked like a cluster of its own, against the history of all clients: it must have
+//! every write that any region has acknowledged, and no value that was replaced in any region. All regions must also have the same values.
+
+use super::Owner;
+use super::{CONVERGE_MS, Course, Facts, LATE_POLL_MS, POLL_MS, SOON_MS};
+use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
+use crate::check::{self, convergence, ring};
+use crate::workload::LWW;
+use crate::world::timer::Sleep;
+use crate::world::{host_of, node_id};
+use gramme_core::bucket::BucketSettings;
+use gramme_core::region::LinkState;
+use gramme_core::{Dot, Incarnation, Key, Layout, Record, RegionId, Seen};
+use gramme_node::request::{Call, Request};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Course<'_> {
+    /// If there are Redis clients, has the first region run the commands of all. They then expect a single Redis server.
+    pub(super) fn spawn_commands_in(&self) {
+        if self.plan.knobs.regions.is_none() || self.redis.is_none() {
+            return;
+        }
+        let settings =
+            BucketSettings { commands_in: Some(RegionId(node_id(0).0)), ..BucketSettings::default_for(LWW) };
+        let (cluster, request) = (self.cluster.clone(), Request::SetBucket(LWW.to_string(), settings));
+        self.world.spawn(Owner::Harness, "commands_in", async move {
+            Sleep::until(cluster.world().clone(), COMMANDS_IN_MS * 1_000_000).await;
+            cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
+        });
+    }
+
+    /// Lets the healed regions converge, and checks them. Returns the evidence of the first region.
+    pub(super) fn finish_regions(&self, mut facts: Facts) -> (Evidence, Facts) {
+        let regions = self.surviving_regions();
+        let began = self.now_ms();
+        let mut pushes = self.counted(PUSHED);
+        let mut differences = || {
+            let is_pushing = std::mem::replace(&mut pushes, self.counted(PUSHED)) < pushes;
+            let pushing = is_pushing.then(|| "the regions still push records to each other".to_string());
+            region_differences(&regions).into_iter().chain(pushing).collect::<Vec<_>>()
+        };
+        self.advance(began + POLL_MS);
+        let mut remaining = differences();
+        while !remaining.is_empty()
+            && self.now_ms() < began + CONVERGE_MS
+            && self.world.fatal_error().is_none()
+        {
+            self.advance(
+                self.now_ms() + if self.now_ms() < began + SOON_MS { 3 * POLL_MS } else { LATE_POLL_MS },
+            );
+            remaining = differences();
+        }
+        facts.converged_ms = Some(self.now_ms() - began);
+        let mut violations: Vec<Violation> =
+            remaining.into_iter().map(|text| Violation::new(RULE, text)).collect();
+        self.history.borrow_mut().converged_at = self.world.now();
+        let dumps: Vec<Vec<Dump>> = regions.iter().map(Course::dumps).collect();
+        let unread: Vec<_> = regions.iter().map(Course::read_settled).collect();
+        let settings: Vec<_> = regions.iter().map(|region| region.asker().settings()).collect();
+        if settings
+            .windows(2)
+            .any(|pair| pair[0].values().map(|all| all.first()).ne(pair[1].values().map(|all| all.first())))
+        {
+            violations.push(Violation::new(
+                RULE,
+                format!("the regions have different bucket settings: {settings:?}"),
+            ));
+        }
+        facts.counts = self.world.log.borrow().counts().clone();
+        let members = regions.iter().flat_map(|region| region.asker().hosts).collect();
+        let redis = self.redis.as_ref().map(|redis| redis.finish(members));
+        self.history.borrow_mut().redis = redis;
+        let mut last: Option<Evidence> = None;
+        for ((region, dumps), unread) in regions.iter().zip(dumps).zip(unread).rev() {
+            let history = last.take().map_or_else(|| self.history.take(), |evidence| evidence.history);
+            let evidence = Evidence {
+                unread,
+                keys_with_ttl: self.keys_with_ttl(&history, &dumps),
+                last_writer_wins: BTreeSet::from([LWW.to_string()]),
+                ring: RingHistory {
+                    first: region.first_layout().clone(),
+                    by_decree: BTreeMap::new(),
+                    lost: self.lost().into_iter().map(node_id).collect(),
+                    changes_n: false,
+                },
+                ..Evidence::new(region.layout(), history, dumps, region.region_claims())
+            };
+            violations.extend(check::across_regions(&evidence));
+            last = Some(evidence);
+        }
+        facts.region_violations = Some(violations);
+        (last.expect("the first region survives"), facts)
+    }
+
+    /// Returns the same run, as far as it concerns one region.
+    pub(super) fn for_region(&self, region: usize) -> Course<'_> {
+        Course {
+            region,
+            plan: self.plan,
+            world: self.world.clone(),
+            cluster: self.cluster.clone(),
+            keys: self.keys.clone(),
+            history: self.history.clone(),
+            working: self.working.clone(),
+            layouts: Default::default(),
+            redis: None,
+            cache: self.cache.clone(),
+        }
+    }
+
+    /// Returns the regions that the first one has not removed.
+    fn surviving_regions(&self) -> Vec<Course<'_>> {
+        let layout = self.for_region(0).layout();
+        let regions = (0..self.plan.knobs.region_count()).filter(|&region| !is_removed(&layout, region));
+        regions.map(|region| self.for_region(region)).collect()
+    }
+
+    /// Tombstones stay, and holes stay open, while any region is parked or not yet linked.
+    fn region_claims(&self) -> Claims {
+        let claims = self.claims();
+        let is_linked = |region: &Course<'_>| {
+            region.layout().regions().current().all(|other| other.state == LinkState::Linked)
+        };
+        Claims { reclaimed: claims.reclaimed && self.surviving_regions().iter().all(is_linked), ..claims }
+    }
+}
+
+pub(super) fn is_removed(layout: &Layout, region: usize) -> bool {
+    layout.regions().state(RegionId(node_id(region).0)) == Some(LinkState::Removed)
+}
+
+/// Describes what has yet to converge, within each region and between them.
+fn region_differences(regions: &[Course<'_>]) -> Vec<String> {
+    let (mut found, mut values, mut seen) = (Vec::new(), Vec::new(), Vec::new());
+    let are_clocks_right = regions.iter().all(Course::has_right_clocks);
+    for region in regions {
+        let (dumps, layout, claims) = (region.dumps(), region.layout(), region.region_claims());
+        found.extend(ring::differences(region.first_layout(), &dumps));
+        found.extend(convergence::differences(&layout, &dumps, claims));
+        let is_busy = |dump: &Dump| {
+            host_of(dump.node).is_some_and(|host| !region.world.with_disk(host, |disk| disk.is_idle()))
+        };
+        found.extend(
+            dumps.iter().any(is_busy).then(|| format!("a disk of region {} is still busy", region.region)),
+        );
+        values.extend(claims.converged.then(|| stored_values(&dumps, are_clocks_right)));
+        seen.extend(claims.clocks.then(|| seen_writes(&dumps)));
+    }
+    if let Some([one, other]) = seen.array_windows().find(|[one, other]| one != other) {
+        let differing: Vec<_> = one.symmetric_difference(other).collect();
+        found.push(format!("only one of two regions has seen these writes: {differing:?}"));
+    }
+    for (other, region) in values.iter().zip(regions).skip(1) {
+        let keys: BTreeSet<&Key> = values[0].keys().chain(other.keys()).collect();
+        for key in keys.into_iter().filter(|&key| values[0].get(key) != other.get(key)) {
+            let (first, other) = (values[0].get(key), other.get(key));
+            found.push(format!(
+                "{key:?} has the values {first:?} in region 0, and {other:?} in region {}",
+                region.region
+            ));
+        }
+    }
+    found
+}
+
+/// Returns the ranges of dots in the seen clocks of a region's homes.
+fn seen_writes(dumps: &[Dump]) -> BTreeSet<(Incarnation, (u64, u64))> {
+    let rows = dumps.iter().flat_map(|dump| dump.seen.values()).flat_map(Seen::rows);
+    rows.flat_map(|(incarnation, row)| row.ranges().iter().map(move |&range| (incarnation, range))).collect()
+}
+
+/// Returns the dots of the values that a region's homes have, by key. A region whose clocks disagree keeps values that the others have
+/// removed as expired, so those that can expire count only if all clocks are right.
+fn stored_values(dumps: &[Dump], are_clocks_right: bool) -> BTreeMap<Key, BTreeSet<Dot>> {
+    let mut values: BTreeMap<Key, BTreeSet<Dot>> = BTreeMap::new();
+    let records = dumps.iter().flat_map(|dump| &dump.data);
+    let siblings = |(key, record): (&Key, &Record)| {
+        let live = record
+            .siblings()
+            .iter()
+            .filter(|sibling| !sibling.is_dead(0) && (are_clocks_right || sibling.ttl_ms == 0));
+        live.map(|sibling| (key.clone(), sibling.dot)).collect::<Vec<_>>()
+    };
+    records.flat_map(siblings).for_each(|(key, dot)| _ = values.entry(key).or_default().insert(dot));
+    values
+}
+
+/// When the first region is made to run all commands.
+const COMMANDS_IN_MS: u64 = 1_000;
+const PUSHED: &str = "region push confirmed";
+const RULE: &str = "regions";

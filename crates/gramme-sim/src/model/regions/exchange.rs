@@ -1,0 +1,205 @@
+//! The steps of a walk over regions in which homes talk to each other.
+
+use super::world::{HOMES, KEYS, REMOVAL, Store, World, neighbour, region_of};
+use crate::model::Invariant;
+use gramme_core::region::LinkState;
+use gramme_core::region::rules::{Report, doubtful, without_deleted};
+use gramme_core::{Dot, Frontier, Record, Seen};
+use std::rc::Rc;
+
+#[derive(Clone)]
+pub(super) enum Message {
+    /// A write that is replicated within a region, or pushed to another.
+    Record { from: usize, to: usize, key: usize, record: Rc<Record>, stamp: Frontier },
+    /// A whole pull session within a region.
+    Session { to: usize, source: Store },
+    /// What a home has durably seen, for its neighbour.
+    Seen { to: usize, bases: Frontier },
+    /// What a region has seen, with the links that the reporting home has adopted.
+    Report { from: usize, to: usize, homes: Report, source: Store, links: Vec<Option<LinkState>> },
+}
+
+/// A pull from another region that is in progress.
+pub(super) struct Pull {
+    from: usize,
+    /// The frontier against which the home has verified its values, and for each key the siblings that it has found to be deleted.
+    verified: Frontier,
+    deleted: [Vec<Dot>; KEYS],
+    /// What the source had when the session began, and what this home had seen.
+    session: Option<(Store, Rc<Seen>)>,
+}
+
+impl World<'_> {
+    /// Takes a step, and delivers the messages that it sends.
+    pub(super) fn immediately(&mut self, step: impl FnOnce(&mut Self)) {
+        let in_flight = self.wire.len();
+        step(self);
+        self.wire.split_off(in_flight).into_iter().for_each(|message| self.deliver(message));
+    }
+
+    /// Delivers or loses a message. A few are delivered again later.
+    pub(super) fn receive(&mut self) {
+        if self.wire.is_empty() {
+            return;
+        }
+        let position = self.rng.index(self.wire.len());
+        let message =
+            if self.rng.chance(200) { self.wire[position].clone() } else { self.wire.swap_remove(position) };
+        if self.rng.chance(850) {
+            self.deliver(message);
+        }
+    }
+
+    pub(super) fn deliver(&mut self, message: Message) {
+        match message {
+            Message::Record { from, to, key, record, stamp } => {
+                if from == neighbour(to) || self.is_linked(to, region_of(from)) {
+                    self.merge(to, key, &record, &stamp);
+                }
+            }
+            Message::Session { to, source } => {
+                let seen = self.homes[to].live.seen.clone();
+                self.merge_news(to, &source, &seen, &source.frontier);
+                Rc::make_mut(&mut self.homes[to].live.seen).join(&source.seen);
+            }
+            Message::Seen { to, bases } => self.homes[to].neighbour_has_seen = Some(bases),
+            Message::Report { from, to, homes, source, links } => {
+                let home = &mut self.homes[to];
+                home.reported[region_of(from)] = (source.frontier, source.seen);
+                let is_known = |(theirs, ours): (&Option<LinkState>, &Option<LinkState>)| {
+                    *theirs != Some(LinkState::Linked) || ours.is_some()
+                };
+                if links.iter().zip(&home.adopted).all(is_known) {
+                    home.reports[region_of(from)] = Some(homes);
+                }
+            }
+        }
+    }
+
+    fn merge_news(&mut self, at: usize, source: &Store, seen: &Seen, stamp: &Frontier) {
+        for key in (0..KEYS).filter(|&key| source.records[key].is_new_to(seen)) {
+            self.merge(at, key, &source.records[key], stamp);
+        }
+    }
+
+    pub(super) fn push(&mut self, from: usize, to: usize) {
+        let key = self.rng.index(KEYS);
+        let record = self.homes[from].durable.records[key].clone();
+        if self.is_linked(from, region_of(to)) && !record.is_empty() {
+            self.wire.push(Message::Record { from, to, key, record, stamp: Frontier::none() });
+        }
+    }
+
+    pub(super) fn pull_from_neighbour(&mut self, at: usize) {
+        self.sync(neighbour(at));
+        self.wire.push(Message::Session { to: at, source: self.homes[neighbour(at)].durable.clone() });
+    }
+
+    /// Sends the neighbour what a home has seen, or a home of another region what this region has seen.
+    pub(super) fn report(&mut self, from: usize, to: usize) {
+        let (source, links) = (self.homes[from].durable.clone(), self.homes[from].adopted.clone());
+        if to == neighbour(from) {
+            self.wire.push(Message::Seen { to, bases: source.seen.bases() });
+        } else if self.are_connected(from, to) {
+            let homes = self.report_of_homes(from);
+            self.wire.push(Message::Report { from, to, homes, source, links });
+        }
+    }
+
+    fn are_connected(&self, one: usize, other: usize) -> bool {
+        self.is_linked(one, region_of(other)) && self.is_linked(other, region_of(one))
+    }
+
+    /// Takes the next step of a home's pull from another region: it verifies its values, the source reads its records, or the home merges
+    /// them. If the home is not pulling yet, it pulls from `from`.
+    pub(super) fn pull_from_region(&mut self, at: usize, from: usize) {
+        self.homes[at].pull = match self.homes[at].pull.take() {
+            None => self.verify(at, from),
+            Some(pull) if !self.are_connected(at, pull.from) => None,
+            Some(pull @ Pull { session: None, .. }) => {
+                self.sync(pull.from);
+                Some(Pull {
+                    session: Some((
+                        self.homes[pull.from].durable.clone(),
+                        self.homes[at].durable.seen.clone(),
+                    )),
+                    ..pull
+                })
+            }
+            Some(pull) => return self.finish_pull(at, pull),
+        }
+    }
+
+    fn verify(&mut self, at: usize, from: usize) -> Option<Pull> {
+        let verified = self.homes[at].reported[region_of(from)].0.clone();
+        let mut deleted: [Vec<Dot>; KEYS] = Default::default();
+        if !self.are_connected(at, from) {
+            return None;
+        }
+        if !self.homes[at].live.seen.bases().reaches(&verified) {
+            self.gather_values(at, from, &verified)?;
+            for (key, deleted) in deleted.iter_mut().enumerate() {
+                let lacks =
+                    |home: usize, dot: Dot| self.homes[home].durable.records[key].sibling(dot).is_none();
+                *deleted = doubtful(&self.homes[at].live.records[key], &verified);
+                deleted.retain(|&dot| lacks(from, dot) && lacks(neighbour(from), dot));
+            }
+        }
+        Some(Pull { from, verified, deleted, session: None })
+    }
+
+    /// Fetches the values that only the neighbour has, or only a third region that has not seen everything below `frontier` either.
+    fn gather_values(&mut self, at: usize, from: usize, frontier: &Frontier) -> Option<()> {
+        // The guarantee excludes copies that are delayed for as long as a region is parked.
+        if self.has_parked {
+            self.wire.clear();
+            self.homes.iter_mut().for_each(|home| home.pull = None);
+        }
+        self.immediately(|world| world.pull_from_neighbour(at));
+        for third in (0..self.links.len()).filter(|&third| third != region_of(at) && third != region_of(from))
+        {
+            let home = &self.homes[at];
+            if home.adopted[third] == Some(LinkState::Linked)
+                && !home.reported[third].1.bases().reaches(frontier)
+                && !home.live.frontier.is_none()
+            {
+                self.are_connected(at, third * HOMES).then_some(())?;
+                let (source, seen) = (self.homes[third * HOMES].durable.clone(), home.live.seen.clone());
+                self.merge_news(at, &source, &seen, &Frontier::none());
+            }
+        }
+        Some(())
+    }
+
+    fn finish_pull(&mut self, at: usize, Pull { from, verified, deleted, session }: Pull) {
+        let Some((source, seen)) = session else { return };
+        if !seen.bases().join(&verified).reaches(&source.frontier) {
+            return;
+        }
+        self.merge_news(at, &source, &seen, &Frontier::none());
+        for (key, dots) in deleted.iter().enumerate() {
+            let record = self.homes[at].live.records[key].clone();
+            if dots.iter().all(|&dot| record.sibling(dot).is_none()) {
+                continue;
+            }
+            if !self.has_parked {
+                let detail = format!(
+                    "key {key}: home {at} still has {dots:?}, whose delete home {from} has forgotten"
+                );
+                self.broken.get_or_insert((Invariant::ForgottenEarly, detail));
+            }
+            let tombstone = self.mint(at, REMOVAL, true);
+            self.store(
+                at,
+                key,
+                without_deleted(&record, dots, tombstone).expect("the record has one of them"),
+            );
+            self.tally.conflicts += 1;
+            self.log(|| format!("home {at} removes {dots:?} of key {key}"));
+        }
+        Rc::make_mut(&mut self.homes[at].live.seen).join(&source.seen);
+        self.sync(at);
+        self.tally.pulls += 1;
+        self.log(|| format!("home {at} has pulled from home {from}"));
+    }
+}

@@ -1,0 +1,219 @@
+//! Scenarios with two or three regions, 100 ms apart (docs/protocol.md#regions). Host h is in region h modulo the number of regions, and
+//! clients use the hosts of all regions.
+
+use super::faults::Script;
+use super::{BEGIN_MS, Scenario, scenario};
+use crate::workload::admin::AdminCommand;
+use crate::workload::nemesis::{self, Fault};
+use crate::workload::options::{FaultClass, Healer, RegionOptions, RunOptions};
+use crate::workload::redis::RedisOptions;
+use crate::workload::{Action, Mix, Step};
+use crate::world::rng::Rng;
+use std::ops::Range;
+
+pub(super) const FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        *options = RunOptions::draw(rng.draw());
+        let (count, spares) = (rng.pick(&[2, 2, 3]), options.spares);
+        set_regions(options, rng, count);
+        options.spares = spares;
+        options.grow_machines(rng);
+    },
+    must_cover: &["region push confirmed", "region push dropped", "region pulled", "region read"],
+    ..scenario(
+        "regions-faults",
+        "two or three regions under the faults and ring changes of an ordinary run",
+        |s| {
+            ordinary_faults(s);
+            if s.rng.chance(500) {
+                let (span, region) = (s.span(BEGIN_MS, s.length_ms, 9_000), s.rng.index(2));
+                cut_region(s, span, region);
+            }
+        },
+    )
+};
+
+pub(super) const CUT: Scenario = Scenario {
+    set: |options, rng| {
+        let count = rng.pick(&[2, 3]);
+        set_regions(options, rng, count);
+        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 40_000, 500);
+    },
+    shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 16_000)),
+    must_cover: &["region pulled", "region push dropped"],
+    ..scenario(
+        "regions-cut",
+        "clients delete while a region is cut off, and it returns long after they have stopped",
+        |s| {
+            let (from, region) = (s.rng.between(5_000, 9_000), s.rng.index(2));
+            cut_region(s, from..s.length_ms, region);
+        },
+    )
+};
+
+pub(super) const LINK: Scenario = Scenario {
+    set: |options, rng| {
+        let count = rng.pick(&[2, 3]);
+        set_regions(options, rng, count);
+        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 30_000, 300);
+        options.classes = vec![FaultClass::Crash];
+        options.regions.iter_mut().for_each(|regions| regions.are_linked = false);
+    },
+    must_cover: &["ring committed", "region pulled"],
+    ..scenario("regions-link", "regions are linked one by one while clients delete and nodes crash", |s| {
+        let until = s.length_ms / 2;
+        nemesis::draw(s.rng.draw(), &RunOptions { length_ms: until, ..s.options.clone() })
+            .into_iter()
+            .for_each(|timed| s.at(timed.at_ms, timed.fault));
+        let links: &[(usize, usize)] =
+            if s.options.region_count() == 2 { &[(0, 1)] } else { &[(0, 1), (0, 2), (1, 2), (2, 1)] };
+        // An attempt during the crashes may fail, so each is repeated afterwards.
+        for (turn, &(own, region)) in links.iter().enumerate() {
+            for at in [s.rng.between(3_000, until), until + 3_000 * (turn as u64 + 1)] {
+                s.change(at, own, &[AdminCommand::AddRegion { region }]);
+            }
+        }
+    })
+};
+
+pub(super) const PARK: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 60_000, 600);
+        (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
+    },
+    shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 24_000)),
+    must_cover: &["ring committed", "region delete applied"],
+    ..scenario(
+        "regions-park",
+        "one region or both park the other during a long cut, forget deletes, and link it again",
+        |s| {
+            cut_region(s, 12_000..52_000, 1);
+            for own in 0..s.rng.between(1, 2) as usize {
+                s.change(13_000, own, &[AdminCommand::ParkRegion { region: 1 - own }]);
+                let back = s.rng.between(50_000, 58_000);
+                s.change(back, own, &[AdminCommand::ReturnRegion { region: 1 - own }]);
+            }
+            if s.rng.chance(300) {
+                let (host, at) = (s.host(), s.rng.between(45_000, 52_000));
+                s.at(at, Fault::SilentLoss { host });
+                s.at(at + 1, Fault::Crash { host });
+                s.at(at + 500, Fault::Start { host });
+            }
+        },
+    )
+};
+
+pub(super) const SET_BACK: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 70_000, 400);
+        (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
+    },
+    shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 20_000)),
+    must_cover: &["region delete applied"],
+    ..scenario(
+        "regions-set-back",
+        "all disks of a region are restored from before deletes that the other has forgotten",
+        |s| {
+            let hosts = hosts_of(s, 1);
+            hosts.iter().for_each(|&host| s.at(10_000, Fault::Copy { host }));
+            hosts.iter().for_each(|&host| s.at(66_000, Fault::Restore { host }));
+            hosts.iter().for_each(|&host| s.at(66_500, Fault::Start { host }));
+        },
+    )
+};
+
+pub(super) const LOST: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        (options.fields_clients, options.counter_clients, options.length_ms) = (0, 0, 12_000);
+        (options.request_ms, options.attempt_ms, options.lost_return) = (1_000, 1_000, false);
+        options.regions.iter_mut().for_each(|regions| regions.are_writes_confirmed = true);
+    },
+    shape: |_, clients| {
+        let is_late = |step: &Step| step.at_ms > 3_000 && !matches!(step.action, Action::List { .. });
+        clients.iter_mut().for_each(|steps| steps.retain(is_late));
+    },
+    must_cover: &["ring committed"],
+    ..scenario("regions-lost", "a region is destroyed and removed, while clients write with regions=1", |s| {
+        let at = s.rng.between(8_000, 11_000);
+        hosts_of(s, 1).into_iter().for_each(|host| s.at(at, Fault::Destroy { host }));
+        s.change(at + 500, 0, &[AdminCommand::RemoveRegion { region: 1 }]);
+    })
+};
+
+pub(super) const COMMANDS: Scenario = Scenario {
+    set: redis_clients,
+    must_cover: &["region ran"],
+    ..scenario(
+        "regions-commands",
+        "Redis clients in two regions race for keys whose commands run in the first",
+        |_| {},
+    )
+};
+
+pub(super) const COMMANDS_FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        redis_clients(options, rng);
+        options.redis.iter_mut().for_each(|redis| redis.is_healthy = false);
+    },
+    must_cover: &["region ran"],
+    ..scenario(
+        "regions-commands-faults",
+        "the same, while the link fails, messages are duplicated and a node crashes",
+        |s| {
+            let span = s.span(REDIS_FROM_MS, s.length_ms, 6_000);
+            s.at(REDIS_FROM_MS, Fault::Duplicate { permille: 200 });
+            if s.rng.chance(500) {
+                cut_region(s, span, 1);
+            } else {
+                let host = s.host();
+                s.at(span.start, Fault::Crash { host });
+                s.at(span.end, Fault::Start { host });
+            }
+        },
+    )
+};
+
+fn redis_clients(options: &mut RunOptions, rng: &mut Rng) {
+    super::redis::healthy(options, rng, 13_000, 0);
+    (options.n, options.r, options.w) = (3, 0, 0);
+    set_regions(options, rng, 2);
+    options.wall_offset_ms.iter_mut().for_each(|offset_ms| *offset_ms = offset_ms.rem_euclid(10));
+    options.drift_ppm.iter_mut().for_each(|ppm| *ppm %= 20);
+    options.redis = Some(RedisOptions::draw(rng, REDIS_FROM_MS, options.length_ms, 250));
+}
+
+/// By this time, all nodes know which region runs the commands.
+const REDIS_FROM_MS: u64 = 8_000;
+
+/// Makes `count` linked regions of three or four nodes. A buffered write may be lost with its nodes, and a queue pops an element once in
+/// each region, so these runs have neither.
+fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
+    options.regions = Some(RegionOptions { count, are_linked: true, are_writes_confirmed: false });
+    (options.hosts, options.spares) = (count * if count == 2 { rng.pick(&[3, 4]) } else { 3 }, 0);
+    (options.newest_formats, options.healer, options.partitions) =
+        (true, Healer::Exchange, options.partitions.min(8));
+    (options.buffered, options.queue_clients, options.n) = (false, 0, options.n.min(3));
+    (options.r, options.w) = (options.r.min(3), options.w.min(3));
+    options.length_ms += 3_000;
+    options.wall_offset_ms.truncate(options.hosts);
+    options.drift_ppm.truncate(options.hosts);
+    options.grow_machines(rng);
+}
+
+fn ordinary_faults(s: &mut Script) {
+    for timed in nemesis::draw(s.rng.draw(), &s.options) {
+        s.at(timed.at_ms, timed.fault);
+    }
+}
+
+fn hosts_of(s: &Script, region: usize) -> Vec<usize> {
+    (0..s.hosts).filter(|&host| s.options.region_of(host) == region).collect()
+}
+
+fn cut_region(s: &mut Script, span: Range<u64>, region: usize) {
+    let hosts = hosts_of(s, region);
+    s.cut_off(span, &hosts, false);
+}

@@ -1,0 +1,65 @@
+//! Encodes the messages between regions.
+
+use super::field::{Field, enums, structs};
+use super::source::Source;
+use crate::frame::WireError;
+use crate::message::{
+    Generation, Greeting, NamedBucket, PartitionReport, Pulled, RegionCall, RegionReply, RegionRequest,
+    SurveyReport,
+};
+use crate::outgoing::FrameWriter;
+use crate::pubsub::Subject;
+use gramme_core::bucket::{read_bucket_fact, write_bucket_fact};
+use gramme_core::collection::fetch::Wanted;
+use gramme_core::region::rules::Report;
+
+structs! {
+    RegionCall { from, to, reply_to, request }
+    Greeting { known, description, is_linked, settings, time_ms, members_up }
+    PartitionReport { partition, digest, homes, seen, frontier, closed }
+    Report { all, any }
+    SurveyReport { node, home, live, seen, ends }
+    Generation { number, complete }
+    Pulled { key, record }
+    Wanted { first, count, is_missing }
+}
+
+enums! {
+    RegionRequest {
+        1 => Greet { known, description },
+        2 => Settings { buckets, users },
+        3 => Compare { digests },
+        4 => Push { records, stamp },
+        5 => Pull { seen },
+        6 => PullMore { session, after },
+        7 => Fetch { key, state, wanted },
+        8 => Verify { frontier, siblings },
+        9 => Read { key, min },
+        10 => Ends,
+        11 => Survey { about, regions },
+        12 => Freeze { incarnation, set, regions },
+        13 => Run { id, expires_ms, run },
+        14 => Publish { messages },
+    }
+    Subject { 0 => Channel, 1 => Pattern, 2 => ShardChannel, }
+    RegionReply {
+        1 => Greeted(greeting),
+        3 => Compared { shards, linked, unanswered, reports },
+        4 => Pushed { shards, is_stored },
+        8 => Verified { lacking },
+        10 => Ends { ends },
+        11 => Surveyed { reports },
+        13 => Ran { taken, ran },
+    }
+}
+
+impl Field for NamedBucket {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        w.core(|w| write_bucket_fact(w, &self.name, &self.fact));
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        let (name, fact) = read_bucket_fact(&mut r.r)?;
+        Ok(NamedBucket { name, fact })
+    }
+}

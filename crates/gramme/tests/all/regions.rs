@@ -1,0 +1,133 @@
+//! Regions with real processes: linking a new one, and cutting and restoring the link.
+
+use crate::local::{Local, free_ports, gramme, output_text};
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
+
+/// Repeats `observe` until its text contains all of `expected`.
+fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
+    let deadline = Instant::now() + Duration::from_secs(90);
+    loop {
+        let text = observe();
+        if expected.iter().all(|part| text.contains(part)) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{expected:?} never appeared: {text}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Runs a command against the node with this HTTP port, and returns all its output.
+fn run(port: u16, line: &str) -> String {
+    let mut command = gramme(&line.split(' ').collect::<Vec<_>>());
+    output_text(&command.env("GRAMME_NODE", format!("http://127.0.0.1:{port}")).output().unwrap())
+}
+
+/// Sends an inline Redis command to the node with this HTTP port, and returns the last line of the reply.
+fn redis(port: u16, command: &str) -> String {
+    let mut socket = TcpStream::connect(("127.0.0.1", port + 1)).unwrap();
+    write!(socket, "{command}\r\n").unwrap();
+    let mut lines = BufReader::new(socket).lines().map(Result::unwrap);
+    let first = lines.next().unwrap();
+    if first.starts_with('$') && first != "$-1" { lines.next().unwrap() } else { first }
+}
+
+fn metrics(port: u16) -> String {
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn what_both_regions_wrote_during_a_cut_is_everywhere_afterwards() {
+    let cluster = Local::start_regions(2);
+    let (us, eu) = (cluster.port, cluster.port + 20);
+    cluster.ok(0, &["put", "carts", "ann", "pen"], b"");
+    wait_for(&["pen"], || run(eu, "get carts ann"));
+
+    cluster.control(&["cut"]);
+    for (node, port, item, command) in
+        [(0, us, "apple", "INCRBY visits 300"), (2, eu, "melon", "INCRBY visits 45")]
+    {
+        cluster.ok(node, &["put", "carts", "bob", item], b"");
+        assert!(redis(port, command).starts_with(':'));
+    }
+    wait_for(&["HEALTHY", "region eu: it has been unreachable", " writes wait"], || run(us, "status"));
+    wait_for(&["gramme_region_up{region=\"us\"} 0"], || metrics(eu));
+
+    cluster.control(&["restore"]);
+    for port in [us, us + 10, eu, eu + 10] {
+        wait_for(&["apple", "melon"], || run(port, "get carts bob --siblings"));
+        wait_for(&["345"], || redis(port, "GET visits"));
+    }
+    let words = ALERTS.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let mut expected: Vec<&str> = words.filter(|word| word.starts_with("gramme_region_")).collect();
+    expected.extend(["gramme_region_up{region=\"eu\"} 1", "gramme_region_sent_bytes_total{region=\"eu\"}"]);
+    wait_for(&expected, || metrics(us));
+}
+
+#[test]
+fn one_region_runs_the_commands_of_both_and_a_write_can_wait_for_the_other() {
+    let cluster = Local::start_regions(2);
+    let (us, eu) = (cluster.port, cluster.port + 20);
+    wait_for(&["commands_in", "us"], || run(us, "bucket set default commands_in=us"));
+    cluster.ok(0, &["bucket", "set", "orders", "regions=1"], b"");
+    for port in [us + 10, eu, eu + 10] {
+        wait_for(&["commands_in"], || run(port, "bucket get default"));
+        wait_for(&["regions"], || run(port, "bucket get orders"));
+        wait_for(&["$-1"], || redis(port, "GET tickets"));
+    }
+    let take_tickets = |port| std::thread::spawn(move || [(); 10].map(|()| redis(port, "INCR tickets")));
+    let clients = [us, us + 10, eu, eu + 10].map(take_tickets);
+    let tickets: BTreeSet<String> = clients.into_iter().flat_map(|client| client.join().unwrap()).collect();
+    assert_eq!(tickets, (1..=40).map(|number| format!(":{number}")).collect());
+    cluster.ok(0, &["put", "orders", "first", "paid"], b"");
+
+    cluster.control(&["cut"]);
+    assert!(run(eu, "get orders first").contains("paid"));
+    assert!(run(us, "put orders second paid").contains("region eu has not confirmed it"));
+    wait_for(&["run in region us", "not_applied"], || redis(eu, "SET lock eu NX"));
+    assert_eq!(redis(us, "SET lock us NX"), "+OK");
+
+    cluster.control(&["restore"]);
+    wait_for(&["paid"], || run(eu, "get orders second"));
+    wait_for(&["$-1"], || redis(eu, "SET lock eu NX"));
+}
+
+#[test]
+fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
+    let cluster = Local::start(1);
+    let (us, eu, dir) = (cluster.port, free_ports(1), cluster.dir.path());
+    cluster.ok(0, &["put", "carts", "ann", "pen"], b"");
+    assert!(!run(us, "status --json").contains("\"region") && !metrics(us).contains("gramme_region"));
+
+    let list =
+        format!("[[node]]\nname = \"e1\"\naddress = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{eu}\"\n", eu + 2);
+    std::fs::write(dir.join("eu.toml"), list).unwrap();
+    let init = "cluster init --nodes eu.toml --n 1 --region eu --of us=dev --out eu";
+    let output = gramme(&init.split(' ').collect::<Vec<_>>()).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{}", output_text(&output));
+    // The server stops when its stdin closes, also if this test fails.
+    let mut server = gramme(&["server", "--with-parent", "--config", "eu/e1/gramme.toml"]);
+    let mut server = server.current_dir(dir).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    wait_for(&["region eu: it asks to be linked"], || run(us, "status"));
+    wait_for(&["region us: it has not linked this region"], || run(eu, "status"));
+
+    cluster.ok(0, &["cluster", "region", "add", "eu"], b"");
+    let plan: Json = serde_json::from_str(&cluster.ok(0, &["cluster", "plan", "--json"], b"")).unwrap();
+    assert!(plan["region_effects"][0].as_str().unwrap().starts_with("links region eu"), "{plan}");
+    cluster.ok(0, &["cluster", "commit", plan["hash"].as_str().unwrap(), "--wait"], b"");
+    wait_for(&["pen"], || run(eu, "get carts ann"));
+    run(eu, "put carts bob melon");
+    wait_for(&["melon"], || run(us, "get carts bob"));
+    server.kill().unwrap();
+    server.wait().unwrap();
+}
