@@ -12,7 +12,7 @@ use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::{Admission, admit_while_filling, has_lost_data};
-use gramme_core::{Frontier, Key, NodeId, Record};
+use gramme_core::{Dot, Frontier, Key, NodeId, Record};
 use gramme_storage::EngineError;
 use gramme_wire::Reason;
 use std::collections::BTreeMap;
@@ -77,7 +77,9 @@ impl Replica {
         self.counter.set(collapsed.map_or(self.counter.get(), |dot| dot.n));
         let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(collapsed);
         let fresh = self.note_seen(dots());
-        dots().for_each(|dot| self.store.recent().note(dot, &row));
+        // This replica's earlier dots were logged when it wrote them. Logged again, they would be pushed to other regions again.
+        let is_logged = |dot: &Dot| dot.incarnation == self.incarnation() && Some(*dot) != collapsed;
+        dots().filter(|dot| !is_logged(dot)).for_each(|dot| self.store.recent().note(dot, &row));
         if joined == *local.record() && homes == local.hint_for && fresh.is_empty() {
             return Ok(Merged { batch: self.store.batch_of(&row) });
         }

@@ -77,6 +77,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::ParkedTrusted, "regions-park", 100),
     within(Bug::ParkedTrusted, "regions-set-back", 100),
     within(Bug::HoleClosedAlone, "regions-cut", 100),
+    within(Bug::PushEchoed, "regions-cut", 20),
     within(Bug::LeftDropped, "lone-left", 200),
     within(Bug::NoFence, "late-writer", 1000),
     within(Bug::LostHomeServed, "lost-returns", 200),
