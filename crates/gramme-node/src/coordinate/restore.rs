@@ -30,7 +30,7 @@ pub(crate) async fn restore(
     let partition = node.partition_of(&restore.key);
     let gather = node.0.routes.open(partition, deadline);
     let quorum = Quorums::new(&live, partition, Need { nodes: settings.w, homes: 0 });
-    for elements in restore.record.large_collections() {
+    for elements in restore.record.large_collections().filter(|elements| !elements.is_summary()) {
         node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
     }
     let record = StoredRecord::new(&restore.record).encode_with_elements(FETCH_PAGE_BYTES_MAX);

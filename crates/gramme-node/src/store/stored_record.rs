@@ -66,10 +66,11 @@ impl StoredRecord {
         if self.is_large { element_bytes(self.record()) } else { 0 }
     }
 
-    /// Encodes the record for a node that may not have the key at all. Includes the elements unless they exceed `bytes_max`, in which case
-    /// the node fetches them.
+    /// Encodes the record for a node that may not have the key at all. Includes the elements unless they exceed `bytes_max`, or the record
+    /// has only a summary of some. The node then fetches what it needs.
     pub(crate) fn encode_with_elements(&self, bytes_max: usize) -> Bytes {
-        let elements_fit = self.is_large && self.element_bytes() <= bytes_max;
+        let elements_fit =
+            self.is_large && self.element_bytes() <= bytes_max && self.record().summaries().next().is_none();
         if elements_fit { encode_record(self.record()) } else { self.encoded.clone() }
     }
 
