@@ -112,8 +112,9 @@ impl Node {
             Box::pin(self.wait_for_eviction(deadline)).await;
         }
         Ok(match call.request {
-            Request::Get(get) if get.min.is_some() && self.has_regions() => {
-                let (_counted, partition) = (self.track_in_flight(), self.partition_of(&get.key));
+            Request::Get(get) if self.has_regions() => {
+                let _counted = self.track_in_flight();
+                let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
                 Response::Got(Box::new(Box::pin(requests::get(self, partition, get, deadline)).await?))
             }
             Request::Replicate(key, dot) => {
@@ -137,7 +138,10 @@ impl Node {
             }
             Request::GetString(get) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
-                Response::Reply(transact::get(self, partition, get, deadline).await?)
+                Response::Reply(match self.has_regions() {
+                    true => Box::pin(regions::get_string(self, partition, get, deadline)).await?,
+                    false => transact::get(self, partition, get, deadline).await?,
+                })
             }
             Request::SetString(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));

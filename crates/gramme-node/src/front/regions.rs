@@ -1,16 +1,18 @@
 //! Serves the requests of other regions, and starts the tasks that regions need. A cluster without regions runs none of them.
 
 use crate::env::Mono;
-use crate::heal::regions::{audit, compare, push, requests, verify};
+use crate::heal::regions::{audit, compare, fill, push, requests, verify};
 use crate::heal::{closing, exchange};
 use crate::peers::refused;
+use crate::request::Get;
 use crate::ring::greetings;
 use crate::shard::state::Remote;
 use crate::shard::{Node, fetch, now_or_later};
-use crate::transact::regions as commands;
+use crate::transact::{self, regions as commands};
 use gramme_core::limits::{REGION_REQUEST_MS, SERVED_MAX};
 use gramme_core::{NodeId, PartitionId};
-use gramme_wire::{Body, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
+use gramme_wire::resp::Reply;
+use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
 use std::time::Duration;
 
 /// Starts the background tasks once a layout names a region, or a region asks to be linked.
@@ -26,6 +28,20 @@ pub(super) fn start_if_needed(node: &Node) {
     if node.0.options.shard == 0 {
         node.0.env.spawn("greet regions", greetings::run_loop(node.clone()));
     }
+}
+
+/// Serves a Redis GET in a cluster with regions.
+pub(super) async fn get_string(
+    node: &Node,
+    partition: PartitionId,
+    get: Get,
+    deadline: Mono,
+) -> Result<Reply, Failure> {
+    let reply = transact::get(node, partition, get.clone(), deadline).await?;
+    if reply == Reply::Null && fill::fetch_missing(node, partition, &get.key, deadline).await {
+        return transact::get(node, partition, get, deadline).await;
+    }
+    Ok(reply)
 }
 
 /// Handles a message from another region.
@@ -73,7 +89,9 @@ async fn serve(
         RegionRequest::Settings { buckets, users } if node.0.options.shard == 0 => {
             Ok(greetings::merge_settings(node, buckets, users))
         }
-        RegionRequest::Greet { .. } | RegionRequest::Settings { .. } => Err(Reason::Unsuitable),
+        RegionRequest::Greet { .. } | RegionRequest::Settings { .. } | RegionRequest::IsFilled => {
+            Err(Reason::Unsuitable)
+        }
         RegionRequest::Compare { digests } => compare::answer(node, digests).await,
         RegionRequest::Push { records, stamp } => Ok(push::receive(
             node,

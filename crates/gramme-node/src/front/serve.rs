@@ -5,6 +5,7 @@
 
 use crate::coordinate::{confirm_here, watch_here};
 use crate::env::{Fact, Mono};
+use crate::heal::regions::fill;
 use crate::heal::trees::roots;
 use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
@@ -18,7 +19,9 @@ use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::transact::Transact;
-use gramme_wire::{Digest, Message, PeerReply, PeerRequest, PullSource, Put, Reason, TreeRoot};
+use gramme_wire::{
+    Digest, Message, PeerReply, PeerRequest, PullSource, Put, Reason, RegionRequest, TreeRoot,
+};
 use std::sync::Arc;
 
 /// Serves one request of a peer.
@@ -203,6 +206,9 @@ pub(crate) fn serve(
                 let leaves = leaves.into_iter().collect();
                 roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::Unsuitable)
             })
+        }
+        PeerRequest::Region(call) if call.request == RegionRequest::IsFilled => {
+            respond(fill::answer(node, partition).unwrap_or_else(refused))
         }
         PeerRequest::Region(_) => respond(refused(Reason::Unsuitable)),
         PeerRequest::AuditDone => roots::done(node, partition, from),

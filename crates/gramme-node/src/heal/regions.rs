@@ -8,6 +8,7 @@
 //! verify    before such a pull, a home that may have missed forgotten deletes finds out which of its values they deleted
 //! audit     finds the values that another region counts as seen, but lacks
 //! requests  the reads and writes of clients that need another region
+//! fill      a new region asks the others before it says "not found"
 //! status    reports lag and backlog
 //! ```
 //!
@@ -15,6 +16,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod compare;
+pub(crate) mod fill;
 mod pull;
 pub(crate) mod push;
 pub(crate) mod requests;

@@ -102,6 +102,9 @@ pub enum RegionRequest {
     Publish {
         messages: Vec<(Subject, Bytes, Bytes)>,
     },
+    /// The only request within a region: a coordinator asks a home whether the other regions' old data has arrived. The reply is `Merge`, or
+    /// the refusal `Stale`.
+    IsFilled,
 }
 
 /// The replies that have no counterpart within a cluster.

@@ -40,6 +40,7 @@ enums! {
         12 => Freeze { incarnation, set, regions },
         13 => Run { id, expires_ms, run },
         14 => Publish { messages },
+        15 => IsFilled,
     }
     Subject { 0 => Channel, 1 => Pattern, 2 => ShardChannel, }
     RegionReply {

@@ -73,6 +73,7 @@ fn requests() -> Vec<(&'static str, Body)> {
             "publish",
             RegionRequest::Publish { messages: vec![(Subject::ShardChannel, "news".into(), "text".into())] },
         ),
+        ("is_filled", RegionRequest::IsFilled),
     ];
     let call = |request| RegionCall {
         from: RegionId(1),

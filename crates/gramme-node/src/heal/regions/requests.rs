@@ -1,7 +1,7 @@
 //! The two requests for which a client waits for another region: a write that must survive the loss of this region, and a read by a client
 //! that has just come from another one.
 
-use super::push;
+use super::{fill, push};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -16,13 +16,25 @@ use gramme_core::{Clock, Context, Dot, Frontier, Key, PartitionId, Record, Regio
 use gramme_wire::{Failure, PeerReply, Pulled, Reason, RegionRequest};
 use std::time::Duration;
 
-/// Reads a key. If this region lacks something that the client has already seen, fetches the key from the other regions first.
+/// Reads a key, with the help of the other regions if this one is behind.
 pub(crate) async fn get(
     node: &Node,
     partition: PartitionId,
     get: Get,
     deadline: Mono,
 ) -> Result<Got, Failure> {
+    let got = match get.min {
+        Some(_) => get_at_least(node, partition, get.clone(), deadline).await?,
+        None => coordinate::get(node, partition, get.clone(), deadline).await?,
+    };
+    if got.record.is_empty() && fill::fetch_missing(node, partition, &get.key, deadline).await {
+        return coordinate::get(node, partition, get, deadline).await;
+    }
+    Ok(got)
+}
+
+/// Reads a key. If this region lacks something that the client has already seen, fetches the key from the other regions first.
+async fn get_at_least(node: &Node, partition: PartitionId, get: Get, deadline: Mono) -> Result<Got, Failure> {
     let mut result = coordinate::get(node, partition, get.clone(), deadline).await;
     let min = get.min.as_ref().map(|min| &min.clock);
     let read =
@@ -40,7 +52,7 @@ pub(crate) async fn get(
 }
 
 /// Has another region read a key, and stores the result in this one.
-async fn read_from(
+pub(super) async fn read_from(
     node: &Node,
     region: RegionId,
     (partition, key): (PartitionId, &Key),
@@ -105,7 +117,8 @@ async fn send_to_regions(node: &Node, key: Key, dot: Dot, needed: usize, deadlin
     if dot.n > 0 {
         written.clock.add_dot(dot);
     }
-    let read = get(node, partition, Get { min: Some(written), r, ..Get::new(key.clone()) }, deadline).await;
+    let read =
+        get_at_least(node, partition, Get { min: Some(written), r, ..Get::new(key.clone()) }, deadline).await;
     let Some(record) = read.ok().and_then(|got| encode(node, partition, &key, &got.record)) else {
         return Vec::new();
     };

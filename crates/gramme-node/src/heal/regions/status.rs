@@ -1,6 +1,6 @@
 //! Reports a shard's view of the other regions.
 
-use super::healthy_homes_ahead;
+use super::{fill, healthy_homes_ahead};
 use crate::request::RegionStatus;
 use crate::shard::Node;
 use crate::shard::state::PartitionLink;
@@ -74,10 +74,8 @@ fn count_backlog(node: &Node, status: &mut RegionStatus) {
         let overdue = link.and_then(|link| link.missed.as_ref()).filter(|missed| missed.is_overdue);
         status.incoming_writes += overdue.map_or(0, |missed| own.count_lacking(&missed.seen));
         status.waiting_tombstones += if is_connected { 0 } else { replica.due().tombstones() };
-        // A frontier shows that the region has been in sync before.
-        let lacks_old_writes =
-            link.is_none() && is_connected || overdue.is_some_and(|missed| !own.contains(&missed.seen));
-        status.filling_partitions += usize::from(lacks_old_writes && replica.frontier().is_none());
+        status.filling_partitions +=
+            usize::from(fill::is_filling_from(node, &replica, status.id, is_connected));
     }
 }
 

@@ -49,6 +49,10 @@ pub(crate) struct RegionLinks {
     /// next often has the same writes.
     pub(crate) wanted: RefCell<BTreeSet<(PartitionId, RegionId)>>,
     pub(crate) pulling: RefCell<BTreeSet<PartitionId>>,
+    /// When the bandwidth limit allows the next page of a pull.
+    pub(crate) next_page_at: Cell<Mono>,
+    /// Until when the partitions of other nodes count as filled.
+    pub(crate) filled_until: RefCell<BTreeMap<PartitionId, Mono>>,
     pub(crate) pushes: RefCell<BTreeMap<RegionId, Pushes>>,
     /// The expiry time and the id of each run that another region has sent, until it expires.
     pub(crate) runs: RefCell<BTreeSet<(u64, u64)>>,
