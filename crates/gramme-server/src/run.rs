@@ -201,9 +201,7 @@ impl Server {
         let first = Arc::new(file.layout);
         let cluster =
             ClusterState::new(hello, file.secret, identity, tls.clone(), first, settings.seeds.clone());
-        if let Some(proxy) = &settings.region_proxy {
-            cluster.regions.proxy.get_or_init(|| proxy.clone());
-        }
+        cluster.regions.configure(settings.region_proxy.clone(), settings.region_compress);
         let metrics = Metrics::new(store.name());
         let (phase, watched) = watch::channel(Phase::Serving);
         let service = Service::new(
@@ -230,6 +228,7 @@ impl Server {
             audit_ms: u64::from(settings.audit_seconds) * 1000,
             scrub_ms: u64::from(settings.scrub_hours) * 60 * 60 * 1000,
             region_audit_ms: u64::from(settings.region_audit_hours) * 60 * 60 * 1000,
+            region_bytes_per_s: u64::from(settings.region_mb_per_s) << 20,
             ..Upkeep::default()
         };
         let hint_bytes_max = (u64::from(settings.hints_mb) << 20) / settings.shards as u64;

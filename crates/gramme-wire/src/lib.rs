@@ -1,10 +1,11 @@
 //! Codecs without I/O: peer messages ([`message`], [`peer`]), the handshake ([`hello`], [`refusal`]), pub/sub between nodes ([`pubsub`]),
-//! frames ([`frame`], [`outgoing`]), and the Redis protocol ([`resp`]).
+//! frames ([`frame`], [`outgoing`], [`block`]), and the Redis protocol ([`resp`]).
 //!
 //! Parsers are safe with any input. They return errors, allocate within the limits of [`gramme_core::limits`], and
 //! never panic. The crate only translates messages; `gramme-node` acts on them.
 #![forbid(unsafe_code)]
 
+pub mod block;
 pub mod frame;
 pub mod hello;
 pub mod message;

@@ -53,6 +53,8 @@ pub struct Upkeep {
     pub expiry_after_ms: u64,
     /// The time in which all partitions are audited against each other region once, in milliseconds.
     pub region_audit_ms: u64,
+    /// How fast the node may pull from other regions, in bytes per second; 0 for no limit.
+    pub region_bytes_per_s: u64,
 }
 
 impl Default for Upkeep {
@@ -62,6 +64,7 @@ impl Default for Upkeep {
             scrub_ms: SCRUB_MS,
             expiry_after_ms: EXPIRY_AFTER_MS,
             region_audit_ms: REGION_AUDIT_MS,
+            region_bytes_per_s: 0,
         }
     }
 }

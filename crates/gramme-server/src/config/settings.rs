@@ -51,6 +51,10 @@ pub struct Settings {
     pub region_audit_hours: u32,
     /// The HTTP proxy (`host:port`) through which this node connects to other regions.
     pub region_proxy: Option<String>,
+    /// How fast this node may fetch missed writes from other regions, in MiB per second; 0 for no limit.
+    pub region_mb_per_s: u32,
+    /// Whether this node compresses what it sends to other regions.
+    pub region_compress: bool,
     /// The address at which the HTTP door listens: `host:port`.
     pub http: String,
     /// The address at which the Redis door listens: `host:port`.

@@ -50,7 +50,7 @@ pub(super) struct Connection {
     /// Whether the last write had several messages.
     was_batched: Cell<bool>,
     /// How many bytes the writer has taken from the queue and not written yet.
-    in_write: Cell<usize>,
+    pub(super) in_write: Cell<usize>,
     writer: RefCell<Option<Waker>>,
     finishing: Cell<bool>,
     closed: Cell<bool>,
@@ -184,7 +184,7 @@ impl Connection {
 
     /// Waits for queued messages and swaps them into `taken`, which must be empty. Returns `false` once the connection
     /// is closed, or has finished.
-    async fn take(&self, taken: &mut Outgoing) -> bool {
+    pub(super) async fn take(&self, taken: &mut Outgoing) -> bool {
         poll_fn(|cx| {
             if !self.is_open() || !self.queued.borrow().is_empty() {
                 return Poll::Ready(());

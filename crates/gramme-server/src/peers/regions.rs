@@ -6,22 +6,23 @@
 //!
 //! Invariant: a message from such a connection reaches the node only as [`Event::Region`], so it can never pass for one from a member.
 
-use super::connection::{self, Connection, Origin};
+use super::connection::{Connection, Origin};
 use super::dial::connect;
 use super::handshake::{self, PeerError};
 use super::{ClusterState, HANDSHAKE_TIMEOUT, Peers, prepare};
 use crate::runtime::inbox::Inbox;
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
 use gramme_node::Event;
+use gramme_wire::block::{BLOCK_BYTES_MAX, BlockWriter, read_block};
 #[cfg(doc)]
 use gramme_wire::hello::REGIONS;
-use gramme_wire::{Body, Failure, FrameReader, Kind, Message, PeerReply, Reason, WireError, peer};
+use gramme_wire::{Body, Failure, FrameReader, Kind, Message, Outgoing, PeerReply, Reason, WireError, peer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -32,7 +33,8 @@ use tokio::time::{sleep, timeout};
 #[derive(Default)]
 pub(crate) struct RegionTraffic {
     /// The HTTP proxy through which these connections go, as `host:port`.
-    pub(crate) proxy: OnceLock<String>,
+    proxy: OnceLock<String>,
+    compresses: AtomicBool,
     destinations: Mutex<BTreeMap<String, Arc<Destination>>>,
 }
 
@@ -51,7 +53,14 @@ impl Destination {
 }
 
 impl RegionTraffic {
-    /// Returns how many bytes of messages this process has sent to these addresses, and why it cannot connect to some of them.
+    pub(crate) fn configure(&self, proxy: Option<String>, compresses: bool) {
+        if let Some(proxy) = proxy {
+            self.proxy.get_or_init(|| proxy);
+        }
+        self.compresses.store(compresses, Ordering::Relaxed);
+    }
+
+    /// Returns how many bytes this process has sent to these addresses, and why it cannot connect to some of them.
     pub(crate) fn to<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> (u64, Vec<String>) {
         let destinations = self.destinations.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut sent_bytes, mut errors) = (0, Vec::new());
@@ -99,13 +108,8 @@ impl RegionSender {
     pub(crate) fn send(self: &Rc<Self>, address: &str, message: &Message) -> bool {
         let Some(outbound) = self.outbound(address) else { return false };
         let (connection, mut requests) = (&outbound.connection, outbound.requests.borrow_mut());
-        let before = connection.waiting_bytes();
         let is_queued = connection.queue(message);
         connection.was_used.set(true);
-        outbound
-            .destination
-            .sent_bytes
-            .fetch_add((connection.waiting_bytes() - before) as u64, Ordering::Relaxed);
         if is_queued && matches!(message.body, Body::Request(_)) {
             if requests.len() == REQUESTS_KEPT {
                 requests.pop_front();
@@ -211,13 +215,37 @@ impl RegionSender {
             outbound.connection.finish();
             std::future::pending().await
         };
+        let blocks = BlockWriter::new(self.cluster.regions.compresses.load(Ordering::Relaxed));
         tokio::select! {
-            () = connection::write_loop(outbound.connection.clone(), writer) => {}
+            _ = write_blocks(outbound, blocks, writer) => {}
             _ = reader.read_u8() => {}
             () = finish_when_idle => {}
         }
         Ok(())
     }
+}
+
+/// Writes the queued messages until the connection ends. Other tasks run between two blocks.
+async fn write_blocks(
+    outbound: &Outbound,
+    mut blocks: BlockWriter,
+    mut writer: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
+    let (connection, mut taken) = (&outbound.connection, Outgoing::new());
+    while connection.take(&mut taken).await {
+        while taken.has_remaining() {
+            let mut block = Vec::new();
+            blocks.write(&taken.copy_to_bytes(taken.remaining().min(BLOCK_BYTES_MAX)), &mut block);
+            writer.write_all(&block).await?;
+            outbound.destination.sent_bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
+            connection.in_write.set(taken.remaining());
+            if taken.has_remaining() {
+                tokio::task::yield_now().await;
+            }
+        }
+        writer.flush().await?;
+    }
+    writer.shutdown().await
 }
 
 async fn within_timeout<T>(work: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
@@ -255,9 +283,9 @@ pub(super) async fn receive(
     mut socket: impl AsyncRead + Unpin,
     mut read: BytesMut,
 ) -> Result<(), PeerError> {
-    let mut frames = FrameReader::new();
+    let (mut frames, mut stream) = (FrameReader::new(), BytesMut::new());
     loop {
-        while let Some(frame) = frames.next(&mut read)? {
+        while let Some(frame) = frames.next(&mut stream)? {
             let decoded = match frame.kind {
                 Kind::Message => peer::decode(frame.body),
                 other => Err(WireError::Unexpected(other)),
@@ -271,9 +299,12 @@ pub(super) async fn receive(
             }
         }
         peers.inbox.wait_for_capacity().await;
-        read.reserve(frames.missing(&read).max(READ_BYTES));
-        if socket.read_buf(&mut read).await? == 0 {
-            return Ok(());
+        stream.reserve(frames.missing(&stream));
+        while !read_block(&mut read, &mut stream)? {
+            read.reserve(READ_BYTES);
+            if socket.read_buf(&mut read).await? == 0 {
+                return Ok(());
+            }
         }
     }
 }

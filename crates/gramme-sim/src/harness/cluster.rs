@@ -200,6 +200,7 @@ impl Cluster {
                     audit_ms: self.0.options.audit_ms,
                     scrub_ms: self.0.options.scrub_ms,
                     region_audit_ms: REGION_AUDIT_MS,
+                    region_bytes_per_s: 0,
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: true,

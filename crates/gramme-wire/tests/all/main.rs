@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod blocks;
 mod common;
 mod damaged;
 mod frames;

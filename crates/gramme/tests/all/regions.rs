@@ -103,10 +103,33 @@ fn one_region_runs_the_commands_of_both_and_a_write_can_wait_for_the_other() {
 }
 
 #[test]
+fn a_client_that_moves_reads_its_own_write_or_is_refused() {
+    let cluster = Local::start_regions(1);
+    let write = |value| {
+        let done = cluster.ok(0, &["put", "carts", "ann", value, "--replace", "--json"], b"");
+        serde_json::from_str::<Json>(&done).unwrap()["context"].as_str().unwrap().to_owned()
+    };
+    let read = |context: &str| run(cluster.port + 10, &format!("get carts ann --min={context}"));
+    let first = write("pen");
+    wait_for(&["pen"], || read(&first));
+
+    cluster.control(&["cut"]);
+    let second = write("ink");
+    let refusal = read(&second);
+    assert!(refusal.starts_with("exit status: 1") && !refusal.contains("pen\n"), "{refusal}");
+
+    cluster.control(&["restore"]);
+    wait_for(&["ink"], || read(&second));
+}
+
+#[test]
 fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
     let cluster = Local::start(1);
     let (us, eu, dir) = (cluster.port, free_ports(1), cluster.dir.path());
     cluster.ok(0, &["put", "carts", "ann", "pen"], b"");
+    // At 1 MiB per second, these take a while to arrive.
+    let photos = (0..24).map(|number| format!("photo-{number}"));
+    photos.clone().for_each(|key| _ = cluster.ok(0, &["put", "default", &key], &[b'x'; 400_000]));
     assert!(!run(us, "status --json").contains("\"region") && !metrics(us).contains("gramme_region"));
 
     let list =
@@ -117,6 +140,7 @@ fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
     assert!(output.status.success(), "{}", output_text(&output));
     // The server stops when its stdin closes, also if this test fails.
     let mut server = gramme(&["server", "--with-parent", "--config", "eu/e1/gramme.toml"]);
+    server.env("GRAMME_REGIONS__MB_PER_S", "1");
     let mut server = server.current_dir(dir).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     wait_for(&["region eu: it asks to be linked"], || run(us, "status"));
     wait_for(&["region us: it has not linked this region"], || run(eu, "status"));
@@ -125,7 +149,12 @@ fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
     let plan: Json = serde_json::from_str(&cluster.ok(0, &["cluster", "plan", "--json"], b"")).unwrap();
     assert!(plan["region_effects"][0].as_str().unwrap().starts_with("links region eu"), "{plan}");
     cluster.ok(0, &["cluster", "commit", plan["hash"].as_str().unwrap(), "--wait"], b"");
-    wait_for(&["pen"], || run(eu, "get carts ann"));
+    wait_for(&["gramme_region_up{region=\"us\"} 1"], || metrics(eu));
+    assert!(run(eu, "get carts ann").contains("pen"), "a key that has not arrived is fetched");
+    assert!(photos.clone().take(4).all(|key| redis(eu, &format!("GET {key}")).len() == 400_000));
+    assert_eq!(redis(eu, "GET no-such-photo"), "$-1");
+    let exists = format!("EXISTS {}", photos.collect::<Vec<_>>().join(" "));
+    wait_for(&[":24"], || redis(eu, &exists));
     run(eu, "put carts bob melon");
     wait_for(&["melon"], || run(us, "get carts bob"));
     server.kill().unwrap();

@@ -11,16 +11,18 @@ use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::Node;
 use crate::shard::state::{Remote, Source};
-use crate::store::disk;
-use gramme_core::limits::REGION_PULLS_MAX;
+use crate::store::{disk, element_bytes};
+use gramme_core::limits::{PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, REGION_PULLS_MAX};
 use gramme_core::{Frontier, PartitionId, RegionId};
 use gramme_wire::{PeerReply, PullSource, Reason, RegionRequest};
+use std::num::NonZeroU64;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Starts as many of the queued pulls as the limit allows.
 pub(super) fn start_wanted(node: &Node) {
     let regions = &node.0.regions;
-    while regions.pulling.borrow().len() < REGION_PULLS_MAX && !node.0.store.is_full() {
+    while regions.pulling.borrow().len() < pulls_max(node) && !node.0.store.is_full() {
         let Some((partition, region)) = regions.wanted.borrow_mut().pop_first() else { return };
         // The next round queues the partition again, if it still lacks something.
         if waits_for_memory(node, partition) || !regions.pulling.borrow_mut().insert(partition) {
@@ -39,6 +41,25 @@ pub(super) fn start_wanted(node: &Node) {
             start_wanted(&node);
         });
     }
+}
+
+/// Under a bandwidth limit, a shard runs so few sessions that each gets a page every second or two. The sender ends an idle session.
+fn pulls_max(node: &Node) -> usize {
+    let pages_per_s = |bytes_per_s: NonZeroU64| bytes_per_s.get() as usize / PULL_PAGE_BYTES_MAX;
+    bytes_per_s(node).map_or(REGION_PULLS_MAX, |limit| pages_per_s(limit).clamp(1, REGION_PULLS_MAX))
+}
+
+/// This shard's share of the node's bandwidth limit.
+fn bytes_per_s(node: &Node) -> Option<NonZeroU64> {
+    NonZeroU64::new(node.0.options.upkeep.region_bytes_per_s / node.0.options.shards as u64)
+}
+
+/// Waits as long as these bytes take at the bandwidth limit, but not until the sender ends the session.
+async fn limit_bandwidth(node: &Node, bytes: usize) {
+    let Some(bytes_per_s) = bytes_per_s(node) else { return };
+    let (next, now) = (&node.0.regions.next_page_at, node.0.env.now());
+    next.set(next.get().max(now) + Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s));
+    node.0.env.sleep_until(next.get().min(now + Duration::from_millis(PULL_LEASE_MS / 2))).await;
 }
 
 async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
@@ -131,7 +152,10 @@ async fn pull_records<'a>(
             receiver.sigma = *sigma;
         }
         receiver.has_unreadable |= page.unreadable > 0;
-        receiver.merge_all(&page.pulled, &Frontier::none()).await?;
+        let records = receiver.merge_all(&page.pulled, &Frontier::none()).await?;
+        let elements = records.values().flatten().map(element_bytes);
+        limit_bandwidth(node, page.pulled.iter().map(|pulled| pulled.record.len()).chain(elements).sum())
+            .await;
         node.0.store.wait_all().await.map_err(disk)?;
         let Some(after) = page.next else { return Ok(receiver) };
         request = RegionRequest::PullMore { session: page.session, after };

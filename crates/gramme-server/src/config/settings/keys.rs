@@ -74,6 +74,10 @@ pub const KEYS: &[Key] = &[
         number(&mut d.region_audit_hours, v, 1, SCRUB_HOURS_MAX)
     }),
     key("regions.proxy", Kind::Text, |d, v| put_proxy(&mut d.region_proxy, v)),
+    key("regions.mb_per_s", Kind::Number, |d, v| number(&mut d.region_mb_per_s, v, 0, REGION_MB_PER_S_MAX)),
+    key("regions.compress", Kind::Flag, |d, v| {
+        one_of(&mut d.region_compress, v, &[("true", true), ("false", false)])
+    }),
     key("listen.http", Kind::Text, |d, v| put_address(&mut d.http, v)),
     key("listen.resp", Kind::Text, |d, v| put_address(&mut d.resp, v)),
     key("listen.peer", Kind::Text, |d, v| put_address(&mut d.peer, v)),
@@ -143,6 +147,8 @@ pub(super) struct Draft {
     scrub_hours: Option<u32>,
     region_audit_hours: Option<u32>,
     region_proxy: Option<String>,
+    region_mb_per_s: Option<u32>,
+    region_compress: Option<bool>,
     http: Option<String>,
     resp: Option<String>,
     peer: Option<String>,
@@ -186,6 +192,8 @@ impl Draft {
             scrub_hours: None,
             region_audit_hours: None,
             region_proxy: None,
+            region_mb_per_s: None,
+            region_compress: None,
             http: None,
             resp: None,
             peer: None,
@@ -291,6 +299,8 @@ impl Draft {
             scrub_hours: self.scrub_hours.unwrap_or((SCRUB_MS / MS_PER_HOUR) as u32),
             region_audit_hours: self.region_audit_hours.unwrap_or((REGION_AUDIT_MS / MS_PER_HOUR) as u32),
             region_proxy: self.region_proxy,
+            region_mb_per_s: self.region_mb_per_s.unwrap_or(0),
+            region_compress: self.region_compress.unwrap_or(true),
             http: self.http.unwrap_or_else(|| "127.0.0.1:7400".into()),
             resp: self.resp.unwrap_or_else(|| "127.0.0.1:7401".into()),
             peer: self.peer.unwrap_or_else(|| "127.0.0.1:7402".into()),
@@ -455,6 +465,7 @@ const CACHE_MB_MAX: u32 = 1 << 20;
 const DRAIN_SECONDS_MAX: u32 = 60 * 60;
 /// At most a day between audits, and a year per scrub. Less frequent checks would find damage too late.
 const AUDIT_SECONDS_MAX: u32 = 24 * 60 * 60;
+const REGION_MB_PER_S_MAX: u32 = 100_000;
 const SCRUB_HOURS_MAX: u32 = 366 * 24;
 const MS_PER_HOUR: u64 = 60 * 60 * 1000;
 /// Messages carry the number of the sender's shard in one byte.

@@ -35,7 +35,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, regions: &[Region]) ->
         "Tombstones that stay because the region is not connected.",
         |region| region.waiting_tombstones as f64,
     )?;
-    let help = "Bytes that this node has sent to the region.";
+    let help = "Bytes that this node has sent to the region, after compression.";
     let mut family =
         encoder.encode_descriptor("gramme_region_sent_bytes", help, None, MetricType::Counter)?;
     linked.iter().try_for_each(|region| {
