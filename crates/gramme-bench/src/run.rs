@@ -111,7 +111,11 @@ impl Load {
         if self.fills {
             let mut fill =
                 KeySweep::new(Kind::Write, (0..self.workload.keys).collect(), &mut check, &mut progress);
-            fleet(self.clients.max(FILLERS_MIN), 1, self.timeout.max(FILL_TIMEOUT))?.run(&mut fill);
+            for clients in [self.clients.max(FILLERS_MIN), FILLERS_MIN / 4, FILLERS_MIN / 16] {
+                if fill.resume() {
+                    fleet(clients, 1, self.timeout.max(FILL_TIMEOUT))?.run(&mut fill);
+                }
+            }
             if let Some(reason) = fill.failure {
                 return Err(format!("the keys could not be written: {reason}"));
             }
@@ -222,7 +226,9 @@ struct KeySweep<'a> {
     done: u64,
     check: &'a mut Option<Check>,
     progress: &'a mut dyn FnMut(Stage<'_>),
-    /// The reason for a failed write. After a failure, the remaining keys are skipped.
+    /// The keys whose writes have failed.
+    failed: Vec<u64>,
+    /// The reason for a failed write. After a failure, the sweep pauses.
     failure: Option<String>,
 }
 
@@ -236,7 +242,17 @@ impl<'a> KeySweep<'a> {
         check: &'a mut Option<Check>,
         progress: &'a mut dyn FnMut(Stage<'_>),
     ) -> KeySweep<'a> {
-        KeySweep { kind, keys, at: 0, done: 0, check, progress, failure: None }
+        KeySweep { kind, keys, at: 0, done: 0, check, progress, failed: Vec::new(), failure: None }
+    }
+
+    /// Prepares to write the failed and the remaining keys, and returns whether there are any. Many clients can overload a slow cluster, so
+    /// the caller goes on with fewer.
+    fn resume(&mut self) -> bool {
+        self.at -= self.failed.len();
+        self.keys[self.at..][..self.failed.len()].copy_from_slice(&self.failed);
+        self.failed.clear();
+        self.failure = None;
+        self.at < self.keys.len()
     }
 }
 
@@ -258,7 +274,12 @@ impl Work for KeySweep<'_> {
             (Kind::Read, Ok(value), Some(check)) => check.verify(key, &name_of(key), value.map(number_in)),
             (Kind::Read, Err(_), Some(check)) => check.unread(),
             (_, Ok(_), Some(check)) => check.acknowledged(key, number, done.began, done.at),
-            (_, Err(reason), _) => self.failure = Some(reason),
+            (_, Err(reason), _) => {
+                self.failed.push(key);
+                self.failure = Some(reason);
+                self.done -= 1;
+                return;
+            }
             _ => {}
         }
         if self.done.is_multiple_of(PROGRESS_INTERVAL) || self.done == self.keys.len() as u64 {
@@ -276,6 +297,22 @@ impl Work for KeySweep<'_> {
 mod tests {
     use super::*;
     use crate::mix::Mix;
+
+    #[test]
+    fn a_fill_resumes_with_the_keys_that_failed_or_remain() {
+        let (mut check, mut progress, now) = (None, |_: Stage<'_>| {}, Instant::now());
+        let mut fill = KeySweep::new(Kind::Write, vec![10, 11, 12], &mut check, &mut progress);
+        let write = |fill: &mut KeySweep<'_>, result| {
+            let Next::Do(operation, due) = fill.next(now) else { return None };
+            fill.ended(Done { operation, due, began: now, at: now, was_retried: false, result });
+            Some(operation.key)
+        };
+        let first = [Ok(None), Err("timeout".to_owned()), Ok(None)].map(|result| write(&mut fill, result));
+        assert_eq!(first, [Some(10), Some(11), None]);
+        assert!(fill.resume());
+        assert_eq!([(); 3].map(|()| write(&mut fill, Ok(None))), [Some(11), Some(12), None]);
+        assert!(!fill.resume() && fill.failure.is_none());
+    }
 
     #[test]
     fn debug_output_of_a_load_omits_the_token() {
