@@ -63,6 +63,7 @@ def parts(first, scale):
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
         "caches": [build, ["scripts/caches.py"]],
+        "regions": [build, ["scripts/region-faults.py", "--rounds", runs(200)]],
         "libraries": [build, ["scripts/works-with/run"]],
     }
 

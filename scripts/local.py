@@ -76,8 +76,8 @@ def may_have_happened(error):
 
 
 class Local:
-    def __init__(self, size=3, engine="log"):
-        self.size, self.engine = size, engine
+    def __init__(self, size=3, engine="log", options=()):
+        self.size, self.engine, self.options = size, engine, options
         self.place = tempfile.TemporaryDirectory(prefix="gramme-")
         self.directory = pathlib.Path(self.place.name)
         self.gramme = program()
@@ -85,7 +85,7 @@ class Local:
     def __enter__(self):
         for _ in range(5):  # another process may take a port first
             port = os.environ.get("PORT") or str(random.randrange(21100, 21900, 50))
-            command = [self.gramme, "dev", "--json", "--port", port, "--nodes", str(self.size), "--engine", self.engine]
+            command = [self.gramme, "dev", "--json", "--port", port, "--nodes", str(self.size), "--engine", self.engine, *self.options]
             self.running = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             ready = self.running.stdout.readline()
             if ready:
