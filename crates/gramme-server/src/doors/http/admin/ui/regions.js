@@ -49,7 +49,7 @@ function emptyCard() {
 /** @param {{ regions?: Region[] }} overview */
 export function showRegions(overview) {
   const cards = (overview.regions ?? []).map(cardOf);
-  const strip = byId('regions');
+  const strip = /** @type {HTMLElement} */ (byId('regions'));
   strip.hidden = cards.length === 0;
   fit(strip, cards.length, emptyCard);
   cards.forEach(({ name, state, colour, figures }, i) => {
@@ -57,7 +57,7 @@ export function showRegions(overview) {
     const [title, badge] = heading.children;
     write(title, `Region ${name}`);
     write(badge, state);
-    badge.dataset.colour = colour;
+    badge.setAttribute('data-colour', colour);
     fit(list, figures.length, () => made('div', made('dt'), made('dd')));
     figures.forEach((texts, row) => texts.forEach((text, column) => write(list.children[row].children[column], text)));
   });
