@@ -24,6 +24,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     writes.by_key.iter().flat_map(check).collect()
 }
 
+/// Returns the name of the write that a violation reports as lost, if it is one of this rule.
+pub fn lost_write(violation: &Violation) -> Option<&str> {
+    violation.text.split_once(" is lost ").filter(|_| violation.rule == RULE).map(|(write, _)| write)
+}
+
 fn check_key(record: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Evidence) -> Vec<Violation> {
     let may_be_gone = |op: &PutOp| op.is_delete() || writes.may_be_buried(op);
     let is_there = |op: &&&PutOp| record.sibling_of(op.request).is_some() || may_be_gone(op);

@@ -106,7 +106,9 @@ impl Plan {
         let parks = |timed: &TimedFault| {
             matches!(timed.fault, Fault::Order { order: AdminCommand::ParkRegion { .. }, .. })
         };
+        // A region that is linked later may receive a tombstone that the other has already begun to remove.
         if was_raised("region delete applied")
+            && self.knobs.regions.as_ref().is_some_and(|regions| regions.are_linked)
             && !self.faults.iter().any(|timed| parks(timed) || forgets(timed))
         {
             report("a region had forgotten a delete that a linked region had not seen");

@@ -4,7 +4,7 @@
 use super::Owner;
 use super::{CONVERGE_MS, Course, Facts, LATE_POLL_MS, POLL_MS, SOON_MS};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
-use crate::check::{self, convergence, ring};
+use crate::check::{self, convergence, no_loss, ring};
 use crate::workload::LWW;
 use crate::world::timer::Sleep;
 use crate::world::{host_of, node_id};
@@ -70,7 +70,7 @@ impl Course<'_> {
         let members = regions.iter().flat_map(|region| region.asker().hosts).collect();
         let redis = self.redis.as_ref().map(|redis| redis.finish(members));
         self.history.borrow_mut().redis = redis;
-        let mut last: Option<Evidence> = None;
+        let (mut last, mut by_region): (Option<Evidence>, _) = (None, Vec::new());
         for ((region, dumps), unread) in regions.iter().zip(dumps).zip(unread).rev() {
             let history = last.take().map_or_else(|| self.history.take(), |evidence| evidence.history);
             let evidence = Evidence {
@@ -85,9 +85,13 @@ impl Course<'_> {
                 },
                 ..Evidence::new(region.layout(), history, dumps, region.region_claims())
             };
-            violations.extend(check::across_regions(&evidence));
+            by_region.push(check::across_regions(&evidence));
             last = Some(evidence);
         }
+        // If a row vanishes from the home that another region pulls from, that region lacks it until the next scrub and audit.
+        let must_converge = self.claims().converged;
+        let counts = |violation: &&Violation| must_converge || !survives_somewhere(violation, &by_region);
+        violations.extend(by_region.iter().flatten().filter(counts).cloned());
         facts.region_violations = Some(violations);
         (last.expect("the first region survives"), facts)
     }
@@ -123,6 +127,12 @@ impl Course<'_> {
         };
         Claims { reclaimed: claims.reclaimed && self.surviving_regions().iter().all(is_linked), ..claims }
     }
+}
+
+/// Whether a violation is about a lost write that some region still has.
+fn survives_somewhere(violation: &Violation, by_region: &[Vec<Violation>]) -> bool {
+    let Some(write) = no_loss::lost_write(violation) else { return false };
+    by_region.iter().any(|found| !found.iter().any(|other| no_loss::lost_write(other) == Some(write)))
 }
 
 pub(super) fn is_removed(layout: &Layout, region: usize) -> bool {

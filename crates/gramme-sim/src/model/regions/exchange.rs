@@ -182,7 +182,9 @@ impl World<'_> {
             if dots.iter().all(|&dot| record.sibling(dot).is_none()) {
                 continue;
             }
-            if !self.has_parked {
+            // A region may keep a tombstone beside a value, although another had removed it before they were linked.
+            let is_value = |&dot: &Dot| record.sibling(dot).is_some_and(|sibling| !sibling.is_dead(0));
+            if !self.has_parked && dots.iter().any(is_value) {
                 let detail = format!(
                     "key {key}: home {at} still has {dots:?}, whose delete home {from} has forgotten"
                 );
