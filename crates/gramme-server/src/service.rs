@@ -24,7 +24,7 @@ use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;
 use gramme_core::gossip::level::{COUNTERS_FROM, made_with};
 use gramme_core::limits::REQUEST_MS;
-use gramme_core::{Key, Layout, NodeId, Outcome};
+use gramme_core::{Key, Layout, NodeId, Outcome, RegionId};
 use gramme_node::request::{Call, Request, Response, Status};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
@@ -129,6 +129,11 @@ impl Service {
     /// Returns the layout that is used for reads.
     pub(crate) fn layout(&self) -> Arc<Layout> {
         self.cluster.ring().reads.clone()
+    }
+
+    /// Returns the id by which other regions know this one.
+    pub(crate) fn region_id(&self) -> RegionId {
+        self.cluster.first.region_id()
     }
 
     /// Returns the number of partitions, which is the same in all layouts of the cluster.

@@ -29,7 +29,7 @@ fn combine(service: &Service, views: &[&RegionStatus]) -> Region {
     let third_regions = description
         .into_iter()
         .flat_map(|description| description.regions.current())
-        .filter(|third| third.id != service.cluster.first.region_id() && known.get(third.id).is_none());
+        .filter(|third| third.id != service.region_id() && known.get(third.id).is_none());
     let sum = |count: fn(&RegionStatus) -> u64| views.iter().map(|view| count(view)).sum();
     Region {
         id: first.id.to_string(),

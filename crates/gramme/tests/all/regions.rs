@@ -103,6 +103,23 @@ fn one_region_runs_the_commands_of_both_and_a_write_can_wait_for_the_other() {
 }
 
 #[test]
+fn commands_in_names_this_region_after_its_first_node_has_left() {
+    let cluster = Local::start_regions(1);
+    let (eu, us) = (cluster.port + 10, cluster.port + 20);
+    cluster.control(&["add"]);
+    cluster.ok(0, &["cluster", "leave", "node-0"], b"");
+    let plan: Json = serde_json::from_str(&cluster.ok(0, &["cluster", "plan", "--json"], b"")).unwrap();
+    cluster.ok(0, &["cluster", "commit", plan["hash"].as_str().unwrap()], b"");
+    wait_for(&["HEALTHY   1 of 1 node up"], || run(us, "status"));
+
+    cluster.ok(2, &["bucket", "set", "default", "commands_in=us"], b"");
+    for (port, ticket) in [(us, ":1"), (eu, ":2")] {
+        wait_for(&["\"commands_in\":\"us\""], || run(port, "bucket get default --json").replace(' ', ""));
+        wait_for(&[ticket], || redis(port, "INCR tickets"));
+    }
+}
+
+#[test]
 fn a_client_that_moves_reads_its_own_write_or_is_refused() {
     let cluster = Local::start_regions(1);
     let write = |value| {

@@ -12,10 +12,10 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
-use gramme_core::Layout;
 use gramme_core::bucket::{BucketSettings, Evict, Level, Mode};
 use gramme_core::gossip::level::{EVICTION_FROM, REGIONS_FROM};
 use gramme_core::limits::REQUEST_MS;
+use gramme_core::{Layout, RegionId};
 use gramme_node::request;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Re
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
     let settings = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
-    Ok(Json(describe(&service.layout(), &bucket, &settings)))
+    Ok(Json(describe(&service.layout(), service.region_id(), &bucket, &settings)))
 }
 
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
@@ -34,7 +34,10 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
     match service.call(REQUEST_MS, request::Request::Buckets).await {
         request::Response::Buckets(all) => {
             let layout = service.layout();
-            let buckets = all.iter().map(|(name, settings)| describe(&layout, name, settings)).collect();
+            let buckets = all
+                .iter()
+                .map(|(name, settings)| describe(&layout, service.region_id(), name, settings))
+                .collect();
             Ok(Json(Buckets { buckets }))
         }
         other => Err(failed(other)),
@@ -80,12 +83,12 @@ pub(crate) async fn put(
     input::query(&parts.uri, &[])?;
     let wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
-    let settings = changed(before, &bucket, &wanted, &service.layout())?;
+    let settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
     if settings.evict != Evict::None || settings.uses_regions() {
         service.reaches_level(EVICTION_FROM.max(REGIONS_FROM)).await;
     }
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
-    Ok(Json(describe(&service.layout(), &bucket, &settings)))
+    Ok(Json(describe(&service.layout(), service.region_id(), &bucket, &settings)))
 }
 
 /// Returns the settings with the options in `wanted` changed.
@@ -94,9 +97,10 @@ fn changed(
     bucket: &str,
     wanted: &Map<String, Value>,
     layout: &Layout,
+    own_region: RegionId,
 ) -> Result<BucketSettings, Problem> {
     for (option, value) in wanted {
-        set(layout, &mut settings, bucket, option, value)?;
+        set(layout, own_region, &mut settings, bucket, option, value)?;
     }
     settings.check(layout.n()).map_err(Problem::bad_request)?;
     Ok(settings)
@@ -104,6 +108,7 @@ fn changed(
 
 fn set(
     layout: &Layout,
+    own_region: RegionId,
     settings: &mut BucketSettings,
     bucket: &str,
     option: &str,
@@ -147,7 +152,9 @@ fn set(
         "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
         "siblings_max" => settings.siblings_max = integer("siblings")?,
         "regions" => settings.regions = regions::parse_count(value)?,
-        "commands_in" => settings.commands_in = regions::parse_commands_in(layout, bucket, value)?,
+        "commands_in" => {
+            settings.commands_in = regions::parse_commands_in(layout, own_region, bucket, value)?
+        }
         "bucket" if value.as_str() == Some(bucket) => {}
         "n" => {
             return Err(Problem::refused(
@@ -179,7 +186,7 @@ async fn request_settings(service: &Service, request: request::Request) -> Resul
     }
 }
 
-fn describe(layout: &Layout, bucket: &str, settings: &BucketSettings) -> Bucket {
+fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &BucketSettings) -> Bucket {
     let level = |level: Level| match level {
         Level::Count(count) => Quorum::Count(count.into()),
         word => Quorum::Named(word.to_string()),
@@ -196,7 +203,7 @@ fn describe(layout: &Layout, bucket: &str, settings: &BucketSettings) -> Bucket 
         siblings_max: settings.siblings_max,
         evict: (settings.evict != Evict::None).then(|| settings.evict.as_str().to_owned()),
         regions: regions::describe_count(settings.regions),
-        commands_in: settings.commands_in.map(|region| regions::name_of(layout, region)),
+        commands_in: settings.commands_in.map(|region| regions::name_of(layout, own_region, region)),
     }
 }
 
@@ -246,6 +253,7 @@ mod tests {
     fn damaged_settings_are_refused_or_mean_what_is_shown() {
         let file = include_bytes!("../../../../tests/golden/cluster-1.gramme");
         let layout = ClusterFile::decode(file).unwrap().layout;
+        let region = layout.region_id();
         let valid = [
             r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru"}"#,
             r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8, "regions": "all"}"#,
@@ -253,11 +261,13 @@ mod tests {
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];
         samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {
             let Ok(Value::Object(wanted)) = serde_json::from_slice(input) else { return false };
-            let Ok(settings) = changed(BucketSettings::default_for("b"), "b", &wanted, &layout) else {
+            let Ok(settings) = changed(BucketSettings::default_for("b"), "b", &wanted, &layout, region)
+            else {
                 return false;
             };
-            let shown = json!(describe(&layout, "b", &settings));
-            let again = changed(BucketSettings::default_for("b"), "b", shown.as_object().unwrap(), &layout);
+            let shown = json!(describe(&layout, region, "b", &settings));
+            let again =
+                changed(BucketSettings::default_for("b"), "b", shown.as_object().unwrap(), &layout, region);
             assert_eq!(again.unwrap(), settings);
             true
         });

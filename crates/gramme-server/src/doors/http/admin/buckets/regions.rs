@@ -27,6 +27,7 @@ pub(super) fn describe_count(count: u8) -> Option<Quorum> {
 
 pub(super) fn parse_commands_in(
     layout: &Layout,
+    own_region: RegionId,
     bucket: &str,
     value: &Value,
 ) -> Result<Option<RegionId>, Problem> {
@@ -47,7 +48,7 @@ pub(super) fn parse_commands_in(
     }
     let others = regions.current().map(|region| (region.id, region.name.as_str()));
     let known: Vec<(RegionId, &str)> =
-        [(layout.region_id(), regions.name.as_str())].into_iter().chain(others).collect();
+        [(own_region, regions.name.as_str())].into_iter().chain(others).collect();
     // A region whose name consists of digits may arrive as a number.
     let name = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let names = || known.iter().map(|(_, name)| *name).collect::<Vec<_>>().join(", ");
@@ -58,10 +59,10 @@ pub(super) fn parse_commands_in(
 }
 
 /// Returns a region's name, or its id if the layout does not have it.
-pub(super) fn name_of(layout: &Layout, region: RegionId) -> String {
+pub(super) fn name_of(layout: &Layout, own_region: RegionId, region: RegionId) -> String {
     match layout.regions().get(region) {
         Some(other) => other.name.clone(),
-        None if region == layout.region_id() => layout.regions().name.clone(),
+        None if region == own_region => layout.regions().name.clone(),
         None => region.to_string(),
     }
 }
