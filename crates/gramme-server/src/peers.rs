@@ -142,8 +142,7 @@ impl Peers {
         prepare(&socket);
         check_tls_matches(&socket, self.cluster.tls.is_some()).await?;
         let Some(tls) = &self.cluster.tls else {
-            let met = timeout(HANDSHAKE_TIMEOUT, handshake::accept(self, &mut socket)).await;
-            let met = match met.map_err(|_| PeerError::Timeout)?? {
+            let met = match within_handshake_timeout(handshake::accept(self, &mut socket)).await? {
                 Accepted::Peer(met) => *met,
                 Accepted::Region(read) => return regions::receive(self, socket, read).await,
             };
@@ -156,12 +155,12 @@ impl Peers {
             }
             return Ok(());
         };
-        let met = timeout(HANDSHAKE_TIMEOUT, async {
+        let met = within_handshake_timeout(async {
             let mut socket = tls.accept(socket).await?;
             let met = handshake::accept(self, &mut socket).await?;
-            Ok::<_, PeerError>((socket, met))
+            Ok((socket, met))
         });
-        let (mut secured, met) = met.await.map_err(|_| PeerError::Timeout)??;
+        let (mut secured, met) = met.await?;
         let met = match met {
             Accepted::Peer(met) => *met,
             Accepted::Region(read) => return regions::receive(self, secured, read).await,
@@ -274,6 +273,12 @@ impl Peers {
             tracing::warn!(peer = who, "{text}");
         }
     }
+}
+
+async fn within_handshake_timeout<T>(
+    step: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    timeout(HANDSHAKE_TIMEOUT, step).await.map_err(|_| PeerError::Timeout)?
 }
 
 /// Checks from the first byte that the other side uses TLS if and only if this node does.

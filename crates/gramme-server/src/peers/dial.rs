@@ -6,7 +6,7 @@
 
 use super::handshake;
 use super::handshake::PeerError;
-use super::{Absence, HANDSHAKE_TIMEOUT, Peers, prepare};
+use super::{Absence, Peers, prepare, within_handshake_timeout};
 use gramme_core::NodeId;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_node::{Event, Fact, Ring};
@@ -173,8 +173,7 @@ impl Peers {
         match &self.cluster.tls {
             None => {
                 let mut socket = socket;
-                let met = timeout(HANDSHAKE_TIMEOUT, handshake::dial(self, &mut socket, expected)).await;
-                let met = met.map_err(|_| PeerError::Timeout)??;
+                let met = within_handshake_timeout(handshake::dial(self, &mut socket, expected)).await?;
                 if !self.still_wants(expected, address, met.peer.node) {
                     return Ok(());
                 }
@@ -182,12 +181,12 @@ impl Peers {
                 self.run(&met.peer, true, reader, writer, met.read, met.registration).await;
             }
             Some(tls) => {
-                let met = timeout(HANDSHAKE_TIMEOUT, async {
+                let met = within_handshake_timeout(async {
                     let mut socket = tls.connect(address, socket).await?;
                     let met = handshake::dial(self, &mut socket, expected).await?;
-                    Ok::<_, PeerError>((socket, met))
+                    Ok((socket, met))
                 });
-                let (socket, met) = met.await.map_err(|_| PeerError::Timeout)??;
+                let (socket, met) = met.await?;
                 if !self.still_wants(expected, address, met.peer.node) {
                     return Ok(());
                 }

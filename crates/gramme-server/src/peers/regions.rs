@@ -9,7 +9,7 @@
 use super::connection::{Connection, Origin};
 use super::dial::connect;
 use super::handshake::{self, PeerError};
-use super::{ClusterState, HANDSHAKE_TIMEOUT, Peers, prepare};
+use super::{ClusterState, Peers, prepare, within_handshake_timeout};
 use crate::runtime::inbox::Inbox;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// What all shards share about the connections to other regions.
 #[derive(Default)]
@@ -183,14 +183,15 @@ impl RegionSender {
     async fn dial(&self, outbound: &Outbound) -> Result<(), PeerError> {
         let address = &outbound.address;
         let socket = match self.cluster.regions.proxy.get() {
-            Some(proxy) => within_timeout(tunnel(proxy, address)).await?,
+            Some(proxy) => within_handshake_timeout(tunnel(proxy, address)).await?,
             None => connect(address).await?,
         };
         prepare(&socket);
         match &self.cluster.tls {
             None => self.send_all(socket, outbound).await,
             Some(tls) => {
-                let secured = within_timeout(async { Ok(tls.connect(address, socket).await?) }).await?;
+                let secured =
+                    within_handshake_timeout(async { Ok(tls.connect(address, socket).await?) }).await?;
                 self.send_all(secured, outbound).await
             }
         }
@@ -202,7 +203,7 @@ impl RegionSender {
         mut socket: impl AsyncRead + AsyncWrite + Unpin,
         outbound: &Outbound,
     ) -> Result<(), PeerError> {
-        within_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
+        within_handshake_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
         outbound.is_established.set(true);
         outbound.destination.error().take();
         let (mut reader, writer) = tokio::io::split(socket);
@@ -246,10 +247,6 @@ async fn write_blocks(
         writer.flush().await?;
     }
     writer.shutdown().await
-}
-
-async fn within_timeout<T>(work: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
-    timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| PeerError::Timeout)?
 }
 
 /// Opens a connection through an HTTP proxy, with the method CONNECT.
