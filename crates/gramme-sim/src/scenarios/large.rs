@@ -78,7 +78,7 @@ pub(super) const COPIES: Scenario = Scenario {
     )
 };
 
-fn ordinary_faults(s: &mut super::Script) {
+pub(super) fn ordinary_faults(s: &mut super::Script) {
     for timed in nemesis::draw(s.rng.draw(), &s.options) {
         s.at(timed.at_ms, timed.fault);
     }

@@ -2,6 +2,7 @@
 //! clients use the hosts of all regions.
 
 use super::faults::Script;
+use super::large::ordinary_faults;
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis::{self, Fault};
@@ -201,12 +202,6 @@ fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
     options.wall_offset_ms.truncate(options.hosts);
     options.drift_ppm.truncate(options.hosts);
     options.grow_machines(rng);
-}
-
-fn ordinary_faults(s: &mut Script) {
-    for timed in nemesis::draw(s.rng.draw(), &s.options) {
-        s.at(timed.at_ms, timed.fault);
-    }
 }
 
 fn hosts_of(s: &Script, region: usize) -> Vec<usize> {
