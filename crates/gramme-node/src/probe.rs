@@ -121,7 +121,7 @@ pub enum Probe {
     RegionDeleteApplied,
     /// An audit has sent another region a record with a sibling that the region lacks.
     RegionRepairSent,
-    /// A read has fetched a key from another region, because its client had seen more than this region had.
+    /// A read has fetched a key from another region, because its client had seen more than this region had, or this region is still filling.
     RegionRead,
     /// This node has run Redis commands for a door in another region.
     RegionRan,

@@ -6,7 +6,7 @@ use bytes::{Buf, BytesMut};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
-/// The most bytes of the stream that one block holds. Compressing them takes less than a millisecond.
+/// The most bytes of the stream that one block holds. Small, since compressing a block pauses its shard.
 pub const BLOCK_BYTES_MAX: usize = 32 << 10;
 
 /// Writes blocks, and compresses those for which it pays.

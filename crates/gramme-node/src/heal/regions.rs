@@ -1,5 +1,5 @@
 //! Keeps this region's records in sync with those of the linked regions (`docs/protocol.md#regions`; [`gramme_core::region::rules`] has the
-//! rules). No client request waits for another region, unless it asks to.
+//! rules). No client request waits for another region, unless it asks to, or this region is still filling.
 //!
 //! ```text
 //! push      coordinators send their writes in batches. A batch that fails is dropped, since a pull finds its writes

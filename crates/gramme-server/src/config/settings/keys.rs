@@ -465,8 +465,9 @@ const CACHE_MB_MAX: u32 = 1 << 20;
 const DRAIN_SECONDS_MAX: u32 = 60 * 60;
 /// At most a day between audits, and a year per scrub. Less frequent checks would find damage too late.
 const AUDIT_SECONDS_MAX: u32 = 24 * 60 * 60;
-const REGION_MB_PER_S_MAX: u32 = 100_000;
 const SCRUB_HOURS_MAX: u32 = 366 * 24;
+/// More than any link carries.
+const REGION_MB_PER_S_MAX: u32 = 100_000;
 const MS_PER_HOUR: u64 = 60 * 60 * 1000;
 /// Messages carry the number of the sender's shard in one byte.
 const SHARDS_MAX: u32 = 128;
