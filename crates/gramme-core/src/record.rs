@@ -99,6 +99,21 @@ pub fn checksum(content: &Content) -> u64 {
 }
 
 impl Sibling {
+    /// Returns a tombstone without metadata.
+    pub fn tombstone(dot: Dot, stamp: Stamp, request: RequestId, author: NodeId) -> Sibling {
+        Sibling {
+            dot,
+            checksum: checksum(&Content::Tombstone),
+            content: Content::Tombstone,
+            stamp,
+            request,
+            author,
+            ttl_ms: 0,
+            content_type: Bytes::new(),
+            meta: Vec::new(),
+        }
+    }
+
     /// Returns the value, unless the sibling is a tombstone, a collection, or expired.
     pub fn live_value(&self, now_ms: u64) -> Option<&Bytes> {
         match &self.content {

@@ -18,7 +18,7 @@ use gramme_core::bucket::Buckets;
 use gramme_core::gossip::user::User;
 use gramme_core::locks::Address;
 use gramme_core::notifications::Notifications;
-use gramme_core::{Layout, NodeId};
+use gramme_core::{Layout, NodeId, RequestId};
 use gramme_storage::AnyEngine;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::Transact;
@@ -223,6 +223,11 @@ impl Env {
     /// See [`Runtime::random`].
     pub fn random(&self) -> u64 {
         self.runtime.random()
+    }
+
+    /// Returns a random id for a write that has none from a client.
+    pub(crate) fn new_request_id(&self) -> RequestId {
+        RequestId(u128::from(self.random()) << 64 | u128::from(self.random()))
     }
 
     /// See [`Runtime::sleep_until`].

@@ -112,11 +112,6 @@ impl Node {
             Box::pin(self.wait_for_eviction(deadline)).await;
         }
         Ok(match call.request {
-            Request::Get(get) if self.has_regions() => {
-                let _counted = self.track_in_flight();
-                let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
-                Response::Got(Box::new(Box::pin(requests::get(self, partition, get, deadline)).await?))
-            }
             Request::Replicate(key, dot) => {
                 Box::pin(requests::replicate(self, key, dot, call.regions, deadline)).await?;
                 Response::Replicated
@@ -124,7 +119,10 @@ impl Node {
             Request::Get(get) => {
                 let _counted = self.track_in_flight();
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
-                Response::Got(Box::new(coordinate::get(self, partition, get, deadline).await?))
+                Response::Got(Box::new(match self.has_regions() {
+                    true => Box::pin(requests::get(self, partition, get, deadline)).await?,
+                    false => coordinate::get(self, partition, get, deadline).await?,
+                }))
             }
             Request::Put(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));

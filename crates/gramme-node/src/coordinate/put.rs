@@ -224,8 +224,8 @@ async fn begin_own(
     let refuse = Failure::not_applied;
     let partition = node.partition_of(key);
     let Some(replica) = node.home(partition) else { return Err(refuse(Reason::Unsuitable)) };
-    let request = u128::from(node.0.env.random()) << 64 | u128::from(node.0.env.random());
-    let minted = within(node, deadline, mint(&replica, RequestId(request))).await;
+    let request = node.0.env.new_request_id();
+    let minted = within(node, deadline, mint(&replica, request)).await;
     let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(None) };
     let explain = Explain::new(node, false);
     let need = Need { nodes: node.settings(key.bucket()).w, homes: 0 };

@@ -1,10 +1,8 @@
 //! Removes values that another region has deleted and forgotten: see [`crate::heal::regions::verify`].
 
 use super::Replica;
-use bytes::Bytes;
-use gramme_core::record::checksum;
 use gramme_core::region::rules::without_deleted;
-use gramme_core::{Content, Context, Dot, Key, RequestId, Sibling, Stamp};
+use gramme_core::{Context, Dot, Key, RequestId, Sibling, Stamp};
 use gramme_wire::Reason;
 
 impl Replica {
@@ -20,17 +18,7 @@ impl Replica {
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
         let dot = self.next_dot();
-        let tombstone = Sibling {
-            dot,
-            checksum: checksum(&Content::Tombstone),
-            content: Content::Tombstone,
-            stamp: Stamp::default(),
-            request,
-            author: self.node,
-            ttl_ms: 0,
-            content_type: Bytes::new(),
-            meta: Vec::new(),
-        };
+        let tombstone = Sibling::tombstone(dot, Stamp::default(), request, self.node);
         let Some(record) = without_deleted(local.record(), dots, tombstone) else { return Ok(false) };
         self.mint(row, &local, record, Vec::new(), dot, Context::blind()).map(|_| true)
     }

@@ -154,17 +154,7 @@ impl Replica {
         precheck()?;
         let Some((saw, stamp)) = local.record().expired(now_ms) else { return Ok(None) };
         let dot = self.next_dot();
-        let mut tombstone = Sibling {
-            dot,
-            checksum: checksum(&Content::Tombstone),
-            content: Content::Tombstone,
-            stamp,
-            request,
-            author: self.node,
-            ttl_ms: 0,
-            content_type: Bytes::new(),
-            meta: Vec::new(),
-        };
+        let mut tombstone = Sibling::tombstone(dot, stamp, request, self.node);
         if counter::has_runs(local.record()) {
             counter::bury(local.record(), &mut tombstone);
         }

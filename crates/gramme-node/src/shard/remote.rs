@@ -97,6 +97,11 @@ impl Node {
         homes
     }
 
+    /// The best home of a partition in another region.
+    pub(crate) fn remote_home(&self, region: RegionId, partition: PartitionId) -> Option<Remote> {
+        self.remote_homes(region, partition).into_iter().next()
+    }
+
     /// Returns a partition that the same shard of a remote node owns as this one. A request about several partitions must be about those
     /// of one shard.
     pub(crate) fn remote_shard(&self, remote: &Remote, partition: PartitionId) -> PartitionId {

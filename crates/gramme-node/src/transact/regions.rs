@@ -173,7 +173,7 @@ pub(super) fn publish<'a>(
     // All messages of this shard go to the same remote shard, which keeps them in order.
     let partition = PartitionId((node.0.options.shard % node.live().partitions()) as u16);
     for region in node.connected_regions() {
-        let Some(remote) = node.remote_homes(region, partition).into_iter().next() else { continue };
+        let Some(remote) = node.remote_home(region, partition) else { continue };
         let request = RegionRequest::Publish { messages: messages.to_vec() };
         // Like any published message, these are lost if a link fails.
         node.spawn("publish in a region", async move |node| {

@@ -36,7 +36,7 @@ async fn ask_regions(
 ) -> Option<Vec<PeerReply>> {
     let (regions, mut replies) = (participants(node)?, Vec::new());
     for &region in regions.iter().filter(|&&region| region != node.region_id()) {
-        let remote = node.remote_homes(region, partition).into_iter().next()?;
+        let remote = node.remote_home(region, partition)?;
         replies.push(node.ask_region(&remote, partition, request(regions.clone())).await.ok()?);
     }
     Some(replies)

@@ -34,7 +34,7 @@ pub(crate) async fn run_loop(node: Node) {
 async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
     let is_first = |_: &_| healthy_homes_ahead(node, partition).is_empty();
     let replica = complete_home(node, partition).filter(is_first).ok_or(Reason::Unsuitable)?;
-    let remote = node.remote_homes(region, partition).into_iter().next().ok_or(Reason::Unavailable)?;
+    let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
     let reported =
         node.0.regions.partitions.borrow().get(&(region, partition)).map(|link| link.frontier.clone());
     let frontier = reported.filter(|frontier| !frontier.is_none()).ok_or(Reason::Stale)?;

@@ -52,7 +52,7 @@ async fn compare_with(node: &Node, region: RegionId, round: u64) {
         if can_wait && !healthy_homes_ahead(node, partition).is_empty() || !node.is_complete(&replica) {
             continue;
         }
-        if let Some(remote) = node.remote_homes(region, partition).into_iter().next() {
+        if let Some(remote) = node.remote_home(region, partition) {
             let shard = node.remote_shard(&remote, partition);
             requests
                 .entry((remote, shard))

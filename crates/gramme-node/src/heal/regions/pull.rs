@@ -120,7 +120,7 @@ async fn gather_values(
             .get(&(third, partition))
             .map(|link| replica.bases_of(&link.seen));
         if !seen.unwrap_or_default().reaches(frontier) {
-            let remote = node.remote_homes(third, partition).into_iter().next().ok_or(Reason::Unavailable)?;
+            let remote = node.remote_home(third, partition).ok_or(Reason::Unavailable)?;
             pull_records(node, replica, &remote, None).await?;
         }
     }

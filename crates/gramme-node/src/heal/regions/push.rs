@@ -96,7 +96,7 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
     let mut open: BTreeMap<(Remote, PartitionId), (usize, Vec<Write>)> = BTreeMap::new();
     let mut full = Vec::new();
     for writes in writes.chunk_by(|one, next| one.partition == next.partition) {
-        let Some(remote) = node.remote_homes(region, writes[0].partition).into_iter().next() else {
+        let Some(remote) = node.remote_home(region, writes[0].partition) else {
             continue;
         };
         let shard = node.remote_shard(&remote, writes[0].partition);

@@ -1,5 +1,5 @@
 //! The two requests for which a client waits for another region: a write that must survive the loss of this region, and a read by a client
-//! that has just come from another one.
+//! that has just come from another one. While this region fills, a read of a missing key waits too ([`fill`]).
 
 use super::{fill, push};
 use crate::coordinate;
@@ -59,7 +59,7 @@ pub(super) async fn read_from(
     min: Clock,
     deadline: Mono,
 ) -> Result<(), Reason> {
-    let remote = node.remote_homes(region, partition).into_iter().next().ok_or(Reason::Unavailable)?;
+    let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
     let request = RegionRequest::Read { key: key.clone(), min };
     match node.ask_region_until(&remote, partition, request, deadline).await? {
         PeerReply::Read { record: Some(record), .. } => {
@@ -143,10 +143,10 @@ async fn send_to(
     record: Pulled,
     deadline: Mono,
 ) -> Option<RegionId> {
-    let patience = 2 * node.contact(region).round_trip + PATIENCE_EXTRA;
+    let hedge_delay = 2 * node.contact(region).round_trip + HEDGE_DELAY_EXTRA;
     let send = async |(position, remote)| {
         if position > 0 {
-            node.0.env.sleep_until(deadline.min(node.0.env.now() + patience * position)).await;
+            node.0.env.sleep_until(deadline.min(node.0.env.now() + hedge_delay * position)).await;
         }
         let request = RegionRequest::Push { records: vec![record.clone()], stamp: Frontier::none() };
         node.0.env.now() < deadline
@@ -165,4 +165,4 @@ fn encode(node: &Node, partition: PartitionId, key: &Key, record: &Record) -> Op
 }
 
 /// How long a remote home has to store a record, beyond two round trips, before the next one gets it too.
-const PATIENCE_EXTRA: Duration = Duration::from_millis(50);
+const HEDGE_DELAY_EXTRA: Duration = Duration::from_millis(50);

@@ -16,7 +16,7 @@ use crate::store::{disk, rows};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::ROW_COST_BYTES;
 use gramme_core::region::rules::doubtful;
-use gramme_core::{Dot, Frontier, Key, PartitionId, RequestId};
+use gramme_core::{Dot, Frontier, Key, PartitionId};
 use gramme_storage::Scan;
 use gramme_wire::{PeerReply, Reason, RegionReply, RegionRequest};
 
@@ -98,7 +98,7 @@ pub(super) async fn remove_deleted(
 ) -> Result<(), Reason> {
     for siblings in deleted.chunk_by(|one, next| one.0 == next.0) {
         let dots: Vec<Dot> = siblings.iter().map(|(_, dot)| *dot).collect();
-        let request = RequestId(u128::from(node.0.env.random()) << 64 | u128::from(node.0.env.random()));
+        let request = node.0.env.new_request_id();
         node.admission().slice(Work::Exchange, ROW_COST_BYTES).await;
         if replica.remove_deleted(&siblings[0].0, &dots, request).await? {
             node.0.env.probe(Probe::RegionDeleteApplied);

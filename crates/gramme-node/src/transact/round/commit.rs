@@ -111,7 +111,7 @@ impl Round {
             let is_blind = change.precondition == Precondition::Anything && !is_kept && !has_hidden_reads;
             let mut put = change.into_put(key, RequestId::for_blind_set(env.random()), grant.clock.clone());
             if !(is_blind && matches!(put.op, Op::Set(_))) {
-                put.request = RequestId(u128::from(env.random()) << 64 | u128::from(env.random()));
+                put.request = env.new_request_id();
             }
             put.w = w;
             put.events =
