@@ -81,9 +81,9 @@ pub fn reclaimable(record: &Record, frontier: &Frontier, past_ms: u64) -> bool {
 ///
 /// If all homes have seen the whole history of `before`, no home still has a value that this history overwrote, so the new clock need not
 /// cover it. The clock keeps everything above the frontier, and the siblings that the record had before the change, which other homes may
-/// still have.
+/// still have. Nothing is stripped if the home had no record: it may have reclaimed tombstones that other homes still have.
 pub fn strip_clock(after: Record, before: &Record, frontier: &Frontier, intervals_max: usize) -> Record {
-    let is_seen = frontier.covers_clock(&before.clock);
+    let is_seen = !before.is_empty() && frontier.covers_clock(&before.clock);
     if after.clock.intervals().len() <= intervals_max || frontier.is_none() || !is_seen {
         return after;
     }

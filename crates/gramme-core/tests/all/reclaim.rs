@@ -125,6 +125,14 @@ fn a_clock_grows_lean_only_once_its_whole_past_is_everywhere() {
 }
 
 #[test]
+fn a_home_that_has_reclaimed_a_tombstone_keeps_it_in_the_clock_of_the_next_write() {
+    let deleted = Record::new().put(&Context::blind(), tombstone(dot(1, 1), 1));
+    let after = Record::new().put(&Context::from_record(&deleted, None), sibling(dot(2, 1), 2, "v"));
+    let stored = strip_clock(after.clone(), &Record::new(), &frontier(&[(1, 1)]), 0);
+    assert_eq!(deleted.join(&stored).siblings(), after.siblings(), "another home still has the tombstone");
+}
+
+#[test]
 fn an_expired_value_goes_like_a_tombstone_but_only_by_a_sure_time() {
     let mut value = sibling(dot(1, 1), 1, "v");
     value.ttl_ms = 10;
