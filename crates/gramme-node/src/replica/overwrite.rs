@@ -92,6 +92,7 @@ impl Replica {
             element_bytes: 0,
             context: Context::blind(),
             siblings: 1,
+            has_old_sibling: false,
             number: None,
             announcement: None,
         })

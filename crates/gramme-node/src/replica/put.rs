@@ -35,6 +35,8 @@ pub(crate) struct Minted {
     pub(crate) context: Context,
     /// How many siblings the key has now.
     pub(crate) siblings: usize,
+    /// Whether a sibling may lie below the frontier. Only then does a receiver need the frontier, to tell a repair from a late copy.
+    pub(crate) has_old_sibling: bool,
     /// The counter's value after an increment.
     pub(crate) number: Option<i64>,
     /// The keyspace notifications of the write, which are published when this is dropped.
@@ -196,7 +198,19 @@ impl Replica {
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
         let (sent, context) = (Sent::new(&stored, local), self.context_after(&saw, &record, dot));
         let (element_bytes, siblings) = (stored.element_bytes(), record.siblings().len());
-        Ok(Minted { dot, batch, sent, element_bytes, context, siblings, number: None, announcement: None })
+        let is_old = |sibling: &Sibling| sibling.dot != dot && self.frontier().covers(sibling.dot);
+        let has_old_sibling = record.siblings().iter().any(is_old);
+        Ok(Minted {
+            dot,
+            batch,
+            sent,
+            element_bytes,
+            context,
+            siblings,
+            has_old_sibling,
+            number: None,
+            announcement: None,
+        })
     }
 
     /// Whether this replica has every write of the key that `context` covers.
@@ -235,6 +249,7 @@ impl Replica {
             element_bytes: local.element_bytes(),
             context,
             siblings,
+            has_old_sibling: true,
             number: None,
             announcement: None,
         }

@@ -4,7 +4,7 @@ use super::Node;
 use crate::admission::Admission;
 use crate::data_state::DataState;
 use crate::live::Live;
-use crate::replica::Replica;
+use crate::replica::{Minted, Replica};
 use crate::request::{Health, NodeKnown};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::{Frontier, Key, Layout, NodeId, PartitionId, ring};
@@ -82,6 +82,11 @@ impl Node {
     /// The frontier of a home replica here, for use by other nodes; empty while the copy is not complete.
     pub(crate) fn vouched_frontier(&self, replica: &Replica) -> Frontier {
         if self.is_complete(replica) { replica.frontier() } else { Frontier::none() }
+    }
+
+    /// The frontier to send with a new write. Most writes need none, which saves 10 bytes for each incarnation that ever wrote.
+    pub(crate) fn stamp_for(&self, replica: &Replica, minted: &Minted) -> Frontier {
+        if minted.has_old_sibling { self.vouched_frontier(replica) } else { Frontier::none() }
     }
 
     /// The controller that paces this shard's background work.

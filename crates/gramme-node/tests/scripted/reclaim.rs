@@ -219,6 +219,30 @@ fn a_long_clock_that_everyone_has_seen_shrinks_with_the_next_write_and_reads_rep
     assert_eq!(harness.world.disk.commits(), commits);
 }
 
+#[test]
+fn a_write_carries_the_frontier_only_if_its_record_has_a_sibling_below_it() {
+    let harness = Harness::at_home();
+    let mut record = Record::new();
+    for life in 0..450 {
+        record = Record::new()
+            .put(&Context::from_record(&record, None), foreign(1_000 + life, 1, "old").siblings()[0].clone());
+        harness.receive(harness.others()[0], 78 + life, 1_000_000, merge_of(&record, Frontier::none()));
+        harness.take_sent();
+    }
+    everyone_agrees_for_long(&harness);
+    let incarnations_sent = |put: Put| {
+        let _pending = harness.request(write(put));
+        let stamps = harness.take_sent().into_iter().filter_map(|sent| match sent.body {
+            Body::Request(PeerRequest::Merge { stamp, .. }) => Some(stamp.bases().len()),
+            _ => None,
+        });
+        stamps.collect::<Vec<_>>()
+    };
+    assert_eq!(incarnations_sent(put("k", "beside the old value", 1)), [450, 450]);
+    let context = Some(Context::from_record(&record, None));
+    assert_eq!(incarnations_sent(Put { context, ..put("k", "in its place", 2) }), [0, 0]);
+}
+
 /// The frontier has an entry for every incarnation that wrote to the partition. Exceeding its limit breaks nothing: an alarm is raised at
 /// half the limit, writes and reads continue, and reclaimed keys stay reclaimed after a restart.
 #[test]

@@ -40,7 +40,7 @@ pub enum PeerRequest {
         /// If the receiver is a fallback, the home that it stands in for. The receiver then keeps the record in its hint store.
         hint_for: Option<NodeId>,
         /// The sender's reclaim frontier at the time of sending. The receiver uses it to distinguish a late copy from a repair. Fallbacks,
-        /// backups and incomplete homes send an empty one.
+        /// backups and incomplete homes send an empty one, and so does a put whose record has no sibling below the frontier.
         stamp: Frontier,
         /// Whether the receiver may reply as soon as it has the record in memory, before the sync (section 6.1 of the paper).
         buffered: bool,

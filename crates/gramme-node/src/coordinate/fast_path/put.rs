@@ -121,9 +121,9 @@ impl LocalPut {
         if buffered {
             local::buffer(node, partition, &put.key, minted.batch);
         }
-        let w = put.w.unwrap_or(settings.w);
+        let (w, stamp) = (put.w.unwrap_or(settings.w), node.stamp_for(&replica, &minted));
         let written = Written { key: put.key.clone(), minted, w, need, pw: put.pw.into(), buffered };
-        Some(LocalPut { partition, live, asked, stamp: node.vouched_frontier(&replica), written })
+        Some(LocalPut { partition, live, asked, stamp, written })
     }
 
     /// How many other homes have acknowledged the put.

@@ -40,7 +40,7 @@ impl Writing {
         } else {
             node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
-        let stamp = node.home(partition).map(|home| node.vouched_frontier(&home)).unwrap_or_default();
+        let stamp = node.home(partition).map(|home| node.stamp_for(&home, &minted)).unwrap_or_default();
         let live = node.live();
         let quorum = Quorums::new(&live, partition, need);
         let counted = (live, quorum);
@@ -64,7 +64,7 @@ impl Writing {
         } else {
             node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
-        let stamp = node.home(partition).map(|home| node.vouched_frontier(&home)).unwrap_or_default();
+        let stamp = node.home(partition).map(|home| node.stamp_for(&home, &minted)).unwrap_or_default();
         let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
