@@ -128,9 +128,10 @@ impl Node {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
                 let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
                 let key = self.has_regions().then(|| put.key.clone());
-                let done = self.put(partition, *put, arrival, deadline).await?;
+                let mut done = self.put(partition, *put, arrival, deadline).await?;
                 if let Some(key) = key.filter(|key| self.regions_needed(key, call.regions) > 0) {
-                    Box::pin(requests::replicate(self, key, done.dot, call.regions, deadline)).await?;
+                    done.regions =
+                        Box::pin(requests::replicate(self, key, done.dot, call.regions, deadline)).await?;
                 }
                 Response::Done(Box::new(done))
             }

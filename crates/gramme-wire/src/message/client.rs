@@ -195,6 +195,8 @@ pub struct Done {
     pub explain: Vec<String>,
     /// The counter's value after an addition.
     pub number: Option<i64>,
+    /// How many other regions have confirmed the write. The node that the client called waits for them, so this is never sent to a peer.
+    pub regions: u8,
 }
 
 /// Why a request failed, and whether it may have been applied anyway.

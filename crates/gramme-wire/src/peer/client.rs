@@ -266,7 +266,7 @@ pub(super) fn read_done(r: &mut Source<'_>) -> Result<Done, WireError> {
     let explain = read_lines(r)?;
     let has_number = r.r.remaining() > 0 && r.flag()?;
     let number = if has_number { Some(r.r.u64()? as i64) } else { None };
-    Ok(Done { dot, context, acks, buffered, siblings, coordinator, explain, number })
+    Ok(Done { dot, context, acks, buffered, siblings, coordinator, explain, number, regions: 0 })
 }
 
 pub(super) fn write_failure(w: &mut FrameWriter<'_>, failure: &Failure) {

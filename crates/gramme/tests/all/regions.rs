@@ -39,8 +39,14 @@ fn redis(port: u16, command: &str) -> String {
 }
 
 fn metrics(port: u16) -> String {
-    let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").unwrap();
+    http(port, "GET /metrics", "")
+}
+
+/// Sends an HTTP request, and returns the whole response.
+fn http(port: u16, request: &str, body: &str) -> String {
+    let (mut socket, length) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), body.len());
+    let head = format!("{request} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {length}");
+    socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
     let mut response = String::new();
     socket.read_to_string(&mut response).unwrap();
     response
@@ -89,7 +95,8 @@ fn one_region_runs_the_commands_of_both_and_a_write_can_wait_for_the_other() {
     let clients = [us, us + 10, eu, eu + 10].map(take_tickets);
     let tickets: BTreeSet<String> = clients.into_iter().flat_map(|client| client.join().unwrap()).collect();
     assert_eq!(tickets, (1..=40).map(|number| format!(":{number}")).collect());
-    cluster.ok(0, &["put", "orders", "first", "paid"], b"");
+    let response = http(us, "PUT /v1/kv/orders/first", "paid");
+    assert!(response.contains("; regions=1\r\n"), "{response}");
 
     cluster.control(&["cut"]);
     assert!(run(eu, "get orders first").contains("paid"));

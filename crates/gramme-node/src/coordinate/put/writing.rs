@@ -128,6 +128,7 @@ impl Writing {
             coordinator: self.spread.node.id(),
             explain: self.spread.explain.take(),
             number: self.minted.number,
+            regions: 0,
         }
     }
 

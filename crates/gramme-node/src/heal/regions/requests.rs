@@ -88,18 +88,19 @@ pub(crate) async fn answer_read(
     Ok(PeerReply::Read { complete: true, record, frontier: Frontier::none() })
 }
 
-/// Waits until enough other regions have a write that has succeeded: `requested` of them, or else as many as its bucket requires.
+/// Waits until enough other regions have a write that has succeeded: `requested` of them, or else as many as its bucket requires. Returns
+/// how many have confirmed it.
 pub(crate) async fn replicate(
     node: &Node,
     key: Key,
     dot: Dot,
     requested: Option<u8>,
     deadline: Mono,
-) -> Result<(), Failure> {
+) -> Result<u8, Failure> {
     let (_in_flight, needed) = (node.track_in_flight(), node.regions_needed(&key, requested));
     let confirmed = send_to_regions(node, key, dot, needed, deadline).await;
     if confirmed.len() >= needed {
-        return Ok(());
+        return Ok(confirmed.len() as u8);
     }
     let silent = node.linked_regions().into_iter().filter(|region| !confirmed.contains(region));
     let names = silent.map(|region| node.region_name(region)).collect::<Vec<_>>().join(" or ");

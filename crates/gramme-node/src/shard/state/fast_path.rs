@@ -104,6 +104,7 @@ impl Written {
             coordinator,
             explain: Vec::new(),
             number: None,
+            regions: 0,
         }
     }
 }

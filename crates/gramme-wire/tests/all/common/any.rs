@@ -317,6 +317,7 @@ fn done() -> impl Strategy<Value = Done> {
             coordinator,
             explain,
             number: (n % 3 == 0).then_some(n as i64),
+            regions: 0,
         },
     )
 }

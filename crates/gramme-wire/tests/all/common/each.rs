@@ -81,6 +81,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         coordinator: NodeId(2),
         explain: vec!["0 ms asked 1, 2, 3".to_owned(), "2 ms 2 answered".to_owned()],
         number: None,
+        regions: 0,
     };
     let edited = Put { op: Op::Delete { collection: Some(Kind::Hash) }, ..bare_put.clone() };
     let timed = Put { ttl_ms: Some(5000), expires_ms: Some(2_000_000_000_000), ..bare_put.clone() };

@@ -341,7 +341,7 @@ fn write_response(service: &Service, write: &Write, done: &Done) -> Response<Bod
     let headers = response.headers_mut();
     output::put(headers, "gramme-context", &output::token(service, &done.context, &write.key));
     output::put(headers, "gramme-siblings", &done.siblings.to_string());
-    output::put_acks(headers, done.acks, done.buffered, &done.explain);
+    output::put_acks(headers, done.acks, done.regions, done.buffered, &done.explain);
     // Send an ETag only if the key has no siblings, since the tag would cover all of them.
     if done.siblings == 1 && done.dot.n > 0 {
         output::put(headers, "etag", &output::etag_of_one(done.dot));
@@ -447,7 +447,7 @@ fn read_response(
     browsers::sandbox(headers);
     output::put(headers, "vary", "accept");
     output::put(headers, "gramme-siblings", &values.len().to_string());
-    output::put_acks(headers, got.acks, false, &got.explain);
+    output::put_acks(headers, got.acks, 0, false, &got.explain);
     output::put(headers, "gramme-node", &service.node().to_string());
     response
 }

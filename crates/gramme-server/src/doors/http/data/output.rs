@@ -60,8 +60,9 @@ pub(crate) fn put(headers: &mut HeaderMap, name: &'static str, text: &str) {
 }
 
 /// Adds `Gramme-Acks`, and one `Gramme-Explain` header for each step of the request if the client asked for an explanation.
-pub(super) fn put_acks(headers: &mut HeaderMap, acks: Acks, buffered: bool, explain: &[String]) {
-    put(headers, "gramme-acks", &format!("{acks}{}", if buffered { "; buffered" } else { "" }));
+pub(super) fn put_acks(headers: &mut HeaderMap, acks: Acks, regions: u8, buffered: bool, explain: &[String]) {
+    let regions = if regions > 0 { format!("; regions={regions}") } else { String::new() };
+    put(headers, "gramme-acks", &format!("{acks}{regions}{}", if buffered { "; buffered" } else { "" }));
     for line in explain {
         put(headers, "gramme-explain", line);
     }
