@@ -10,6 +10,7 @@ use bytes::Bytes;
 use gramme_core::limits::RECENT_DOTS_MAX;
 use gramme_core::{Clock, Dot, Interval, SmallBytes};
 use std::collections::{BTreeSet, VecDeque};
+use std::task::{Context, Poll, Waker};
 
 /// Recent dots and their rows, oldest first. The dots are stored separately, so that a search reads little memory.
 #[derive(Debug, Default)]
@@ -18,6 +19,8 @@ pub(crate) struct Recent {
     rows: VecDeque<SmallBytes>,
     /// How many entries have been evicted.
     evicted: u64,
+    /// The task that waits for the next entry.
+    reader: Option<Waker>,
 }
 
 impl Recent {
@@ -30,6 +33,18 @@ impl Recent {
         }
         self.dots.push_back(dot);
         self.rows.push_back(SmallBytes::new(row));
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+
+    /// Is ready once there is an entry at `position`. Only one task may wait.
+    pub(crate) fn poll_entry(&mut self, position: u64, cx: &Context<'_>) -> Poll<()> {
+        if self.end() > position {
+            return Poll::Ready(());
+        }
+        self.reader = Some(cx.waker().clone());
+        Poll::Pending
     }
 
     /// The position of the next entry. Positions only grow.

@@ -1,5 +1,5 @@
 //! Pushes the writes that this shard has coordinated to the linked regions. The store logs the dots of recent writes anyway, so a write
-//! does nothing for its push: every few milliseconds this task reads the log, and sends the current records of the new writes' keys.
+//! does nothing for its push: a few milliseconds later this task reads the log, and sends the current records of the new writes' keys.
 //!
 //! A push is only a shortcut. If it fails, or too many are unconfirmed, it is dropped, and the other region pulls what it lacks.
 //!
@@ -19,6 +19,7 @@ use gramme_core::limits::{PUSH_BYTES_MAX, PUSH_MS, PUSHES_UNCONFIRMED_BYTES_MAX}
 use gramme_core::{Dot, Frontier, Key, PartitionId, RegionId};
 use gramme_wire::{PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::time::Duration;
 
 /// The record of a key, and the latest write to it that this shard has coordinated.
@@ -33,6 +34,7 @@ struct Write {
 pub(crate) async fn run_loop(node: Node) {
     let mut position = node.0.store.recent().end();
     loop {
+        poll_fn(|cx| node.0.store.recent().poll_entry(position, cx)).await;
         let began = node.0.env.now();
         node.0.env.sleep_until(began + Duration::from_millis(PUSH_MS)).await;
         let rows = own_writes(&node, &mut position);
