@@ -34,6 +34,8 @@ pub struct Region {
     pub waiting_tombstones: u64,
     /// Partitions here that lack the region's writes from before the link, or have not been compared with it yet.
     pub filling_partitions: u64,
+    /// A third region that may have missed deletes which this one has forgotten. Tombstones stay until it is linked again or removed.
+    pub waits_for: Option<String>,
     /// The bytes sent to the region since the node started.
     pub sent_bytes: u64,
     /// Why some of the region's addresses cannot be dialled.

@@ -203,6 +203,14 @@ impl Seen {
         }
     }
 
+    /// Returns this clock without the dots that a frontier covers.
+    pub fn above(mut self, frontier: &Frontier) -> Seen {
+        let covered = frontier.bases().iter().map(|&(incarnation, hi)| Interval { incarnation, lo: 0, hi });
+        self.remove(&Clock::from_intervals(covered));
+        self.rows.retain(|_, row| !row.ranges.is_empty());
+        self
+    }
+
     /// Returns a 64-bit hash of all dots in the clock. Two clocks with different dots almost never have the same hash.
     pub fn digest(&self) -> u64 {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();

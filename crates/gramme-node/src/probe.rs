@@ -119,6 +119,8 @@ pub enum Probe {
     },
     /// A home has removed a value that another region had deleted and forgotten.
     RegionDeleteApplied,
+    /// A pull has not counted another region's forgotten writes as seen, because a third region could not be verified.
+    RegionCheckPostponed,
     /// An audit has sent another region a record with a sibling that the region lacks.
     RegionRepairSent,
     /// A read has fetched a key from another region, because its client had seen more than this region had, or this region is still filling.

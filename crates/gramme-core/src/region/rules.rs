@@ -7,12 +7,16 @@
 //! seen, and a pull would not bring them. So before a home counts another region's writes as seen, it must have seen everything below that
 //! region's frontier. Otherwise it first finds out which of its own values are [`doubtful`], asks that region about them, and
 //! [removes](without_deleted) those that the region no longer has.
+//!
+//! A region that pulls from that home next takes over its seen clock, and verifies nothing. So the home must also verify the values of
+//! [third regions](third_regions_to_verify). While it cannot fetch those, it counts only the writes above the frontier as seen.
 
 use crate::codec::Writer;
 use crate::frontier::{Frontier, write_frontier};
-use crate::id::Dot;
+use crate::id::{Dot, RegionId};
 use crate::reclaim::{furthest, stable};
 use crate::record::{Content, Record, Sibling};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// What a group of homes has durably seen. Both frontiers come from the same reports, as [`crate::reclaim::Settling`] requires.
@@ -41,12 +45,27 @@ impl Report {
         }
     }
 
-    /// Returns a hash of this report and of the frontier of the home that makes it.
-    pub fn digest(&self, frontier: &Frontier) -> u64 {
+    /// Returns a hash of this report, of the frontier of the home that makes it, and of the regions that are behind that frontier.
+    pub fn digest(&self, frontier: &Frontier, behind: &[RegionId]) -> u64 {
         let mut w = Writer::new();
         [&self.all, &self.any, frontier].into_iter().for_each(|frontier| write_frontier(&mut w, frontier));
+        behind.iter().for_each(|region| w.u64(region.0));
         xxhash_rust::xxh3::xxh3_64(w.as_slice())
     }
+}
+
+/// Returns the regions that may still have a value whose delete the source of a pull has forgotten.
+///
+/// `current` are the other regions that this one has linked or parked. `linked` are those that the source has linked, and `behind` those
+/// that it has linked or parked, and that it does not know to have seen everything below its frontier.
+pub fn third_regions_to_verify<R: Ord + Copy>(
+    (own, source): (R, R),
+    current: impl IntoIterator<Item = R>,
+    linked: &[R],
+    behind: &[R],
+) -> BTreeSet<R> {
+    let not_awaited = current.into_iter().filter(|region| !linked.contains(region));
+    not_awaited.chain(behind.iter().copied()).filter(|&region| region != own && region != source).collect()
 }
 
 /// Returns the siblings of a record that a region with this frontier may have deleted or overwritten, and then forgotten. A record of

@@ -6,6 +6,7 @@
 //! compare   homes ask the other regions what they have seen. That tells them what to pull, and what they may forget
 //! pull      the first healthy home pulls what its region has missed; the other homes get that by anti-entropy
 //! verify    before such a pull, a home that may have missed forgotten deletes finds out which of its values they deleted
+//! third     extends that check to the values of other regions, which will take over the home's seen clock
 //! audit     finds the values that another region counts as seen, but lacks
 //! requests  the reads and writes of clients that need another region
 //! fill      a new region asks the others before it says "not found"
@@ -21,6 +22,7 @@ mod pull;
 pub(crate) mod push;
 pub(crate) mod requests;
 pub(crate) mod status;
+mod third;
 pub(crate) mod verify;
 
 use crate::replica::Replica;

@@ -50,4 +50,6 @@ pub struct RegionStatus {
     pub waiting_tombstones: u64,
     /// How many partitions lack writes from before the link, or have not been compared yet; counted in the same way.
     pub filling_partitions: usize,
+    /// The name of a third region whose values must be verified before this one counts as in sync.
+    pub waits_for: Option<String>,
 }

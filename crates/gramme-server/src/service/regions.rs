@@ -51,6 +51,7 @@ fn combine(service: &Service, views: &[&RegionStatus]) -> Region {
         incoming_writes: sum(|view| view.incoming_writes),
         waiting_tombstones: sum(|view| view.waiting_tombstones),
         filling_partitions: sum(|view| view.filling_partitions as u64),
+        waits_for: views.iter().find_map(|view| view.waits_for.clone()),
         sent_bytes,
         errors: errors.into_iter().take(ERRORS_MAX).collect(),
         refusal: contact.refusal.clone(),

@@ -24,6 +24,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::RegionPushed { took: None } => "region push dropped",
         Probe::RegionPulled { whole: true } => "region pulled",
         Probe::RegionPulled { whole: false } => "region pull broken",
+        Probe::RegionCheckPostponed => "region check postponed",
         Probe::RegionDeleteApplied => "region delete applied",
         Probe::RegionRepairSent => "region repair sent",
         Probe::RegionRead => "region read",

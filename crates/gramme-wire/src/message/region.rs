@@ -180,6 +180,8 @@ pub struct PartitionReport {
     pub seen: Seen,
     /// Below this frontier, the home may have forgotten tombstones.
     pub frontier: Frontier,
+    /// The linked or parked regions that the home does not know to have seen everything below that frontier.
+    pub behind: Vec<RegionId>,
     /// [`Closed::digest`] of the incarnations that the home knows to be closed.
     pub closed: u64,
 }

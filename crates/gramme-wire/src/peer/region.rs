@@ -16,7 +16,7 @@ use gramme_core::region::rules::Report;
 structs! {
     RegionCall { from, to, reply_to, request }
     Greeting { known, description, is_linked, settings, time_ms, members_up }
-    PartitionReport { partition, digest, homes, seen, frontier, closed }
+    PartitionReport { partition, digest, homes, seen, frontier, behind, closed }
     Report { all, any }
     SurveyReport { node, home, live, seen, ends }
     Generation { number, complete }

@@ -100,6 +100,7 @@ fn replies() -> Vec<(&'static str, Body)> {
         homes,
         seen: seen(),
         frontier: up_to(4),
+        behind: vec![RegionId(3)],
         closed: 6,
     }];
     let home = Some(Generation { number: 2, complete: true });

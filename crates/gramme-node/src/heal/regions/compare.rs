@@ -4,7 +4,7 @@
 //! Invariant: a report names only what is durable, and a home relies on it for reclaiming only if its own layout names every region that the
 //! reporting region has linked. Otherwise a value could reach a third region, and its delete be forgotten here before that region is linked.
 
-use super::{complete_home, healthy_homes_ahead, pull, reply};
+use super::{complete_home, healthy_homes_ahead, pull, reply, third};
 use crate::heal::{closing, reclaim};
 use crate::replica::Replica;
 use crate::shard::Node;
@@ -22,6 +22,7 @@ pub(crate) async fn run_loop(node: Node) {
     for round in 0.. {
         let regions = node.connected_regions();
         forget_obsolete(&node);
+        third::resume_postponed(&node);
         join_all(regions.iter().map(|&region| compare_with(&node, region, round))).await;
         regions.iter().for_each(|&region| want_missed(&node, region));
         pull::start_wanted(&node);
@@ -84,6 +85,7 @@ async fn ask(node: &Node, remote: Remote, shard: PartitionId, digests: Vec<(Part
         if let Some(report) = reports.remove(&partition) {
             store_report(link, report, knows_all);
         }
+        link.linked.clone_from(&linked);
         let has_reconnected = link.contact_since.replace(since) != Some(since);
         note_differences(link, &replica.seen(), has_reconnected);
         if link.closed != replica.ended().closed().digest() {
@@ -105,7 +107,8 @@ fn store_report(link: &mut PartitionLink, report: PartitionReport, may_reclaim_b
     if may_reclaim_by_it {
         link.homes = Some(report.homes);
     }
-    (link.seen, link.frontier, link.closed) = (report.seen, report.frontier, report.closed);
+    (link.seen, link.frontier) = (report.seen, report.frontier);
+    (link.behind, link.closed) = (report.behind, report.closed);
 }
 
 /// Notes what each side lacks. Under load, some writes are always in flight. So a write is overdue only if it was lacking in the last round
@@ -116,18 +119,15 @@ fn note_differences(link: &mut PartitionLink, own: &Seen, has_reconnected: bool)
     }
     link.backlog.take_if(|backlog| link.seen.contains(backlog));
     link.missed.take_if(|missed| own.contains(&missed.seen));
-    let count = own.count_lacking(&link.seen);
+    let seen = match &link.postponed {
+        Some(postponed) => link.seen.clone().above(&postponed.frontier),
+        None => link.seen.clone(),
+    };
+    let count = own.count_lacking(&seen);
     match &mut link.missed {
         Some(missed) => missed.is_overdue = true,
         None if count == 0 => {}
-        None => {
-            link.missed = Some(Missed {
-                seen: link.seen.clone(),
-                is_overdue: has_reconnected,
-                count,
-                stalled_rounds: 0,
-            })
-        }
+        None => link.missed = Some(Missed { seen, is_overdue: has_reconnected, count, stalled_rounds: 0 }),
     }
 }
 
@@ -177,8 +177,11 @@ fn report(node: &Node, replica: &Replica) -> PartitionReport {
     let seen = replica.seen().clone();
     let homes = reclaim::report_of_homes(node, replica, &seen);
     let (frontier, closed) = (replica.frontier(), replica.ended().closed().digest());
-    let digest = (homes.digest(&frontier) ^ seen.digest() ^ closed).max(1);
-    PartitionReport { partition: replica.partition(), digest, homes, seen, frontier, closed }
+    let partition = replica.partition();
+    let is_behind = |&region: &RegionId| !third::has_seen(node, region, partition, &frontier);
+    let behind: Vec<RegionId> = node.current_regions().into_iter().filter(is_behind).collect();
+    let digest = (homes.digest(&frontier, &behind) ^ seen.digest() ^ closed).max(1);
+    PartitionReport { partition, digest, homes, seen, frontier, behind, closed }
 }
 
 /// A home that has no use for a report yet asks only in every so many rounds.

@@ -2,9 +2,9 @@
 //!
 //! Invariant: a home adds the sender's seen clock to its own only if the session has brought every write in it, or the effect of that write.
 //! For writes below the sender's frontier, whose tombstones may be gone, the home must have seen them already or have [verified](verify) its
-//! values against that frontier.
+//! values against that frontier, and those of [third regions](third) too.
 
-use super::{complete_home, verify};
+use super::{complete_home, third, verify};
 use crate::heal::closing;
 use crate::heal::exchange::{self, PullReceiver, waits_for_memory};
 use crate::probe::Probe;
@@ -75,35 +75,37 @@ async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(
         .borrow()
         .get(&(region, partition))
         .map(|link| (link.frontier.clone(), link.closed));
-    let (frontier, closed) = reported.unwrap_or_default();
+    let ((frontier, closed), thirds) =
+        (reported.unwrap_or_default(), third::to_verify(node, region, partition));
     if closed != replica.ended().closed().digest() {
         closing::learn_from_region(node, remote, partition).await?;
     }
-    let mut deleted = Vec::new();
+    let (mut deleted, mut unverified) = (Vec::new(), None);
     if !replica.bases_of(&replica.seen()).reaches(&frontier) {
-        gather_values(node, &replica, region, &frontier).await?;
-        deleted = verify::find_deleted(node, &replica, &homes, &frontier).await?;
+        unverified = third::postponed_for(node, region, partition, &frontier);
+        if unverified.is_none() {
+            gather_from_co_homes(node, &replica).await?;
+            unverified = third::gather_values(node, &replica, thirds).await.err();
+            node.0.store.wait_all().await.map_err(disk)?;
+            deleted = verify::find_deleted(node, &replica, &homes, &frontier).await?;
+        }
     }
     let receiver = pull_records(node, &replica, remote, Some(&frontier)).await?;
     if receiver.has_unreadable || receiver.stats.broken > 0 && !deleted.is_empty() {
         return Err(Reason::Unavailable);
     }
     verify::remove_deleted(node, &replica, deleted).await?;
-    match replica.join_seen(&receiver.sigma, generation).await.map_err(disk)? {
-        true => Ok(()),
-        false => Err(Reason::Unsuitable),
+    let sigma = if unverified.is_some() { receiver.sigma.above(&frontier) } else { receiver.sigma };
+    if !replica.join_seen(&sigma, generation).await.map_err(disk)? {
+        return Err(Reason::Unsuitable);
     }
+    third::note_outcome(node, region, partition, frontier, unverified);
+    Ok(())
 }
 
-/// Fetches the values that only the other homes here have, or only a third region that has not seen everything below `frontier` either.
-/// They will take this home's word for having seen those deletes, so this home must check their values too. A new region has no old values,
-/// and does not wait for nodes that are down.
-async fn gather_values(
-    node: &Node,
-    replica: &Rc<Replica>,
-    region: RegionId,
-    frontier: &Frontier,
-) -> Result<(), Reason> {
+/// Fetches the values that only the other homes here have. They will take over this home's seen clock, so it must verify their values too.
+/// A new region has no old values, and does not wait for nodes that are down.
+async fn gather_from_co_homes(node: &Node, replica: &Replica) -> Result<(), Reason> {
     let (partition, is_new) = (replica.partition(), replica.frontier().is_none());
     for home in node.co_homes(partition) {
         let pulled = exchange::pull(node, partition, home, PullSource::Home).await;
@@ -111,25 +113,12 @@ async fn gather_values(
             pulled?;
         }
     }
-    for third in node.awaited_regions().into_iter().filter(|&third| third != region && !is_new) {
-        let seen = node
-            .0
-            .regions
-            .partitions
-            .borrow()
-            .get(&(third, partition))
-            .map(|link| replica.bases_of(&link.seen));
-        if !seen.unwrap_or_default().reaches(frontier) {
-            let remote = node.remote_home(third, partition).ok_or(Reason::Unavailable)?;
-            pull_records(node, replica, &remote, None).await?;
-        }
-    }
-    node.0.store.wait_all().await.map_err(disk)
+    Ok(())
 }
 
 /// Runs a pull session, and merges its records durably. `verified` is a frontier of the other region whose forgotten deletes this home
 /// knows, or `None` if the caller will not count the session's writes as seen.
-async fn pull_records<'a>(
+pub(super) async fn pull_records<'a>(
     node: &'a Node,
     replica: &'a Rc<Replica>,
     remote: &Remote,

@@ -33,6 +33,7 @@ fn region_status(node: &Node, id: RegionId, name: String, state: Option<LinkStat
         incoming_writes: 0,
         waiting_tombstones: 0,
         filling_partitions: 0,
+        waits_for: None,
     };
     if state == Some(LinkState::Linked) {
         status.lag = lag(node, id);
@@ -71,6 +72,9 @@ fn count_backlog(node: &Node, status: &mut RegionStatus) {
             Some(link) => link.seen.count_lacking(&own),
             None => count_above(&own, &replica.frontier()),
         };
+        if let Some(postponed) = link.and_then(|link| link.postponed.as_ref()) {
+            status.waits_for = Some(node.region_name(postponed.third));
+        }
         let overdue = link.and_then(|link| link.missed.as_ref()).filter(|missed| missed.is_overdue);
         status.incoming_writes += overdue.map_or(0, |missed| own.count_lacking(&missed.seen));
         status.waiting_tombstones += if is_connected { 0 } else { replica.due().tombstones() };

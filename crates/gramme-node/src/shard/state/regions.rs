@@ -80,10 +80,14 @@ pub(crate) struct PartitionLink {
     pub(crate) digest: u64,
     /// What the region's homes have seen, if this home may rely on that for reclaiming.
     pub(crate) homes: Option<Report>,
-    /// The seen clock, the frontier and the digest of the closed incarnations in the last report.
+    /// These four are from the last [`gramme_wire::PartitionReport`].
     pub(crate) seen: Seen,
     pub(crate) frontier: Frontier,
+    pub(crate) behind: Vec<RegionId>,
     pub(crate) closed: u64,
+    /// The regions that the region had linked at that time.
+    pub(crate) linked: Vec<RegionId>,
+    pub(crate) postponed: Option<Postponed>,
     /// Which of the region's homes to ask first. It advances when a home cannot answer.
     pub(crate) turn: usize,
     /// [`crate::request::Contact::since`] at the time of the last report. If it differs, the link has been down since.
@@ -93,6 +97,15 @@ pub(crate) struct PartitionLink {
     pub(crate) backlog: Option<Seen>,
     /// When the oldest write was made whose push has failed, and the latest such write. Cleared once the region has pulled them.
     pub(crate) unpushed: Option<(Mono, Dot)>,
+}
+
+/// A verification that has covered this region's values, but not yet those of a third region.
+pub(crate) struct Postponed {
+    /// The home has the effects of all writes below this frontier, but may not count them as seen.
+    pub(crate) frontier: Frontier,
+    pub(crate) third: RegionId,
+    /// The earliest time for another attempt.
+    pub(crate) retry_at: Mono,
 }
 
 /// Writes that a region has reported, and that this home lacks.

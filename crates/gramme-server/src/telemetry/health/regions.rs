@@ -28,11 +28,12 @@ pub(super) fn overview(local: &Status, members: &[Member<'_>]) -> Vec<RegionOver
 fn assess(own: &Region, views: &[View<'_>], known: &[Region]) -> RegionOverview {
     let region = combine(own, views);
     let state = state(&region);
-    let mut problems: Vec<Problem> = state_problem(&region, &state).into_iter().collect();
+    let mut problems: Vec<Problem> = state_problem(&region, &state, known).into_iter().collect();
     if region.link == Link::Linked && region.reachable {
         problems.extend(nodes_without_contact(views));
         problems.extend(lag(&region).filter(|_| state == State::Up));
         problems.extend(clocks(&region));
+        problems.extend(region.waits_for.as_deref().map(waits_for));
         let is_reported = |third: &String| known.iter().any(|region| region.name == *third);
         problems.extend(
             region.third_regions.iter().filter(|third| !is_reported(third)).map(|third| third_region(third)),
@@ -58,6 +59,7 @@ fn combine(own: &Region, views: &[View<'_>]) -> Region {
         incoming_writes: sum(|view| view.incoming_writes),
         waiting_tombstones: sum(|view| view.waiting_tombstones),
         filling_partitions: sum(|view| view.filling_partitions),
+        waits_for: all().find_map(|view| view.waits_for.clone()),
         sent_bytes: sum(|view| view.sent_bytes),
         ..nearest.clone()
     }
@@ -77,8 +79,8 @@ fn state(region: &Region) -> State {
     }
 }
 
-fn state_problem(region: &Region, state: &State) -> Option<Problem> {
-    let name = &region.name;
+fn state_problem(region: &Region, state: &State, known: &[Region]) -> Option<Problem> {
+    let (name, parked) = (&region.name, known.iter().find(|other| other.link == Link::Parked));
     Some(match state {
         State::Up | State::Connecting | State::Unknown(_) => return None,
         State::Asking => problem("it asks to be linked", format!("gramme cluster region add {name}")),
@@ -116,7 +118,13 @@ fn state_problem(region: &Region, state: &State) -> Option<Problem> {
                 "it is still fetching {} from this region",
                 counted(region.outgoing_writes, "write", "writes")
             ),
-            "wait; if it is new, send no clients there yet",
+            match parked {
+                Some(parked) => format!(
+                    "gramme status there shows whether it waits for the parked region {}",
+                    parked.name
+                ),
+                None => "wait; if it is new, send no clients there yet".to_string(),
+            },
         ),
     })
 }
@@ -190,6 +198,13 @@ fn clocks(region: &Region) -> Option<Problem> {
     })
 }
 
+fn waits_for(third: &str) -> Problem {
+    problem(
+        format!("tombstones stay, because it has forgotten deletes that region {third} may have missed"),
+        format!("link {third} here and start all its nodes, or remove it"),
+    )
+}
+
 fn third_region(name: &str) -> Problem {
     problem(
         format!("it has linked region {name}, and this region has not"),
@@ -254,6 +269,7 @@ mod tests {
                 State::CatchingUp,
                 "5 writes from this region: wait; if it is new",
             ),
+            (json!({ "waits_for": "ap" }), State::Up, "region ap may have missed: link ap here"),
             (json!({ "lag_ms": 61_000 }), State::Up, "some writes have waited 1 min"),
             (json!({ "clock_ahead_ms": -151 }), State::Up, "about 151 ms behind"),
             (json!({ "third_regions": ["ap"] }), State::Up, "gramme cluster region add ap"),

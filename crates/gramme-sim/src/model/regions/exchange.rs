@@ -3,7 +3,7 @@
 use super::world::{HOMES, KEYS, REMOVAL, Store, World, neighbour, region_of};
 use crate::model::Invariant;
 use gramme_core::region::LinkState;
-use gramme_core::region::rules::{Report, doubtful, without_deleted};
+use gramme_core::region::rules::{Report, doubtful, third_regions_to_verify, without_deleted};
 use gramme_core::{Dot, Frontier, Record, Seen};
 use std::rc::Rc;
 
@@ -15,8 +15,16 @@ pub(super) enum Message {
     Session { to: usize, source: Store },
     /// What a home has durably seen, for its neighbour.
     Seen { to: usize, bases: Frontier },
-    /// What a region has seen, with the links that the reporting home has adopted.
-    Report { from: usize, to: usize, homes: Report, source: Store, links: Vec<Option<LinkState>> },
+    /// What a region has seen.
+    Report { from: usize, to: usize, homes: Report, forgotten: Forgotten },
+}
+
+/// The frontier of a home, the regions that it has linked, and those that may not have seen everything below that frontier.
+#[derive(Clone, Default)]
+pub(super) struct Forgotten {
+    frontier: Frontier,
+    linked: Vec<usize>,
+    behind: Vec<usize>,
 }
 
 /// A pull from another region that is in progress.
@@ -25,6 +33,8 @@ pub(super) struct Pull {
     /// The frontier against which the home has verified its values, and for each key the siblings that it has found to be deleted.
     verified: Frontier,
     deleted: [Vec<Dot>; KEYS],
+    /// Whether the values of a third region could not be verified.
+    is_partial: bool,
     /// What the source had when the session began, and what this home had seen.
     session: Option<(Store, Rc<Seen>)>,
 }
@@ -63,15 +73,12 @@ impl World<'_> {
                 Rc::make_mut(&mut self.homes[to].live.seen).join(&source.seen);
             }
             Message::Seen { to, bases } => self.homes[to].neighbour_has_seen = Some(bases),
-            Message::Report { from, to, homes, source, links } => {
+            Message::Report { from, to, homes, forgotten } => {
                 let home = &mut self.homes[to];
-                home.reported[region_of(from)] = (source.frontier, source.seen);
-                let is_known = |(theirs, ours): (&Option<LinkState>, &Option<LinkState>)| {
-                    *theirs != Some(LinkState::Linked) || ours.is_some()
-                };
-                if links.iter().zip(&home.adopted).all(is_known) {
+                if forgotten.linked.iter().all(|&region| home.adopted[region].is_some()) {
                     home.reports[region_of(from)] = Some(homes);
                 }
+                home.forgotten[region_of(from)] = forgotten;
             }
         }
     }
@@ -97,13 +104,27 @@ impl World<'_> {
 
     /// Sends the neighbour what a home has seen, or a home of another region what this region has seen.
     pub(super) fn report(&mut self, from: usize, to: usize) {
-        let (source, links) = (self.homes[from].durable.clone(), self.homes[from].adopted.clone());
+        let home = &self.homes[from];
         if to == neighbour(from) {
-            self.wire.push(Message::Seen { to, bases: source.seen.bases() });
+            self.wire.push(Message::Seen { to, bases: home.durable.seen.bases() });
         } else if self.are_connected(from, to) {
-            let homes = self.report_of_homes(from);
-            self.wire.push(Message::Report { from, to, homes, source, links });
+            let (frontier, current) = (home.durable.frontier.clone(), self.current_regions(from));
+            let linked = current.clone().filter(|&region| home.adopted[region] == Some(LinkState::Linked));
+            let behind = current.filter(|&region| !self.has_seen(from, region, &frontier)).collect();
+            let forgotten = Forgotten { frontier, linked: linked.collect(), behind };
+            self.wire.push(Message::Report { from, to, homes: self.report_of_homes(from), forgotten });
         }
+    }
+
+    /// The other regions that a home has linked or parked.
+    fn current_regions(&self, at: usize) -> impl Iterator<Item = usize> + Clone {
+        let adopted = &self.homes[at].adopted;
+        (0..adopted.len()).filter(move |&region| region != region_of(at) && adopted[region].is_some())
+    }
+
+    /// Whether a home knows that all homes of a region have seen everything below a frontier.
+    fn has_seen(&self, at: usize, region: usize, frontier: &Frontier) -> bool {
+        self.homes[at].reports[region].clone().unwrap_or_default().all.reaches(frontier)
     }
 
     fn are_connected(&self, one: usize, other: usize) -> bool {
@@ -131,13 +152,13 @@ impl World<'_> {
     }
 
     fn verify(&mut self, at: usize, from: usize) -> Option<Pull> {
-        let verified = self.homes[at].reported[region_of(from)].0.clone();
-        let mut deleted: [Vec<Dot>; KEYS] = Default::default();
+        let verified = self.homes[at].forgotten[region_of(from)].frontier.clone();
+        let (mut deleted, mut is_partial): ([Vec<Dot>; KEYS], _) = Default::default();
         if !self.are_connected(at, from) {
             return None;
         }
         if !self.homes[at].live.seen.bases().reaches(&verified) {
-            self.gather_values(at, from, &verified)?;
+            is_partial = !self.gather_values(at, from);
             for (key, deleted) in deleted.iter_mut().enumerate() {
                 let lacks =
                     |home: usize, dot: Dot| self.homes[home].durable.records[key].sibling(dot).is_none();
@@ -145,33 +166,36 @@ impl World<'_> {
                 deleted.retain(|&dot| lacks(from, dot) && lacks(neighbour(from), dot));
             }
         }
-        Some(Pull { from, verified, deleted, session: None })
+        Some(Pull { from, verified, deleted, is_partial, session: None })
     }
 
-    /// Fetches the values that only the neighbour has, or only a third region that has not seen everything below `frontier` either.
-    fn gather_values(&mut self, at: usize, from: usize, frontier: &Frontier) -> Option<()> {
+    /// Fetches the values that only the neighbour or a third region has. Returns whether it could reach all such regions.
+    fn gather_values(&mut self, at: usize, from: usize) -> bool {
         // The guarantee excludes copies that are delayed for as long as a region is parked.
         if self.has_parked {
             self.wire.clear();
             self.homes.iter_mut().for_each(|home| home.pull = None);
         }
         self.immediately(|world| world.pull_from_neighbour(at));
-        for third in (0..self.links.len()).filter(|&third| third != region_of(at) && third != region_of(from))
-        {
-            let home = &self.homes[at];
-            if home.adopted[third] == Some(LinkState::Linked)
-                && !home.reported[third].1.bases().reaches(frontier)
-                && !home.live.frontier.is_none()
-            {
-                self.are_connected(at, third * HOMES).then_some(())?;
-                let (source, seen) = (self.homes[third * HOMES].durable.clone(), home.live.seen.clone());
-                self.merge_news(at, &source, &seen, &Frontier::none());
+        let Forgotten { frontier, linked, behind } = &self.homes[at].forgotten[region_of(from)];
+        let mut thirds = third_regions_to_verify(
+            (region_of(at), region_of(from)),
+            self.current_regions(at),
+            linked,
+            behind,
+        );
+        thirds.retain(|&third| !self.has_seen(at, third, frontier));
+        for home in thirds.iter().flat_map(|third| third * HOMES..(third + 1) * HOMES) {
+            if !self.are_connected(at, home) {
+                return false;
             }
+            let (source, seen) = (self.homes[home].live.clone(), self.homes[at].live.seen.clone());
+            self.merge_news(at, &source, &seen, &Frontier::none());
         }
-        Some(())
+        true
     }
 
-    fn finish_pull(&mut self, at: usize, Pull { from, verified, deleted, session }: Pull) {
+    fn finish_pull(&mut self, at: usize, Pull { from, verified, deleted, is_partial, session }: Pull) {
         let Some((source, seen)) = session else { return };
         if !seen.bases().join(&verified).reaches(&source.frontier) {
             return;
@@ -199,7 +223,9 @@ impl World<'_> {
             self.tally.conflicts += 1;
             self.log(|| format!("home {at} removes {dots:?} of key {key}"));
         }
-        Rc::make_mut(&mut self.homes[at].live.seen).join(&source.seen);
+        let sigma = Seen::clone(&source.seen);
+        let sigma = if is_partial { sigma.above(&verified) } else { sigma };
+        Rc::make_mut(&mut self.homes[at].live.seen).join(&sigma);
         self.sync(at);
         self.tally.pulls += 1;
         self.log(|| format!("home {at} has pulled from home {from}"));

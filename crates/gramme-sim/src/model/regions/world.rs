@@ -1,6 +1,6 @@
 //! The state of a walk over regions, and the steps that concern one home: writes, merges, reclaiming and crashes.
 
-use super::exchange::{Message, Pull};
+use super::exchange::{Forgotten, Message, Pull};
 use crate::model::step::Broken;
 use crate::model::world::Past;
 pub(super) use crate::model::world::writer_of;
@@ -18,6 +18,7 @@ use std::rc::Rc;
 /// The homes of one region. Home h is in region h / 2.
 pub(super) const HOMES: usize = 2;
 pub(super) const KEYS: usize = 2;
+const REGIONS_MAX: usize = 4;
 const WRITES_MAX: usize = 200;
 /// The request id of a tombstone that no client wrote.
 pub(super) const REMOVAL: usize = 255;
@@ -56,9 +57,9 @@ pub(super) struct Home {
     /// The links in the layout that this home has adopted.
     pub(super) adopted: Vec<Option<LinkState>>,
     pub(super) neighbour_has_seen: Option<Frontier>,
-    /// For each region, the last report that this home may rely on, and the frontier and seen clock in the last report of all.
-    pub(super) reports: [Option<Report>; 3],
-    pub(super) reported: [(Frontier, Rc<Seen>); 3],
+    /// For each region, the last report that this home may rely on, and what the last report of all says about forgotten writes.
+    pub(super) reports: [Option<Report>; REGIONS_MAX],
+    pub(super) forgotten: [Forgotten; REGIONS_MAX],
     pub(super) pull: Option<Pull>,
     settling: Settling,
     /// For each key, the latest stamp of a tombstone that this home has removed.
