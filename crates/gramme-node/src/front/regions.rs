@@ -112,7 +112,9 @@ async fn serve(
             verify::answer(node, partition, &frontier, siblings).await
         }
         RegionRequest::Read { key, .. } if node.partition_of(&key) != partition => Err(Reason::Unsuitable),
-        RegionRequest::Read { key, min } => requests::answer_read(node, key, min, deadline).await,
+        RegionRequest::Read { key, min, needs_all_homes } => {
+            requests::answer_read(node, key, min, needs_all_homes, deadline).await
+        }
         RegionRequest::Run { expires_ms, run, .. } => Ok(commands::serve_run(node, *run, expires_ms).await),
         RegionRequest::Publish { messages } => Ok(commands::serve_publish(node, &messages)),
         RegionRequest::Ends => closing::ends_for_region(node, partition),

@@ -6,6 +6,8 @@
 //! for this very row. Writes that only the damaged row had are lost, but an acknowledged write is durable on W nodes, so its other copies
 //! remain.
 //!
+//! A write from another region may have reached only this home so far, which counts it as seen. So each linked region must reply too.
+//!
 //! If all other homes were declared lost and one of them has come back, the row is repaired from that one.
 //!
 //! If no other node has a replica, the row is not repaired, because an empty row would wrongly imply that the key does not exist. Reads
@@ -15,14 +17,15 @@ pub(crate) mod locate;
 
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
+use crate::shard::state::Source;
 use crate::shard::{Node, fetch};
 use crate::store::rows;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{MEND_RETRY_MS, REQUEST_MS};
 use gramme_core::reclaim::{Reply, fill};
-use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
-use gramme_wire::{PeerReply, PeerRequest};
+use gramme_core::{Clock, Frontier, Key, NodeId, PartitionId, Record, RegionId};
+use gramme_wire::{PeerReply, PeerRequest, RegionRequest};
 use std::time::Duration;
 
 /// Repairs damaged rows one at a time, forever. If a row cannot be repaired yet, pauses, and tries all other damaged rows before retrying
@@ -78,9 +81,27 @@ async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Opt
     } else {
         records.extend(read_from(node, partition, key, &homes, true).await?);
     }
+    for region in node.awaited_regions() {
+        records.push((read_from_region(node, region, partition, key).await?, Frontier::none()));
+    }
     let replies: Vec<Reply<'_>> =
         records.iter().map(|(record, frontier)| Reply { record, frontier }).collect();
     Some(fill(&replies, node.past_ms()).record)
+}
+
+/// Reads a key from all its homes in another region.
+async fn read_from_region(
+    node: &Node,
+    region: RegionId,
+    partition: PartitionId,
+    key: &Key,
+) -> Option<Record> {
+    let remote = node.remote_home(region, partition)?;
+    let request = RegionRequest::Read { key: key.clone(), min: Clock::default(), needs_all_homes: true };
+    let PeerReply::Read { record, .. } = node.ask_region(&remote, partition, request).await.ok()? else {
+        return None;
+    };
+    decode(node, Source::Region(remote), partition, key, record).await
 }
 
 /// Reads a key from its homes that were declared lost. Returns `None` if none of them replies from a complete replica.
@@ -111,14 +132,28 @@ async fn read_from(
             return None;
         };
         let PeerReply::Read { complete: is_complete, record, frontier } = reply else { return None };
-        let mut decoded = record.as_ref().map(decode_record).transpose().ok()?.unwrap_or_default();
-        if complete && !is_complete || decoded.siblings().iter().any(|sibling| !sibling.verifies()) {
+        if complete && !is_complete {
             return None;
         }
-        fetch::complete(node, from, partition, key, &mut decoded, &[], |_| true).await.ok()?;
-        all.push((decoded, frontier));
+        all.push((decode(node, from.into(), partition, key, record).await?, frontier));
     }
     Some(all)
+}
+
+/// Decodes the record in a reply, and fetches its large collections. Returns `None` if it is damaged too.
+async fn decode(
+    node: &Node,
+    from: Source,
+    partition: PartitionId,
+    key: &Key,
+    encoded: Option<Bytes>,
+) -> Option<Record> {
+    let mut record = encoded.as_ref().map(decode_record).transpose().ok()?.unwrap_or_default();
+    if record.siblings().iter().any(|sibling| !sibling.verifies()) {
+        return None;
+    }
+    fetch::complete(node, from, partition, key, &mut record, &[], |_| true).await.ok()?;
+    Some(record)
 }
 
 fn parse_row(row: &Bytes) -> Option<(PartitionId, Key)> {

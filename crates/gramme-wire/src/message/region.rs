@@ -70,10 +70,13 @@ pub enum RegionRequest {
         frontier: Frontier,
         siblings: Vec<(Key, Dot)>,
     },
-    /// A coordinator whose own region lacks what a client has already seen has the receiver read the key. The reply is `Read`.
+    /// A coordinator whose own region lacks what a client has already seen has the receiver read the key, and so does a home that
+    /// repairs a damaged row. The reply is `Read`.
     Read {
         key: Key,
         min: Clock,
+        /// Whether to wait for N replies, instead of the bucket's R.
+        needs_all_homes: bool,
     },
     /// A home asks which incarnations are closed.
     Ends,

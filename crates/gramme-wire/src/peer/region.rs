@@ -34,7 +34,7 @@ enums! {
         6 => PullMore { session, after },
         7 => Fetch { key, state, wanted },
         8 => Verify { frontier, siblings },
-        9 => Read { key, min },
+        9 => Read { key, min, needs_all_homes },
         10 => Ends,
         11 => Survey { about, regions },
         12 => Freeze { incarnation, set, regions },

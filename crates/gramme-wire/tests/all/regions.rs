@@ -64,7 +64,7 @@ fn requests() -> Vec<(&'static str, Body)> {
         ("pull_more", RegionRequest::PullMore { session: 400, after: key() }),
         ("fetch", RegionRequest::Fetch { key: key(), state: 400, wanted }),
         ("verify", RegionRequest::Verify { frontier: up_to(400), siblings: vec![(key(), DOT)] }),
-        ("read", RegionRequest::Read { key: key(), min }),
+        ("read", RegionRequest::Read { key: key(), min, needs_all_homes: true }),
         ("ends", RegionRequest::Ends),
         ("survey", RegionRequest::Survey { about: vec![DOT.incarnation], regions: regions.clone() }),
         ("freeze", RegionRequest::Freeze { incarnation: DOT.incarnation, set, regions }),

@@ -60,7 +60,7 @@ pub(super) async fn read_from(
     deadline: Mono,
 ) -> Result<(), Reason> {
     let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
-    let request = RegionRequest::Read { key: key.clone(), min };
+    let request = RegionRequest::Read { key: key.clone(), min, needs_all_homes: false };
     match node.ask_region_until(&remote, partition, request, deadline).await? {
         PeerReply::Read { record: Some(record), .. } => {
             push::store(node, &remote, Pulled { key: key.clone(), record }, &Frontier::none(), deadline).await
@@ -74,13 +74,15 @@ pub(crate) async fn answer_read(
     node: &Node,
     key: Key,
     min: Clock,
+    needs_all_homes: bool,
     deadline: Mono,
 ) -> Result<PeerReply, Reason> {
     let partition = node.partition_of(&key);
-    let with_min = Get { min: Some(Context { clock: min, ..Context::blind() }), ..Get::new(key.clone()) };
+    let get = Get { r: needs_all_homes.then_some(Level::All), ..Get::new(key.clone()) };
+    let with_min = Get { min: Some(Context { clock: min, ..Context::blind() }), ..get.clone() };
     let got = match coordinate::get(node, partition, with_min, deadline).await {
         Err(failure) if failure.reason == Reason::Stale => {
-            coordinate::get(node, partition, Get::new(key.clone()), deadline).await
+            coordinate::get(node, partition, get, deadline).await
         }
         result => result,
     };
