@@ -453,7 +453,7 @@ fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
         let count = outcome.counts.get(event).unwrap_or(&0);
         println!("  {event}: {count} times; allowed in a thousand runs: {per_thousand}");
     }
-    for failed in outcome.failed.iter().take(3) {
+    for failed in outcome.failed.iter().take(20) {
         let violation = &failed.violations[0];
         println!("  seed {}: {}: {}", failed.seed, violation.rule, violation.text);
         let (id, seed) = (scenario.id, failed.seed);

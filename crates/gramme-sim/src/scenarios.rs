@@ -134,7 +134,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 77] = [
+pub const ALL: [Scenario; 79] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -425,9 +425,11 @@ pub const ALL: [Scenario; 77] = [
     absent::FAULTS,
     absent::REDIS,
     regions::FAULTS,
+    regions::SMALL,
     regions::CUT,
     regions::LINK,
     regions::PARK,
+    regions::PARK_THREE,
     regions::SET_BACK,
     regions::LOST,
     regions::COMMANDS,

@@ -21,7 +21,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (place, key, record) in evidence.home_observations() {
         let ops = by_key.get(key).map(Vec::as_slice).unwrap_or_default();
-        violations.extend(resurrected(&place, record, ops, &dots));
+        violations.extend(resurrected(evidence, &place, record, ops, &dots));
     }
     violations.extend(evidence.history.puts.iter().filter_map(check_put_context));
     violations.extend(check_get_contexts(evidence));
@@ -29,6 +29,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 }
 
 fn resurrected(
+    evidence: &Evidence,
     place: &str,
     record: &Record,
     ops: &[&PutOp],
@@ -43,6 +44,7 @@ fn resurrected(
         let replaced = record
             .siblings()
             .iter()
+            .filter(|s| evidence.claims.forbids_return_of(s))
             .find(|s| s.request != op.request && op.sent.as_ref().is_some_and(|sent| sent.covers(s.dot)));
         if let Some(sibling) = replaced {
             let text = format!(

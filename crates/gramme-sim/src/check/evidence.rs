@@ -13,7 +13,7 @@ use gramme_core::codec::decode_record;
 use gramme_core::collection::rows::{Row, changed, filled};
 use gramme_core::gossip::{Entry, Name};
 use gramme_core::paxos::Decree;
-use gramme_core::record::Content;
+use gramme_core::record::{Content, Sibling};
 use gramme_core::seen::Seen;
 use gramme_core::{Dot, Incarnation, Key, Layout, LayoutHash, NodeId, PartitionId, Record, RequestId};
 use gramme_node::rows::{
@@ -106,6 +106,13 @@ pub struct Claims {
     pub keeps_request_ids: bool,
     /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
     pub healthy_until: u64,
+}
+
+impl Claims {
+    /// Whether a record may not show this sibling once it has been replaced. With regions, that holds only for values.
+    pub fn forbids_return_of(&self, sibling: &Sibling) -> bool {
+        !self.has_regions || sibling.content != Content::Tombstone
+    }
 }
 
 /// The contents of one disk.

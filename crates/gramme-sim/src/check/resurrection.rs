@@ -6,7 +6,7 @@
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::{Writes, replaced_by};
-use gramme_core::{Content, Key, Record, Sibling};
+use gramme_core::{Key, Record};
 
 pub const RULE: &str = "resurrection";
 
@@ -38,8 +38,7 @@ fn judge(
     key: &Key,
     record: &Record,
 ) -> Option<Violation> {
-    let counts = |sibling: &&Sibling| !evidence.claims.has_regions || sibling.content != Content::Tombstone;
-    for sibling in record.siblings().iter().filter(counts) {
+    for sibling in record.siblings().iter().filter(|sibling| evidence.claims.forbids_return_of(sibling)) {
         let replaced = |op: &&&_| {
             let op: &crate::check::history::PutOp = op;
             let at_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);

@@ -629,4 +629,4 @@ fn member(host: usize, options: &RunOptions) -> Member {
 /// The maximum size of one shard's hints, in bytes. No run reaches it.
 const HINT_BYTES_MAX: u64 = 1 << 30;
 /// The time in which regions audit each other. It is long enough that most runs converge without an audit.
-const REGION_AUDIT_MS: u64 = 200_000;
+const REGION_AUDIT_MS: u64 = 80_000;

@@ -68,7 +68,7 @@ impl Plan {
             Fault::ClockJump { host, .. } | Fault::Pause { host } | Fault::Slew { host, .. } => Some(host),
             _ => None,
         }));
-        wrong.len() <= 1 && self.knobs.hosts > 2
+        wrong.len() <= 1 && self.knobs.hosts / self.knobs.region_count() > 2
     }
 
     /// Finds false alarms: a node reports that it has lost data although no disk failed, or that a home has silently lost data although
@@ -156,7 +156,7 @@ impl Plan {
         violations.extend(self.false_alarms(&world));
         let (polls, events) = (world.polls(), world.events());
         let ring = if options.spares > 0 { POLLS_MAX } else { 0 };
-        // With regions, each shard looks for writes to push 50 times a second, and tombstones take a minute to go.
+        // With regions, tombstones take a minute to go, and some runs wait for an audit.
         let ring = ring + options.regions.map_or(0, |_| 4 * POLLS_MAX);
         let redis = options.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
         let cache = options.cache.as_ref().map_or(0, |cache| (cache.clients * cache.requests) as u64);

@@ -24,13 +24,28 @@ pub(super) const FAULTS: Scenario = Scenario {
     ..scenario(
         "regions-faults",
         "two or three regions under the faults and ring changes of an ordinary run",
-        |s| {
-            ordinary_faults(s);
-            if s.rng.chance(500) {
-                let (span, region) = (s.span(BEGIN_MS, s.length_ms, 9_000), s.rng.index(2));
-                cut_region(s, span, region);
-            }
-        },
+        ordinary_faults_and_cut,
+    )
+};
+
+/// A run takes a fraction of the time of one of [`FAULTS`], so a campaign can try many more orders of events.
+pub(super) const SMALL: Scenario = Scenario {
+    set: |options, rng| {
+        *options = RunOptions::draw(rng.draw());
+        let count = rng.pick(&[2, 2, 3]);
+        set_regions(options, rng, count);
+        (options.n, options.r, options.w) = (options.n.min(2), options.r.min(2), options.w.min(2));
+        (options.hosts, options.partitions, options.shards) = (2 * count, 2, 1);
+        (options.clients, options.think_ms, options.mix) = (3, 250, rng.pick(&[Mix::Ordinary, Mix::Churn]));
+        (options.fields_clients, options.counter_clients, options.loses_node) = (0, 0, false);
+        options.wall_offset_ms.truncate(options.hosts);
+        options.drift_ppm.truncate(options.hosts);
+    },
+    must_cover: &["region push confirmed", "region push dropped", "region pulled"],
+    ..scenario(
+        "regions-small",
+        "two or three regions of two nodes and two partitions, under the faults of an ordinary run",
+        ordinary_faults_and_cut,
     )
 };
 
@@ -100,6 +115,49 @@ pub(super) const PARK: Scenario = Scenario {
                 s.at(at, Fault::SilentLoss { host });
                 s.at(at + 1, Fault::Crash { host });
                 s.at(at + 500, Fault::Start { host });
+            }
+        },
+    )
+};
+
+pub(super) const PARK_THREE: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 3);
+        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 85_000, 600);
+        (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
+    },
+    // After the cut, only the first region has clients, so that the frontiers of the others stay behind.
+    shape: |options, clients| {
+        let is_kept =
+            |step: &Step| step.at_ms < 12_000 || step.at_ms < 24_000 && options.region_of(step.host) == 0;
+        clients.iter_mut().for_each(|steps| steps.retain(is_kept));
+    },
+    must_cover: &["region delete applied", "region check postponed"],
+    ..scenario(
+        "regions-park-three",
+        "three regions park each other, and two are linked again before the third",
+        |s| {
+            let third_is_back = s.rng.between(58_000, 72_000);
+            s.cut(12_000..52_000, |from, to| from % 3 + to % 3 == 1);
+            cut_region(s, 12_000..third_is_back, 2);
+            for own in 0..3 {
+                let others = || (0..3).filter(move |&region| region != own);
+                s.change(
+                    13_000,
+                    own,
+                    &others().map(|region| AdminCommand::ParkRegion { region }).collect::<Vec<_>>(),
+                );
+            }
+            let later = third_is_back + 9_000;
+            for (at, own, region) in [
+                (50_000, 0, 1),
+                (50_000, 1, 0),
+                (third_is_back, 1, 2),
+                (third_is_back, 2, 1),
+                (later, 0, 2),
+                (later, 2, 0),
+            ] {
+                s.change(at, own, &[AdminCommand::ReturnRegion { region }]);
             }
         },
     )
@@ -202,6 +260,14 @@ fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
     options.wall_offset_ms.truncate(options.hosts);
     options.drift_ppm.truncate(options.hosts);
     options.grow_machines(rng);
+}
+
+fn ordinary_faults_and_cut(s: &mut Script) {
+    ordinary_faults(s);
+    if s.rng.chance(500) {
+        let (span, region) = (s.span(BEGIN_MS, s.length_ms, 9_000), s.rng.index(2));
+        cut_region(s, span, region);
+    }
 }
 
 fn hosts_of(s: &Script, region: usize) -> Vec<usize> {

@@ -10,7 +10,7 @@ use crate::world::timer::Sleep;
 use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::region::LinkState;
-use gramme_core::{Dot, Incarnation, Key, Layout, Record, RegionId, Seen};
+use gramme_core::{Dot, Incarnation, Key, Layout, Record, RegionId, Seen, Sibling};
 use gramme_node::request::{Call, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +55,8 @@ impl Course<'_> {
             remaining.into_iter().map(|text| Violation::new(RULE, text)).collect();
         self.history.borrow_mut().converged_at = self.world.now();
         let dumps: Vec<Vec<Dump>> = regions.iter().map(Course::dumps).collect();
+        // The reads may repair a damaged row that has kept the regions from converging.
+        let must_converge = self.claims().converged;
         let unread: Vec<_> = regions.iter().map(Course::read_settled).collect();
         let settings: Vec<_> = regions.iter().map(|region| region.asker().settings()).collect();
         if settings
@@ -73,6 +75,7 @@ impl Course<'_> {
         let (mut last, mut by_region): (Option<Evidence>, _) = (None, Vec::new());
         for ((region, dumps), unread) in regions.iter().zip(dumps).zip(unread).rev() {
             let history = last.take().map_or_else(|| self.history.take(), |evidence| evidence.history);
+            let claims = Claims { converged: must_converge, ..region.region_claims() };
             let evidence = Evidence {
                 unread,
                 keys_with_ttl: self.keys_with_ttl(&history, &dumps),
@@ -83,13 +86,12 @@ impl Course<'_> {
                     lost: self.lost().into_iter().map(node_id).collect(),
                     changes_n: false,
                 },
-                ..Evidence::new(region.layout(), history, dumps, region.region_claims())
+                ..Evidence::new(region.layout(), history, dumps, claims)
             };
             by_region.push(check::across_regions(&evidence));
             last = Some(evidence);
         }
         // If a row vanishes from the home that another region pulls from, that region lacks it until the next scrub and audit.
-        let must_converge = self.claims().converged;
         let counts = |violation: &&Violation| must_converge || !survives_somewhere(violation, &by_region);
         violations.extend(by_region.iter().flatten().filter(counts).cloned());
         facts.region_violations = Some(violations);
@@ -153,7 +155,7 @@ fn region_differences(regions: &[Course<'_>]) -> Vec<String> {
         found.extend(
             dumps.iter().any(is_busy).then(|| format!("a disk of region {} is still busy", region.region)),
         );
-        values.extend(claims.converged.then(|| stored_values(&dumps, are_clocks_right)));
+        values.extend(claims.converged.then(|| stored_values(&dumps, are_clocks_right || !claims.buries)));
         seen.extend(claims.clocks.then(|| seen_writes(&dumps)));
     }
     if let Some([one, other]) = seen.array_windows().find(|[one, other]| one != other) {
@@ -179,17 +181,22 @@ fn seen_writes(dumps: &[Dump]) -> BTreeSet<(Incarnation, (u64, u64))> {
     rows.flat_map(|(incarnation, row)| row.ranges().iter().map(move |&range| (incarnation, range))).collect()
 }
 
-/// Returns the dots of the values that a region's homes have, by key. A region whose clocks disagree keeps values that the others have
-/// removed as expired, so those that can expire count only if all clocks are right.
-fn stored_values(dumps: &[Dump], are_clocks_right: bool) -> BTreeMap<Key, BTreeSet<Dot>> {
+/// Returns the dots of the values that a region's homes have, and of the tombstones that hide them, by key. A region whose clocks disagree
+/// keeps values that the others have removed as expired, so those that can expire count only with `includes_expiring`.
+fn stored_values(dumps: &[Dump], includes_expiring: bool) -> BTreeMap<Key, BTreeSet<Dot>> {
     let mut values: BTreeMap<Key, BTreeSet<Dot>> = BTreeMap::new();
     let records = dumps.iter().flat_map(|dump| &dump.data);
     let siblings = |(key, record): (&Key, &Record)| {
         let live = record
             .siblings()
             .iter()
-            .filter(|sibling| !sibling.is_dead(0) && (are_clocks_right || sibling.ttl_ms == 0));
-        live.map(|sibling| (key.clone(), sibling.dot)).collect::<Vec<_>>()
+            .filter(|sibling| !sibling.is_dead(0) && (includes_expiring || sibling.ttl_ms == 0));
+        let latest = live.clone().map(|sibling| sibling.stamp).max().filter(|_| key.bucket() == LWW);
+        let hides =
+            |sibling: &&Sibling| sibling.is_dead(0) && latest.is_some_and(|latest| sibling.stamp >= latest);
+        live.chain(record.siblings().iter().filter(hides))
+            .map(|sibling| (key.clone(), sibling.dot))
+            .collect::<Vec<_>>()
     };
     records.flat_map(siblings).for_each(|(key, dot)| _ = values.entry(key).or_default().insert(dot));
     values
