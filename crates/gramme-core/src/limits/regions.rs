@@ -22,6 +22,8 @@ pub const REGION_REQUEST_MS: u64 = 5000;
 pub const REGION_TRANSIT_MS: u64 = 2000;
 /// How often a home compares a partition with each other region, in milliseconds.
 pub const REGION_COMPARE_MS: u64 = 5000;
+/// [`REGION_COMPARE_MS`] at a node that evicts, and so needs the memory of its tombstones.
+pub const REGION_COMPARE_URGENT_MS: u64 = 400;
 /// How long a coordinator collects writes before it pushes them to other regions, in milliseconds.
 pub const PUSH_MS: u64 = 20;
 /// A push ends with the record that makes it larger than this many bytes.

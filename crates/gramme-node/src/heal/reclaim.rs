@@ -56,7 +56,7 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Whether the node needs the memory of its tombstones for new keys.
-fn is_urgent(node: &Node) -> bool {
+pub(super) fn is_urgent(node: &Node) -> bool {
     let has_tombstones = |home: &Rc<Replica>| home.with_lru(|lru| lru.tombstones() > 0) == Some(true);
     node.0.eviction.is_enabled()
         && caches::is_near_target(&node.0.env.memory())

@@ -11,7 +11,7 @@ use crate::shard::Node;
 use crate::shard::state::{Missed, PartitionLink, Remote};
 use crate::store::disk;
 use futures_util::future::join_all;
-use gramme_core::limits::REGION_COMPARE_MS;
+use gramme_core::limits::{REGION_COMPARE_MS, REGION_COMPARE_URGENT_MS};
 use gramme_core::{NodeId, PartitionId, RegionId, Seen};
 use gramme_wire::{PartitionReport, PeerReply, Reason, RegionReply, RegionRequest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,8 @@ pub(crate) async fn run_loop(node: Node) {
         join_all(regions.iter().map(|&region| compare_with(&node, region, round))).await;
         regions.iter().for_each(|&region| want_missed(&node, region));
         pull::start_wanted(&node);
-        let pause_ms = REGION_COMPARE_MS * 3 / 4 + node.0.env.random() % (REGION_COMPARE_MS / 2);
+        let usual_ms = if reclaim::is_urgent(&node) { REGION_COMPARE_URGENT_MS } else { REGION_COMPARE_MS };
+        let pause_ms = usual_ms * 3 / 4 + node.0.env.random() % (usual_ms / 2);
         let has_new =
             || node.connected_regions().iter().any(|region| !regions.contains(region)).then_some(());
         let until = node.0.env.now() + Duration::from_millis(pause_ms);
