@@ -20,6 +20,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
+REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
 
 def parts(first, scale):
@@ -63,7 +64,9 @@ def parts(first, scale):
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
         "caches": [build, ["scripts/caches.py"]],
-        "regions": [build, ["scripts/region-faults.py", "--rounds", runs(200)]],
+        "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],
+        "regions": [build, ["scripts/region-faults.py", "--rounds", runs(30)]]
+        + [["target/release/gramme", "chaos", "--rounds", runs(200), *REGION_CHAOS.split()]],
         "libraries": [build, ["scripts/works-with/run"]],
     }
 

@@ -23,6 +23,7 @@ ROUNDS = [
     "kill 3, kill 4, kill 5, -, start 3, start 4, start 5",
     "pause B, -, cut, -, resume B, restore",
     "cut, restore, cut, restore, -, kill B, start B",
+    "cut, kill 3, start 3, -, kill 4, start 4, -, restore, kill 5, start 5",
 ]
 PAUSE_S = 2
 

@@ -16,6 +16,7 @@ mod foreground;
 mod load;
 mod proxy;
 mod redis;
+mod regions;
 mod report;
 mod ring;
 mod run;
@@ -28,6 +29,7 @@ use crate::support::nodes::runtime;
 use crate::support::output::remark;
 use clap::{Args, ValueEnum};
 use faults::{Fault, Times};
+use regions::Topology;
 use report::Round;
 use run::Run;
 use std::path::{Path, PathBuf};
@@ -39,10 +41,10 @@ use verdict::Grade;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
+    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --faults ocean,kill,wipe    two regions\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
 )]
 pub(crate) struct Chaos {
-    /// The initial number of nodes [default: 5, 3 for ring, 9 for direct]
+    /// The initial number of nodes [default: 5, 3 for ring, 9 for direct, 3 in each region for ocean]
     #[arg(long, value_parser = clap::value_parser!(u16).range(3..=9))]
     nodes: Option<u16>,
     /// The number of rounds; each injects the next of the faults
@@ -138,6 +140,11 @@ impl Chaos {
                 "the redis workload supports only the ring scenario: leave out --workload",
             ));
         }
+        if self.has_regions() && (self.scenario.is_some() || self.workload == Workload::Redis) {
+            return Err(Failure::usage(
+                "the fault ocean supports only rounds of HTTP clients: leave out --scenario and --workload",
+            ));
+        }
         let dir = match &self.dir {
             Some(dir) => dir.clone(),
             None => std::env::temp_dir().join(format!("gramme-chaos-{}", std::process::id())),
@@ -152,7 +159,7 @@ impl Chaos {
 
     async fn rounds(&self, dir: &Path) -> Result<Grade, Failure> {
         let later = if self.scenario == Some(Scenario::Ring) { ring::JOINING } else { 0 };
-        let mut cluster = TestCluster::start(dir, self.port, self.members().into(), later).await?;
+        let mut cluster = TestCluster::start(dir, self.port, self.topology(), later).await?;
         let timeout = Duration::from_secs(self.settle_secs);
         let grade = match self.scenario {
             None if self.workload == Workload::Redis => redis::with_faults(&mut cluster, self).await,
@@ -178,11 +185,11 @@ impl Chaos {
         let times = self.times();
         for number in 0..self.rounds {
             let fault = self.faults[usize::from(number) % self.faults.len()];
-            let mut plan = faults::draw(fault, cluster.members().len(), &mut run.rng);
+            let mut plan = faults::draw(fault, cluster.topology, &mut run.rng);
             let mut round =
                 Round { description: plan.description.clone(), fault: fault.as_str(), ..Round::default() };
             plan.prepare(cluster).await?;
-            let load = run.begin(&cluster.urls())?;
+            let load = run.begin(&cluster.urls_by_region())?;
             sleep(plan.lead(self.quarter(), &times)).await;
             let started = plan.inject(cluster, &times).await;
             sleep(self.quarter()).await;
@@ -193,14 +200,22 @@ impl Chaos {
         run.end(cluster).await
     }
 
-    /// Returns how many nodes the run begins with.
-    fn members(&self) -> u16 {
+    fn has_regions(&self) -> bool {
+        self.faults.contains(&Fault::Ocean)
+    }
+
+    /// Returns the nodes that the run begins with.
+    fn topology(&self) -> Topology {
         let usual = match self.scenario {
+            None if self.has_regions() => NODES_PER_REGION,
             Some(Scenario::Ring) => ring::MEMBERS,
             Some(Scenario::Direct) => direct::MEMBERS,
             _ => NODES,
         };
-        self.nodes.unwrap_or(usual)
+        Topology {
+            regions: if self.has_regions() { 2 } else { 1 },
+            nodes_per_region: self.nodes.unwrap_or(usual).into(),
+        }
     }
 
     /// Returns a quarter of the time for which the clients of a round work.
@@ -222,5 +237,6 @@ fn failure_with_logs(message: &str, dir: &Path) -> Failure {
 }
 
 const NODES: u16 = 5;
+const NODES_PER_REGION: u16 = 3;
 const CATCH_UP_WRITES: u32 = 100_000;
 const DELETES: u32 = 10_000;

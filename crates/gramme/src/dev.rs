@@ -15,7 +15,7 @@ mod link;
 mod membership;
 pub(crate) mod process;
 pub(crate) mod ready;
-mod regions;
+pub(crate) mod regions;
 mod supervisor;
 
 use crate::support::failure::Failure;

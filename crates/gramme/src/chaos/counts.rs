@@ -40,6 +40,10 @@ impl Counts {
         is_acknowledged
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.0.keys().copied()
+    }
+
     pub(super) fn extend(&mut self, others: Counts) {
         for (key, more) in others.0 {
             let additions = self.0.entry(key).or_default();

@@ -1,6 +1,7 @@
 //! The faults of a run. They are injected one at a time, into one node or into some links.
 
 use super::proxy::Link;
+use super::regions::Topology;
 use super::test_cluster::{TestCluster, copy_dir, remove_dir};
 use crate::support::failure::Failure;
 use clap::ValueEnum;
@@ -24,6 +25,8 @@ pub(super) enum Fault {
     Wipe,
     /// Kill a node, put an old copy of its directory in place, start it again
     OldCopy,
+    /// Cut the link between two regions, in both directions or in one. With this fault, the run has two regions, 100 ms apart
+    Ocean,
 }
 
 impl Fault {
@@ -35,6 +38,7 @@ impl Fault {
             Fault::Slow => "slow",
             Fault::Wipe => "wipe",
             Fault::OldCopy => "old-copy",
+            Fault::Ocean => "ocean",
         }
     }
 }
@@ -63,7 +67,8 @@ pub(super) struct Plan {
 }
 
 /// Chooses the node and the links for a fault of this kind.
-pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
+pub(super) fn draw(fault: Fault, topology: Topology, rng: &mut Rng) -> Plan {
+    let nodes = topology.nodes();
     let node = rng.usize(..nodes);
     let others = || (0..nodes).filter(move |other| *other != node);
     let other = (node + 1 + rng.usize(..nodes - 1)) % nodes;
@@ -79,6 +84,15 @@ pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
             let links = others().flat_map(|other| both(node, other, late)).collect();
             (links, format!("{} ms on all links of node {node}", SLOW.as_millis()))
         }
+        Fault::Ocean => match rng.u32(..3) {
+            0 => (topology.ocean(Link::Blocked), "regions cut apart".to_string()),
+            1 => (topology.ocean(Link::Refused), "regions refuse each other".to_string()),
+            _ => {
+                let mut links = topology.ocean(Link::Blocked);
+                links.retain(|&((from, _), _)| topology.region_of(from) == topology.region_of(node));
+                (links, format!("the region of node {node} receives, sends nothing"))
+            }
+        },
         Fault::Cut => match rng.u32(..5) {
             0 => (
                 others().flat_map(|other| both(node, other, Link::Blocked)).collect(),
@@ -163,7 +177,7 @@ impl Plan {
                 cluster.signal(node, Signal::CONT);
                 Ok(None)
             }
-            Fault::Cut | Fault::Slow => {
+            Fault::Cut | Fault::Slow | Fault::Ocean => {
                 cluster.network.set(self.cut.iter().copied());
                 sleep(times.hold).await;
                 cluster.network.heal();

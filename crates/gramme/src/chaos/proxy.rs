@@ -37,12 +37,15 @@ type Links = BTreeMap<(usize, usize), Link>;
 
 pub(super) struct Network {
     links: watch::Sender<Links>,
+    /// The links that are not open even without a fault.
+    usual: Links,
 }
 
 impl Network {
-    /// Returns a network in which all links are open, and which does not listen yet.
-    pub(super) fn new() -> Network {
-        Network { links: watch::channel(Links::new()).0 }
+    /// Returns a network in which all links but these are open, and which does not listen yet.
+    pub(super) fn new(usual: impl IntoIterator<Item = ((usize, usize), Link)>) -> Network {
+        let usual: Links = usual.into_iter().collect();
+        Network { links: watch::channel(usual.clone()).0, usual }
     }
 
     /// Listens at `address`, and forwards connections to `upstream`, where the node itself listens.
@@ -71,9 +74,9 @@ impl Network {
         self.links.send_modify(|links| links.extend(changed));
     }
 
-    /// Opens all links.
+    /// Ends all faults.
     pub(super) fn heal(&self) {
-        self.links.send_modify(Links::clear);
+        self.links.send_replace(self.usual.clone());
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
     run.recover(cluster).await?;
     run.healthy_phase(&nodes, options.quarter() * 2).await?;
     for fault in options.faults.iter().cycle().take(options.rounds.into()) {
-        let mut plan = faults::draw(*fault, nodes.len(), &mut rng);
+        let mut plan = faults::draw(*fault, cluster.topology, &mut rng);
         plan.prepare(cluster).await?;
         let clients = run.start_clients(&nodes);
         sleep(plan.lead(options.quarter(), &times)).await;

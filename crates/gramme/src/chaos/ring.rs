@@ -70,7 +70,7 @@ async fn round(
     run: &mut Run<'_>,
     resize: Resize,
 ) -> Result<(), Failure> {
-    let load = run.begin(&cluster.urls())?;
+    let load = run.begin(&cluster.urls_by_region())?;
     sleep(options.quarter()).await;
     let changed = change(cluster, options, &resize, Kills::OneInEachTransfer).await?;
     sleep(options.quarter()).await;

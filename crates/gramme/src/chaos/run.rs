@@ -60,12 +60,14 @@ impl Run<'_> {
         }
     }
 
-    /// Starts the clients of a round, which send their requests to the nodes at `urls`.
-    pub(super) fn begin(&self, urls: &[String]) -> Result<Load, Failure> {
+    /// Starts the clients of a round, which send their requests to the nodes of one region each.
+    pub(super) fn begin(&self, regions: &[Vec<String>]) -> Result<Load, Failure> {
         let keys = Keys { round: self.rounds.len() as u32, cold: self.options.cold_keys };
         self.shared.set_stop(false);
         let mut running = Vec::new();
         for client in 0..self.options.clients {
+            // Each region gets clients of both classes.
+            let urls = &regions[client as usize / 2 % regions.len()];
             let worker = Worker::new(client, urls, keys, self.options.seed, self.shared.clone())?;
             running.push(tokio::task::spawn_local(worker.work()));
         }
@@ -85,9 +87,9 @@ impl Run<'_> {
         // This includes the keys of earlier rounds. No client has used them since, so only the cluster itself can
         // repair them.
         let all_rounds_keys: Vec<Key> =
-            self.history.final_states.keys().copied().chain(all.iter().copied()).collect();
+            self.history.final_states.keys().chain(&all).copied().chain(counts.keys()).collect();
         let timeout = Duration::from_secs(self.options.settle_secs);
-        round.settled(&settle::settle(cluster, &client, &all_rounds_keys, timeout).await);
+        round.settled(&settle::settle(cluster, &client, &all_rounds_keys, timeout).await?);
         // Clocks may differ slightly, and a late retry of a write restarts its TTL.
         tokio::time::sleep(Duration::from_secs(2 * TTL_SECONDS)).await;
         history.final_states = settle::read_all(&client, &all).await?;

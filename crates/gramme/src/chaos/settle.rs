@@ -13,7 +13,7 @@ use gramme_api::repair::Repair;
 use gramme_api::ring::{Home, HomeReply, Placement};
 use gramme_api::status::{Health, Standing, Status};
 use gramme_check::{FinalState, Key};
-use gramme_client::{Client, Error};
+use gramme_client::{Client, Error, Options};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -38,7 +38,9 @@ pub(super) async fn settle(
     client: &Client,
     keys: &[Key],
     timeout: Duration,
-) -> Settled {
+) -> Result<Settled, Failure> {
+    let connect = |urls: &Vec<String>| Client::without_asking(urls, Options::default());
+    let regions = cluster.urls_by_region().iter().map(connect).collect::<Result<Vec<_>, _>>()?;
     let begun = Instant::now();
     let mut differ = keys.to_vec();
     let mut converged = None;
@@ -46,7 +48,7 @@ pub(super) async fn settle(
     loop {
         let mut problems = reported_problems(cluster, client).await;
         if problems.is_empty() && converged.is_none() {
-            differ = differing(client, &differ).await;
+            differ = differing(&regions, &differ).await;
             converged = differ.is_empty().then(|| begun.elapsed());
         }
         if converged.is_some() {
@@ -59,9 +61,9 @@ pub(super) async fn settle(
         let healthy = (converged.is_some() && problems.is_empty()).then(|| begun.elapsed());
         if healthy.is_some() || begun.elapsed() >= timeout {
             if converged.is_none() {
-                differ = differing(client, &differ).await;
+                differ = differing(&regions, &differ).await;
             }
-            return Settled { converged, healthy, problems, differ };
+            return Ok(Settled { converged, healthy, problems, differ });
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -96,7 +98,7 @@ pub(super) async fn reported_problems(cluster: &TestCluster, client: &Client) ->
     let Responses { nodes, silent, .. } = Responses::<Status>::parse(client.statuses().await);
     let mut problems: Vec<String> =
         silent.iter().map(|(node, _)| format!("{node} does not answer")).collect();
-    for Status { node, store, members, .. } in &nodes {
+    for Status { node, store, members, regions, .. } in &nodes {
         let name = &node.name;
         if node.standing != Standing::Continuous {
             problems.push(format!("{name} is {}", node.standing));
@@ -105,6 +107,9 @@ pub(super) async fn reported_problems(cluster: &TestCluster, client: &Client) ->
             problems.push(format!("{name} holds {} hints", node.hints));
         }
         problems.extend(store.broken.as_ref().map(|error| format!("{name}: {error}")));
+        for region in regions.iter().filter(|region| !region.reachable || region.incoming_writes > 0) {
+            problems.push(format!("{name} is not in sync with region {}", region.name));
+        }
         // Count only members that are down, because a suspect one may still have all its data.
         for member in members.iter().filter(|member| member.health == Health::Down) {
             problems.push(format!("{name} thinks {} is down", member.name));
@@ -118,13 +123,13 @@ pub(super) async fn reported_problems(cluster: &TestCluster, client: &Client) ->
 }
 
 /// Returns the keys whose homes have different versions. It inspects the homes directly, which causes no read repair.
-async fn differing(client: &Client, keys: &[Key]) -> Vec<Key> {
+async fn differing(regions: &[Client], keys: &[Key]) -> Vec<Key> {
     let parts = keys.chunks(keys.len().div_ceil(CONCURRENCY).max(1)).map(|part| {
-        let (client, part) = (client.clone(), part.to_vec());
+        let (regions, part) = (regions.to_vec(), part.to_vec());
         let task = async move {
             let mut differing = Vec::new();
             for key in part {
-                if !homes_agree(&client, key).await {
+                if !homes_agree(&regions, key).await {
                     differing.push(key);
                 }
             }
@@ -144,11 +149,13 @@ async fn differing(client: &Client, keys: &[Key]) -> Vec<Key> {
     differing
 }
 
-async fn homes_agree(client: &Client, key: Key) -> bool {
-    let (bucket, name) = place(key);
-    let Ok(ring) = client.ring(bucket, name.as_bytes()).await else { return false };
-    let Ok(placement) = parse::<Placement>(&ring) else { return false };
-    let distinct: BTreeSet<Option<Vec<String>>> = placement.homes.iter().map(versions).collect();
+async fn homes_agree(regions: &[Client], key: Key) -> bool {
+    let ((bucket, name), mut distinct) = (place(key), BTreeSet::new());
+    for client in regions {
+        let Ok(ring) = client.ring(bucket, name.as_bytes()).await else { return false };
+        let Ok(placement) = parse::<Placement>(&ring) else { return false };
+        distinct.extend(placement.homes.iter().map(versions));
+    }
     distinct.len() == 1 && !distinct.contains(&None)
 }
 

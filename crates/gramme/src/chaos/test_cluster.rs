@@ -4,13 +4,13 @@
 //! ephemeral range, so that a restarted node finds its ports free. Nodes that join later get their directories at the beginning, but the
 //! cluster does not know them until they start.
 
-use super::proxy::Network;
-use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
+use super::proxy::{Link, Network};
+use super::regions::{self, Topology};
+use crate::cluster::{SETTINGS_FILE, random_node_id};
 use crate::dev::process::{LOG, Process, last_words};
 use crate::dev::ready::ready_or_joining;
 use crate::support::failure::Failure;
-use gramme_core::{Layout, Member, NodeId};
-use gramme_server::cluster_file::ClusterFile;
+use gramme_core::{Member, NodeId};
 use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -27,6 +27,7 @@ pub(super) struct TestCluster {
     nodes: Vec<Option<(Process, Child)>>,
     /// The nodes that belong to the cluster, up or down.
     members: BTreeSet<usize>,
+    pub(super) topology: Topology,
     pub(super) network: Network,
 }
 
@@ -36,30 +37,28 @@ impl TestCluster {
     pub(super) async fn start(
         dir: &Path,
         port: Option<u16>,
-        nodes: usize,
+        topology: Topology,
         later: usize,
     ) -> Result<TestCluster, Failure> {
-        let total = nodes + later;
+        let (nodes, total) = (topology.nodes(), topology.nodes() + later);
         let port = port.map_or_else(|| free_ports(total), |port| check_ports(port, total))?;
         fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
         if fs::read_dir(dir).is_ok_and(|mut inside| inside.next().is_some()) {
             return Err(Failure::failed(format!("{} is not empty: choose another --dir", dir.display())));
         }
         let members = (0..total).map(|node| member(port, node)).collect::<Result<Vec<_>, _>>()?;
-        let seeds: Vec<&str> = members[..nodes].iter().map(|member| &*member.address).collect();
-        let layout = Layout::first(members[..nodes].to_vec(), nodes.min(COPIES), PARTITIONS)
-            .map_err(|bad| Failure::failed(format!("these nodes form no cluster: {bad}")))?;
-        let file = ClusterFile::create(layout)
-            .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
-        file.write(&dir.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
-        let network = Network::new();
+        topology.write_cluster_files(dir, &members)?;
+        let network = Network::new(topology.ocean(Link::Late(regions::DELAY)));
         let numbers: Arc<BTreeMap<NodeId, usize>> =
             Arc::new(members.iter().enumerate().map(|(at, member)| (member.id, at)).collect());
         for (node, member) in members.iter().enumerate() {
             let node_dir = dir.join(&member.name);
             fs::create_dir_all(&node_dir).map_err(|e| Failure::io("cannot make", &node_dir, &e))?;
             let path = node_dir.join(SETTINGS_FILE);
-            fs::write(&path, settings(port, node, member, &seeds))
+            let region = topology.region_of(node);
+            let seeds: Vec<&str> =
+                members[topology.nodes_of(region)].iter().map(|seed| &*seed.address).collect();
+            fs::write(&path, settings(port, node, member, &regions::cluster_file(region), &seeds))
                 .map_err(|e| Failure::io("cannot write", &path, &e))?;
             network.listen(node, &member.address, address(port, node, PEER), numbers.clone()).await?;
         }
@@ -68,6 +67,7 @@ impl TestCluster {
             port,
             nodes: (0..total).map(|_| None).collect(),
             members: (0..nodes).collect(),
+            topology,
             network,
         };
         (0..nodes).try_for_each(|node| cluster.launch(node))?;
@@ -85,6 +85,15 @@ impl TestCluster {
     /// Returns the HTTP addresses of these nodes.
     pub(super) fn urls(&self) -> Vec<String> {
         self.members.iter().map(|node| self.url(*node)).collect()
+    }
+
+    /// Returns the HTTP addresses of each region's nodes.
+    pub(super) fn urls_by_region(&self) -> Vec<Vec<String>> {
+        let urls = |region| {
+            let nodes = self.members.iter().filter(|&&node| self.topology.region_of(node) == region);
+            nodes.map(|&node| self.url(node)).collect()
+        };
+        (0..self.topology.regions).map(urls).collect()
     }
 
     /// Returns the HTTP address of a node.
@@ -274,11 +283,11 @@ fn member(port: u16, node: usize) -> Result<Member, Failure> {
     })
 }
 
-fn settings(port: u16, node: usize, member: &Member, seeds: &[&str]) -> String {
+fn settings(port: u16, node: usize, member: &Member, cluster_file: &str, seeds: &[&str]) -> String {
     format!(
         "# Node {node} of a chaos run; its peers reach it through the fault proxy at {proxy}.\n\n\
          [node]\nid = \"{id}\"\nname = \"{name}\"\nzone = \"{zone}\"\n\n\
-         [cluster]\nfile = \"../{CLUSTER_FILE}\"\nseeds = \"{seeds}\"\n\n\
+         [cluster]\nfile = \"../{cluster_file}\"\nseeds = \"{seeds}\"\n\n\
          [storage]\ndata_dir = \"data\"\n\n\
          [listen]\nhttp = \"{http}\"\nresp = \"{resp}\"\npeer = \"{peer}\"\nadvertise = \"{proxy}\"\n\n\
          [server]\nshards = 1\n",
@@ -321,10 +330,6 @@ fn free_ports(nodes: usize) -> Result<u16, Failure> {
         })
 }
 
-/// The number of partitions. It is small, so that the processes, which share one machine, spend their time on requests rather than on
-/// background work.
-const PARTITIONS: usize = 64;
-const COPIES: usize = 3;
 const HTTP: usize = 0;
 const RESP: usize = 1;
 const PEER: usize = 2;

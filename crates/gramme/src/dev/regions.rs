@@ -67,7 +67,7 @@ pub(super) fn check(names: &[String], nodes: u16) -> Result<(), Failure> {
 }
 
 /// Returns the first layout of the region at `index`, linked with all others. `layouts` has one layout for each name.
-pub(super) fn linked_layout(names: &[String], layouts: &[Layout], index: usize) -> Result<Layout, Failure> {
+pub(crate) fn linked_layout(names: &[String], layouts: &[Layout], index: usize) -> Result<Layout, Failure> {
     let mut others = names.iter().zip(layouts).filter(|(name, _)| **name != names[index]);
     let regions = others
         .try_fold(Regions::default(), |regions, (name, first)| {
