@@ -14,6 +14,8 @@ use std::time::Duration;
 pub(super) struct Follow {
     /// The committed layouts, in order.
     versions: Vec<LayoutNumber>,
+    /// The hash of the last of them.
+    hash: String,
     steps: Steps,
 }
 
@@ -21,7 +23,8 @@ impl Follow {
     /// Starts tracking a change. With `quiet`, nothing is printed.
     pub(super) fn begin(committed: &Committed, quiet: bool) -> Follow {
         let versions = committed.layouts.iter().map(|layout| layout.number).collect();
-        Follow { versions, steps: Steps::begin(PROGRESS_MAX, quiet) }
+        let hash = committed.layouts.last().map(|layout| layout.hash.clone()).unwrap_or_default();
+        Follow { versions, hash, steps: Steps::begin(PROGRESS_MAX, quiet) }
     }
 
     /// Waits until all members read from the last layout, and the removed nodes have handed over their data.
@@ -29,7 +32,7 @@ impl Follow {
         let mut silent_polls = 0;
         loop {
             let (layouts, transfers) = tokio::join!(client.layouts(), fetch_transfers(client));
-            let layouts = Responses::<Layouts>::parse(layouts).nodes;
+            let layouts = without_other_regions(Responses::<Layouts>::parse(layouts).nodes, &self.hash);
             let is_done = is_done(&layouts, self.versions.last().copied().unwrap_or_default());
             let (busy, silent) = leaving(&layouts);
             silent_polls = if is_done && busy.is_empty() { silent_polls + 1 } else { 0 };
@@ -80,6 +83,17 @@ impl Completion {
     }
 }
 
+/// Drops the members of other clusters, which the command may have been given too. `hash` is that of the committed layout.
+fn without_other_regions(mut layouts: Vec<Layouts>, hash: &str) -> Vec<Layouts> {
+    let informed = layouts.iter().filter(|layout| layout.head.hash == hash);
+    let own: BTreeSet<String> =
+        informed.flat_map(|layout| &layout.progress).map(|entry| entry.address.node.clone()).collect();
+    layouts.retain(|layout| {
+        own.is_empty() || own.contains(&layout.node) || layout.head.hash == hash || !layout.is_member
+    });
+    layouts
+}
+
 /// Returns the removed nodes that are still handing over data: those that respond, and those that do not.
 fn leaving(layouts: &[Layouts]) -> (Vec<String>, Vec<String>) {
     let members = layouts.iter().filter(|layout| layout.is_member);
@@ -88,12 +102,16 @@ fn leaving(layouts: &[Layouts]) -> (Vec<String>, Vec<String>) {
     all.into_iter().partition(|name| layouts.iter().any(|layout| layout.name == *name))
 }
 
-/// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node.
+/// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node. If no member
+/// responds, it is enough that a removed node has handed over everything.
 pub(crate) fn is_done(layouts: &[Layouts], last: LayoutNumber) -> bool {
     let is_settled =
         |layout: &Layouts| !layout.changing && layout.waiting == 0 && layout.reads.number >= last;
     let mut members = layouts.iter().filter(|layout| layout.is_member).peekable();
-    members.peek().is_some() && members.all(is_settled)
+    match members.peek() {
+        Some(_) => members.all(is_settled),
+        None => layouts.iter().any(|layout| layout.is_gone),
+    }
 }
 
 /// Returns the combined progress of all members, from 0 to [`PROGRESS_MAX`]. Receiving data is nearly all of the work.
@@ -173,6 +191,15 @@ mod tests {
         assert!(is_done(&[done, guest.clone()], decree(6)), "a node that is no member is not waited for");
         assert!(!is_done(&[guest], decree(6)));
         assert!(!is_done(&[], decree(6)), "nobody answers");
+    }
+
+    #[test]
+    fn the_wait_ends_if_only_a_removed_node_is_known_or_nodes_of_another_region_too() {
+        let removed = fixture(&json!({ "name": "n1", "is_member": false, "is_gone": true }));
+        assert!(is_done(&[removed], decree(6)));
+        let mut own = member("a", 6, 6, 6, false);
+        own.head.hash = "6f".to_string();
+        assert!(is_done(&without_other_regions(vec![own, member("eu", 1, 1, 1, false)], "6f"), decree(6)));
     }
 
     #[test]
