@@ -127,6 +127,14 @@ fn commands_in_names_this_region_after_its_first_node_has_left() {
 }
 
 #[test]
+fn commands_in_needs_the_mode_too_if_no_client_has_selected_the_database() {
+    let cluster = Local::start_regions(1);
+    wait_for(&["exit status: 0"], || run(cluster.port, "bucket set redis-db-1 mode=lww commands_in=us"));
+    let refusal = run(cluster.port, "bucket set redis-db-2 commands_in=us");
+    assert!(refusal.contains("set mode=lww too"), "{refusal}");
+}
+
+#[test]
 fn a_client_that_moves_reads_its_own_write_or_is_refused() {
     let cluster = Local::start_regions(1);
     let write = |value| {
