@@ -84,7 +84,7 @@ def measure_link(linked: Local) -> None:
     print(f"write with regions=1: p50 {confirmed['writes']['p50_us'] / 1000:.0f} ms, {confirmed['failed']} failed")
     linked.order("bucket", "set", "default", "regions=0")
 
-    time.sleep(70)  # until the last reports have crossed
+    time.sleep(180)  # until the frontiers have stopped moving
     before = sent_bytes(linked.nodes[:3])
     time.sleep(20)
     print(f"idle link, each way: {(sent_bytes(linked.nodes[:3]) - before) / 20:.0f} bytes a second")
