@@ -39,7 +39,8 @@ impl Course<'_> {
             let pushing = is_pushing.then(|| "the regions still push records to each other".to_string());
             region_differences(&regions).into_iter().chain(pushing).collect::<Vec<_>>()
         };
-        self.advance(began + POLL_MS);
+        // If damage may keep the seen clocks apart, nothing shows when the pulls are done.
+        self.advance(began + if self.claims().clocks { POLL_MS } else { PULLS_DONE_MS });
         let mut remaining = differences();
         while !remaining.is_empty()
             && self.now_ms() < began + CONVERGE_MS
@@ -204,5 +205,7 @@ fn stored_values(dumps: &[Dump], includes_expiring: bool) -> BTreeMap<Key, BTree
 
 /// When the first region is made to run all commands.
 const COMMANDS_IN_MS: u64 = 1_000;
+/// Enough time for the second home of a partition to pull in place of the first.
+const PULLS_DONE_MS: u64 = 90_000;
 const PUSHED: &str = "region push confirmed";
 const RULE: &str = "regions";
