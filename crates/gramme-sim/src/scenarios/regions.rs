@@ -123,13 +123,14 @@ pub(super) const PARK: Scenario = Scenario {
 pub(super) const PARK_THREE: Scenario = Scenario {
     set: |options, rng| {
         set_regions(options, rng, 3);
-        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 85_000, 600);
+        (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 105_000, 600);
         (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
     },
-    // After the cut, only the first region has clients, so that the frontiers of the others stay behind.
+    // Only the first region writes near the cut, so the third has seen everything below the frontier of the second.
     shape: |options, clients| {
-        let is_kept =
-            |step: &Step| step.at_ms < 12_000 || step.at_ms < 24_000 && options.region_of(step.host) == 0;
+        let is_kept = |step: &Step| {
+            step.at_ms < 9_000 || (19_000..34_000).contains(&step.at_ms) && options.region_of(step.host) == 0
+        };
         clients.iter_mut().for_each(|steps| steps.retain(is_kept));
     },
     must_cover: &["region delete applied", "region check postponed"],
@@ -137,21 +138,25 @@ pub(super) const PARK_THREE: Scenario = Scenario {
         "regions-park-three",
         "three regions park each other, and two are linked again before the third",
         |s| {
-            let third_is_back = s.rng.between(58_000, 72_000);
-            s.cut(12_000..52_000, |from, to| from % 3 + to % 3 == 1);
-            cut_region(s, 12_000..third_is_back, 2);
+            // The third region is most dangerous before the second has advanced its frontier.
+            let latest = s.rng.pick(&[68_000, 68_000, 82_000]);
+            let third_is_back = s.rng.between(64_000, latest);
+            // The second region is cut off first, so it never has some of the values that the third keeps and the first deletes.
+            s.cut(18_000..62_000, |from, to| from % 3 + to % 3 == 1);
+            s.cut(18_000..third_is_back, |from, to| from % 3 + to % 3 == 3);
+            s.cut(24_000..third_is_back, |from, to| from % 3 + to % 3 == 2 && from % 3 != 1);
             for own in 0..3 {
                 let others = || (0..3).filter(move |&region| region != own);
                 s.change(
-                    13_000,
+                    25_000,
                     own,
                     &others().map(|region| AdminCommand::ParkRegion { region }).collect::<Vec<_>>(),
                 );
             }
-            let later = third_is_back + 9_000;
+            let later = third_is_back + 16_000;
             for (at, own, region) in [
-                (50_000, 0, 1),
-                (50_000, 1, 0),
+                (60_000, 0, 1),
+                (60_000, 1, 0),
                 (third_is_back, 1, 2),
                 (third_is_back, 2, 1),
                 (later, 0, 2),
