@@ -53,6 +53,8 @@ pub struct Settling {
 impl Settling {
     /// `all` is what all homes have seen now, and `any` the most that any one has seen. Returns an earlier `all` once its wait is over.
     pub fn settle(&mut self, all: Frontier, any: Frontier) -> Option<Frontier> {
+        // A write that only one home had seen may be lost with its disk. The wait for it would never end, so a new one begins.
+        self.waiting.take_if(|(_, any_then)| !any.is_full() && !any.reaches(any_then));
         match &self.waiting {
             // A full frontier omits incarnations, so `all` might never reach `any_then`. In that case, do not wait.
             Some((_, any_then)) if !any.is_full() && !all.reaches(any_then) => None,

@@ -485,3 +485,11 @@ fn strip_equivalence() {
         }
     }
 }
+
+#[test]
+fn the_frontier_does_not_wait_for_a_write_that_was_lost_with_its_only_disk() {
+    let (mut settling, survived) = (Settling::default(), frontier(&[(1, 4)]));
+    assert_eq!(settling.settle(survived.clone(), frontier(&[(1, 5)])), None);
+    assert_eq!(settling.settle(survived.clone(), survived.clone()), None, "the wait begins again");
+    assert_eq!(settling.settle(survived.clone(), survived.clone()), Some(survived));
+}
