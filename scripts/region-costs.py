@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Measures what regions cost: latency, lag, traffic, catching up after a cut, replacing a node during one, and filling a new region.
-Values have 1,000 bytes, and compression is off. Half of the requests are writes.
+Values have 1,000 bytes by default, and compression is off. Half of the requests are writes.
 
 GRAMME names the program to measure: target/release/gramme if not set.
 """
@@ -25,12 +25,12 @@ POOL = ThreadPoolExecutor()
 KEYS, VALUE_BYTES, RATE = 20_000, 1000, 2000
 
 
-def bench(cluster: Local, url: str, options: str) -> Report:
-    return dict(json.loads(cluster.order("bench", "--node", url, "--size", str(VALUE_BYTES), "--json", *options.split())))
+def bench(cluster: Local, url: str, options: str, size: int = VALUE_BYTES) -> Report:
+    return dict(json.loads(cluster.order("bench", "--node", url, "--size", str(size), "--json", *options.split())))
 
 
-def write_keys(cluster: Local, url: str, count: int) -> None:
-    bench(cluster, url, f"--keys {count} --seconds 1 --reads 100 --rate 10")
+def write_keys(cluster: Local, url: str, count: int, size: int = VALUE_BYTES) -> None:
+    bench(cluster, url, f"--keys {count} --seconds 1 --reads 100 --rate 10", size)
 
 
 def start_load(cluster: Local, urls: list[str], seconds: int, rate: int = RATE) -> list[Future[Report]]:
@@ -129,9 +129,10 @@ def measure_catch_up(writes: int, rate: int) -> None:
 @contextlib.contextmanager
 def new_region(old: Local, port: int) -> Iterator[list[subprocess.Popen[bytes]]]:
     member = '[[node]]\nname = "e{0}"\naddress = "127.0.0.1:{1}"\nhttp = "127.0.0.1:{2}"\n'
-    (old.directory / "eu.toml").write_text("".join(member.format(n, port + 10 * n + 2, port + 10 * n) for n in range(3)))
-    old.order("cluster", "init", "--nodes", "eu.toml", "--region", "eu", "--of", "us=gramme-dev", "--out", "eu")
-    servers = [start_server(old, node) for node in range(3)]
+    (old.directory / "eu.toml").write_text("".join(member.format(n, port + 10 * n + 2, port + 10 * n) for n in range(old.size)))
+    copies = str(min(old.size, 3))
+    old.order("cluster", "init", "--nodes", "eu.toml", "--n", copies, "--region", "eu", "--of", "us=gramme-dev", "--out", "eu")
+    servers = [start_server(old, node) for node in range(old.size)]
     try:
         yield servers
     finally:
@@ -145,22 +146,22 @@ def start_server(old: Local, node: int) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, cwd=old.directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def measure_fill(keys: int, port: int) -> None:
-    with Local() as old, new_region(old, port) as servers:
-        write_keys(old, old.nodes[0], keys)
+def measure_fill(keys: int, size: int, nodes: int, port: int) -> None:
+    with Local(nodes) as old, new_region(old, port) as servers:
+        write_keys(old, old.nodes[0], keys, size)
         wait_until("eu asks to be linked", lambda: "asking" in fetch(f"{old.nodes[0]}/v1/cluster/status"))
         old.order("cluster", "region", "add", "eu")
         old.order("cluster", "commit", old.plan(), "--wait")
         began = time.monotonic()
         for third in [1, 2]:
-            least = keys * VALUE_BYTES * third / 3
+            least = keys * size * third / 3
             wait_until("data arrives", lambda: sent_bytes(old.nodes) > least, 3600)  # noqa: B023 (called at once)
             for node, server in enumerate(servers):
                 server.kill()
                 server.wait()
                 servers[node] = start_server(old, node)
-        wait_until("eu is filled", lambda: is_level(old.nodes[:1]) and sent_bytes(old.nodes) > keys * VALUE_BYTES, 3600)
-        traffic = sent_bytes(old.nodes) / (keys * VALUE_BYTES)
+        wait_until("eu is filled", lambda: is_level(old.nodes[:1]) and sent_bytes(old.nodes) > keys * size, 3600)
+        traffic = sent_bytes(old.nodes) / (keys * size)
         print(f"new region, {keys} keys, killed twice: {time.monotonic() - began:.0f} s, {traffic:.2f} times the values' bytes")
 
 
@@ -184,6 +185,8 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=RATE // 10, help="requests a second in each region, while one catches up")
     parser.add_argument("--missed", type=int, default=600_000, help="how many writes a region misses during the cut")
     parser.add_argument("--keys", type=int, default=500_000, help="how many keys a new region fetches")
+    parser.add_argument("--size", type=int, default=VALUE_BYTES, help="the bytes of each value that it fetches")
+    parser.add_argument("--nodes", type=int, default=3, help="how many nodes each region has while a new one fills")
     parser.add_argument("--port", type=int, default=22_000, help="the first of 300 free ports")
     options = parser.parse_args()
     os.environ["GRAMME_REGIONS__COMPRESS"] = "false"  # the values of `gramme bench` are all alike
@@ -192,7 +195,7 @@ def main() -> None:
     elif options.part == "catch-up":
         measure_catch_up(options.missed, options.rate)
     else:
-        measure_fill(options.keys, options.port)
+        measure_fill(options.keys, options.size, options.nodes, options.port)
 
 
 if __name__ == "__main__":
