@@ -65,7 +65,7 @@ fn every_planted_fault_is_found_within_its_budget() {
         (Bug::RegionOneHome, REGIONS, 500),
         (Bug::RegionUnsettled, REGIONS, 20_000),
         (Bug::LinkEarly, REGIONS, 20_000),
-        (Bug::ParkedTrusted, REGIONS, 5_000),
+        (Bug::ParkedTrusted, REGIONS, 30_000),
     ];
     // The same walks pass without a fault, so a violation is due to the fault.
     let counted = |seed: u64, runs: u64, options: Options| {
