@@ -2,10 +2,9 @@
 
 use super::proxy::Link;
 use crate::cluster::CLUSTER_FILE;
-use crate::dev::regions::linked_layout;
+use crate::dev::regions::write_cluster_files;
 use crate::support::failure::Failure;
 use gramme_core::{Layout, Member};
-use gramme_server::cluster_file::ClusterFile;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -51,14 +50,8 @@ impl Topology {
             .map_err(|bad| Failure::failed(format!("these nodes form no cluster: {bad}")))
         };
         let layouts = (0..self.regions).map(first_layout).collect::<Result<Vec<_>, _>>()?;
-        let (names, mut secret) = (NAMES.map(str::to_string), None);
-        for region in 0..self.regions {
-            let mut file = ClusterFile::create(linked_layout(&names[..self.regions], &layouts, region)?)
-                .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
-            file.secret = *secret.get_or_insert(file.secret);
-            file.write(&dir.join(cluster_file(region))).map_err(|e| Failure::failed(e.to_string()))?;
-        }
-        Ok(())
+        let names = NAMES.map(str::to_string);
+        write_cluster_files(&names[..self.regions], &layouts, |region| dir.join(cluster_file(region)))
     }
 }
 

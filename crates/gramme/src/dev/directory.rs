@@ -304,14 +304,9 @@ fn populate(dir: &Path, spec: &ClusterSpec) -> Result<(), Failure> {
         })
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| Failure::failed(format!("these nodes form no cluster: {error}")))?;
-    let mut secret = None;
-    for index in 0..layouts.len() {
-        let mut file = ClusterFile::create(regions::linked_layout(&spec.regions, &layouts, index)?)
-            .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
-        file.secret = *secret.get_or_insert(file.secret);
-        file.write(&dir.join(spec.cluster_file(index * per_region)))
-            .map_err(|e| Failure::failed(e.to_string()))?;
-    }
+    regions::write_cluster_files(&spec.regions, &layouts, |index| {
+        dir.join(spec.cluster_file(index * per_region))
+    })?;
     for (node, member) in members.iter().enumerate() {
         let node_dir = dir.join(&member.name);
         fs::create_dir_all(&node_dir).map_err(|e| Failure::io("cannot make", &node_dir, &e))?;

@@ -8,6 +8,8 @@ use crate::support::failure::Failure;
 use gramme_core::Layout;
 use gramme_core::limits::REGIONS_MAX;
 use gramme_core::region::{BadRegion, Regions, check_name};
+use gramme_server::cluster_file::ClusterFile;
+use std::path::PathBuf;
 
 impl ClusterSpec {
     /// Returns the name of a node's region, or `None` if the cluster has no regions.
@@ -66,8 +68,24 @@ pub(super) fn check(names: &[String], nodes: u16) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Writes a cluster file for each of these first layouts, to `path` of its index. The regions are linked, and share a secret.
+pub(crate) fn write_cluster_files(
+    names: &[String],
+    layouts: &[Layout],
+    path: impl Fn(usize) -> PathBuf,
+) -> Result<(), Failure> {
+    let mut secret = None;
+    for index in 0..layouts.len() {
+        let mut file = ClusterFile::create(linked_layout(names, layouts, index)?)
+            .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
+        file.secret = *secret.get_or_insert(file.secret);
+        file.write(&path(index)).map_err(|e| Failure::failed(e.to_string()))?;
+    }
+    Ok(())
+}
+
 /// Returns the first layout of the region at `index`, linked with all others. `layouts` has one layout for each name.
-pub(crate) fn linked_layout(names: &[String], layouts: &[Layout], index: usize) -> Result<Layout, Failure> {
+fn linked_layout(names: &[String], layouts: &[Layout], index: usize) -> Result<Layout, Failure> {
     let mut others = names.iter().zip(layouts).filter(|(name, _)| **name != names[index]);
     let regions = others
         .try_fold(Regions::default(), |regions, (name, first)| {
