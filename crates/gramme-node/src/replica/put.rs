@@ -198,7 +198,7 @@ impl Replica {
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
         let (sent, context) = (Sent::new(&stored, local), self.context_after(&saw, &record, dot));
         let (element_bytes, siblings) = (stored.element_bytes(), record.siblings().len());
-        let is_old = |sibling: &Sibling| sibling.dot != dot && self.frontier().covers(sibling.dot);
+        let is_old = |sibling: &Sibling| sibling.dot != dot && self.reclaim.covers(sibling.dot);
         let has_old_sibling = record.siblings().iter().any(is_old);
         Ok(Minted {
             dot,

@@ -120,15 +120,17 @@ fn note_differences(link: &mut PartitionLink, own: &Seen, has_reconnected: bool)
     }
     link.backlog.take_if(|backlog| link.seen.contains(backlog));
     link.missed.take_if(|missed| own.contains(&missed.seen));
-    let seen = match &link.postponed {
-        Some(postponed) => link.seen.clone().above(&postponed.frontier),
-        None => link.seen.clone(),
-    };
-    let count = own.count_lacking(&seen);
+    let above_postponed =
+        link.postponed.as_ref().map(|postponed| link.seen.clone().above(&postponed.frontier));
+    let seen = above_postponed.as_ref().unwrap_or(&link.seen);
+    let count = own.count_lacking(seen);
     match &mut link.missed {
         Some(missed) => missed.is_overdue = true,
         None if count == 0 => {}
-        None => link.missed = Some(Missed { seen, is_overdue: has_reconnected, count, stalled_rounds: 0 }),
+        None => {
+            link.missed =
+                Some(Missed { seen: seen.clone(), is_overdue: has_reconnected, count, stalled_rounds: 0 })
+        }
     }
 }
 
