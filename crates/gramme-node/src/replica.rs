@@ -60,6 +60,7 @@ pub(crate) use watched::{AuditState, Footprint};
 
 use crate::data_state::{DataState, HomeCopy, Verification};
 use crate::env::Env;
+use crate::live::Live;
 use crate::probe::Probe;
 use crate::replica::hint_store::HintUsage;
 use crate::store::large::changed_elements;
@@ -106,6 +107,8 @@ pub(crate) struct Replica {
     role: Role,
     /// Whether no other node is a home of the partition.
     pub(crate) alone: Cell<bool>,
+    /// Whether the cluster has ever been linked with a region.
+    has_regions: Cell<bool>,
     incarnation: Cell<Incarnation>,
     counter: Cell<u64>,
     seen: RefCell<Seen>,
@@ -148,6 +151,7 @@ impl Replica {
         let born = hlc.borrow_mut().next(env.time_ms()).0;
         Replica {
             alone: Cell::new(false),
+            has_regions: Cell::new(false),
             incarnation: Cell::default(),
             counter: Cell::new(0),
             seen: RefCell::default(),
@@ -169,6 +173,12 @@ impl Replica {
             partition,
             role,
         }
+    }
+
+    /// Notes what a home needs to know about the layouts.
+    pub(crate) fn follow_layouts(&self, live: &Live) {
+        self.alone.set(live.reads().homes(self.partition) == [self.node]);
+        self.has_regions.set(!live.newest().regions().is_empty());
     }
 
     /// Replaces the replica's incarnation with a new random one, and starts its counter of writes at 0.

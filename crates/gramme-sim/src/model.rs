@@ -144,6 +144,7 @@ pub enum Invariant {
 pub struct Violation {
     pub seed: u64,
     pub steps: usize,
+    pub options: Options,
     pub invariant: Invariant,
     /// A description that names the key, the write and the node.
     pub detail: String,
@@ -151,10 +152,19 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Violation { seed, steps, options, invariant, detail } = self;
+        let Options { silent_loss, calm, counts, sets, regions } = *options;
+        let all = [
+            (silent_loss, " --silent"),
+            (calm, " --calm"),
+            (counts, " --counts"),
+            (sets, " --sets"),
+            (regions, " --regions"),
+        ];
+        let flags: String = all.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
         write!(
             f,
-            "{:?} broken: {} (seed {}, {} steps; again: gramme-sim walk --runs 1 --first-seed {} --steps {} --trace)",
-            self.invariant, self.detail, self.seed, self.steps, self.seed, self.steps
+            "{invariant:?} broken: {detail} (again: gramme-sim walk{flags} --runs 1 --first-seed {seed} --steps {steps} --trace)"
         )
     }
 }

@@ -14,6 +14,7 @@
 use crate::codec::Writer;
 use crate::frontier::{Frontier, write_frontier};
 use crate::id::{Dot, RegionId};
+use crate::limits::CLOCK_INTERVALS_MAX;
 use crate::reclaim::{furthest, stable};
 use crate::record::{Content, Record, Sibling};
 use alloc::collections::BTreeSet;
@@ -66,6 +67,15 @@ pub fn third_regions_to_verify<R: Ord + Copy>(
 ) -> BTreeSet<R> {
     let not_awaited = current.into_iter().filter(|region| !linked.contains(region));
     not_awaited.chain(behind.iter().copied()).filter(|&region| region != own && region != source).collect()
+}
+
+/// Whether a changed record's clock may be [pruned](crate::reclaim::strip_clock) in a cluster with regions: not while it keeps a sibling
+/// below the frontier. A region that has missed that sibling counts it as seen once it merges the record, and may then verify nothing. So
+/// the clock must still cover the values that the sibling replaced.
+pub fn may_prune(record: &Record, frontier: &Frontier) -> bool {
+    // Otherwise a sibling that stays forever could make the key unwritable.
+    let is_huge = record.clock.intervals().len() > CLOCK_INTERVALS_MAX / 16;
+    is_huge || !record.siblings().iter().any(|sibling| frontier.covers(sibling.dot))
 }
 
 /// Returns the siblings of a record that a region with this frontier may have deleted or overwritten, and then forgotten. A record of

@@ -5,7 +5,7 @@ use crate::common::{Replica, dot, tombstone, values};
 use crate::rings::member;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::Change;
-use gramme_core::region::rules::{Report, doubtful, without_deleted};
+use gramme_core::region::rules::{Report, doubtful, may_prune, without_deleted};
 use gramme_core::region::{BadRegion, LinkState, Region, Regions};
 use gramme_core::{Context, Frontier, Incarnation, Layout, RegionId};
 
@@ -82,4 +82,14 @@ fn a_value_that_another_region_has_deleted_is_removed_and_stays_removed() {
     let without_both = remove(&[dot(1, 1), dot(1, 2)]).expect("the record has them");
     assert_eq!(without_both.siblings().iter().map(|sibling| sibling.dot).collect::<Vec<_>>(), [dot(2, 1)]);
     assert!(doubtful(&without_both, &up_to(2)).is_empty() && remove(&[dot(1, 3)]).is_none());
+}
+
+#[test]
+fn a_clock_is_not_pruned_while_its_record_keeps_an_old_sibling() {
+    let mut home = Replica::new(1);
+    home.put(&Context::blind(), "old");
+    home.put(&Context::blind(), "concurrent");
+    assert!(!may_prune(&home.record, &up_to(1)));
+    home.put(&Context::from_record(&home.record, None), "merged");
+    assert!(may_prune(&home.record, &up_to(2)));
 }

@@ -14,6 +14,7 @@ use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::counter::RUNS_KEPT;
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
+use gramme_core::region::rules::may_prune;
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
 use gramme_storage::EngineError;
 use std::cell::RefCell;
@@ -136,7 +137,11 @@ impl Replica {
         if runs <= CLOCK_INTERVALS_KEPT || self.must_keep_all() {
             return after;
         }
-        let after = strip_clock(after, before, &self.reclaim.frontier.borrow(), CLOCK_INTERVALS_KEPT);
+        let frontier = self.reclaim.frontier.borrow();
+        if self.has_regions.get() && !may_prune(&after, &frontier) {
+            return after;
+        }
+        let after = strip_clock(after, before, &frontier, CLOCK_INTERVALS_KEPT);
         if after.clock.intervals().len() < runs {
             self.env.probe(Probe::Stripped);
         }

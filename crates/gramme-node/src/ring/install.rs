@@ -109,9 +109,7 @@ fn switch_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>
         node.0.trees.unwatch(partition);
         node.0.former_homes.borrow_mut().insert(partition, Rc::new(FormerHome::new(replica)));
     }
-    for (partition, replica) in node.homes() {
-        replica.alone.set(live.reads().homes(partition) == [me]);
-    }
+    node.homes().iter().for_each(|(_, replica)| replica.follow_layouts(&live));
     let known = live.members().iter().filter_map(|&id| live.member(id));
     node.0.detector.borrow_mut().set_members(known.filter(|member| member.id != me));
     (added, removed.len())

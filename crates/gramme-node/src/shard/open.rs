@@ -62,7 +62,7 @@ impl Node {
                 continue;
             }
             trees.watch(&env, partition).await?;
-            home.alone.set(live.reads().homes(partition) == [options.id]);
+            home.follow_layouts(&live);
             // The homes of the first layout have nothing to pull: there is no data yet.
             let is_first =
                 stored_ring.is_at_first_layout(&options) && live.reads().is_home(partition, options.id);

@@ -14,7 +14,7 @@ mod exchange;
 mod world;
 
 use super::step::Broken;
-use super::{Invariant, Tally, Violation};
+use super::{Invariant, Options, Tally, Violation};
 use crate::model::check::ensure;
 use gramme_core::region::LinkState;
 use std::collections::BTreeSet;
@@ -28,7 +28,13 @@ pub(super) fn walk(seed: u64, steps: usize, trace: Option<&mut Vec<String>>) -> 
     world.settle();
     match world.broken.take().map_or_else(|| (0..KEYS).try_for_each(|key| world.check(key)), Err) {
         Ok(()) => Ok(world.tally),
-        Err((invariant, detail)) => Err(Violation { seed, steps, invariant, detail }),
+        Err((invariant, detail)) => Err(Violation {
+            seed,
+            steps,
+            options: Options { regions: true, ..Options::default() },
+            invariant,
+            detail,
+        }),
     }
 }
 

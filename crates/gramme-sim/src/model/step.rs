@@ -40,7 +40,7 @@ pub(super) fn walk(
     }
     match world.broken {
         None => Ok(world.tally),
-        Some((invariant, detail)) => Err(Violation { seed, steps, invariant, detail }),
+        Some((invariant, detail)) => Err(Violation { seed, steps, options, invariant, detail }),
     }
 }
 

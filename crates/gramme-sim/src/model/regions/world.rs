@@ -9,7 +9,7 @@ use crate::world::rng::Rng;
 use gramme_core::reclaim::{Admission, Reply, Settling, admit, fill, reclaimable, strip_clock};
 use gramme_core::record::checksum;
 use gramme_core::region::LinkState;
-use gramme_core::region::rules::Report;
+use gramme_core::region::rules::{Report, may_prune};
 use gramme_core::{
     Content, Context, Dot, Frontier, Incarnation, NodeId, Record, RequestId, Seen, Sibling, Stamp,
 };
@@ -211,7 +211,8 @@ impl<'a> World<'a> {
     pub(super) fn store(&mut self, at: usize, key: usize, record: Record) {
         let live = &mut self.homes[at].live;
         let span = record.clock.span();
-        live.records[key] = Rc::new(strip_clock(record, &live.records[key], &live.frontier, 0));
+        let intervals_max = if may_prune(&record, &live.frontier) { 0 } else { usize::MAX };
+        live.records[key] = Rc::new(strip_clock(record, &live.records[key], &live.frontier, intervals_max));
         self.tally.stripped += u64::from(live.records[key].clock.span() < span);
     }
 
