@@ -27,7 +27,8 @@ mod watch;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
 pub(crate) use fast_path::{
-    BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, put as fast_put, timeout_loop,
+    BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, put as fast_put, restore_batch,
+    timeout_loop,
 };
 pub(crate) use list::list;
 pub(crate) use locate::locate;

@@ -25,11 +25,14 @@ pub const REGION_COMPARE_MS: u64 = 5000;
 /// [`REGION_COMPARE_MS`] at a node that evicts, and so needs the memory of its tombstones.
 pub const REGION_COMPARE_URGENT_MS: u64 = 400;
 /// How long a coordinator collects writes before it pushes them to other regions, in milliseconds.
-pub const PUSH_MS: u64 = 20;
+pub const PUSH_MS: u64 = 50;
 /// A push ends with the record that makes it larger than this many bytes.
 pub const PUSH_BYTES_MAX: usize = 256 << 10;
-/// How many bytes of pushes from one shard to one region may be unconfirmed. Further writes are left to anti-entropy.
-pub const PUSHES_UNCONFIRMED_BYTES_MAX: usize = 16 << 20;
+/// How many bytes of pushes from one shard to one region may be unconfirmed, or less on a node with little memory. Further writes are left
+/// to anti-entropy.
+pub const PUSHES_UNCONFIRMED_BYTES_MAX: u64 = 16 << 20;
+/// What each record counts towards that limit beyond its own size, for the memory that it takes on both sides.
+pub const PUSHED_RECORD_COST_BYTES: u64 = 512;
 /// How many partitions one shard pulls from other regions at the same time.
 pub const REGION_PULLS_MAX: usize = 8;
 /// The default time in which all partitions are audited against each other region once, in milliseconds.

@@ -62,6 +62,15 @@ impl Description {
         slots.iter().map(|&slot| self.addresses[usize::from(slot)].as_str())
     }
 
+    /// Returns the home of a partition to which a member of another region pushes; it is at `position` among `members`. Each member prefers
+    /// the same few nodes for all partitions, so its pushes are fewer and larger. Different members prefer different nodes.
+    pub fn push_target(&self, partition: PartitionId, position: usize, members: usize) -> Option<&str> {
+        let slots = self.slots.chunks(self.n).nth(partition.0.into())?.iter().map(|&slot| usize::from(slot));
+        let count = self.addresses.len();
+        let first = position * count / members.max(1) % count;
+        slots.min_by_key(|slot| (slot + count - first) % count).map(|slot| self.addresses[slot].as_str())
+    }
+
     /// Returns the entry with which a layout links this region.
     pub fn to_region(&self, name: String) -> Region {
         let addresses = self.addresses.iter().take(REGION_ADDRESSES_MAX).cloned().collect();

@@ -14,11 +14,13 @@
 mod batch;
 mod get;
 mod put;
+mod restore;
 
 pub(crate) use batch::{BatchBuilder, WriteBatch};
 pub(crate) use get::{get, get_string};
 pub(crate) use put::put;
 pub(super) use put::{FastPut, begin_put};
+pub(crate) use restore::restore_batch;
 
 use crate::coordinate::OVERDUE;
 use crate::coordinate::get::HEDGE_BURST;

@@ -92,9 +92,23 @@ impl Node {
         let turn = self.0.regions.partitions.borrow().get(&(region, partition)).map_or(0, |link| link.turn);
         let count = homes.len().max(1);
         homes.rotate_left(turn % count);
-        let (nodes, now) = (self.0.regions.nodes.borrow(), self.0.env.now());
-        homes.sort_by_key(|home| nodes.get(&home.address).is_some_and(|node| now < node.avoided_until));
+        homes.sort_by_key(|home| self.is_avoided(&home.address));
         homes
+    }
+
+    fn is_avoided(&self, address: &str) -> bool {
+        self.0.regions.nodes.borrow().get(address).is_some_and(|node| self.0.env.now() < node.avoided_until)
+    }
+
+    /// The home of a partition in another region to which this node pushes its writes.
+    pub(crate) fn push_target(&self, region: RegionId, partition: PartitionId) -> Option<Remote> {
+        let (live, contacts) = (self.live(), self.0.regions.contacts.borrow());
+        let (description, members) = (contacts.get(&region)?.description.as_ref()?, live.reads().members());
+        let position = members.partition_point(|member| member.id < self.id());
+        match description.push_target(partition, position, members.len())? {
+            address if self.is_avoided(address) => self.remote_home(region, partition),
+            address => Some(Remote { region, address: address.into() }),
+        }
     }
 
     /// The best home of a partition in another region.

@@ -182,11 +182,10 @@ impl WriteBatch {
                 asked.filter(|asked| asked.peer == peer).for_each(|asked| asked.has_record = true);
                 return self.writes.extract_if(.., |_| forces_slow_path(&self.node)).collect();
             }
-            // The peer probably has another number of shards, so no shard of it owns all partitions of a batch.
             Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))
                 if failure.reason == Reason::Unsuitable =>
             {
-                self.node.0.fast_path.no_batches_until.set(self.node.0.env.now() + UNSUITABLE_PAUSE);
+                pause_batches(&self.node)
             }
             _ => {}
         }
@@ -213,6 +212,11 @@ impl Single<'_> {
         let result = self.put.finish().await;
         (self.key, result.map(|done| Receipt::new(self.partition, &done)).map_err(Box::new))
     }
+}
+
+/// Called when a peer finds a batch unsuitable. It probably has another number of shards, so no shard of it owns all partitions of a batch.
+pub(super) fn pause_batches(node: &Node) {
+    node.0.fast_path.no_batches_until.set(node.0.env.now() + UNSUITABLE_PAUSE);
 }
 
 const UNSUITABLE_PAUSE: Duration = Duration::from_secs(10);

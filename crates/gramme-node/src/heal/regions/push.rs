@@ -15,7 +15,7 @@ use crate::shard::{Node, fetch};
 use crate::store::rows;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use gramme_core::limits::{PUSH_BYTES_MAX, PUSH_MS, PUSHES_UNCONFIRMED_BYTES_MAX};
+use gramme_core::limits::{PUSH_BYTES_MAX, PUSH_MS, PUSHED_RECORD_COST_BYTES, PUSHES_UNCONFIRMED_BYTES_MAX};
 use gramme_core::{Dot, Frontier, Key, PartitionId, RegionId};
 use gramme_wire::{PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::collections::BTreeMap;
@@ -57,9 +57,11 @@ fn own_writes(node: &Node, position: &mut u64) -> BTreeMap<Bytes, (PartitionId, 
 
 async fn push_rows(node: &Node, rows: BTreeMap<Bytes, (PartitionId, Dot)>, began: Mono) {
     let connected = node.connected_regions();
+    let memory_share = node.0.env.memory().limits.limit_bytes / 16 / node.0.options.shards as u64;
+    let bytes_max = memory_share.min(PUSHES_UNCONFIRMED_BYTES_MAX);
     let is_congested = |region: &RegionId| {
         let pushes = node.0.regions.pushes.borrow();
-        pushes.get(region).is_some_and(|pushes| pushes.unconfirmed_bytes > PUSHES_UNCONFIRMED_BYTES_MAX)
+        pushes.get(region).is_some_and(|pushes| pushes.unconfirmed_bytes > bytes_max)
     };
     let (open, closed): (Vec<RegionId>, Vec<RegionId>) = node
         .awaited_regions()
@@ -98,7 +100,7 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
     let mut open: BTreeMap<(Remote, PartitionId), (usize, Vec<Write>)> = BTreeMap::new();
     let mut full = Vec::new();
     for writes in writes.chunk_by(|one, next| one.partition == next.partition) {
-        let Some(remote) = node.remote_home(region, writes[0].partition) else {
+        let Some(remote) = node.push_target(region, writes[0].partition) else {
             continue;
         };
         let shard = node.remote_shard(&remote, writes[0].partition);
@@ -117,8 +119,8 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
 }
 
 async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
-    let (region, bytes) =
-        (remote.region, writes.iter().map(|write| write.record.record.len()).sum::<usize>());
+    let cost = |write: &Write| write.record.record.len() as u64 + PUSHED_RECORD_COST_BYTES;
+    let (region, bytes) = (remote.region, writes.iter().map(cost).sum::<u64>());
     let number = {
         let mut all = node.0.regions.pushes.borrow_mut();
         let pushes = all.entry(region).or_default();
@@ -171,12 +173,13 @@ pub(crate) async fn receive(
     stamp: &Frontier,
     deadline: Mono,
 ) -> PeerReply {
-    let stored =
-        join_all(records.into_iter().map(|record| store(node, &from, record, stamp, deadline))).await;
-    reply(RegionReply::Pushed {
-        shards: node.0.options.shards as u8,
-        is_stored: stored.iter().all(Result::is_ok),
-    })
+    let mut is_stored = true;
+    for records in records.chunks(STORED_TOGETHER_MAX) {
+        let singles = coordinate::restore_batch(node, records, stamp, deadline).await;
+        let stored = singles.into_iter().map(|record| store(node, &from, record.clone(), stamp, deadline));
+        is_stored &= join_all(stored).await.iter().all(Result::is_ok);
+    }
+    reply(RegionReply::Pushed { shards: node.0.options.shards as u8, is_stored })
 }
 
 /// Replicates a record from another region within this one. Returns once W nodes have it.
@@ -196,3 +199,6 @@ pub(super) async fn store(
     let restore = Restore { key, record: incoming.record().clone() };
     coordinate::restore(node, restore, stamp, deadline).await.map(drop).map_err(|failure| failure.reason)
 }
+
+/// How many records of a push are stored at the same time. Clients wait while they are merged, and each may need a task's memory.
+const STORED_TOGETHER_MAX: usize = 128;

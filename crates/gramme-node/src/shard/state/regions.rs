@@ -125,7 +125,7 @@ pub(crate) struct Missed {
 pub(crate) struct Pushes {
     /// For each unconfirmed push, by number: when its first write was made.
     pub(crate) unconfirmed: BTreeMap<u64, Mono>,
-    pub(crate) unconfirmed_bytes: usize,
+    pub(crate) unconfirmed_bytes: u64,
     pub(crate) next_number: u64,
     /// When the last push was confirmed, and how long that took.
     pub(crate) last_confirmed: (Mono, Duration),
