@@ -144,6 +144,8 @@ enum Command {
         #[command(flatten)]
         figure: Figure,
     },
+    /// Measure the latency of clients in linked regions, with a core for each node.
+    Regions(gramme_sim::studies::regions::RegionArguments),
     /// Measure how long it takes to plan ring changes in a large cluster.
     Plans {
         /// The number of members
@@ -227,6 +229,7 @@ fn main() -> ExitCode {
         }
         Command::Replay { files, orders, log } => replay(files, orders, log),
         Command::Walk(arguments) => return gramme_sim::model::run_cli(&arguments),
+        Command::Regions(arguments) => return gramme_sim::studies::regions::run_cli(&arguments),
         Command::Cost(arguments) => return gramme_sim::studies::cost::run_cli(&arguments),
         Command::Placement { runs, figure: Figure { first, json, out } } => {
             show_placement(&placement::figure(first, runs), json, out.as_deref())

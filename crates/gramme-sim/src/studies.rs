@@ -1,7 +1,8 @@
-//! Measurements that reproduce figures of the Dynamo paper, show how costs grow with the cluster, or serve a profiler.
+//! Measurements that reproduce figures of the Dynamo paper, show what larger clusters and regions cost, or serve a profiler.
 
 pub mod balance;
 pub mod cost;
 pub mod placement;
 pub mod plans;
+pub mod regions;
 pub mod scale;

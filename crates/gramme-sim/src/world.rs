@@ -1,7 +1,8 @@
 //! The simulated world: time, hosts, network and disks, and the loop that runs them.
 //!
 //! Time does not advance while any task can run. The world polls tasks in a random order until all of them wait. Then it sets the clock to
-//! the next scheduled event and processes that event. Idle time costs no CPU.
+//! the next scheduled event and processes that event. Idle time costs no CPU. Only studies of latency give the hosts cores, on
+//! which tasks take time.
 //!
 //! Invariant: everything that happens follows from the seed and from the calls of the driver ([`crate::harness::cluster`] and
 //! [`crate::harness::course`]). The world releases every borrow of its state before it polls or drops a task, or wakes a waker.
@@ -12,6 +13,7 @@
 pub(crate) mod agenda;
 pub mod armed;
 pub mod clock;
+mod core;
 pub mod disk;
 pub mod engine;
 pub mod env;
@@ -26,6 +28,7 @@ pub mod traffic;
 
 use crate::world::agenda::{Agenda, ScheduledEvent};
 use crate::world::clock::HostClock;
+use crate::world::core::Core;
 use crate::world::disk::{Disk, DiskProfile};
 use crate::world::executor::{Executor, Owner, Polled, Ready};
 use crate::world::log::{Log, Trace};
@@ -70,6 +73,7 @@ pub struct World {
     executor: Executor,
     scheduler: RefCell<Rng>,
     pub(crate) hosts: RefCell<Vec<Host>>,
+    cores: RefCell<Vec<Core>>,
     pub(crate) net: RefCell<Net>,
     pub log: RefCell<Log>,
     pub traffic: RefCell<Traffic>,
@@ -149,6 +153,7 @@ impl World {
             executor: Executor::new(),
             scheduler: RefCell::new(Rng::stream(schedule, "scheduler", 0)),
             hosts: RefCell::new((0..hosts).map(host).collect()),
+            cores: RefCell::default(),
             net: RefCell::new(Net::new(seed, hosts, net)),
             log: RefCell::new(Log::new(trace)),
             traffic: RefCell::default(),
@@ -325,6 +330,7 @@ impl World {
         }
         let frame = frame.freeze();
         self.traffic.borrow_mut().count(message, frame.len());
+        self.charge_message(from, frame.len());
         let hash = xxhash_rust::xxh3::xxh3_64(&frame);
         self.note("send", ((from as u64) << 32) | to as u64, hash ^ arrivals.len() as u64, || {
             format!("{} to {}, {} copies: {message:?}", name(from), name(to), arrivals.len())
@@ -378,6 +384,7 @@ impl World {
                 }
             }
             ScheduledEvent::Synced { host, boot } => self.sync_ended(host, boot),
+            ScheduledEvent::CoreFree(host) => self.core_is_free(host),
             ScheduledEvent::Fact { host, boot, shard, fact } => {
                 self.deliver(host, boot, shard, Event::Fact(fact))
             }
@@ -389,7 +396,8 @@ impl World {
         let (known, consequences) = self.net.borrow_mut().arrive(flight);
         self.apply_consequences(consequences);
         let Some(boot) = self.boot_of(to).filter(|_| known) else { return };
-        match decode(frame) {
+        self.charge_message(to, frame.len());
+        match self.on_core(Owner::Host { host: to, boot }, || decode(frame)) {
             Ok(message) => {
                 let shard = message.shard(self.shards);
                 self.note("arrive", ((from as u64) << 32) | to as u64, message.correlation, || {
@@ -478,9 +486,10 @@ impl World {
                 self.hosts.borrow_mut()[host].parked.push(ready);
                 continue;
             }
+            let Some(ready) = self.unless_core_is_busy(ready) else { continue };
             let label = ready.name;
             self.note("poll", label.len() as u64, self.polls(), || label.to_string());
-            let polled = armed::while_armed(|| self.executor.poll(ready));
+            let polled = self.on_core(ready.owner, || armed::while_armed(|| self.executor.poll(ready)));
             if let Polled::Panicked { name, message } = polled {
                 return self.fail(
                     "panic",

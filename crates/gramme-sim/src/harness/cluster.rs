@@ -436,6 +436,8 @@ impl Cluster {
         }
         let (sender, receiver) = oneshot::channel();
         let arrived = world.now();
+        // The request, and its response.
+        (0..2).for_each(|_| world.charge_message(host, 0));
         let lost = world.hosts.borrow()[host].clock.lost;
         let clock = world.clone();
         // If the node is running, it sees the client's connection as empty right up to the arrival of this call.

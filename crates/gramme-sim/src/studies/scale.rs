@@ -112,7 +112,7 @@ pub fn measure(seed: u64, nodes: usize) -> Result<Point, String> {
     error.map_or(point, |error| Err(format!("{}: {}", error.rule, error.text)))
 }
 
-fn options(nodes: usize) -> RunOptions {
+pub(super) fn options(nodes: usize) -> RunOptions {
     let mut options = RunOptions::draw(0);
     (options.hosts, options.spares, options.zones, options.n, options.shards) = (nodes, 1, 3, 3, 1);
     options.partitions = partitions_for(nodes as u64, 1, 3) as usize;
@@ -190,7 +190,7 @@ async fn wait_for(cluster: &Cluster, host: usize, is_reached: impl Fn(&RingStatu
     cluster.world().now()
 }
 
-async fn call(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
+pub(super) async fn call(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
     match cluster.call(host, Call::new(REQUEST_MS, request), Box::new(|_, _| {})).await {
         CallResult::Answered(response) => Some(response),
         CallResult::Unreachable | CallResult::Broken => None,

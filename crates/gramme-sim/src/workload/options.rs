@@ -260,6 +260,7 @@ impl RunOptions {
                 reads_see_waiting: rng.chance(500),
                 is_log: Rng::stream(seed, "engine", 0).chance(LOG_PERMILLE),
                 has_index: Rng::stream(seed, "index", 0).chance(600),
+                write_mb_per_s: 0,
             },
             wall_offset_ms: (0..hosts)
                 .map(|_| {

@@ -29,6 +29,8 @@ pub(crate) enum ScheduledEvent {
         /// How often the host had started when the sync began.
         boot: u32,
     },
+    /// The core of this host has finished its work.
+    CoreFree(usize),
     /// A shard gets a fact from another shard of its process.
     Fact {
         host: usize,

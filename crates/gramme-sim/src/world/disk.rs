@@ -26,6 +26,7 @@ use gramme_storage::log::BrittleLog;
 use gramme_storage::{Batch, Change, EngineError, Page, Scan, Stats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 use tokio::sync::oneshot;
 
 /// The usual latencies of the disks in one run.
@@ -44,6 +45,9 @@ pub struct DiskProfile {
     /// Whether the engine knows without a read that a row is absent, as `log` does from its index.
     #[serde(default)]
     pub has_index: bool,
+    /// How fast a sync writes its rows, on top of `sync_us`; 0 if their size does not matter.
+    #[serde(default)]
+    pub write_mb_per_s: u64,
 }
 
 /// The faults of one disk that are in effect.
@@ -323,7 +327,14 @@ impl Disk {
         if self.condition.slow > 1 {
             self.count_fault("fault: slow disk");
         }
-        Some(self.rng.spread(self.profile.sync_us.max(1)) * 1000 * u64::from(self.condition.slow))
+        let us = self.rng.spread(self.profile.sync_us.max(1)) + self.write_us();
+        Some(us * 1000 * u64::from(self.condition.slow))
+    }
+
+    /// How long it takes to write the waiting batches.
+    fn write_us(&self) -> u64 {
+        let bytes = || self.waiting.iter().map(|(batch, _)| batch.size_bytes() as u64).sum::<u64>();
+        NonZeroU64::new(self.profile.write_mb_per_s).map_or(0, |bytes_per_us| bytes() / bytes_per_us)
     }
 
     fn read_error(&mut self, what: &str) -> Result<(), EngineError> {
