@@ -32,6 +32,7 @@ struct Greeter {
     digest: u64,
     /// The last node that has answered, and when.
     answered: Option<(Rc<str>, Mono)>,
+    refused_at: Mono,
     /// The digest of the description that the region has of this one.
     known: u64,
     greetings: usize,
@@ -69,7 +70,8 @@ async fn greet(node: &Node, greeters: &Greeters, region: &Region) {
             _ => return,
         },
         Err(Reason::Invalid(refusal)) => {
-            return greeters.borrow_mut().entry(region.id).or_default().contact.refusal = Some(refusal);
+            let now = node.0.env.now();
+            return greeters.borrow_mut().entry(region.id).or_default().note_refusal(refusal, now);
         }
         _ => return,
     };
@@ -119,6 +121,20 @@ impl Greeter {
         (self.answered, self.known) = (Some((remote.address.clone(), now)), greeting.known);
     }
 
+    fn note_refusal(&mut self, refusal: String, now: Mono) {
+        (self.contact.refusal, self.refused_at) = (Some(refusal), now);
+    }
+
+    /// Forgets an answer or a refusal that the region has not repeated for a while.
+    fn expire(&mut self, now: Mono) {
+        let is_old = |at: Mono| now.since(at) > Duration::from_millis(REGION_SILENCE_MS);
+        let answered_at = self.answered.as_ref().map(|(_, at)| *at).unwrap_or_default();
+        if self.contact.is_reachable && is_old(answered_at) {
+            (self.contact.is_reachable, self.contact.since) = (false, answered_at);
+        }
+        self.contact.refusal.take_if(|_| is_old(self.refused_at));
+    }
+
     fn may_send_settings(&mut self, now: Mono) -> bool {
         let is_due = self.settings_sent_at.is_none_or(|at| now.since(at) > SETTINGS_PAUSE);
         self.settings_sent_at = if is_due { Some(now) } else { self.settings_sent_at };
@@ -137,12 +153,7 @@ fn share_contacts(node: &Node, greeters: &Greeters) {
         }
     }
     greeters.retain(|&region, _| head.regions().state(region) != Some(LinkState::Removed));
-    for Greeter { contact, answered, .. } in greeters.values_mut() {
-        let silent_since = answered.as_ref().map(|(_, at)| *at).unwrap_or_default();
-        if contact.is_reachable && now.since(silent_since) > Duration::from_millis(REGION_SILENCE_MS) {
-            (contact.is_reachable, contact.since) = (false, silent_since);
-        }
-    }
+    greeters.values_mut().for_each(|greeter| greeter.expire(now));
     let contacts: Arc<Contacts> =
         Arc::new(greeters.iter().map(|(&id, greeter)| (id, greeter.contact.clone())).collect());
     node.0.env.notify_shards(Fact::Regions(contacts.clone()));
@@ -166,7 +177,11 @@ pub(crate) fn answer(
         return refuse("it has removed this region for good");
     }
     if node.0.cluster.known().level() < REGIONS_FROM {
-        return refuse("it uses older formats, which have no regions: run `gramme cluster upgrade` there");
+        // A cluster whose first layout names regions raises its level by itself, once its nodes have met.
+        return refuse(match node.has_regions() {
+            true => "it is new, and some of its nodes have not started yet: run `gramme status` there",
+            false => "it uses older formats, which have no regions: run `gramme cluster upgrade` there",
+        });
     }
     description.map(|description| store_description(node, from, description)).transpose()?;
     let own = own_description(node);
@@ -257,3 +272,19 @@ pub(crate) fn merge_settings(
 const SETTINGS_PAUSE: Duration = Duration::from_secs(3);
 /// How long a region's description must have been unchanged before one with an older layout replaces it, in milliseconds.
 const OLDER_AFTER_MS: u64 = 60_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_does_not_hide_a_later_network_partition() {
+        let (mut greeter, refused_at) = (Greeter::default(), Mono(1));
+        greeter.note_refusal("it is new".to_string(), refused_at);
+        greeter.expire(refused_at + Duration::from_millis(GREET_MS));
+        assert!(greeter.contact.refusal.is_some());
+
+        greeter.expire(refused_at + Duration::from_millis(REGION_SILENCE_MS + 1));
+        assert_eq!(greeter.contact, Contact::default());
+    }
+}
