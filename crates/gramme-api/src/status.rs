@@ -33,9 +33,15 @@ pub struct Status {
     /// The name of the node's own region, once it has been linked with another.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub region: String,
+    /// That region's id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region_id: Option<String>,
     /// The other regions, sorted by name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<Region>,
+    /// The ids of all regions that have ever been linked with this one, including those that were removed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions_ever_linked: Vec<String>,
 }
 
 /// The status that a user without the `metrics` permission gets.

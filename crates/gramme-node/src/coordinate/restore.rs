@@ -15,7 +15,7 @@ use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Outcome, Verdict};
-use gramme_wire::{Acks, Failure};
+use gramme_wire::{Acks, Failure, Reason};
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once the bucket's W nodes have
 /// the record. `stamp` is the frontier that the record is sent with.
@@ -49,12 +49,15 @@ pub(crate) async fn restore(
             return Ok(spread.quorum.acks());
         }
         if !spread.step(deadline).await {
+            let reason = if spread.is_void { Reason::Invalid(VOID.to_owned()) } else { spread.shortfall };
             return Err(Failure {
                 acks: spread.quorum.acks(),
                 needed: spread.quorum.need() as u8,
                 outcome: Outcome::MaybeApplied,
-                ..Failure::not_applied(spread.shortfall)
+                ..Failure::not_applied(reason)
             });
         }
     }
 }
+
+const VOID: &str = "the record has a write that this cluster has declared lost: restore its key with --anew or --overwrite, which write the value again";

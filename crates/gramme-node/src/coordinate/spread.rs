@@ -43,6 +43,8 @@ pub(super) struct Spread {
     pub(super) seats: Seats,
     pub(super) gather: Gather,
     pub(super) own_failed: bool,
+    /// Whether a node has refused the record because one of its writes is void.
+    pub(super) is_void: bool,
     /// The reason reported to the client if too few nodes accept the record.
     pub(super) shortfall: Reason,
     /// Whether the client has its reply.
@@ -78,6 +80,7 @@ impl Spread {
             seats: Seats::default(),
             gather,
             own_failed: false,
+            is_void: false,
             shortfall: Reason::Unavailable,
             replied_to_client: false,
             buffered,
@@ -236,10 +239,11 @@ impl Spread {
             .line(|| format!("{} does not have it: {}", describe(&self.node, self.partition, from), reply));
         self.quorum.fail(from);
         self.own_failed |= from == self.node.id();
-        if let PeerOutcome::Replied(PeerReply::Refused { failure }) = &reply
-            && matches!(failure.reason, Reason::OutOfMemory(_))
-        {
-            self.shortfall = failure.reason.clone();
+        if let PeerOutcome::Replied(PeerReply::Refused { failure }) = &reply {
+            self.is_void |= failure.reason == Reason::Void;
+            if matches!(failure.reason, Reason::OutOfMemory(_)) {
+                self.shortfall = failure.reason.clone();
+            }
         }
         if home && is_overload(&reply) {
             self.seats.overloaded(from);

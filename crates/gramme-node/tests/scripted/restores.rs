@@ -2,7 +2,7 @@
 
 use crate::world::*;
 use gramme_node::request::{Request, Response, Restore};
-use gramme_wire::{Acks, PeerReply};
+use gramme_wire::{Acks, Failure, PeerReply, Reason};
 
 fn restore() -> Request {
     let record = foreign(77, 1, "old");
@@ -41,4 +41,18 @@ fn a_silent_home_is_replaced_as_in_a_put() {
     assert!(pending.is_pending());
     harness.reply(&hints[0], PeerReply::Merge);
     assert_eq!(restored(&pending), Acks { homes: 1, fallbacks: 1 });
+}
+
+#[test]
+fn a_record_with_a_void_write_is_refused_with_advice() {
+    let harness = Harness::at_home();
+    let pending = harness.request(restore());
+    for _ in 0..10 {
+        for sent in harness.take_sent().iter().filter(|sent| ["merge", "hint"].contains(&kind_of(&sent.body)))
+        {
+            harness.reply(sent, PeerReply::Refused { failure: Failure::not_applied(Reason::Void).into() });
+        }
+    }
+    let Response::Failed(failure) = pending.response() else { panic!("it should be refused") };
+    assert!(matches!(&failure.reason, Reason::Invalid(why) if why.contains("--anew")), "{failure:?}");
 }

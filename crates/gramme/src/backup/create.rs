@@ -45,7 +45,7 @@ impl Create {
     async fn create(self, client: Client) -> Result<(), Failure> {
         let status = super::status(&client).await?;
         let backup_dir = BackupDir::create(&self.dir)?;
-        let cluster = status.cluster;
+        let (cluster, region) = (status.cluster, status.region_id);
         let partitions = u16::try_from(status.layout.partitions).ok().filter(|count| *count > 0);
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
@@ -62,8 +62,16 @@ impl Create {
             let parts: Vec<_> = saved.into_iter().map(|saved| saved.part).collect();
             let users = users::save(&client, &target.backup_dir, &name).await?;
             let Buckets::<Json> { buckets } = parse(&client.buckets().await?)?;
-            let manifest =
-                Manifest { format: format_of(&parts), name, cluster, partitions, buckets, users, parts };
+            let manifest = Manifest {
+                format: format_of(&parts),
+                name,
+                cluster,
+                region,
+                partitions,
+                buckets,
+                users,
+                parts,
+            };
             target.backup_dir.complete(&manifest).map(|()| (manifest, written))
         };
         let (manifest, written) =

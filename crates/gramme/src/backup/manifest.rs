@@ -12,6 +12,9 @@ pub(super) struct Manifest {
     pub(super) name: String,
     /// The id of the cluster whose records the backup has.
     pub(super) cluster: String,
+    /// That cluster's id as a region, if it is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) region: Option<String>,
     /// The number of partitions of that cluster.
     pub(super) partitions: u16,
     /// The settings of all buckets that do not use the defaults.
@@ -196,6 +199,7 @@ pub(super) mod tests {
             format: FORMAT,
             name: name.to_string(),
             cluster: "c".to_string(),
+            region: None,
             partitions: 3,
             buckets: Vec::new(),
             users: None,

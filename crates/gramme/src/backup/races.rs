@@ -137,8 +137,16 @@ impl Bucket {
             let parts = vec![target.save(0, &rows, None)?.part];
             let (name, cluster) = (target.name.clone(), cluster.to_string());
             let format = format_of(&parts);
-            let manifest =
-                Manifest { format, name, cluster, partitions: 1, buckets: vec![], users: None, parts };
+            let manifest = Manifest {
+                format,
+                name,
+                cluster,
+                region: None,
+                partitions: 1,
+                buckets: vec![],
+                users: None,
+                parts,
+            };
             target.backup_dir.complete(&manifest)?;
             reported.lock().unwrap().push(manifest.name);
             Ok(())

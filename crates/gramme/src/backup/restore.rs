@@ -1,7 +1,8 @@
 //! `gramme restore`: writes the records of a backup to a cluster.
 //!
-//! In the cluster that the backup came from, nodes merge the records like late copies of the original writes, sent with an empty frontier.
-//! So values that were overwritten or deleted after the backup do not come back, and a second restore changes nothing.
+//! In the cluster that the backup came from, and in any region that it has been linked with, nodes merge the records like late copies of the
+//! original writes, sent with an empty frontier. So values that were overwritten or deleted after the backup do not come back, and a second
+//! restore changes nothing.
 //!
 //! In any other cluster the records' dots mean nothing, so `--anew` stores their values as new writes, to keys that have no value.
 //!
@@ -139,8 +140,10 @@ impl Restore {
     async fn check(&self, client: &Client, manifest: &Manifest) -> Result<(), Failure> {
         let status = super::status(client).await?;
         let (cluster, partitions) = (status.cluster, status.layout.partitions);
+        let was_linked =
+            manifest.region.as_ref().is_some_and(|region| status.regions_ever_linked.contains(region));
         if self.mode() != Back::Joined
-            || (cluster == manifest.cluster && partitions == u64::from(manifest.partitions))
+            || ((cluster == manifest.cluster || was_linked) && partitions == u64::from(manifest.partitions))
         {
             return Ok(());
         }

@@ -127,6 +127,29 @@ fn commands_in_names_this_region_after_its_first_node_has_left() {
 }
 
 #[test]
+fn the_backup_of_a_lost_region_brings_back_what_only_it_had() {
+    let (cluster, backups) = (Local::start_regions(1), tempfile::tempdir().unwrap());
+    let (us, eu, backups) = (cluster.port, cluster.port + 10, backups.path().display());
+    for key in ["changed", "deleted"] {
+        assert_eq!(redis(us, &format!("SET {key} old")), "+OK");
+        wait_for(&["old"], || redis(eu, &format!("GET {key}")));
+    }
+    cluster.control(&["cut"]);
+    assert_eq!([redis(eu, "SET changed new"), redis(eu, "SET added new")], ["+OK", "+OK"]);
+    wait_for(&["3 records"], || run(eu, &format!("backup create {backups}")));
+    assert_eq!(redis(us, "DEL deleted"), ":1");
+    cluster.ok(0, &["cluster", "region", "remove", "eu", "--lost"], b"");
+    let plan: Json = serde_json::from_str(&cluster.ok(0, &["cluster", "plan", "--json"], b"")).unwrap();
+    cluster.ok(0, &["cluster", "commit", plan["hash"].as_str().unwrap(), "--wait"], b"");
+
+    cluster.ok(0, &["restore", &backups.to_string()], b"");
+    assert_eq!(
+        ["changed", "added", "deleted"].map(|key| redis(us, &format!("GET {key}"))),
+        ["new", "new", "$-1"]
+    );
+}
+
+#[test]
 fn commands_in_needs_the_mode_too_if_no_client_has_selected_the_database() {
     let cluster = Local::start_regions(1);
     wait_for(&["exit status: 0"], || run(cluster.port, "bucket set redis-db-1 mode=lww commands_in=us"));

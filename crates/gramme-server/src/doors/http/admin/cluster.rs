@@ -98,7 +98,9 @@ pub(super) async fn local_status(service: &Service) -> api::Status {
         load: load::summary(service),
         recent: Some(service.metrics.recent.until(Totals::now(tally::requests(&tallies)))),
         region: ring.newest.regions().name.clone(),
+        region_id: (!ring.newest.regions().is_empty()).then(|| service.region_id().to_string()),
         regions: regions::status(service, &shards),
+        regions_ever_linked: ring.newest.regions().all().iter().map(|region| region.id.to_string()).collect(),
         machine: service.host.status().await,
     }
 }
