@@ -265,7 +265,7 @@ impl Disk {
         self.read_error("a page")?;
         let mut page = Page::default();
         let mut page_bytes = 0;
-        for (key, value) in self.visible_rows(&scan.prefix) {
+        for (key, value) in self.visible_rows(scan) {
             if scan.after.as_ref().is_some_and(|after| key <= *after) {
                 continue;
             }
@@ -376,11 +376,16 @@ impl Disk {
         *self.fault_counts.entry(kind).or_default() += 1;
     }
 
-    fn visible_rows(&self, prefix: &Bytes) -> BTreeMap<Bytes, Bytes> {
-        let safe = self.rows.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
+    /// Returns the rows that a reader sees in the range of a scan: all of them, or more than its page can hold.
+    fn visible_rows(&self, Scan { prefix, after, rows_max, .. }: &Scan) -> BTreeMap<Bytes, Bytes> {
+        let waiting = self.waiting.iter().flat_map(|(batch, _)| &batch.changes);
+        let enough = rows_max.saturating_add(2 + self.rotten.len() + waiting.clone().count());
+        let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
+        let safe =
+            self.rows.range(first.clone()..).take_while(|(key, _)| key.starts_with(prefix)).take(enough);
         let mut rows: BTreeMap<Bytes, Bytes> =
             safe.map(|(key, value)| (key.clone(), value.clone())).collect();
-        for change in self.waiting.iter().flat_map(|(batch, _)| &batch.changes) {
+        for change in waiting {
             if self.profile.reads_see_waiting && change.key().starts_with(prefix) {
                 apply_one(&mut rows, change);
             }
