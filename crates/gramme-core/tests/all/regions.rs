@@ -5,9 +5,10 @@ use crate::common::{Replica, dot, tombstone, values};
 use crate::rings::member;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::Change;
+use gramme_core::paxos::Decree;
 use gramme_core::region::rules::{Report, doubtful, may_prune, without_deleted};
-use gramme_core::region::{BadRegion, LinkState, Region, Regions};
-use gramme_core::{Context, Frontier, Incarnation, Layout, RegionId};
+use gramme_core::region::{BadRegion, Description, LinkState, Region, Regions};
+use gramme_core::{Context, Frontier, Incarnation, Layout, PartitionId, RegionId};
 
 pub(crate) fn region(id: u64, name: &str, state: LinkState) -> Region {
     Region { id: RegionId(id), name: name.to_owned(), state, addresses: vec![format!("{name}-1:7402")] }
@@ -92,4 +93,24 @@ fn a_clock_is_not_pruned_while_its_record_keeps_an_old_sibling() {
     assert!(!may_prune(&home.record, &up_to(1)));
     home.put(&Context::from_record(&home.record, None), "merged");
     assert!(may_prune(&home.record, &up_to(2)));
+}
+
+#[test]
+fn each_node_pushes_to_a_home_and_the_nodes_share_the_receivers() {
+    let describe = |members: u64| {
+        let layout =
+            Layout::first((1..=members).map(|id| member(id, "z", 1)).collect(), 3, 64).expect("a layout");
+        let decree = Decree { lineage: 0, version: 1 };
+        Description::new((RegionId(1), decree), &layout, Regions::default(), |member| {
+            format!("n{}", member.id.0)
+        })
+    };
+    let (three, nine) = (describe(3), describe(9));
+    for partition in (0..64).map(PartitionId) {
+        let targets = [0, 1, 2].map(|position| three.push_target(partition, position, 3));
+        assert_eq!(targets, [Some("n1"), Some("n2"), Some("n3")]);
+        let target = nine.push_target(partition, 1, 2).expect("a home");
+        assert!(nine.homes(partition).any(|home| home == target));
+    }
+    assert_eq!(three.push_target(PartitionId(64), 0, 3), None);
 }
