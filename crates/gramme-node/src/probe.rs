@@ -119,6 +119,8 @@ pub enum Probe {
     },
     /// A home has removed a value that another region had deleted and forgotten.
     RegionDeleteApplied,
+    /// A home has counted writes as seen that another region had overwritten before their push.
+    RegionOverwrittenSeen,
     /// A pull has not counted another region's forgotten writes as seen, because a third region could not be verified.
     RegionCheckPostponed,
     /// An audit has sent another region a record with a sibling that the region lacks.

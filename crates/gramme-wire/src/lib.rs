@@ -23,7 +23,7 @@ pub use message::{
     Reconcile, Remembered, Replicated, TreeRoot,
 };
 pub use message::{
-    Greeting, NamedBucket, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

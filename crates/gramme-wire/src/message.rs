@@ -16,7 +16,7 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use region::{
-    Greeting, NamedBucket, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 pub use replica::{
     Compared, Difference, Digest, Entry, Generation, PullPage, PullSource, Pulled, Remembered, Replicated,

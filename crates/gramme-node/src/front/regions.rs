@@ -89,18 +89,15 @@ async fn serve(
         RegionRequest::Settings { buckets, users } if node.0.options.shard == 0 => {
             Ok(greetings::merge_settings(node, buckets, users))
         }
-        RegionRequest::Greet { .. } | RegionRequest::Settings { .. } | RegionRequest::IsFilled => {
-            Err(Reason::Unsuitable)
-        }
+        RegionRequest::Greet { .. }
+        | RegionRequest::Settings { .. }
+        | RegionRequest::IsFilled
+        | RegionRequest::Overwritten(_) => Err(Reason::Unsuitable),
         RegionRequest::Compare { digests } => compare::answer(node, digests).await,
-        RegionRequest::Push { records, stamp } => Ok(push::receive(
-            node,
-            Remote { region: from, address: reply_to.into() },
-            records,
-            &stamp,
-            deadline,
-        )
-        .await),
+        RegionRequest::Push { records, stamp, overwritten } => {
+            let from = Remote { region: from, address: reply_to.into() };
+            Ok(push::receive(node, from, records, &stamp, overwritten, deadline).await)
+        }
         RegionRequest::Pull { seen } => exchange::begin_for_region(node, from, partition, seen).await,
         RegionRequest::PullMore { session, after } => {
             exchange::more(node, NodeId(from.0), session, after).await

@@ -5,7 +5,7 @@
 
 use crate::coordinate::{confirm_here, watch_here};
 use crate::env::{Fact, Mono};
-use crate::heal::regions::fill;
+use crate::heal::regions::{fill, overwritten};
 use crate::heal::trees::roots;
 use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
@@ -207,10 +207,16 @@ pub(crate) fn serve(
                 roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::Unsuitable)
             })
         }
-        PeerRequest::Region(call) if call.request == RegionRequest::IsFilled => {
-            respond(fill::answer(node, partition).unwrap_or_else(refused))
-        }
-        PeerRequest::Region(_) => respond(refused(Reason::Unsuitable)),
+        PeerRequest::Region(call) => match call.request {
+            RegionRequest::IsFilled => respond(fill::answer(node, partition).unwrap_or_else(refused)),
+            RegionRequest::Overwritten(_) if is_overloaded(node) => {}
+            RegionRequest::Overwritten(writes) => {
+                now_or_later(node, "count overwritten writes", async move |node| {
+                    overwritten::count_as_seen(&node, partition, writes).await
+                })
+            }
+            _ => respond(refused(Reason::Unsuitable)),
+        },
         PeerRequest::AuditDone => roots::done(node, partition, from),
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! push      coordinators send their writes in batches. A batch that fails is dropped, since a pull finds its writes
+//!           (`overwritten`: the writes that a later one has replaced before their push)
 //! compare   homes ask the other regions what they have seen. That tells them what to pull, and what they may forget
 //! pull      the first healthy home pulls what its region has missed; the other homes get that by anti-entropy
 //! verify    before such a pull, a home that may have missed forgotten deletes finds out which of its values they deleted
@@ -18,6 +19,8 @@
 pub(crate) mod audit;
 pub(crate) mod compare;
 pub(crate) mod fill;
+pub(crate) mod overwritten;
+pub(crate) mod pace;
 mod pull;
 pub(crate) mod push;
 pub(crate) mod requests;

@@ -44,7 +44,7 @@ impl Reclaim {
     }
 
     /// Whether all homes have seen this write, as far as this one knows.
-    pub(super) fn covers(&self, dot: Dot) -> bool {
+    pub(crate) fn covers(&self, dot: Dot) -> bool {
         self.frontier.borrow().covers(dot)
     }
 

@@ -199,7 +199,10 @@ impl Cluster {
                     expiry_after_ms: self.0.options.expiry_after_ms,
                     audit_ms: self.0.options.audit_ms,
                     scrub_ms: self.0.options.scrub_ms,
-                    region_audit_ms: REGION_AUDIT_MS,
+                    region_audit_ms: match self.0.options.regions {
+                        Some(regions) if regions.is_audit_daily => gramme_core::limits::REGION_AUDIT_MS,
+                        _ => REGION_AUDIT_MS,
+                    },
                     region_bytes_per_s: 0,
                 },
                 exchange: self.0.options.healer == Healer::Exchange,

@@ -27,6 +27,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::RegionCheckPostponed => "region check postponed",
         Probe::RegionDeleteApplied => "region delete applied",
         Probe::RegionRepairSent => "region repair sent",
+        Probe::RegionOverwrittenSeen => "region overwritten seen",
         Probe::RegionRead => "region read",
         Probe::RegionRan => "region ran",
         Probe::ReadFenced => "read fenced",

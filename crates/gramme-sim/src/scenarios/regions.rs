@@ -41,7 +41,7 @@ pub(super) const SMALL: Scenario = Scenario {
         options.wall_offset_ms.truncate(options.hosts);
         options.drift_ppm.truncate(options.hosts);
     },
-    must_cover: &["region push confirmed", "region push dropped", "region pulled"],
+    must_cover: &["region push confirmed", "region push dropped", "region pulled", "region overwritten seen"],
     ..scenario(
         "regions-small",
         "two or three regions of two nodes and two partitions, under the faults of an ordinary run",
@@ -255,7 +255,8 @@ const REDIS_FROM_MS: u64 = 8_000;
 /// Makes `count` linked regions of three or four nodes. A buffered write may be lost with its nodes, and a queue pops an element once in
 /// each region, so these runs have neither.
 fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
-    options.regions = Some(RegionOptions { count, are_linked: true, are_writes_confirmed: false });
+    options.regions =
+        Some(RegionOptions { count, are_linked: true, are_writes_confirmed: false, is_audit_daily: false });
     (options.hosts, options.spares) = (count * if count == 2 { rng.pick(&[3, 4]) } else { 3 }, 0);
     (options.newest_formats, options.healer, options.partitions) =
         (true, Healer::Exchange, options.partitions.min(8));

@@ -26,6 +26,9 @@ pub struct RegionArguments {
     /// Requests per second in each region; half are writes
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u64).range(30..=100_000))]
     rate: u64,
+    /// How many keys the clients use, except that they write new ones while the link is down
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    keys: u64,
     /// How long the link is down; each second takes about 15 MB of memory at the default rate
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(10..=3600))]
     cut_seconds: u64,
@@ -54,6 +57,8 @@ struct Phase {
     latency: Latency,
     /// How busy the cores were, in per cent.
     cpu_percent: u64,
+    /// The pull sessions that have ended, within regions and between them.
+    pulls: u64,
     failed: u64,
 }
 
@@ -117,28 +122,37 @@ impl Setup {
         let (admin, request) = (cluster.clone(), Request::SetBucket(BUCKET.to_string(), settings));
         world.run_for(SECOND_NS, async move { call(&admin, 0, request).await });
         world.run_until(2 * SETTLE_S * SECOND_NS);
-        let setup = Setup { load: Load::start(0, &cluster, arguments.rate / NODES as u64), cluster };
+        let setup =
+            Setup { load: Load::start(&cluster, arguments.keys, arguments.rate / NODES as u64), cluster };
         setup.run(arguments.seconds);
         setup
     }
 
     fn run(&self, seconds: u64) {
         let world = self.cluster.world();
-        world.run_until(world.now() + seconds * SECOND_NS);
+        for _ in 0..seconds {
+            world.run_until(world.now() + SECOND_NS);
+            if (world.now() / SECOND_NS).is_multiple_of(60) {
+                eprintln!("  minute {}", world.now() / SECOND_NS / 60);
+            }
+        }
     }
 
     /// Runs second by second, until `is_over` holds for the number of seconds so far.
     fn measure(&self, is_over: impl Fn(u64) -> bool) -> Phase {
         let (world, hosts) = (self.cluster.world(), self.cluster.options().hosts);
         let busy_ns = || (0..hosts).map(|host| world.busy_ns(host)).sum::<u64>() / hosts as u64;
-        let (busy_before, mut seconds) = (busy_ns(), 0);
+        let pulls =
+            || world.log.borrow().count_of("pull whole") + world.log.borrow().count_of("region pulled");
+        let (busy_before, pulls_before, mut seconds) = (busy_ns(), pulls(), 0);
         self.load.take_latency();
         while seconds == 0 || !is_over(seconds) {
             self.run(1);
             seconds += 1;
         }
         let cpu_percent = (busy_ns() - busy_before) * 100 / (seconds * SECOND_NS);
-        Phase { seconds, latency: self.load.take_latency(), cpu_percent, failed: self.load.failed.take() }
+        let (latency, failed) = (self.load.take_latency(), self.load.failed.take());
+        Phase { seconds, latency, cpu_percent, pulls: pulls() - pulls_before, failed }
     }
 
     fn on_links_between_regions(&self, fault: impl Fn(usize, usize) -> Fault) {
@@ -163,6 +177,7 @@ fn region_options(regions: usize) -> RunOptions {
         count: regions,
         are_linked: true,
         are_writes_confirmed: false,
+        is_audit_daily: true,
     });
     (options.cache_bytes, options.disk.has_index, options.disk.write_mb_per_s) = (64 << 20, true, 500);
     options
@@ -175,7 +190,7 @@ fn table(results: &Results) -> String {
     };
     let mut text = format!("{:<12}", "");
     text.extend(["read p50", "read p99", "write p50", "write p99"].map(|title| format!("{title:>16}")));
-    text += "   CPU  failed\n";
+    text += "   CPU   pulls  failed\n";
     let Results { unlinked, linked, catching_up, missed_writes, lacking_writes } = results;
     for (name, phase, baseline) in
         [("unlinked", unlinked, unlinked), ("linked", linked, unlinked), ("catching up", catching_up, linked)]
@@ -184,7 +199,7 @@ fn table(results: &Results) -> String {
         let cell =
             |(us, baseline_us): (u64, u64)| format!("{us:>7} us {:.2}x", us as f64 / baseline_us as f64);
         text.extend(percentiles(phase).into_iter().zip(percentiles(baseline)).map(cell));
-        text += &format!("{:>4} % {:>7}\n", phase.cpu_percent, phase.failed);
+        text += &format!("{:>4} % {:>7} {:>7}\n", phase.cpu_percent, phase.pulls, phase.failed);
     }
     text + &format!(
         "Each ratio compares with the line above. After {} s, {lacking_writes} of {missed_writes} missed writes are still lacking.\n",
@@ -200,14 +215,22 @@ const SECOND_NS: u64 = 1_000_000_000;
 mod tests {
     use super::*;
 
+    const FEW_KEYS: RegionArguments =
+        RegionArguments { rate: 90, keys: 3, cut_seconds: 10, seconds: 1, json: false };
+
     #[test]
     fn both_regions_serve_throughout_and_get_all_writes_that_they_missed() {
-        let results = measure(&RegionArguments { rate: 60, cut_seconds: 10, seconds: 1, json: false })
-            .expect("a healthy cluster");
-        assert!(results.missed_writes > 400 && results.lacking_writes == 0, "{results:?}");
-        assert!(
-            results.catching_up.failed == 0 && results.catching_up.latency.read_p99_us > 0,
-            "{results:?}"
-        );
+        let results = measure(&FEW_KEYS).expect("a healthy cluster");
+        assert!(results.missed_writes > 600 && results.lacking_writes == 0, "{results:?}");
+        assert!(results.catching_up.failed == 0 && results.catching_up.pulls > 0, "{results:?}");
+    }
+
+    #[test]
+    fn keys_that_are_overwritten_before_their_push_cause_no_pulls() {
+        let both = Setup::start(2, &FEW_KEYS);
+        let phase = both.measure(|seconds| seconds == 20);
+        assert!(both.cluster.world().log.borrow().count_of("region overwritten seen") > 20);
+        assert_eq!((phase.pulls, phase.failed), (0, 0));
+        both.end().expect("a healthy cluster");
     }
 }

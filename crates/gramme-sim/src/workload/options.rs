@@ -137,6 +137,9 @@ pub struct RegionOptions {
     pub are_linked: bool,
     /// Whether a write counts as acknowledged only once another region has confirmed it.
     pub are_writes_confirmed: bool,
+    /// Whether the regions audit each other only once a day, as real ones do.
+    #[serde(default)]
+    pub is_audit_daily: bool,
 }
 
 /// How the homes of a key converge after the faults.

@@ -63,6 +63,10 @@ impl Log {
         &self.counts
     }
 
+    pub fn count_of(&self, event: &str) -> u64 {
+        self.counts.get(event).copied().unwrap_or(0)
+    }
+
     /// Returns the hash of all events so far.
     pub fn digest(&self) -> u64 {
         self.hash.digest()

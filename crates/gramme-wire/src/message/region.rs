@@ -49,6 +49,7 @@ pub enum RegionRequest {
         records: Vec<Pulled>,
         /// For a repair by an audit, what the sender had seen; otherwise empty. See `stamp` in [`super::PeerRequest::Merge`].
         stamp: Frontier,
+        overwritten: Vec<Overwritten>,
     },
     /// A home starts a pull session. The reply is `Pull`, as within a cluster.
     Pull {
@@ -105,9 +106,21 @@ pub enum RegionRequest {
     Publish {
         messages: Vec<(Subject, Bytes, Bytes)>,
     },
-    /// The only request within a region: a coordinator asks a home whether the other regions' old data has arrived. The reply is `Merge`, or
+    /// Within a region: a coordinator asks a home whether the other regions' old data has arrived. The reply is `Merge`, or
     /// the refusal `Stale`.
     IsFilled,
+    /// Within a region: the receiver of a push passes this part of it on to the other homes. There is no reply.
+    Overwritten(Vec<Overwritten>),
+}
+
+/// Writes to a key that were overwritten before they could be pushed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Overwritten {
+    pub key: Key,
+    /// The clock of the record that was pushed in their place.
+    pub clock: Clock,
+    /// Exactly their dots.
+    pub writes: Clock,
 }
 
 /// The replies that have no counterpart within a cluster.

@@ -202,7 +202,7 @@ pub enum PeerRequest {
     /// A node that wants to commit a layout sends a Paxos request to a member of the previous layout, shard 0 to shard 0
     /// ([`gramme_core::paxos`]).
     Paxos(Box<Request>),
-    /// A request from another region. Only `IsFilled` also arrives on a connection within the cluster.
+    /// A request from another region. Only `IsFilled` and `Overwritten` arrive on a connection within the cluster.
     Region(Box<super::RegionCall>),
 }
 

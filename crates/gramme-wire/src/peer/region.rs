@@ -4,8 +4,8 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
-    Generation, Greeting, NamedBucket, PartitionReport, Pulled, RegionCall, RegionReply, RegionRequest,
-    SurveyReport,
+    Generation, Greeting, NamedBucket, Overwritten, PartitionReport, Pulled, RegionCall, RegionReply,
+    RegionRequest, SurveyReport,
 };
 use crate::outgoing::FrameWriter;
 use crate::pubsub::Subject;
@@ -21,6 +21,7 @@ structs! {
     SurveyReport { node, home, live, seen, ends }
     Generation { number, complete }
     Pulled { key, record }
+    Overwritten { key, clock, writes }
     Wanted { first, count, is_missing }
 }
 
@@ -29,7 +30,7 @@ enums! {
         1 => Greet { known, description },
         2 => Settings { buckets, users },
         3 => Compare { digests },
-        4 => Push { records, stamp },
+        4 => Push { records, stamp, overwritten },
         5 => Pull { seen },
         6 => PullMore { session, after },
         7 => Fetch { key, state, wanted },
@@ -41,6 +42,7 @@ enums! {
         13 => Run { id, expires_ms, run },
         14 => Publish { messages },
         15 => IsFilled,
+        16 => Overwritten(overwritten),
     }
     Subject { 0 => Channel, 1 => Pattern, 2 => ShardChannel, }
     RegionReply {

@@ -49,6 +49,10 @@ fn requests() -> Vec<(&'static str, Body)> {
     });
     let wanted = vec![Wanted { first: 1, count: 3, is_missing: true }];
     let set = SeenRow::from_ranges([(0, 3), (5, 8)]);
+    let writes = gramme_core::Clock::from_intervals([DOT.into()]);
+    let mut clock = writes.clone();
+    clock.add(DOT.incarnation, 0, DOT.n + 1);
+    let overwritten = gramme_wire::Overwritten { key: key(), clock, writes };
     let requests = [
         ("greet", RegionRequest::Greet { known: 77, description: Some("description".into()) }),
         ("settings", RegionRequest::Settings { buckets, users }),
@@ -58,6 +62,7 @@ fn requests() -> Vec<(&'static str, Body)> {
             RegionRequest::Push {
                 records: vec![Pulled { key: key(), record: "record".into() }],
                 stamp: up_to(5),
+                overwritten: vec![overwritten.clone()],
             },
         ),
         ("pull", RegionRequest::Pull { seen: seen() }),
@@ -74,6 +79,7 @@ fn requests() -> Vec<(&'static str, Body)> {
             RegionRequest::Publish { messages: vec![(Subject::ShardChannel, "news".into(), "text".into())] },
         ),
         ("is_filled", RegionRequest::IsFilled),
+        ("overwritten", RegionRequest::Overwritten(vec![overwritten])),
     ];
     let call = |request| RegionCall {
         from: RegionId(1),

@@ -50,7 +50,11 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
                 node.ask_region(
                     &remote,
                     partition,
-                    RegionRequest::Push { records: vec![Pulled { key, record }], stamp },
+                    RegionRequest::Push {
+                        records: vec![Pulled { key, record }],
+                        stamp,
+                        overwritten: Vec::new(),
+                    },
                 )
                 .await?;
             }

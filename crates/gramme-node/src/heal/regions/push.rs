@@ -5,7 +5,7 @@
 //!
 //! Invariant: a record leaves only once it is durable here.
 
-use super::reply;
+use super::{overwritten, reply};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -17,9 +17,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::limits::{PUSH_BYTES_MAX, PUSH_MS, PUSHED_RECORD_COST_BYTES, PUSHES_UNCONFIRMED_BYTES_MAX};
 use gramme_core::{Dot, Frontier, Key, PartitionId, RegionId};
-use gramme_wire::{PeerReply, Pulled, Reason, RegionReply, RegionRequest};
+use gramme_wire::{Overwritten, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The record of a key, and the latest write to it that this shard has coordinated.
@@ -28,7 +29,11 @@ struct Write {
     partition: PartitionId,
     dot: Dot,
     record: Pulled,
+    overwritten: Option<Overwritten>,
 }
+
+/// Rows that this shard's homes have written, each with the dots of those writes, in order.
+type WrittenRows = BTreeMap<Bytes, (PartitionId, Vec<Dot>)>;
 
 /// Pushes new writes, forever.
 pub(crate) async fn run_loop(node: Node) {
@@ -44,18 +49,20 @@ pub(crate) async fn run_loop(node: Node) {
     }
 }
 
-/// Returns the rows that this shard's homes have written since `position` in the log, each with its latest dot.
-fn own_writes(node: &Node, position: &mut u64) -> BTreeMap<Bytes, (PartitionId, Dot)> {
-    let (recent, homes) = (node.0.store.recent(), node.0.homes.borrow());
-    let own = |(dot, row): (Dot, &[u8])| {
-        let partition = rows::partition_of_home_data(row)?;
-        (homes.get(partition)?.incarnation() == dot.incarnation)
-            .then(|| (Bytes::copy_from_slice(row), (partition, dot)))
-    };
-    recent.since(std::mem::replace(position, recent.end())).filter_map(own).collect()
+/// Returns the rows that this shard's homes have written since `position` in the log.
+fn own_writes(node: &Node, position: &mut u64) -> WrittenRows {
+    let (recent, homes, mut written) = (node.0.store.recent(), node.0.homes.borrow(), WrittenRows::new());
+    for (dot, row) in recent.since(std::mem::replace(position, recent.end())) {
+        if let Some(partition) = rows::partition_of_home_data(row)
+            && homes.get(partition).is_some_and(|home| home.incarnation() == dot.incarnation)
+        {
+            written.entry(Bytes::copy_from_slice(row)).or_insert((partition, Vec::new())).1.push(dot);
+        }
+    }
+    written
 }
 
-async fn push_rows(node: &Node, rows: BTreeMap<Bytes, (PartitionId, Dot)>, began: Mono) {
+async fn push_rows(node: &Node, rows: WrittenRows, began: Mono) {
     let connected = node.connected_regions();
     let memory_share = node.0.env.memory().limits.limit_bytes / 16 / node.0.options.shards as u64;
     let bytes_max = memory_share.min(PUSHES_UNCONFIRMED_BYTES_MAX);
@@ -68,18 +75,25 @@ async fn push_rows(node: &Node, rows: BTreeMap<Bytes, (PartitionId, Dot)>, began
         .into_iter()
         .partition(|region| connected.contains(region) && !is_congested(region));
     for region in closed {
-        note_unpushed(node, region, rows.values().copied(), began);
+        note_unpushed(
+            node,
+            region,
+            rows.values().map(|(partition, dots)| (*partition, dots[dots.len() - 1])),
+            began,
+        );
     }
     if open.is_empty() {
         return;
     }
     let mut writes = Vec::with_capacity(rows.len());
-    for (row, (partition, dot)) in rows {
+    for (row, (partition, dots)) in rows {
         // If the record cannot be read, a pull brings it once it has been repaired.
         if let (Ok(key), Ok(record)) = (Key::from_joined(rows::rest(&row)), durable_record(node, &row).await)
             && !record.is_empty()
         {
-            writes.push(Write { partition, dot, record: Pulled { key, record } });
+            let record = Pulled { key, record };
+            let overwritten = overwritten::find(node, partition, &record, &dots);
+            writes.push(Write { partition, dot: dots[dots.len() - 1], record, overwritten });
         }
     }
     let batches = open.into_iter().flat_map(|region| batches(node, region, &writes));
@@ -130,9 +144,9 @@ async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write
         pushes.next_number
     };
     let records = writes.iter().map(|write| write.record.clone()).collect();
-    let is_stored = is_confirmed(
-        node.ask_region(&remote, shard, RegionRequest::Push { records, stamp: Frontier::none() }).await,
-    );
+    let overwritten = writes.iter().filter_map(|write| write.overwritten.clone()).collect();
+    let request = RegionRequest::Push { records, stamp: Frontier::none(), overwritten };
+    let is_stored = is_confirmed(node.ask_region(&remote, shard, request).await);
     let (now, mut all) = (node.0.env.now(), node.0.regions.pushes.borrow_mut());
     let pushes = all.entry(region).or_default();
     pushes.unconfirmed.remove(&number);
@@ -171,14 +185,17 @@ pub(crate) async fn receive(
     from: Remote,
     records: Vec<Pulled>,
     stamp: &Frontier,
+    overwritten: Vec<Overwritten>,
     deadline: Mono,
 ) -> PeerReply {
     let mut is_stored = true;
-    for records in records.chunks(STORED_TOGETHER_MAX) {
+    let together = (records.len() / 4).clamp(*STORED_TOGETHER.start(), *STORED_TOGETHER.end());
+    for records in records.chunks(together) {
         let singles = coordinate::restore_batch(node, records, stamp, deadline).await;
         let stored = singles.into_iter().map(|record| store(node, &from, record.clone(), stamp, deadline));
         is_stored &= join_all(stored).await.iter().all(Result::is_ok);
     }
+    overwritten::spread(node, overwritten, deadline);
     reply(RegionReply::Pushed { shards: node.0.options.shards as u8, is_stored })
 }
 
@@ -201,4 +218,4 @@ pub(super) async fn store(
 }
 
 /// How many records of a push are stored at the same time. Clients wait while they are merged, and each may need a task's memory.
-const STORED_TOGETHER_MAX: usize = 128;
+const STORED_TOGETHER: RangeInclusive<usize> = 8..=128;

@@ -151,7 +151,11 @@ async fn send_to(
         if position > 0 {
             node.0.env.sleep_until(deadline.min(node.0.env.now() + hedge_delay * position)).await;
         }
-        let request = RegionRequest::Push { records: vec![record.clone()], stamp: Frontier::none() };
+        let request = RegionRequest::Push {
+            records: vec![record.clone()],
+            stamp: Frontier::none(),
+            overwritten: Vec::new(),
+        };
         node.0.env.now() < deadline
             && push::is_confirmed(node.ask_region_until(&remote, partition, request, deadline).await)
     };

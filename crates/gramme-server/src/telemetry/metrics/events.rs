@@ -39,6 +39,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::RegionPushed { took: None } => "region_push_dropped",
         Probe::RegionPulled { whole: true } => "region_pull_whole",
         Probe::RegionPulled { whole: false } => "region_pull_broken",
+        Probe::RegionOverwrittenSeen => "region_overwritten_seen",
         Probe::RegionDeleteApplied => "region_delete_applied",
         Probe::RegionCheckPostponed => "region_check_postponed",
         Probe::RegionRepairSent => "region_repair_sent",

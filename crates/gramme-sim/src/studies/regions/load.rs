@@ -21,7 +21,8 @@ pub(super) const BUCKET: &str = "redis";
 /// The state that the clients share.
 pub(super) struct Load {
     cluster: Cluster,
-    /// Whether each write goes to a new key, instead of one of the [`KEYS`] usual ones.
+    usual_keys: u64,
+    /// Whether each write goes to a new key, instead of one of the usual ones.
     pub(super) writes_new_keys: Cell<bool>,
     /// How many new keys have been written, and those that are not known to be at all nodes yet.
     new_keys: Cell<usize>,
@@ -43,13 +44,21 @@ pub(super) struct Latency {
 
 impl Load {
     /// Starts a client at each host.
-    pub(super) fn start(seed: u64, cluster: &Cluster, requests_per_s: u64) -> Rc<Load> {
+    pub(super) fn start(cluster: &Cluster, usual_keys: u64, requests_per_s: u64) -> Rc<Load> {
         let (writes_new_keys, new_keys, in_transit, requests, failed, latencies) = Default::default();
         let cluster = cluster.clone();
-        let load =
-            Rc::new(Load { cluster, writes_new_keys, new_keys, in_transit, requests, failed, latencies });
+        let load = Rc::new(Load {
+            cluster,
+            usual_keys,
+            writes_new_keys,
+            new_keys,
+            in_transit,
+            requests,
+            failed,
+            latencies,
+        });
         for host in 0..load.cluster.options().hosts {
-            let rng = Rng::stream(seed, "region client", host as u64);
+            let rng = Rng::stream(0, "region client", host as u64);
             load.cluster.world().spawn(
                 Owner::Harness,
                 "client",
@@ -96,7 +105,7 @@ impl Load {
     async fn client(self: Rc<Load>, host: usize, mut rng: Rng, requests_per_s: u64) {
         loop {
             Sleep::span(self.cluster.world().clone(), rng.below(2 * SECOND_NS / requests_per_s)).await;
-            let request = self.clone().request(host, rng.below(KEYS), rng.chance(500));
+            let request = self.clone().request(host, rng.below(self.usual_keys), rng.chance(500));
             self.cluster.world().spawn(Owner::Harness, "request", request);
         }
     }
@@ -104,14 +113,14 @@ impl Load {
     async fn request(self: Rc<Load>, host: usize, usual_key: u64, is_write: bool) {
         self.requests.set(self.requests.get() + 1);
         let (id, began) = (self.requests.get(), self.cluster.world().now());
-        let number = if is_write && self.writes_new_keys.get() { KEYS + id } else { usual_key };
+        let number = if is_write && self.writes_new_keys.get() { self.usual_keys + id } else { usual_key };
         let value = Content::Value(Bytes::from_static(&[b'v'; VALUE_BYTES]));
         let request = match is_write {
             true => Request::Put(Box::new(Put::new(key(number), value, RequestId(id.into())))),
             false => Request::Get(Get::new(key(number))),
         };
         match call(&self.cluster, host, request).await {
-            Some(Response::Done(_)) if number >= KEYS => {
+            Some(Response::Done(_)) if number >= self.usual_keys => {
                 self.new_keys.set(self.new_keys.get() + 1);
                 self.in_transit.borrow_mut().push(number);
             }
@@ -126,5 +135,4 @@ fn key(number: u64) -> Key {
     Key::new(BUCKET, format!("key:{number:012}").as_bytes()).expect("a valid key")
 }
 
-const KEYS: u64 = 20_000;
 const VALUE_BYTES: usize = 1000;
