@@ -4,6 +4,7 @@
 //! This file has what a layout says about regions. [`Description`] is what one region tells another about itself, and [`rules`] decides
 //! what a home may forget.
 
+pub mod catch_up;
 mod description;
 pub mod rules;
 

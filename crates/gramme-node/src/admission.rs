@@ -94,6 +94,11 @@ impl Admission {
         self.state.borrow_mut().foreground.record(latency);
     }
 
+    /// How many reads and writes of clients the shard has lately served per second.
+    pub(crate) fn requests_per_s(&self) -> u64 {
+        self.state.borrow().foreground.newest_rate()
+    }
+
     /// Records how long a batch took to become durable.
     pub(crate) fn record_sync(&self, latency: Duration) {
         self.state.borrow_mut().syncs.record(latency);

@@ -46,6 +46,11 @@ impl Window {
         p99(&all)
     }
 
+    /// The requests per second in the last completed part.
+    pub(crate) fn newest_rate(&self) -> u64 {
+        self.parts.front().map_or(0, |part| part.len() / PART.as_secs())
+    }
+
     /// The 99th percentile of the last completed part, in microseconds; 0 if nothing was measured in it.
     pub(crate) fn newest_p99_us(&self) -> u64 {
         self.parts.front().map_or(0, p99)

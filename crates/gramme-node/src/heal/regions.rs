@@ -6,6 +6,7 @@
 //!           (`overwritten`: the writes that a later one has replaced before their push)
 //! compare   homes ask the other regions what they have seen. That tells them what to pull, and what they may forget
 //! pull      the first healthy home pulls what its region has missed; the other homes get that by anti-entropy
+//!           (`pace`: slowly enough for the clients)
 //! verify    before such a pull, a home that may have missed forgotten deletes finds out which of its values they deleted
 //! third     extends that check to the values of other regions, which will take over the home's seen clock
 //! audit     finds the values that another region counts as seen, but lacks

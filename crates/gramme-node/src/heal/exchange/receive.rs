@@ -11,6 +11,7 @@
 
 use crate::heal::closing;
 use crate::heal::exchange::refill;
+use crate::heal::regions::pace;
 use crate::memory::Pressure;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
@@ -47,7 +48,7 @@ pub(crate) fn next(node: &Node) {
         if full && !replica.awaited(&node.co_homes(partition)).contains(&peer) {
             continue;
         }
-        if waits_for_memory(node, partition) {
+        if waits_for_memory(node, partition) || !full && pace::is_redundant(node, partition) {
             continue;
         }
         // While transfers are paused, a new home does not start pulling. The next round queues this session again.
@@ -271,10 +272,15 @@ impl<'a> PullReceiver<'a> {
         pulled: &[Pulled],
         frontier: &Frontier,
     ) -> Result<BTreeMap<Key, Option<Record>>, Reason> {
+        pace::note_page(self.node, &self.sender, pulled.len());
         let mut records = BTreeMap::new();
         let mut unpaid_bytes = 0;
         for Pulled { key, record } in pulled {
             let key = key.clone();
+            // A refill or a handoff restores redundancy, so it is not slowed down.
+            if self.work == Work::Exchange && !self.replica.is_incomplete() {
+                pace::wait_for_record(self.node).await;
+            }
             unpaid_bytes += record.len() as u64 + RECORD_COST_BYTES;
             if unpaid_bytes >= SLICE_BYTES {
                 self.node.admission().slice(self.work, unpaid_bytes).await;

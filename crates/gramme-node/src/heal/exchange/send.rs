@@ -7,6 +7,7 @@
 //! Invariant: the number of open sessions is bounded, and an abandoned session times out.
 
 use crate::data_state::DataState;
+use crate::heal::regions::pace;
 use crate::probe::Probe;
 use crate::replica::HintGuard;
 use crate::shard::Node;
@@ -189,8 +190,8 @@ struct PageBuilder {
 }
 
 impl PageBuilder {
-    fn is_full(&self, bytes: usize) -> bool {
-        bytes >= PULL_PAGE_BYTES_MAX || self.pulled.len() >= PULL_PAGE_RECORDS_MAX
+    fn is_full(&self, bytes: usize, records_max: usize) -> bool {
+        bytes >= PULL_PAGE_BYTES_MAX || self.pulled.len() >= records_max
     }
 }
 
@@ -202,10 +203,12 @@ async fn page_from_rows(
     after: Option<&Key>,
 ) -> Result<PageBuilder, EngineError> {
     let (mut page, mut bytes) = (PageBuilder::default(), 0);
+    let records_max = pace::page_records_max(node, session.receiver);
     let after = after.map(|key| rows::key_row(session.partition, session.kind, key));
     let mut remaining = rows.iter().filter(|row| after.as_ref().is_none_or(|after| *row > after)).peekable();
     while let Some(row) = remaining.next() {
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
+        pace::yield_for_row(node, page.pulled.len()).await;
         match node.0.store.durable(row).await {
             Ok(stored) if session.wants(stored.record()) => {
                 bytes += stored.encoded.len() + stored.element_bytes();
@@ -215,7 +218,7 @@ async fn page_from_rows(
             Err(EngineError::Corrupt(_)) => page.unreadable += 1,
             Err(cause) => return Err(cause),
         }
-        if page.is_full(bytes) && remaining.peek().is_some() {
+        if page.is_full(bytes, records_max) && remaining.peek().is_some() {
             page.next = Some(key);
             break;
         }
@@ -233,7 +236,7 @@ async fn page_from_scan(
     let scan = Scan {
         prefix: rows::row(session.partition.0, session.kind, &[]),
         after: after.map(|key| rows::key_row(session.partition, session.kind, key)),
-        rows_max: PULL_PAGE_RECORDS_MAX,
+        rows_max: pace::page_records_max(node, session.receiver),
         bytes_max: PULL_SCAN_BYTES_MAX,
     };
     let scanned = node.0.store.scan(scan).await?;
@@ -253,6 +256,7 @@ async fn page_from_scan(
             continue;
         };
         last_key = Some(key.clone());
+        pace::yield_for_row(node, index).await;
         // The engine may have returned a state that is not yet durable. If so, this waits until it is.
         let current = match node.0.store.once_durable(&row).await? {
             Some(stored) => Some((stored.record().clone(), stored.encoded.clone())),
@@ -287,7 +291,7 @@ async fn page_from_scan(
                 page.unreadable += 1;
             }
         }
-        if page.is_full(bytes) || index + 1 == last {
+        if page.is_full(bytes, PULL_PAGE_RECORDS_MAX) || index + 1 == last {
             page.next = (scanned.more || index + 1 < last).then_some(key);
             break;
         }

@@ -7,7 +7,7 @@
 //! Invariant: a sibling is removed only if two homes of the other region lack it, unless that region has just one. So a row that one disk has
 //! silently lost is not mistaken for a delete.
 
-use super::{complete_home, reply};
+use super::{complete_home, pace, reply};
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::shard::Node;
@@ -63,7 +63,8 @@ impl<'a> DoubtfulPages<'a> {
         let last = page.rows.last().filter(|_| page.more);
         self.next = last.map(|(last, _)| Scan { after: Some(self.replica.row(last)), ..scan });
         let mut siblings = Vec::new();
-        for (key, encoded) in &page.rows {
+        for (position, (key, encoded)) in page.rows.iter().enumerate() {
+            pace::yield_for_row(node, position).await;
             let record = decode_record(encoded).map_err(|_| Reason::Damaged)?;
             siblings.extend(doubtful(&record, self.frontier).into_iter().map(|dot| (key.clone(), dot)));
         }

@@ -19,6 +19,7 @@
 //!
 //! Incomplete copies are not compared: a refill repairs them, not an audit.
 
+use crate::heal::regions::pace;
 use crate::heal::trees::roots::{send_roots, verified};
 use crate::heal::trees::scan;
 use crate::probe::{Probe, Work};
@@ -173,6 +174,7 @@ impl Audit<'_> {
             }
             let differing = self.compare_keys(&leaves, after, next.as_ref(), keys).await?;
             for key in differing {
+                pace::wait_for_record(self.node).await;
                 match self.exchange_key(&key).await {
                     Some(()) => self.node.0.env.probe(Probe::AuditRepaired),
                     None => self.skip(),

@@ -5,6 +5,7 @@
 use crate::env::Mono;
 use crate::request::Contacts;
 use crate::signal::Signal;
+use gramme_core::region::catch_up::Pace;
 use gramme_core::region::rules::Report;
 use gramme_core::{Dot, Frontier, NodeId, PartitionId, RegionId, Seen};
 use gramme_wire::PeerReply;
@@ -51,6 +52,9 @@ pub(crate) struct RegionLinks {
     pub(crate) pulling: RefCell<BTreeSet<PartitionId>>,
     /// When the bandwidth limit allows the next page of a pull.
     pub(crate) next_page_at: Cell<Mono>,
+    /// Until when this shard counts as catching up.
+    pub(crate) catching_up_until: Cell<Mono>,
+    pub(crate) pace: RefCell<Pace>,
     /// Until when the partitions of other nodes count as filled.
     pub(crate) filled_until: RefCell<BTreeMap<PartitionId, Mono>>,
     pub(crate) pushes: RefCell<BTreeMap<RegionId, Pushes>>,
