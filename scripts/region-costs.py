@@ -22,7 +22,8 @@ from regions import fetch, metric, other_region, two_regions, wait_until
 
 Report = dict[str, Any]
 POOL = ThreadPoolExecutor()
-KEYS, VALUE_BYTES, RATE = 20_000, 1000, 2000
+KEYS, VALUE_BYTES, RATE, ROUNDS = 20_000, 1000, 2000, 21
+KEY_BYTES = 18  # of the keys of `gramme bench`
 
 
 def bench(cluster: Local, url: str, options: str, size: int = VALUE_BYTES) -> Report:
@@ -55,17 +56,16 @@ def is_level(urls: list[str]) -> bool:
 
 
 def measure_latency(linked: Local, unlinked: list[Local], rate: int) -> None:
-    """Alternates between the two setups, since the machine's speed drifts."""
-    with_link: list[Report] = []
-    without: list[Report] = []
-    for _ in range(3):
-        with_link += results(start_load(linked, linked.nodes[::3], 6, rate))
-        without += results(start_load(linked, [cluster.nodes[0] for cluster in unlinked], 6, rate))
+    """Alternates between the two setups in short rounds, since the machine's speed drifts, and takes the median of the ratios."""
+    setups = [linked.nodes[::3], [cluster.nodes[0] for cluster in unlinked]]
+    rounds = [[results(start_load(linked, urls, 3, rate)) for urls in setups] for _ in range(ROUNDS)]
     print(f"{rate} requests a second in each region:")
     for kind in ["reads", "writes"]:
         for percentile in ["p50", "p99"]:
-            one, other = median_us(with_link, kind, percentile), median_us(without, kind, percentile)
-            print(f"  {kind}, {percentile}: {one:.0f} us linked, {other:.0f} us unlinked: {one / other:.2f} times")
+            pairs = [[median_us(reports, kind, percentile) for reports in both] for both in rounds]
+            ratios, usual = [one / other for one, other in pairs], statistics.median(other for _, other in pairs)
+            low, ratio, high = statistics.quantiles(ratios, n=4)
+            print(f"  {kind}, {percentile}: {usual:.0f} us unlinked; linked {ratio:.2f} times, quartiles {low:.2f} and {high:.2f}")
 
 
 def measure_link(linked: Local) -> None:
@@ -118,9 +118,9 @@ def measure_catch_up(writes: int, rate: int) -> None:
         reports = results(start_load(linked, urls, 6, rate))
         while not is_level(urls):
             reports += results(start_load(linked, urls, 6, rate))
-        changed = VALUE_BYTES * (writes + sum(report["writes"]["count"] for report in reports))
+        changed = (KEY_BYTES + VALUE_BYTES) * (writes + sum(report["writes"]["count"] for report in reports))
         traffic = (sent_bytes(linked.nodes) - before) / changed
-        print(f"after {writes} missed writes: level within {time.monotonic() - began:.0f} s, {traffic:.2f} times the values' bytes")
+        print(f"after {writes} missed writes: level within {time.monotonic() - began:.0f} s, {traffic:.3f} times the keys and values")
         for kind in ["reads", "writes"]:
             one, other = median_us(reports[1::2], kind, "p99"), median_us(usual, kind, "p99")
             print(f"  {kind}, p99: {one:.0f} us while the region catches up, usually {other:.0f} us: {one / other:.2f} times")
@@ -161,8 +161,8 @@ def measure_fill(keys: int, size: int, nodes: int, port: int) -> None:
                 server.wait()
                 servers[node] = start_server(old, node)
         wait_until("eu is filled", lambda: is_level(old.nodes[:1]) and sent_bytes(old.nodes) > keys * size, 3600)
-        traffic = sent_bytes(old.nodes) / (keys * size)
-        print(f"new region, {keys} keys, killed twice: {time.monotonic() - began:.0f} s, {traffic:.2f} times the values' bytes")
+        traffic = sent_bytes(old.nodes) / (keys * (KEY_BYTES + size))
+        print(f"new region, {keys} keys, killed twice: {time.monotonic() - began:.0f} s, {traffic:.3f} times the keys and values")
 
 
 def measure_steady_state(port: int) -> None:
@@ -173,7 +173,7 @@ def measure_steady_state(port: int) -> None:
             clusters.append(stack.enter_context(cluster))
             write_keys(cluster, cluster.nodes[0], KEYS)
         linked, *unlinked = clusters
-        for rate in [RATE // 10, RATE]:
+        for rate in [RATE // 4, RATE]:
             measure_latency(linked, unlinked, rate)
         measure_link(linked)
         measure_replacement(linked, unlinked[0])
