@@ -2,17 +2,19 @@
 //! another region pulled from it: that region then counts the write as seen, but has no copy.
 //!
 //! A partition's first healthy home lists its siblings below the other region's frontier, as for a [verification](super::verify), and pushes
-//! the records of those that the region lacks. Each region audits its own values, so both directions are covered.
+//! the records of those that the region lacks. Each region audits its own values, so both directions are covered. The home then merges that
+//! region's record too: a read repair may have dropped the sibling there as a retry's duplicate, which leaves no dot for a pull to find.
 //!
 //! Invariant: a repair carries what this home had seen before it read the record. The receiver accepts it only if that reaches its own
 //! frontier, so this home cannot have missed a delete that the receiver has forgotten.
 
 use super::verify::{DoubtfulPages, lacking_at};
-use super::{complete_home, healthy_homes_ahead, push};
+use super::{complete_home, healthy_homes_ahead, push, requests};
 use crate::probe::Probe;
 use crate::shard::Node;
 use crate::store::disk;
-use gramme_core::{PartitionId, RegionId};
+use gramme_core::limits::REGION_REQUEST_MS;
+use gramme_core::{Clock, PartitionId, RegionId};
 use gramme_wire::{Pulled, Reason, RegionRequest};
 use std::time::Duration;
 
@@ -47,16 +49,13 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
             let record = push::durable_record(node, &replica.row(&key)).await.map_err(disk)?;
             if !record.is_empty() && node.is_complete(&replica) {
                 node.0.env.probe(Probe::RegionRepairSent);
-                node.ask_region(
-                    &remote,
-                    partition,
-                    RegionRequest::Push {
-                        records: vec![Pulled { key, record }],
-                        stamp,
-                        overwritten: Vec::new(),
-                    },
-                )
-                .await?;
+                let records = vec![Pulled { key: key.clone(), record }];
+                let repair = RegionRequest::Push { records, stamp, overwritten: Vec::new() };
+                node.ask_region(&remote, partition, repair).await?;
+                let deadline = node.0.env.now() + Duration::from_millis(REGION_REQUEST_MS);
+                // A key that cannot be read must not hold up the audit of the others.
+                let _ =
+                    requests::read_from(node, region, (partition, &key), Clock::default(), deadline).await;
             }
         }
     }
