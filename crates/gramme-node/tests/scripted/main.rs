@@ -24,6 +24,7 @@ mod peers;
 mod planted;
 mod puts;
 mod reclaim;
+mod regions;
 mod restores;
 mod ring;
 mod rounds;

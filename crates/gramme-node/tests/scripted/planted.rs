@@ -69,6 +69,10 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
     (Bug::LockToOldNode, "rounds::a_node_of_an_older_release_gets_no_lock_request"),
     (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),
+    (
+        Bug::OverwrittenTrusted,
+        "regions::an_overwritten_write_counts_as_seen_only_once_the_home_has_the_record_that_replaced_it",
+    ),
 ];
 
 const REFILLED: &str =
