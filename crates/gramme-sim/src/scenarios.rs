@@ -134,7 +134,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 79] = [
+pub const ALL: [Scenario; 88] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -450,6 +450,15 @@ pub const ALL: [Scenario; 79] = [
     redis::POWER,
     redis::SPLIT,
     redis::VISITORS,
+    redis::everyday::HEAL,
+    redis::everyday::SIDES,
+    redis::everyday::RESTART_TWO,
+    redis::everyday::LINK,
+    redis::everyday::STALLS,
+    redis::everyday::STALLS_MANY,
+    redis::everyday::DISK,
+    redis::everyday::DEATH,
+    redis::everyday::PAUSE,
     redis::FAULTS,
     cache::HEALTHY,
     cache::RING,

@@ -25,6 +25,7 @@ pub mod net;
 pub mod rng;
 pub mod timer;
 pub mod traffic;
+pub mod truth;
 
 use crate::world::agenda::{Agenda, ScheduledEvent};
 use crate::world::clock::HostClock;
@@ -37,6 +38,7 @@ use crate::world::net::{Consequences, Flight, LinkChange, Net, NetEvent, NetProf
 use crate::world::rng::Rng;
 use crate::world::timer::Timers;
 use crate::world::traffic::Traffic;
+use crate::world::truth::{Component, FOREVER, GroundTruth};
 use bytes::{Bytes, BytesMut};
 use gramme_core::NodeId;
 use gramme_node::{Event, Fact, Ring};
@@ -77,6 +79,8 @@ pub struct World {
     pub(crate) net: RefCell<Net>,
     pub log: RefCell<Log>,
     pub traffic: RefCell<Traffic>,
+    /// `None` unless a checker needs it.
+    pub(crate) truth: RefCell<Option<GroundTruth>>,
     /// The channel and the text of each message that a script has published, with a space between them.
     pub(crate) published: RefCell<Vec<String>>,
     /// The setting for keyspace notifications at all nodes.
@@ -157,6 +161,7 @@ impl World {
             net: RefCell::new(Net::new(seed, hosts, net)),
             log: RefCell::new(Log::new(trace)),
             traffic: RefCell::default(),
+            truth: RefCell::default(),
             published: RefCell::default(),
             notifications: Default::default(),
             fatal_error: RefCell::new(None),
@@ -317,6 +322,9 @@ impl World {
     pub(crate) fn send(&self, from: usize, to: NodeId, message: &Message) -> bool {
         let Some(to) = host_of(to).filter(|&to| to < self.host_count()) else { return false };
         let sent = self.net.borrow_mut().send(from, to);
+        let stall = self.net.borrow_mut().remaining_stall(from, to, self.now());
+        let first_arrival = sent.as_ref().and_then(|(_, arrivals)| arrivals.iter().min());
+        self.record_frame(from, to, first_arrival.map(|&delay| delay.max(stall)));
         let Some((connection, arrivals)) = sent else {
             self.note("unsent", from as u64, to as u64, || {
                 format!("{} to {}: {message:?}", name(from), name(to))
@@ -336,7 +344,10 @@ impl World {
             format!("{} to {}, {} copies: {message:?}", name(from), name(to), arrivals.len())
         });
         for delay in arrivals {
-            self.schedule(delay, ScheduledEvent::Frame(Flight { from, to, connection }, frame.clone()));
+            self.schedule(
+                delay.max(stall),
+                ScheduledEvent::Frame(Flight { from, to, connection }, frame.clone()),
+            );
         }
         true
     }
@@ -369,6 +380,9 @@ impl World {
             }
             ScheduledEvent::Frame(flight, frame) => self.frame_arrives(flight, frame),
             ScheduledEvent::Net(NetEvent::Notice { host, peer, number }) => {
+                if self.net.borrow().connection(host, peer) == Some(number) {
+                    self.record_frame(host, peer, None);
+                }
                 let consequences = self.net.borrow_mut().notice(host, peer, number);
                 self.apply_consequences(consequences);
             }
@@ -418,6 +432,7 @@ impl World {
             return;
         }
         let (results, next) = self.with_disk(host, Disk::end_sync);
+        self.record_stored(host);
         self.note("synced", host as u64, results.len() as u64, || {
             format!("{}: {} batches", name(host), results.len())
         });
@@ -453,6 +468,9 @@ impl World {
                 && let Some(server) = self.server()
             {
                 server.on_connect(host, peer);
+            }
+            if let LinkChange::Refused(..) = change {
+                self.record_truth(|truth, now| truth.add_outage(Component::Link(host, peer), now..FOREVER));
             }
             let (host, event) = match change {
                 LinkChange::Up(host, peer) => (host, Event::PeerUp(node_id(peer))),

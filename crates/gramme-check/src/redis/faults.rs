@@ -90,7 +90,11 @@ fn check(history: &[Operation], finals: &[Operation], tolerances: Tolerances) ->
                 findings.extend(check_key(key, effects, value, tolerances));
             }
         }
-        verdict.torn += operations.iter().filter(|operation| is_torn(operation, &final_values)).count();
+        let torn = operations.iter().filter(|operation| is_torn(operation, &final_values));
+        verdict
+            .torn
+            .extend(torn.map(|operation| format!("this transaction is partly applied:\n  {operation}")));
+        verdict.torn.extend(torn_transfer(group, &operations, &final_values));
         let anomalies = findings.into_iter().map(|(kind, description)| Anomaly {
             kind,
             group: group.to_owned(),
@@ -289,6 +293,27 @@ fn check_collection(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option
         );
         description.extend(missing.iter().take(4).map(|source| format!("\n  {}", source.operation)));
         (AnomalyKind::Lost, description)
+    })
+}
+
+/// If all writes of a group are transfers between counters, their sum must end as 0.
+fn torn_transfer(
+    group: &str,
+    operations: &[&Operation],
+    final_values: &BTreeMap<&str, &Reply>,
+) -> Option<String> {
+    let amount = |effect: &Effect<'_>| match effect.change {
+        Change::Add(amount) if final_values.contains_key(effect.key.as_str()) => Some(amount),
+        _ => None,
+    };
+    let is_balanced =
+        |operation: &&Operation| effects(operation).iter().map(amount).sum::<Option<i64>>() == Some(0);
+    let sum: i64 = final_values.values().map(|value| value.number()).sum::<Option<i64>>()?;
+    (sum != 0 && operations.iter().all(is_balanced)).then(|| {
+        let uncertain =
+            operations.iter().filter(|operation| operation.has_failed() && !effects(operation).is_empty());
+        let lines: String = uncertain.take(8).map(|operation| format!("\n  {operation}")).collect();
+        format!("a transfer is partly applied: the accounts of {group} add up to {sum}{lines}")
     })
 }
 

@@ -76,7 +76,7 @@ impl Reply {
     }
 
     /// Returns all strings in the reply.
-    pub(super) fn texts(&self) -> Vec<&str> {
+    pub fn texts(&self) -> Vec<&str> {
         match self {
             Reply::Text(text) => vec![text],
             Reply::Array(items) => items.iter().flat_map(Reply::texts).collect(),
@@ -150,8 +150,8 @@ pub struct Verdict {
     pub anomalies: Vec<Anomaly>,
     /// The groups with an unknown result, because the search for a valid order hit its limit.
     pub undecided: Vec<String>,
-    /// The number of unacknowledged transactions that were only partly applied. This is allowed during faults.
-    pub torn: usize,
+    /// Describes the unacknowledged transactions that were only partly applied. Some faults allow this.
+    pub torn: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -215,7 +215,8 @@ fn a_transaction_may_be_torn_only_if_it_failed() {
     let verdict = |reply| {
         check_with_faults(&history(&[&format!("0 0 1 | MULTI; SADD a x; SADD b x | {reply}")]), &finals, 0)
     };
-    assert_eq!(verdict("maybe_applied"), Verdict { torn: 1, ..Verdict::default() });
+    let Verdict { torn, anomalies, .. } = verdict("maybe_applied");
+    assert_eq!((torn.len(), anomalies), (1, Vec::new()));
     assert_eq!(verdict("[:1 :1]").anomalies[0].kind, AnomalyKind::Lost);
 }
 

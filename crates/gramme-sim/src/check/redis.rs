@@ -1,9 +1,14 @@
 //! Checks the history of the Redis clients. While nodes can reach each other, the cluster behaves like a single Redis and no request fails.
 //! During faults the weaker rules of [`check_with_faults`] hold, and afterwards the strict ones again. A script's message is published
 //! once, if its writes commit. Each key's keyspace notifications form a possible sequence. No lock is leaked.
+//! In every run, a command misses an acknowledged write only if it cannot reach it (`missed`).
+
+mod available;
+mod missed;
+mod reach;
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::workload::redis::RedisHistory;
+use crate::workload::redis::{Promise, RedisHistory};
 use gramme_check::redis::{
     Operation, Reply, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
     check_without_crashes,
@@ -16,13 +21,14 @@ pub const TORN: &str = "torn transaction";
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let Some(history) = &evidence.history.redis else { return Vec::new() };
     let RedisHistory { work, final_reads, afterwards, .. } = history;
-    let healthy = match history.is_healthy {
-        true => [&work.operations[..], &final_reads.operations].concat(),
+    let healthy = match history.is_strict() {
+        true => [&work.operations[..], &final_reads.operations, &afterwards.operations].concat(),
         false => afterwards.operations.clone(),
     };
     let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(0));
     let mut violations = Vec::new();
     let mut report = |rule, text: String| violations.push(Violation::new(rule, text));
+    missed::check(history).into_iter().for_each(|text| report("redis missed", text));
     strict.anomalies.iter().for_each(|anomaly| report("redis order", anomaly.description.clone()));
     strict
         .undecided
@@ -30,15 +36,25 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .for_each(|group| report("effort", format!("the search for an order of {group} gave up")));
     let Verdict { anomalies, torn, .. } = with_faults(history);
     anomalies.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
-    if history.forbids_tearing && torn > 0 {
-        report("redis torn", format!("{torn} transactions were partially applied"));
+    for promise in &history.promises {
+        let (rule, finding) = match *promise {
+            Promise::Atomic => ("redis torn", torn.first().cloned()),
+            Promise::Writeable => ("redis refused", available::refused_write(history, &evidence.layout)),
+            Promise::Throughput { fault_ms, think_us } => {
+                ("redis throughput", available::lost_throughput(history, fault_ms, think_us))
+            }
+            Promise::Serializable | Promise::NoErrors | Promise::AddsOnce => continue,
+        };
+        finding.into_iter().for_each(|text| report(rule, text));
     }
     if !evidence.claims.disk_lost && !evidence.claims.node_lost {
         let lost = check_reads_durable(&work.operations, &final_reads.operations);
         lost.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
     }
-    let phases = [work, final_reads, afterwards].into_iter().skip(usize::from(!history.is_healthy));
-    for failure in phases.flat_map(|phase| phase.failures.first()) {
+    if let Some(failure) = forbidden_failure(history) {
+        report("redis failure", format!("a request failed at a healthy node: {failure}"));
+    }
+    for (_, failure) in [final_reads, afterwards].into_iter().flat_map(|phase| phase.failures.first()) {
         report("redis failure", format!("a request failed in a healthy cluster: {failure}"));
     }
     wrong_message(history).into_iter().for_each(|text| report("redis publish", text));
@@ -47,10 +63,22 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     violations
 }
 
+/// Returns a failure from the clients' work that the run's faults do not allow.
+fn forbidden_failure(history: &RedisHistory) -> Option<&String> {
+    let is_forbidden = |host| {
+        history.is_healthy
+            || history.promises.contains(&Promise::NoErrors) && !history.stopped_hosts.contains(&host)
+    };
+    let traced = history.traced.iter().filter_map(|command| Some((command.door, command.failure.as_ref()?)));
+    let mut failures = history.work.failures.iter().map(|(host, text)| (*host, text)).chain(traced);
+    failures.find(|(host, _)| is_forbidden(*host)).map(|(_, text)| text)
+}
+
 /// Returns the verdict of the rules that hold in every run.
 pub fn with_faults(history: &RedisHistory) -> Verdict {
     let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
-    let check = if history.has_crashes { check_with_faults } else { check_without_crashes };
+    let adds_once = history.stopped_hosts.is_empty() || history.promises.contains(&Promise::AddsOnce);
+    let check = if adds_once { check_without_crashes } else { check_with_faults };
     check(&history.work.operations, &history.final_reads.operations, clock_error)
 }
 

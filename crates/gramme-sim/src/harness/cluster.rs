@@ -57,6 +57,8 @@ struct Machine {
     needs_restart: bool,
     /// Whether the process is finishing its requests before it exits.
     draining: bool,
+    /// Whether the supervisor leaves the host down when its process exits.
+    stays_down: bool,
     /// The last copy of the host's disk and data directory, if there is one.
     copy: Option<(BTreeMap<Bytes, Bytes>, Directory)>,
     /// Whether the disk was replaced by an earlier copy.
@@ -92,6 +94,7 @@ impl Cluster {
                 wiped: false,
                 needs_restart: false,
                 draining: false,
+                stays_down: false,
                 copy: None,
                 restored: false,
                 destroyed: false,
@@ -171,6 +174,7 @@ impl Cluster {
     /// Starts a host that is down.
     pub fn start(&self, host: usize) {
         let world = &self.0.world;
+        self.0.hosts.borrow_mut()[host].stays_down = false;
         if world.boot_of(host).is_some() || self.is_away(host) {
             return;
         }
@@ -255,7 +259,9 @@ impl Cluster {
             let needs_restart = self.0.hosts.borrow()[host].needs_restart || self.0.world.is_broken(host);
             if needs_restart && !self.0.world.is_frozen(host) {
                 self.stop(host, false);
-                self.start(host);
+                if !self.0.hosts.borrow()[host].stays_down {
+                    self.start(host);
+                }
             }
             self.poll_refill(host);
         }
@@ -306,7 +312,15 @@ impl Cluster {
             Fault::LoseUnsent { from, to } => world.lose_unsent(from, to),
             Fault::PowerOff { host } => self.stop(host, true),
             Fault::Drain { host } => self.drain(host),
+            Fault::Stop { host } => {
+                self.0.hosts.borrow_mut()[host].stays_down = true;
+                self.drain(host);
+            }
             Fault::Start { host } => self.start(host),
+            Fault::StallLink { from, to, ms } => {
+                self.net(|net| net.stall(from, to, world.now() + ms * 1_000_000))
+            }
+            Fault::SlowSync { host, ms } => world.with_disk(host, |disk| disk.condition.sync_delay_ms = ms),
             Fault::PowerLoss => {
                 world.log.borrow_mut().count("power lost");
                 (0..self.0.options.machines()).for_each(|host| self.stop(host, true));
@@ -382,6 +396,7 @@ impl Cluster {
             Fault::Crash { host }
             | Fault::PowerOff { host }
             | Fault::Drain { host }
+            | Fault::Stop { host }
             | Fault::Destroy { host }
             | Fault::Pause { host }
             | Fault::Freeze { host } => is_up(host),
@@ -499,6 +514,7 @@ impl Cluster {
         self.stop(host, false);
         self.0.world.log.borrow_mut().count("wiped");
         self.0.world.with_disk(host, |disk| disk.wipe());
+        self.0.world.record_truth(|truth, now| truth.record_wipe(host, now));
         let machine = &mut self.0.hosts.borrow_mut()[host];
         let store = store_of(host, machine.directories, &self.0.options);
         machine.directories += 1;

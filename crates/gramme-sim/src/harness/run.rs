@@ -176,7 +176,7 @@ impl Plan {
         let story = history.filter(|_| is_traced).map(|history| history.story()).unwrap_or_default();
         let converged_ms = ended.as_ref().and_then(|(_, facts)| facts.converged_ms);
         if let Some(redis) = history.and_then(|history| history.redis.as_ref()) {
-            let torn = check::redis::with_faults(redis).torn;
+            let torn = check::redis::with_faults(redis).torn.len();
             world.log.borrow_mut().count_many(check::redis::TORN, torn as u64);
         }
         world.count_fault_effects();

@@ -1,14 +1,15 @@
 //! Scenarios with concurrent Redis clients. The scenarios up to and including `redis-echo` are *healthy*: nodes can reach each other
 //! throughout.
 
+pub(super) mod everyday;
+
 use super::{BEGIN_MS, Scenario, scenario};
-use crate::check::redis::TORN;
 use crate::scenarios::faults::Script;
 use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis;
 use crate::workload::nemesis::Fault;
 use crate::workload::options::{FaultClass, Healer, RunOptions};
-use crate::workload::redis::RedisOptions;
+use crate::workload::redis::{Promise, RedisOptions};
 use crate::world::rng::Rng;
 use gramme_check::redis::Mix;
 
@@ -146,9 +147,11 @@ pub(super) const ECHO: Scenario = Scenario {
 };
 
 pub(super) const KILL: Scenario = Scenario {
-    set: one_burst,
+    set: |options, rng| {
+        one_burst(options, rng);
+        redis(options).promises = vec![Promise::NoErrors, Promise::Atomic, Promise::AddsOnce];
+    },
     must_cover: &["change sent again", "kept change sent"],
-    rare: Some((TORN, 1)),
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
         // Lose the last frames to only one peer. If no peer got a commit that its executor has stored, no protocol could keep the

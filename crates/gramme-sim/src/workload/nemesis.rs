@@ -32,6 +32,8 @@ pub enum Fault {
     },
     /// The process of a host shuts down gracefully: it finishes its requests, and is restarted.
     Drain { host: usize },
+    /// The process of a host shuts down gracefully, and stays down.
+    Stop { host: usize },
     /// A host that is down starts.
     Start { host: usize },
     /// The whole cluster loses power at one instant.
@@ -46,6 +48,8 @@ pub enum Fault {
     Cut { from: usize, to: usize },
     /// The network delivers frames from one host to another again.
     Mend { from: usize, to: usize },
+    /// The frames from one host to another are held up for this long, and then arrive in order. This is how TCP shows packet loss.
+    StallLink { from: usize, to: usize, ms: u64 },
     /// The network loses some frames.
     Loss {
         /// How many frames per thousand it loses.
@@ -84,6 +88,8 @@ pub enum Fault {
         /// The factor by which the disk's reads and syncs take longer; 1 ends the fault.
         factor: u32,
     },
+    /// Each sync of a disk takes this much longer; 0 ends the fault.
+    SlowSync { host: usize, ms: u64 },
     /// The next sync of a disk fails.
     SyncError { host: usize },
     /// A disk is full, or has space again.
@@ -157,7 +163,7 @@ impl Fault {
         Some(match self {
             Fault::Crash { .. } => "fault: crash",
             Fault::PowerOff { .. } => "fault: power off",
-            Fault::Drain { .. } => "fault: drain",
+            Fault::Drain { .. } | Fault::Stop { .. } => "fault: drain",
             Fault::PowerLoss => "fault: power loss",
             Fault::Wipe { .. } => "fault: wipe",
             Fault::Restore { .. } => "fault: restore",
@@ -169,6 +175,8 @@ impl Fault {
             Fault::Slower { by: 1.. } => "fault: slow network",
             Fault::SlowNode { factor: 2.., .. } => "fault: slow node",
             Fault::SlowDisk { factor: 2.., .. } => "fault: slow disk",
+            Fault::StallLink { .. } => "fault: link stall",
+            Fault::SlowSync { ms: 1.., .. } => "fault: slow sync",
             Fault::SyncError { .. } => "fault: sync error",
             Fault::Full { full: true, .. } => "fault: full",
             Fault::Busy { permille: 1.., .. } => "fault: busy",

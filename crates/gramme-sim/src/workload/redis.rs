@@ -3,11 +3,15 @@
 
 mod client;
 pub(crate) mod phases;
+pub mod tracer;
 
 use crate::world::rng::Rng;
+use crate::world::truth::GroundTruth;
 use gramme_check::redis::{Mix, Operation};
 use gramme_core::Key;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use tracer::TracedCommand;
 
 /// The Redis clients of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,13 +34,35 @@ pub struct RedisOptions {
     /// Whether nodes can reach each other throughout. Then no request may fail, and the history must be strictly
     /// serializable.
     pub is_healthy: bool,
-    /// Whether a torn (partly applied) transaction is a violation. Saved regression tests set this; other runs only count torn
-    /// transactions.
+    /// What must hold although the run is not healthy.
     #[serde(default)]
-    pub forbids_tearing: bool,
+    pub promises: Vec<Promise>,
+    /// The number of [tracers](tracer), which work beside the other clients.
+    #[serde(default)]
+    pub tracers: usize,
+    /// The hosts at which no client connects during the faults.
+    #[serde(default)]
+    pub avoided_hosts: Vec<usize>,
     /// Whether the cluster sends keyspace notifications.
     #[serde(default)]
     pub notifies: bool,
+}
+
+/// A guarantee that holds under the faults of some scenarios, on top of those that always hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Promise {
+    /// The history is strictly serializable.
+    Serializable,
+    /// No request fails, except at a node that stops.
+    NoErrors,
+    /// No transaction stays partly applied.
+    Atomic,
+    /// No increment counts twice, even if a process has crashed.
+    AddsOnce,
+    /// A side with W nodes and a home of the key accepts writes.
+    Writeable,
+    /// Clients that pause for `think_us` between requests regain most of their throughput after the fault.
+    Throughput { fault_ms: u64, think_us: u64 },
 }
 
 impl RedisOptions {
@@ -56,7 +82,9 @@ impl RedisOptions {
             think_us: rng.pick(&[10, 300, 3_000]),
             request_ms: HEALTHY_REQUEST_MS,
             is_healthy: true,
-            forbids_tearing: false,
+            promises: Vec::new(),
+            tracers: 4,
+            avoided_hosts: Vec::new(),
             notifies: false,
         }
     }
@@ -68,6 +96,7 @@ impl RedisOptions {
     /// Returns the maximum total number of requests.
     pub fn requests_max(&self) -> u64 {
         (self.until_ms - self.from_ms).div_ceil(self.period_ms) * (self.burst * self.clients) as u64
+            + self.tracers as u64 * tracer::REQUESTS_MAX
     }
 }
 
@@ -75,17 +104,21 @@ impl RedisOptions {
 #[derive(Debug, Default)]
 pub struct Phase {
     pub operations: Vec<Operation>,
-    /// Each failed request with its reason. Requests to a node that was down, stopping or not a member are omitted.
-    pub failures: Vec<String>,
+    /// The host and the description of each failed request. Requests to a node that was down, stopping or not a member are omitted.
+    pub failures: Vec<(usize, String)>,
 }
 
 /// Everything that the checker knows of the Redis clients of a run.
 #[derive(Debug, Default)]
 pub struct RedisHistory {
     pub is_healthy: bool,
-    pub forbids_tearing: bool,
-    /// Whether any process stopped during the run.
-    pub has_crashes: bool,
+    pub promises: Vec<Promise>,
+    pub hosts: usize,
+    /// The requests of the tracers, with their final reads, in the order of their replies.
+    pub traced: Vec<TracedCommand>,
+    pub truth: GroundTruth,
+    /// The hosts whose processes stopped during the run.
+    pub stopped_hosts: BTreeSet<usize>,
     /// How far the clocks of two nodes may differ, in microseconds; `None` if that is unknown.
     pub clock_error_us: Option<u64>,
     pub work: Phase,
@@ -100,6 +133,11 @@ pub struct RedisHistory {
 }
 
 impl RedisHistory {
+    /// Whether the whole history must be strictly serializable.
+    pub fn is_strict(&self) -> bool {
+        self.is_healthy || self.promises.contains(&Promise::Serializable)
+    }
+
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         [&self.work, &self.final_reads, &self.afterwards].into_iter().flat_map(|phase| &phase.operations)
     }

@@ -18,6 +18,7 @@ mod damage;
 
 use crate::world::net::FaultCounts;
 use crate::world::rng::Rng;
+use crate::world::truth::is_traced;
 use bytes::Bytes;
 use gramme_core::Clock;
 use gramme_core::codec::decode_record;
@@ -55,6 +56,8 @@ pub struct DiskProfile {
 pub struct Condition {
     /// The factor by which reads and syncs take longer than usual.
     pub slow: u32,
+    /// How much longer each sync takes, in milliseconds.
+    pub sync_delay_ms: u64,
     /// How many reads per thousand fail.
     pub read_errors_permille: u32,
     pub next_sync_fails: bool,
@@ -102,12 +105,15 @@ pub struct Disk {
     pub fault_counts: FaultCounts,
     /// For each key, the merged clock of every record that was ever durable on this disk; `None` if the run does not need it.
     pub witness: Option<BTreeMap<Bytes, Clock>>,
+    /// The durable changes of traced rows that the world has yet to record.
+    pub(super) traced_changes: Vec<Change>,
 }
 
 impl Default for Condition {
     fn default() -> Condition {
         Condition {
             slow: 1,
+            sync_delay_ms: 0,
             read_errors_permille: 0,
             next_sync_fails: false,
             free_bytes: None,
@@ -138,6 +144,7 @@ impl Disk {
             stats: Stats::default(),
             fault_counts: FaultCounts::new(),
             witness: None,
+            traced_changes: Vec::new(),
         }
     }
 
@@ -327,8 +334,11 @@ impl Disk {
         if self.condition.slow > 1 {
             self.count_fault("fault: slow disk");
         }
+        if self.condition.sync_delay_ms > 0 {
+            self.count_fault("fault: slow sync");
+        }
         let us = self.rng.spread(self.profile.sync_us.max(1)) + self.write_us();
-        Some(us * 1000 * u64::from(self.condition.slow))
+        Some(us * 1000 * u64::from(self.condition.slow) + self.condition.sync_delay_ms * 1_000_000)
     }
 
     /// How long it takes to write the waiting batches.
@@ -354,6 +364,7 @@ impl Disk {
             apply_one(&mut self.rows, change);
         }
         self.update_witness(batch);
+        self.traced_changes.extend(batch.changes.iter().filter(|change| is_traced(change.key())).cloned());
     }
 
     /// Merges the clocks of the records that have just become durable into `witness`.

@@ -5,6 +5,7 @@ use crate::world::clock::HostClock;
 use crate::world::disk::Disk;
 use crate::world::executor::Owner;
 use crate::world::rng::Rng;
+use crate::world::truth::{Component, FOREVER};
 use std::collections::VecDeque;
 
 impl World {
@@ -47,6 +48,7 @@ impl World {
     /// Lets a host accept connections; it connects to its peers.
     pub fn listen(&self, host: usize) {
         self.hosts.borrow_mut()[host].listening = true;
+        self.record_truth(|truth, now| truth.end_outage(Component::Process(host), now));
         self.note("listen", host as u64, 0, || name(host));
         let consequences = self.net.borrow_mut().started(host);
         self.apply_consequences(consequences);
@@ -64,6 +66,8 @@ impl World {
             machine.parked.clear();
             (machine.boot, machine.disk.crash(silently), std::mem::take(&mut machine.shards))
         };
+        self.record_stored(host);
+        self.record_truth(|truth, now| truth.add_outage(Component::Process(host), now..FOREVER));
         self.note("crash", host as u64, silently.into(), || format!("{} is gone", name(host)));
         let owner = Owner::Host { host, boot };
         let tasks = self.executor.remove_tasks(|task_owner| task_owner == owner);
@@ -82,6 +86,7 @@ impl World {
         let mut hosts = self.hosts.borrow_mut();
         hosts[host].frozen = hosts[host].up;
         drop(hosts);
+        self.record_truth(|truth, now| truth.add_outage(Component::Process(host), now..FOREVER));
         self.note("freeze", host as u64, 0, || name(host));
     }
 
@@ -102,6 +107,9 @@ impl World {
             hosts[host].clock.resume(self.now());
             std::mem::take(&mut hosts[host].parked)
         };
+        if self.listens(host) {
+            self.record_truth(|truth, now| truth.end_outage(Component::Process(host), now));
+        }
         self.note("thaw", host as u64, 0, || name(host));
         parked.into_iter().for_each(|ready| self.executor.put_back(ready));
     }

@@ -108,6 +108,8 @@ pub struct Net {
     /// For each pair of hosts, whether the first refuses connections with the second.
     shut: Vec<bool>,
     slow: Vec<u32>,
+    /// For each sender and receiver, the true time until which frames are held up.
+    stalled_until: Vec<u64>,
     connections: u64,
     /// How often each kind of fault took effect.
     pub fault_counts: FaultCounts,
@@ -134,6 +136,7 @@ impl Net {
             cut: vec![false; hosts * hosts],
             shut: vec![false; hosts * hosts],
             slow: vec![1; hosts],
+            stalled_until: vec![0; hosts * hosts],
             connections: 0,
             fault_counts: FaultCounts::new(),
         }
@@ -319,6 +322,27 @@ impl Net {
             }
         }
         consequences
+    }
+
+    /// Holds up the frames from one host to another until a true time, as TCP does while it retransmits. They then arrive in order.
+    pub fn stall(&mut self, from: usize, to: usize, until: u64) {
+        let stalled_until = &mut self.stalled_until[from * self.hosts + to];
+        *stalled_until = until.max(*stalled_until);
+    }
+
+    /// Returns for how many nanoseconds a stall holds up a frame that is sent now.
+    pub fn remaining_stall(&mut self, from: usize, to: usize, now: u64) -> u64 {
+        let remaining = self.stalled_until[from * self.hosts + to].saturating_sub(now);
+        if remaining > 0 {
+            self.count_fault("fault: link stall");
+        }
+        remaining
+    }
+
+    /// Returns the number of the connection between two hosts, if both believe that it is open.
+    pub fn connection(&self, a: usize, b: usize) -> Option<u64> {
+        let pair = self.pairs[self.pair(a, b)];
+        (pair.believed == [true, true]).then_some(pair.number)
     }
 
     /// Ends the network partition of one link.

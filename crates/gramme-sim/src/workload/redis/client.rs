@@ -50,6 +50,11 @@ impl RedisClient {
         client
     }
 
+    /// Returns the host that gets the next request.
+    pub(super) fn host(&self) -> usize {
+        self.door.0
+    }
+
     fn reconnect(&mut self) {
         self.door = (self.rng.pick(&self.shared.doors), self.rng.index(self.shared.cluster.world().shards()));
     }
@@ -95,10 +100,11 @@ impl RedisClient {
 
     /// Like [`RedisClient::send`], and records the result.
     pub(super) async fn record(&mut self, request: RedisRequest) -> Vec<Reply> {
+        let host = self.host();
         let (operation, failure) = self.send(request).await;
         let (mut phase, replies) = (self.shared.phase.borrow_mut(), operation.replies.clone());
         phase.operations.push(operation);
-        phase.failures.extend(failure);
+        phase.failures.extend(failure.map(|text| (host, text)));
         replies
     }
 

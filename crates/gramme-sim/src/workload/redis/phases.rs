@@ -1,6 +1,7 @@
 //! The phases of the Redis clients within a run: their work, the final reads, and, if the run had faults, a healthy phase at the end.
 
 use super::client::{RedisClient, Shared};
+use super::tracer::{Tracers, add_planned_outages};
 use super::{HEALTHY_REQUEST_MS, Phase, RedisHistory, RedisOptions};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
@@ -22,6 +23,7 @@ pub(crate) struct Phases<'a> {
     plan: &'a Plan,
     options: &'a RedisOptions,
     work: Rc<Shared>,
+    tracers: Rc<Tracers>,
     clock_error_us: Option<u64>,
     locks_left: RefCell<Vec<String>>,
 }
@@ -34,9 +36,10 @@ impl<'a> Phases<'a> {
             let flags = Flags::parse(b"KAn").expect("these flags exist");
             cluster.world().notifications.set(Notifications { flags, expired_since_ms: 0 });
         }
+        cluster.world().truth.replace(Some(Default::default()));
         let work = Rc::new(Shared {
             cluster: cluster.clone(),
-            doors: (0..plan.knobs.machines()).collect(),
+            doors: (0..plan.knobs.machines()).filter(|host| !options.avoided_hosts.contains(host)).collect(),
             transient: transient_hosts(plan),
             r: level(plan.knobs.r),
             w: level(plan.knobs.w),
@@ -47,6 +50,7 @@ impl<'a> Phases<'a> {
             plan,
             options,
             work,
+            tracers: Rc::new(Tracers::new(plan, options)),
             clock_error_us: clock_error_us(plan),
             locks_left: RefCell::default(),
         })
@@ -54,7 +58,18 @@ impl<'a> Phases<'a> {
 
     /// Returns the work of each client.
     pub(crate) fn clients(&self) -> Vec<LocalBoxFuture<'static, ()>> {
-        self.clients_of(self.options, "work", &self.work)
+        let with_default_quorums = Rc::new(Shared {
+            cluster: self.work.cluster.clone(),
+            doors: self.work.doors.clone(),
+            transient: self.work.transient.clone(),
+            r: None,
+            w: None,
+            phase: RefCell::default(),
+            ..*self.work
+        });
+        let mut clients = self.clients_of(self.options, "work", &self.work);
+        clients.extend(self.tracers.clients(&with_default_quorums));
+        clients
     }
 
     fn clients_of(
@@ -78,8 +93,9 @@ impl<'a> Phases<'a> {
         (0..options.clients).map(client).collect()
     }
 
-    /// Records leaked locks. In a healthy run, every lock must be released when its round ends, long before the lock's timeout.
+    /// Records the outages, and leaked locks. In a healthy run, every lock must be released when its round ends, long before the lock's timeout.
     pub(crate) fn after_work(&self) {
+        self.work.cluster.world().record_truth(|truth, now| add_planned_outages(truth, self.plan, now));
         if self.options.is_healthy {
             self.pause(RELEASE_MS);
             self.record_leaked_locks();
@@ -102,6 +118,9 @@ impl<'a> Phases<'a> {
         });
         let work = self.work.phase.take();
         let final_reads = self.read_all(&work, &shared);
+        if self.options.tracers > 0 {
+            cluster.world().run_for(PHASE_NS, self.tracers.clone().read_all(shared.clone()));
+        }
         if !self.options.is_healthy {
             let from_ms = cluster.world().now() / 1_000_000;
             let (until_ms, period_ms) = (from_ms + AFTERWARDS_MS, AFTERWARDS_MS);
@@ -118,8 +137,11 @@ impl<'a> Phases<'a> {
         self.record_leaked_locks();
         RedisHistory {
             is_healthy: self.options.is_healthy,
-            forbids_tearing: self.options.forbids_tearing,
-            has_crashes: !cluster.ended_between(0, u64::MAX).is_empty(),
+            promises: self.options.promises.clone(),
+            hosts: self.plan.knobs.machines(),
+            traced: self.tracers.commands.take(),
+            truth: cluster.world().truth.take().unwrap_or_default(),
+            stopped_hosts: cluster.ended_between(0, u64::MAX),
             clock_error_us: self.clock_error_us,
             work,
             final_reads,
@@ -188,7 +210,9 @@ async fn work(
 /// Returns the hosts that stop, join or leave during a run.
 fn transient_hosts(plan: &Plan) -> BTreeSet<usize> {
     let stopping = plan.faults.iter().filter_map(|timed| match timed.fault {
-        Fault::Crash { host } | Fault::PowerOff { host } | Fault::Drain { host } => Some(host),
+        Fault::Crash { host } | Fault::PowerOff { host } | Fault::Drain { host } | Fault::Stop { host } => {
+            Some(host)
+        }
         Fault::Order {
             order: AdminCommand::Leave { node } | AdminCommand::Replace { old: node, .. },
             ..

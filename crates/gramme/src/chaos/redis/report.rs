@@ -89,7 +89,7 @@ impl Phase {
             "first_failure": self.first_failure,
             "unanswered": self.unanswered,
             "longest_wait_ms": self.longest_wait.as_millis() as u64,
-            "torn": self.checked.torn,
+            "torn": self.checked.torn.len(),
             "anomalies": anomalies.collect::<Vec<_>>(),
             "undecided": self.checked.undecided,
             "verdict": self.verdict().to_string(),
@@ -139,7 +139,7 @@ impl Report {
         for phase in &self.phases {
             let checked = &phase.checked;
             let counts =
-                [phase.requests, phase.failed, phase.unanswered, checked.torn, checked.anomalies.len()];
+                [phase.requests, phase.failed, phase.unanswered, checked.torn.len(), checked.anomalies.len()];
             let cells = [phase.name.clone(), phase.rules.as_str().to_owned()].into_iter();
             let wait = format!("{} ms", phase.longest_wait.as_millis());
             rows.add_row(cells.chain(counts.map(|count| grouped(count as u64))).chain([wait]));

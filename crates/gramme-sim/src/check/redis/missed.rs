@@ -1,0 +1,196 @@
+//! A command may miss an acknowledged write only while no node that has the write, as a home or as a hint, can be reached, even through a
+//! third node. No fault switches this rule off: each excuse is for one command and one write, and comes from the ground truth.
+//!
+//! Strings do not merge. If one of two writes had an excuse for missing the other, either may win, and later reads lack the loser.
+
+use super::reach::{copies_at, was_out_of_reach};
+use crate::workload::redis::RedisHistory;
+use crate::workload::redis::tracer::{KeyKind, TracedCommand, TracedKey};
+use crate::world::name;
+use crate::world::truth::{StoredCopy, Token};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Describes the first unexcused miss of each key.
+pub(super) fn check(history: &RedisHistory) -> Vec<String> {
+    let mut by_key: BTreeMap<TracedKey, Vec<&TracedCommand>> = BTreeMap::new();
+    history.traced.iter().for_each(|command| by_key.entry(command.key).or_default().push(command));
+    let first_miss = |commands: Vec<&TracedCommand>| {
+        let writes = commands.iter().filter_map(|command| Some((command.written?, *command))).collect();
+        let key = KeyHistory { history, writes };
+        commands.iter().find_map(|command| key.unexcused_miss(command))
+    };
+    by_key.into_values().filter_map(first_miss).collect()
+}
+
+struct KeyHistory<'a> {
+    history: &'a RedisHistory,
+    writes: BTreeMap<Token, &'a TracedCommand>,
+}
+
+impl KeyHistory<'_> {
+    fn unexcused_miss(&self, command: &TracedCommand) -> Option<String> {
+        let seen = command.seen.as_ref()?;
+        let mut missed =
+            self.writes.iter().filter(|(token, write)| !seen.contains(token) && must_see(command, write));
+        let (&token, _) = missed.find(|(token, _)| !self.is_excused(command, seen, **token))?;
+        Some(self.describe(command, seen, token))
+    }
+
+    fn is_excused(&self, command: &TracedCommand, seen: &BTreeSet<Token>, missed: Token) -> bool {
+        let write = self.writes[&missed];
+        let were_apart = |rival: Token| {
+            self.writes
+                .get(&rival)
+                .is_some_and(|other| self.may_miss(other, missed) || self.may_miss(write, rival))
+        };
+        self.may_miss(command, missed)
+            || match command.key.kind {
+                KeyKind::Log => rivals(seen, write).any(were_apart),
+                // A SET that has failed may take effect at any later time.
+                KeyKind::Register => seen.last().is_some_and(|&last| {
+                    self.writes.get(&last).is_some_and(|set| set.operation.has_failed()) || were_apart(last)
+                }),
+                KeyKind::Set | KeyKind::List => command.written.is_some_and(were_apart),
+            }
+    }
+
+    /// Whether a write was out of a command's reach while the command ran.
+    fn may_miss(&self, command: &TracedCommand, token: Token) -> bool {
+        let RedisHistory { truth, hosts, .. } = self.history;
+        let write = &self.writes[&token].operation;
+        let completed = match self.first_copy(token) {
+            Some(copy) if write.has_failed() => copy.span.start,
+            _ => write.returned,
+        };
+        // A command that failed may have lost touch with its door, so it is judged from the node that stored it first.
+        let (node, ended) = match command.written.and_then(|written| self.first_copy(written)) {
+            Some(copy) if command.operation.has_failed() => (copy.host, copy.span.start),
+            _ => (command.door, command.operation.returned),
+        };
+        !self.history.is_strict()
+            && write.invoked <= ended
+            && was_out_of_reach(truth, *hosts, node, command.operation.invoked..ended, token, completed)
+    }
+
+    fn first_copy(&self, token: Token) -> Option<&StoredCopy> {
+        self.history.truth.copies.get(&token)?.first()
+    }
+
+    fn describe(&self, command: &TracedCommand, seen: &BTreeSet<Token>, missed: Token) -> String {
+        let write = self.writes[&missed];
+        let at = command.operation.invoked.max(write.operation.returned);
+        let line = |command: &TracedCommand| {
+            let copies =
+                command.written.map(|token| copies_at(&self.history.truth, token, at)).unwrap_or_default();
+            let copies = copies.into_iter().map(|copy| {
+                let role = if copy.is_hint { "hint" } else { "home" };
+                format!("; {role} {} since {:.3}", name(copy.host), copy.span.start as f64 / 1e3)
+            });
+            summary(command) + &copies.collect::<String>()
+        };
+        let mut text = format!(
+            "a command on {} missed the acknowledged write {missed} without an excuse:\n  missed:  {}\n  command: {}",
+            command.key.name(),
+            line(write),
+            summary(command)
+        );
+        let rival = rivals(seen, write).find(|rival| Some(*rival) != command.written);
+        if let Some(rival) = rival.and_then(|rival| self.writes.get(&rival)) {
+            text += &format!("\n  it saw:  {}", line(rival));
+        }
+        text
+    }
+}
+
+/// Whether a command must see a write: one that was acknowledged before the command began, or one that was acknowledged first and has not
+/// seen the command's own write.
+fn must_see(command: &TracedCommand, write: &TracedCommand) -> bool {
+    let is_unseen =
+        command.written.zip(write.seen.as_ref()).is_some_and(|(token, seen)| !seen.contains(&token));
+    let deadline = if is_unseen { command.operation.returned } else { command.operation.invoked };
+    !write.operation.has_failed() && write.operation.returned < deadline
+}
+
+/// Returns the writes in `seen` that `write` has not built on.
+fn rivals(seen: &BTreeSet<Token>, write: &TracedCommand) -> impl Iterator<Item = Token> {
+    seen.iter().copied().filter(|token| write.seen.as_ref().is_some_and(|base| !base.contains(token)))
+}
+
+/// Describes a command without its value, which is long.
+pub(super) fn summary(command: &TracedCommand) -> String {
+    let TracedCommand { operation, door, written, .. } = command;
+    format!(
+        "{}{} at {}, {:.3} to {:.3} ms, {}",
+        operation.request.commands()[0][..2].join(" "),
+        written.map_or(String::new(), |token| format!(" {token}")),
+        name(*door),
+        operation.invoked as f64 / 1e3,
+        operation.returned as f64 / 1e3,
+        if operation.has_failed() { operation.replies[0].to_string() } else { "ok".to_owned() }
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::truth::{Component, FOREVER};
+    use gramme_check::redis::{Operation, Reply, Request};
+
+    const SECOND: u64 = 1_000_000;
+    const ISOLATED: [Component; 3] = [Component::Link(0, 1), Component::Link(0, 2), Component::Link(3, 0)];
+
+    /// Counts the violations among four hosts. Write 0 is on hosts 1 and 2 from second 1 on, and the outages last from second 2 to 4. Each
+    /// command goes to host 0, and is given as its time, its write, and what it saw.
+    fn violations(kind: KeyKind, out: &[Component], commands: &[(u64, Option<u32>, &[u32])]) -> usize {
+        let mut history = RedisHistory { hosts: 4, ..RedisHistory::default() };
+        out.iter().for_each(|&component| history.truth.add_outage(component, 2 * SECOND..4 * SECOND));
+        let copies = [1, 2].map(|host| StoredCopy { host, is_hint: host == 2, span: SECOND..FOREVER });
+        history.truth.copies.insert(Token(0), copies.to_vec());
+        for &(invoked, written, seen) in [(SECOND, Some(0), &[0][..])].iter().chain(commands) {
+            let request = Request::Command(vec!["GET".into(), "k".into()]);
+            history.traced.push(TracedCommand {
+                key: TracedKey { kind, number: 0 },
+                door: 0,
+                written: written.map(Token),
+                seen: Some(seen.iter().copied().map(Token).collect()),
+                operation: Operation {
+                    client: 0,
+                    invoked,
+                    returned: invoked + 10,
+                    request,
+                    replies: vec![Reply::ok()],
+                },
+                failure: None,
+            });
+        }
+        check(&history).len()
+    }
+
+    #[test]
+    fn a_stale_read_is_excused_only_while_every_copy_is_out_of_reach() {
+        let stale_read = |out: &[Component], at| violations(KeyKind::Log, out, &[(at, None, &[])]);
+        assert_eq!(stale_read(&ISOLATED, 3 * SECOND), 0);
+        assert_eq!(stale_read(&ISOLATED, 5 * SECOND), 1, "the links are back");
+        assert_eq!(stale_read(&ISOLATED[..2], 3 * SECOND), 1, "host 3 can relay");
+        assert_eq!(stale_read(&[Component::Process(1)], 3 * SECOND), 1, "host 2 has a hint");
+        assert_eq!(stale_read(&[Component::Process(1), Component::Process(2)], 3 * SECOND), 0);
+        assert_eq!(
+            stale_read(&[Component::Process(0)], 4 * SECOND - 5),
+            1,
+            "a returning node waits for its links"
+        );
+    }
+
+    #[test]
+    fn only_a_string_may_lose_a_write_to_an_excused_conflict() {
+        let commands = [(3 * SECOND, Some(1), &[1][..]), (9 * SECOND, None, &[1])];
+        assert_eq!(violations(KeyKind::Log, &ISOLATED, &commands), 0);
+        assert_eq!(violations(KeyKind::Set, &ISOLATED, &commands), 1);
+    }
+
+    #[test]
+    fn of_two_concurrent_writes_one_must_see_the_other() {
+        assert_eq!(violations(KeyKind::Set, &[], &[(SECOND + 5, Some(1), &[1])]), 1);
+        assert_eq!(violations(KeyKind::Set, &[], &[(SECOND + 5, Some(1), &[0, 1])]), 0);
+    }
+}

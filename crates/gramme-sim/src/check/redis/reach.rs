@@ -1,0 +1,72 @@
+//! Decides from the ground truth which nodes and writes a node could reach. Times are in microseconds.
+
+use crate::world::truth::{Component, GroundTruth, Outage, StoredCopy, Token};
+use gramme_core::limits::PING_MS;
+use std::ops::Range;
+
+/// A running node cannot know at once that a peer or a link is back. It has this long to reconnect and to ping.
+pub(super) const DISCOVERY_US: u64 = 2 * PING_MS * 1000;
+
+/// The cluster as one node can use it at one instant.
+pub(super) struct Reach {
+    node: usize,
+    hosts: usize,
+    out: Vec<Component>,
+}
+
+impl Reach {
+    /// Returns `None` if the node itself is not running, and so decides nothing.
+    pub(super) fn new(truth: &GroundTruth, hosts: usize, node: usize, at: u64) -> Option<Reach> {
+        let begun = || truth.outages.iter().filter(|outage| outage.span.start <= at);
+        let own = begun().filter(|outage| outage.component == Component::Process(node));
+        let returned = own.map(|outage| outage.span.end).max().unwrap_or(0);
+        // A node that has just returned must wait for its links, so it gets no time to discover what was back before it.
+        let counts = |outage: &&Outage| {
+            returned < outage.span.end && at < outage.span.end.saturating_add(DISCOVERY_US)
+        };
+        let out = begun().filter(counts).map(|outage| outage.component).collect();
+        (returned <= at).then_some(Reach { node, hosts, out })
+    }
+
+    /// Whether the node can read from a host, directly or through a third node.
+    pub(super) fn includes(&self, host: usize) -> bool {
+        !self.out.contains(&Component::Disk(host))
+            && (0..self.hosts).any(|via| self.is_linked(self.node, via) && self.is_linked(via, host))
+    }
+
+    fn is_linked(&self, from: usize, to: usize) -> bool {
+        let needed = [Component::Process(to), Component::Link(from, to), Component::Link(to, from)];
+        needed.iter().all(|component| !self.out.contains(component))
+    }
+}
+
+/// Returns the copies that a write had at an instant.
+pub(super) fn copies_at(truth: &GroundTruth, token: Token, at: u64) -> Vec<&StoredCopy> {
+    truth.copies.get(&token).into_iter().flatten().filter(|copy| copy.span.contains(&at)).collect()
+}
+
+/// Whether, at some instant of `span`, a running node could reach no copy of a write. Before `completed`, the write counts as being
+/// wherever it was at that time.
+pub(super) fn was_out_of_reach(
+    truth: &GroundTruth,
+    hosts: usize,
+    node: usize,
+    span: Range<u64>,
+    token: Token,
+    completed: u64,
+) -> bool {
+    let outages = truth.outages.iter().flat_map(|outage| [outage.span.start, outage.span.end]);
+    let removals = truth.copies.get(&token).into_iter().flatten().map(|copy| copy.span.end);
+    let changes = outages.chain(removals).filter(|at| span.contains(at));
+    std::iter::once(span.start).chain(changes).any(|at| {
+        let Some(reach) = Reach::new(truth, hosts, node, at) else { return false };
+        let is_wiped = |copy: &StoredCopy| {
+            truth
+                .wipes
+                .iter()
+                .any(|&(host, wiped)| host == copy.host && (copy.span.start..=at).contains(&wiped))
+        };
+        let copies = copies_at(truth, token, at.max(completed));
+        !copies.is_empty() && copies.iter().all(|copy| is_wiped(copy) || !reach.includes(copy.host))
+    })
+}

@@ -1,0 +1,149 @@
+//! The ground truth of a run: when hosts and links were out, and which disks had which traced writes. The checkers use it to decide whether
+//! a command could have seen a write. All times are true times in microseconds.
+
+use super::World;
+use bytes::Bytes;
+use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
+use gramme_storage::Change;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// The prefix of the keys whose writes are traced.
+pub const TRACED_PREFIX: &str = "traced/";
+/// The end of a span that has not ended.
+pub const FOREVER: u64 = u64::MAX;
+
+/// Identifies a traced write. It is part of the written value, as `<w17>`, so it can be found in replies and in rows of any format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Token(pub u32);
+
+impl Token {
+    pub fn find_all(bytes: &[u8]) -> impl Iterator<Item = Token> {
+        bytes.split(|&byte| byte == b'<').skip(1).filter_map(|rest| {
+            let digits = rest[..rest.iter().position(|&byte| byte == b'>')?].strip_prefix(b"w")?;
+            str::from_utf8(digits).ok()?.parse().ok().map(Token)
+        })
+    }
+}
+
+impl std::fmt::Display for Token {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "<w{}>", self.0)
+    }
+}
+
+/// What is out of service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Component {
+    /// The process of a host is down or frozen.
+    Process(usize),
+    /// The disk of a host fails or delays reads.
+    Disk(usize),
+    /// Frames from the first host to the second are lost or late.
+    Link(usize, usize),
+}
+
+#[derive(Clone, Debug)]
+pub struct Outage {
+    pub component: Component,
+    pub span: Range<u64>,
+}
+
+/// A write in a row of a host, from its sync until the row's removal. Overwriting the row does not end the copy, or else destroying a write
+/// would excuse missing it.
+#[derive(Clone, Debug)]
+pub struct StoredCopy {
+    pub host: usize,
+    pub is_hint: bool,
+    pub span: Range<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct GroundTruth {
+    pub outages: Vec<Outage>,
+    /// The copies of each write, oldest first.
+    pub copies: BTreeMap<Token, Vec<StoredCopy>>,
+    /// The host and the time of each loss of a data directory.
+    pub wipes: Vec<(usize, u64)>,
+    /// For each host and row, its writes and their positions in `copies`.
+    rows: BTreeMap<(usize, Bytes), BTreeMap<Token, usize>>,
+}
+
+impl GroundTruth {
+    pub fn add_outage(&mut self, component: Component, span: Range<u64>) {
+        self.outages.push(Outage { component, span });
+    }
+
+    /// Ends the open outages of a component.
+    pub fn end_outage(&mut self, component: Component, now: u64) {
+        for outage in &mut self.outages {
+            if outage.component == component && outage.span.end == FOREVER {
+                outage.span.end = now;
+            }
+        }
+    }
+
+    pub fn record_wipe(&mut self, host: usize, now: u64) {
+        self.wipes.push((host, now));
+        self.rows.retain(|(owner, _), _| *owner != host);
+    }
+
+    fn record_change(&mut self, host: usize, change: Change, now: u64) {
+        match change {
+            Change::Set(row, value) => {
+                let is_hint = matches!(row[2], KIND_HINT | KIND_HINT_ELEMENT);
+                let tokens: BTreeSet<Token> = Token::find_all(&row).chain(Token::find_all(&value)).collect();
+                let positions = self.rows.entry((host, row)).or_default();
+                for token in tokens {
+                    positions.entry(token).or_insert_with(|| {
+                        let copies = self.copies.entry(token).or_default();
+                        copies.push(StoredCopy { host, is_hint, span: now..FOREVER });
+                        copies.len() - 1
+                    });
+                }
+            }
+            Change::Remove(row) => {
+                for (token, position) in self.rows.remove(&(host, row)).unwrap_or_default() {
+                    self.copies.entry(token).and_modify(|copies| copies[position].span.end = now);
+                }
+            }
+        }
+    }
+}
+
+/// Whether a row holds data of a traced key, at a home or as a hint.
+pub(super) fn is_traced(row: &[u8]) -> bool {
+    matches!(row.get(2), Some(&(KIND_DATA | KIND_HINT | KIND_ELEMENT | KIND_HINT_ELEMENT)))
+        && row.windows(TRACED_PREFIX.len()).any(|window| window == TRACED_PREFIX.as_bytes())
+}
+
+impl World {
+    /// Calls `record` with the ground truth and the time, if this run keeps it.
+    pub(crate) fn record_truth(&self, record: impl FnOnce(&mut GroundTruth, u64)) {
+        if let Some(truth) = self.truth.borrow_mut().as_mut() {
+            record(truth, self.now() / 1000);
+        }
+    }
+
+    /// Records the traced rows that have just become durable on a host.
+    pub(super) fn record_stored(&self, host: usize) {
+        for change in self.with_disk(host, |disk| std::mem::take(&mut disk.traced_changes)) {
+            self.record_truth(|truth, now| truth.record_change(host, change, now));
+        }
+    }
+
+    /// Records an outage if a working connection loses a frame (`None`), or delays it so long that the receiver seems lost.
+    pub(super) fn record_frame(&self, from: usize, to: usize, delay_ns: Option<u64>) {
+        let net = self.net.borrow();
+        if delay_ns.is_none_or(|ns| ns > LATE_NS)
+            && net.is_open(from, to)
+            && net.connection(from, to).is_some()
+        {
+            let delay = delay_ns.unwrap_or(0) / 1000;
+            self.record_truth(|truth, now| truth.add_outage(Component::Link(from, to), now..now + delay));
+        }
+    }
+}
+
+/// With this delay in both directions, a ping takes nearly as long as the silence after which a peer counts as lost.
+const LATE_NS: u64 = 100_000_000;
