@@ -1,0 +1,94 @@
+//! Merges the siblings of a collection.
+
+use super::history::History;
+use super::{Elements, Kind, Version, content_of, elements_of, groups};
+use crate::clock::Clock;
+use crate::counter::{self, Expiry};
+use crate::id::Dot;
+use crate::record::{Record, Sibling};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// The merged state of all siblings of a key.
+pub(super) struct Merged<'r> {
+    /// Whether readers see a string, because it was written last.
+    pub(super) is_string: bool,
+    /// The siblings, each with its history. Empty if the collection has expired.
+    parts: Vec<(&'r Sibling, History)>,
+    pub(super) history: History,
+    pub(super) expiry: Expiry,
+}
+
+impl<'r> Merged<'r> {
+    pub(super) fn from_record(record: &'r Record, now_ms: u64) -> Merged<'r> {
+        let parts: Vec<(&Sibling, History)> =
+            record.siblings().iter().map(|sibling| (sibling, History::from_sibling(sibling))).collect();
+        let is_string = counter::reads_as_string(record, now_ms);
+        // If the siblings differ in kind, the one written last wins.
+        let latest = parts.iter().filter(|(_, history)| history.kind.is_some());
+        let kind = latest
+            .max_by_key(|(sibling, _)| (sibling.stamp, sibling.dot))
+            .and_then(|(_, history)| history.kind);
+        let mut merged =
+            Merged { is_string, parts, history: History { kind, ..History::default() }, expiry: 0 };
+        for (sibling, history) in &merged.parts {
+            merged.history.writes.join(&history.writes);
+            if history.kind == kind && kind.is_some() {
+                let expiry = (history.ttl_version, sibling.expires_ms().unwrap_or(0));
+                (merged.history.ttl_version, merged.expiry) =
+                    expiry.max((merged.history.ttl_version, merged.expiry));
+            }
+        }
+        if merged.expiry > 0 && merged.expiry <= now_ms {
+            (merged.parts, merged.expiry) = (Vec::new(), 0);
+            merged.history.ttl_version += 1;
+        }
+        merged
+    }
+
+    /// Merges the elements of all siblings of the winning kind, omitting removed ones. Returns `None` if nothing is left.
+    pub(super) fn elements(&self) -> Option<Arc<Elements>> {
+        if let [(one, _)] = &self.parts[..] {
+            return elements_of(one).cloned();
+        }
+        let kind = self.history.kind?;
+        let (mut all, mut known) = (Elements::new(kind), Clock::new());
+        for (sibling, history) in &self.parts {
+            let own =
+                elements_of(sibling).map_or_else(|| Elements::new(kind), |elements| elements.or_empty(kind));
+            all = if known.is_empty() { own } else { join((all, &known), (own, &history.writes)) };
+            known.join(&history.writes);
+        }
+        (!all.is_empty()).then(|| Arc::new(all))
+    }
+
+    /// Stores the merged state and these elements in a new sibling.
+    pub(super) fn store_in(mut self, sibling: &mut Sibling, elements: Option<Arc<Elements>>) {
+        self.history.kind = elements.as_ref().map(|elements| elements.kind());
+        sibling.set_content(content_of(elements));
+        sibling.set_expiry(self.expiry);
+        self.history.store_in(sibling);
+    }
+}
+
+/// Joins two collections, each with the writes that it has seen. Visits only the elements in which they differ.
+fn join((one, one_seen): (Elements, &Clock), (other, other_seen): (Elements, &Clock)) -> Elements {
+    let has = |versions: &[Version], dot: Dot| versions.iter().any(|version| version.dot == dot);
+    // The changes that would turn each side into the result. The shorter list is applied.
+    let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
+    for (name, ones, others) in one.differences(&other) {
+        let kept = ones.iter().filter(|version| has(others, version.dot) || !other_seen.covers(version.dot));
+        let new = others.iter().filter(|version| !has(ones, version.dot) && !one_seen.covers(version.dot));
+        let mut merged: Vec<Version> = kept.chain(new).cloned().collect();
+        merged.sort_unstable_by_key(|version| (version.stamp, version.dot));
+        for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
+        for_other.extend((merged != others).then(|| (name.clone(), merged)));
+    }
+    let (mut all, changes) =
+        if for_one.len() <= for_other.len() { (one.clone(), for_one) } else { (other.clone(), for_other) };
+    changes.into_iter().for_each(|(name, versions)| all.put(&name, versions));
+    if all.kind() == Kind::Stream {
+        groups::mark_late_entries([&one, &other], &mut all);
+    }
+    all
+}
