@@ -10,6 +10,7 @@
 //! writes of the key, which the coordinator may have lost (`docs/protocol.md#versions-and-contexts`).
 
 use crate::id::{Dot, Incarnation};
+use alloc::collections::BTreeMap;
 use smallvec::SmallVec;
 
 /// A range of events: the numbers `lo + 1 ..= hi` of `incarnation`.
@@ -49,6 +50,16 @@ impl Clock {
         let mut clock = Clock { intervals: SmallVec::with_capacity(intervals.len()) };
         intervals.iter().for_each(|interval| clock.add(interval.incarnation, interval.lo, interval.hi));
         clock
+    }
+
+    /// Returns the smallest clock that covers these intervals with one interval per incarnation.
+    pub(crate) fn hull(intervals: impl IntoIterator<Item = Interval>) -> Clock {
+        let mut hulls = BTreeMap::new();
+        for interval in intervals {
+            let hull = hulls.entry(interval.incarnation).or_insert(interval);
+            (hull.lo, hull.hi) = (hull.lo.min(interval.lo), hull.hi.max(interval.hi));
+        }
+        Clock::from_intervals(hulls.into_values())
     }
 
     /// Returns the intervals in ascending order. They do not overlap or touch.
@@ -145,6 +156,16 @@ impl Clock {
             }
             self.intervals.extend(Some(interval).filter(|rest| rest.lo < rest.hi));
         }
+    }
+
+    /// Removes the events of an interval.
+    pub(crate) fn remove(&mut self, gap: Interval) {
+        let around_gap = |&own: &Interval| {
+            let cut =
+                |n: u64| if own.incarnation == gap.incarnation { n.clamp(own.lo, own.hi) } else { own.hi };
+            [Interval { hi: cut(gap.lo), ..own }, Interval { lo: cut(gap.hi), ..own }]
+        };
+        *self = Clock::from_intervals(self.intervals().iter().flat_map(around_gap));
     }
 
     /// Whether `other` knows of a later event of this incarnation than this clock does.

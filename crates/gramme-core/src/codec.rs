@@ -264,6 +264,11 @@ impl Writer {
         self.out.push(v as u8);
     }
 
+    /// Appends a zigzag-encoded varint.
+    pub(crate) fn signed(&mut self, v: i64) {
+        self.varint((v << 1 ^ v >> 63) as u64);
+    }
+
     /// Appends a length and then the bytes.
     #[inline]
     pub fn slice(&mut self, bytes: &[u8]) {
@@ -387,6 +392,11 @@ impl<'a> Reader<'a> {
         Err(BadBytes::Malformed)
     }
 
+    /// Reads a zigzag-encoded varint.
+    pub(crate) fn signed(&mut self) -> Result<i64, BadBytes> {
+        self.varint().map(|v| (v >> 1) as i64 ^ -((v & 1) as i64))
+    }
+
     /// Reads a byte that must be 0 or 1.
     #[inline]
     pub fn flag(&mut self) -> Result<bool, BadBytes> {
@@ -467,5 +477,5 @@ const KIND_SUMMARY: u8 = 4;
 const INTERVAL_BYTES_MIN: usize = 10;
 /// The fewest bytes that a sibling can take. Decoders refuse a count for which the input is too short.
 const SIBLING_BYTES_MIN: usize = 53;
-/// A client's metadata entries, plus one each for counters, collections and HyperLogLogs.
-const STORED_META_ENTRIES_MAX: usize = META_ENTRIES_MAX + 3;
+/// A client's metadata entries, plus those for counters, collections, removed totals, HyperLogLogs and lifetimes.
+const STORED_META_ENTRIES_MAX: usize = META_ENTRIES_MAX + 5;

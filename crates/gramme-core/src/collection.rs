@@ -13,11 +13,13 @@ mod changes;
 mod elements;
 pub mod entries;
 mod expected;
+pub(crate) mod expiry;
 pub mod fetch;
 pub mod groups;
 mod history;
 pub mod items;
 mod merge;
+mod removed;
 pub mod rows;
 mod sorted;
 
@@ -27,7 +29,9 @@ pub use expected::Expected;
 
 use crate::codec::BadBytes;
 use crate::counter::{self, Expiry, IncrementError};
+use crate::frontier::Frontier;
 use crate::id::Dot;
+use crate::lifetime::{self, Aligned};
 use crate::record::{Content, Record, Sibling};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -35,6 +39,7 @@ use bytes::Bytes;
 use groups::RaceGuard;
 use history::{History, NAME};
 use merge::Merged;
+use removed::RemovedTotals;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -139,6 +144,25 @@ pub enum Change<'e> {
     Replace,
 }
 
+/// What a write must keep for concurrent writes that have not arrived yet.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retention<'f> {
+    /// How many runs a counter or an incremented element may have before they are folded into one value. It is `None` if some home may not
+    /// have seen them all, so that they cannot be folded.
+    pub runs: Option<usize>,
+    /// `None` before formats 4.
+    pub timed: Option<Horizon<'f>>,
+}
+
+/// Decides when metadata of formats 4 is dropped: once the frontier covers the write that stored it.
+#[derive(Clone, Copy, Debug)]
+pub struct Horizon<'f> {
+    /// What all homes have seen.
+    pub frontier: &'f Frontier,
+    /// The dot under which the current write is stored.
+    pub dot: Dot,
+}
+
 /// Why a write cannot change a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EditError {
@@ -158,20 +182,30 @@ pub fn has_history(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
 }
 
+pub(crate) fn has_removed_totals(record: &Record) -> bool {
+    record.siblings().iter().any(|sibling| sibling.meta(removed::NAME).is_some())
+}
+
 /// Fills in the new sibling of a write in an `lww` bucket, with its elements and history. The sibling must already have its final dot.
 /// Returns whether the write replaces all siblings of the record, rather than only those that its client has seen.
-///
-/// `kept` is how many versions an incremented element may have before they are folded into one. It is `None` if some home may not have seen
-/// them all, so that they cannot be folded.
 pub fn write(
     record: &Record,
     sibling: &mut Sibling,
     change: Change<'_>,
-    kept: Option<usize>,
+    retention: Retention<'_>,
     now_ms: u64,
 ) -> Result<bool, EditError> {
     let mut merged = Merged::from_record(record, now_ms);
     merged.history.add_write(sibling.dot);
+    if let Some(horizon) = retention.timed {
+        let edits = match change {
+            _ if merged.has_expired() => None,
+            Change::Edit { edits, .. } if !edits.clears => Some(&edits.list[..]),
+            Change::Extend(_) if !merged.is_string => Some(&[][..]),
+            _ => None,
+        };
+        removed::remember(record, sibling, edits, horizon);
+    }
     let elements = match change {
         Change::Edit { edits: &Edits { kind, clears, ref list }, first, expiry } => {
             if merged.is_string && !clears {
@@ -190,7 +224,7 @@ pub fn write(
             let mut elements = current.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
             let mut guard = (kind == Kind::Stream && !clears).then(RaceGuard::default);
             let apply = |elements: &mut Elements, edit: Edit| {
-                elements.edit(&edit, sibling.dot, sibling.stamp, kept).map_err(EditError::NoSum)
+                elements.apply(&edit, sibling.dot, sibling.stamp, retention).map_err(EditError::NoSum)
             };
             for edit in list {
                 let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
@@ -215,12 +249,16 @@ pub fn write(
     Ok(true)
 }
 
-/// Fills in the history of the tombstone that replaces an expired value. If that value is a collection, the tombstone removes none of its
-/// elements, because another home may have extended the TTL. If it is a string, the elements that the string replaced stay replaced.
-pub fn bury(record: &Record, tombstone: &mut Sibling) {
+/// Fills in the history of the tombstone that replaces an expired value. Another home may have extended the TTL, so it removes a
+/// collection's elements only in formats 4, where that can be undone. The elements that an expired string
+/// had replaced always stay replaced.
+pub(crate) fn bury(record: &Record, tombstone: &mut Sibling, timed: Option<Horizon<'_>>) {
     let merged = Merged::from_record(record, 0);
-    if merged.is_string {
+    if merged.is_string || timed.is_some() {
         History { writes: merged.history.writes, ..History::default() }.store_in(tombstone);
+    }
+    if let Some(horizon) = timed {
+        removed::remember(record, tombstone, None, horizon);
     }
 }
 
@@ -228,6 +266,8 @@ pub fn bury(record: &Record, tombstone: &mut Sibling) {
 /// it the same against other writes. Returns `None` if there is only one sibling, if a string was written last, or if the record has
 /// counter runs.
 pub fn merge_siblings(record: &Record, dot: Dot) -> Option<Sibling> {
+    let aligned = Aligned::new(record);
+    let (is_timed, record) = (lifetime::is_stored_in(record), &*aligned.record);
     let last = record.last_written().filter(|last| !matches!(last.content, Content::Value(_)))?;
     if record.siblings().len() < 2 || !has_history(record) || counter::has_runs(record) {
         return None;
@@ -237,6 +277,12 @@ pub fn merge_siblings(record: &Record, dot: Dot) -> Option<Sibling> {
     merged.history.add_write(dot);
     let elements = merged.elements();
     merged.store_in(&mut sibling, elements);
+    RemovedTotals::from_siblings(record.siblings()).store_in(&mut sibling);
+    let is_empty = sibling.content == Content::Tombstone;
+    match aligned.lifetime().filter(|lifetime| is_timed && (!is_empty || lifetime.has_expired(0))) {
+        Some(lifetime) => lifetime.store_in(&mut sibling),
+        None => lifetime::remove_from(&mut sibling),
+    }
     Some(sibling)
 }
 
@@ -246,6 +292,10 @@ fn content_of(elements: Option<Arc<Elements>>) -> Content {
 
 /// Returns the collection that readers see. `None` if the key has none.
 pub fn visible(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
+    has_history(record).then(|| visible_aligned(&Aligned::new(record).record, now_ms))?
+}
+
+fn visible_aligned(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
     has_history(record)
         .then(|| Merged::from_record(record, now_ms))
         .filter(|merged| !merged.is_string)?
@@ -254,7 +304,7 @@ pub fn visible(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
 
 /// Prepares a record for clients: its latest sibling gets the merged elements, and the other collection siblings become tombstones. The
 /// dots are unchanged, and so are the record's tag and context. The result must not be stored.
-pub fn resolve(record: &mut Record, now_ms: u64) {
+pub(crate) fn resolve(record: &mut Record, now_ms: u64) {
     if !has_history(record) {
         return;
     }
@@ -264,6 +314,7 @@ pub fn resolve(record: &mut Record, now_ms: u64) {
     let last = record.last_written().map(|last| last.dot);
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
+        sibling.set_meta(removed::NAME, None);
         if Some(sibling.dot) == last && !is_string {
             sibling.set_content(content_of(elements.take()));
             sibling.set_expiry(expiry);
@@ -286,6 +337,8 @@ pub fn render(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
             sibling.content_type = Bytes::from_static(b"application/json");
         }
         sibling.set_meta(NAME, None);
+        sibling.set_meta(removed::NAME, None);
+        lifetime::remove_from(sibling);
     });
 }
 

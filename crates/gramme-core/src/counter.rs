@@ -10,9 +10,12 @@
 //! - Every other write keeps the runs too, marked as replaced.
 //! - Readers take the value that was written last, and add the increments that only its siblings' runs contain.
 
-use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
+pub(crate) mod expiry;
+
+use crate::codec::{BadBytes, Writer, seal, unseal};
 use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation, RequestId};
+use crate::lifetime;
 use crate::limits::SPENT_MS_MAX;
 use crate::record::{Content, Record, Sibling};
 use alloc::collections::BTreeMap;
@@ -90,7 +93,7 @@ struct Runs {
     all: BTreeMap<Dot, Run>,
     /// Whether the counter was created by increments alone. If so, it disappears once a DEL has replaced all of its increments.
     increments_only: bool,
-    /// How often the TTL was changed. Between two siblings with the same stamp, the higher version decides the TTL.
+    /// How often the TTL was changed. Before formats 4, the higher version decides the TTL of two siblings with the same stamp.
     ttl_version: u64,
 }
 
@@ -103,10 +106,9 @@ impl Runs {
     fn read(bytes: &[u8]) -> Result<Runs, BadBytes> {
         let mut r = unseal(bytes, VERSION)?;
         let (increments_only, ttl_version, count) = (r.flag()?, r.varint()?, r.count_of(RUN_BYTES_MIN)?);
-        let signed = |r: &mut Reader<'_>| r.varint().map(|v| (v >> 1) as i64 ^ -((v & 1) as i64));
         let all = r.list(count, |r| {
             let id = Dot::new(Incarnation(r.u64()?), r.varint()?);
-            let (n, total, replaced_n, replaced) = (r.varint()?, signed(r)?, r.varint()?, signed(r)?);
+            let (n, total, replaced_n, replaced) = (r.varint()?, r.signed()?, r.varint()?, r.signed()?);
             Ok((id, Run { n, total, replaced_n, replaced, named_s: r.varint()? }))
         })?;
         r.end()?;
@@ -119,14 +121,13 @@ impl Runs {
         w.u8(self.increments_only.into());
         w.varint(self.ttl_version);
         w.varint(self.all.len() as u64);
-        let signed = |w: &mut Writer, v: i64| w.varint((v << 1 ^ v >> 63) as u64);
         for (id, run) in &self.all {
             w.u64(id.incarnation.0);
             w.varint(id.n);
             w.varint(run.n);
-            signed(&mut w, run.total);
+            w.signed(run.total);
             w.varint(run.replaced_n);
-            signed(&mut w, run.replaced);
+            w.signed(run.replaced);
             w.varint(run.named_s);
         }
         seal(&mut w, 0);
@@ -248,13 +249,14 @@ impl Counter {
             Content::Tombstone => (Some(0), false),
             Content::Elements(_) => (None, true),
         };
-        let start = number.map(|number| number - own.live());
+        let start = number.map(|number| if exists { number - own.live() } else { 0 });
         let increments_only = !exists || own.increments_only;
         let mut runs = Runs { increments_only, ..own };
-        let mut expiry = (0, 0);
+        // With lifetimes, all values agree on the TTL, and increments keep it even if they survive a later DEL.
+        let (mut expiry, is_aligned) = ((0, 0), lifetime::is_stored_in(record));
         for sibling in record.siblings() {
             let theirs = Runs::from_sibling(sibling).unwrap_or_default();
-            if sibling.stamp == last.stamp && sibling.content != Content::Tombstone {
+            if (is_aligned || sibling.stamp == last.stamp) && sibling.content != Content::Tombstone {
                 expiry = expiry.max((theirs.ttl_version, sibling.expires_ms().unwrap_or(0)));
             }
             runs.join(&theirs);
@@ -357,11 +359,15 @@ pub fn write(
     Ok(true)
 }
 
-/// Adds the record's runs to the tombstone that replaces an expired value. Unlike a DEL, this tombstone replaces no increments, because
-/// another home may have extended the TTL.
-pub fn bury(record: &Record, tombstone: &mut Sibling) {
+/// Adds the record's runs to the tombstone that replaces an expired value. Another home may have extended the TTL, so it replaces the
+/// increments only if that can be undone.
+pub(crate) fn bury(record: &Record, tombstone: &mut Sibling, can_undo: bool) {
     let mut runs = Runs { all: Counter::from_record(record, 0).runs.all, ..Runs::default() };
-    runs.forget_live();
+    if can_undo {
+        runs.mark_replaced();
+    } else {
+        runs.forget_live();
+    }
     store_runs(tombstone, &runs);
 }
 

@@ -7,7 +7,7 @@
 //!
 //! After those: [`reclaim`] and [`closed`] (when homes remove tombstones, and which late writes they refuse); [`paxos`] (how members choose
 //! the next layout) and [`gossip`] (the state that all nodes share); [`locks`] and [`terms`] (which Redis command may use a key, and which
-//! node decides that); [`counter`], [`collection`] and [`hyperloglog`] (the CRDTs).
+//! node decides that); [`counter`], [`collection`] and [`hyperloglog`] (the CRDTs), and [`lww`] (how a write updates them).
 //!
 //! The crate has no clock, sockets, files, threads or randomness: it is `no_std` with `alloc`, and the compiler enforces that. If a
 //! function needs the time or a random number, its caller passes one in.
@@ -34,8 +34,10 @@ pub mod hlc;
 pub mod hyperloglog;
 pub mod id;
 pub mod layout;
+mod lifetime;
 pub mod limits;
 pub mod locks;
+pub mod lww;
 pub mod merkle;
 pub mod notifications;
 pub mod outcome;

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation, NodeId, RequestId};
 use crate::seen::Seen;
-use crate::{collection, counter, hyperloglog};
+use crate::{collection, counter, hyperloglog, lifetime};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -408,11 +408,11 @@ impl Record {
     /// comparisons as the values did, so readers see no difference. Returns `None` if nothing has expired.
     pub fn expired(&self, now_ms: u64) -> Option<(Context, Stamp)> {
         let is_value = |s: &&Sibling| s.content != Content::Tombstone;
-        let is_crdt = self.is_crdt();
-        if is_crdt && self.expires_ms().is_none_or(|at| at > now_ms) {
+        let is_one_value = self.is_crdt() || lifetime::merged_expiry(self).is_some();
+        if is_one_value && self.expires_ms().is_none_or(|at| at > now_ms) {
             return None;
         }
-        let has_expired = |s: &&Sibling| is_crdt || s.expired(now_ms);
+        let has_expired = |s: &&Sibling| is_one_value || s.expired(now_ms);
         let expired: Vec<&Sibling> = self.siblings.iter().filter(is_value).filter(has_expired).collect();
         let stamp = expired.iter().map(|s| s.stamp).max()?;
         let mut context = Context::blind();
@@ -423,8 +423,11 @@ impl Record {
     }
 
     /// Returns when the record's first value expires, in milliseconds since 1970, if any does. The siblings of a counter, a collection or a
-    /// HyperLogLog count as one value.
+    /// HyperLogLog count as one value, and so do strings with concurrent TTL changes.
     pub fn expires_ms(&self) -> Option<u64> {
+        if let Some(at) = lifetime::merged_expiry(self) {
+            return Some(at).filter(|&at| at > 0 && self.values(0).next().is_some());
+        }
         if let Some(at) = hyperloglog::siblings::expires_ms(self) {
             return Some(at).filter(|&at| at > 0);
         }

@@ -1,6 +1,7 @@
 //! Decides for all protocols what a reader sees of a record: "never written", "deleted", one value or several.
 
 use crate::bucket::Mode;
+use crate::lifetime::{self, Aligned};
 use crate::record::{Record, Sibling};
 use crate::{collection, counter, hyperloglog};
 use alloc::borrow::Cow;
@@ -22,9 +23,25 @@ impl Record {
     /// Prepares a record for clients: the siblings of a counter, a collection or a HyperLogLog are merged into one value. The result must
     /// not be stored.
     pub fn resolve(&mut self, now_ms: u64) {
+        self.align();
         hyperloglog::siblings::resolve(self);
         counter::resolve(self, now_ms);
         collection::resolve(self, now_ms);
+        self.amend(lifetime::remove_from);
+    }
+
+    /// Like [`Record::resolve`], but merges only collections.
+    pub fn resolve_collection(&mut self, now_ms: u64) {
+        if collection::has_history(self) {
+            self.align();
+            collection::resolve(self, now_ms);
+        }
+    }
+
+    fn align(&mut self) {
+        if let Cow::Owned(aligned) = Aligned::new(self).record {
+            *self = aligned;
+        }
     }
 
     /// Whether readers find a value. The siblings of a CRDT are merged first, which can turn values into none, or the reverse.

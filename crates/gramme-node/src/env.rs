@@ -85,6 +85,8 @@ pub enum Event {
 pub enum Fact {
     /// The current bucket settings. Only shard 0 sends them.
     Buckets(Buckets),
+    /// The level of the cluster's formats. Only shard 0 sends it.
+    Level(u32),
     /// The roots of a peer's Merkle trees. Each shard compares those of its own partitions. Only shard 0 sends them.
     Roots {
         from: NodeId,
@@ -176,6 +178,7 @@ pub struct Peer {
 pub struct Env {
     runtime: Rc<dyn Runtime>,
     clocks: Rc<RefCell<Clocks>>,
+    level: Rc<Cell<u32>>,
     /// The monotonic and the wall clock, during [`Env::with_one_clock_reading`].
     reading: Rc<Cell<Option<(Mono, u64)>>>,
 }
@@ -183,7 +186,7 @@ pub struct Env {
 impl Env {
     /// Wraps the runtime of one shard.
     pub fn new(runtime: impl Runtime) -> Env {
-        Env { runtime: Rc::new(runtime), clocks: Rc::default(), reading: Rc::default() }
+        Env { runtime: Rc::new(runtime), clocks: Rc::default(), level: Rc::default(), reading: Rc::default() }
     }
 
     /// See [`Runtime::now`].
@@ -323,6 +326,15 @@ impl Env {
     /// See [`Runtime::set_accounts`].
     pub fn set_accounts(&self, accounts: Accounts) {
         self.runtime.set_accounts(accounts);
+    }
+
+    /// Returns the level of the formats that this shard may write ([`gramme_core::gossip::level`]).
+    pub(crate) fn level(&self) -> u32 {
+        self.level.get()
+    }
+
+    pub(crate) fn raise_level(&self, level: u32) {
+        self.level.set(self.level().max(level));
     }
 
     /// See [`Runtime::notifications`].

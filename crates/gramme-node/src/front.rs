@@ -50,6 +50,7 @@ impl Node {
                     commit::forget(&node);
                 }
                 steps::update_runtime(&node);
+                upgrade::share_level(&node);
                 users::update_runtime(&node);
                 notifications::update_runtime(&node);
             }

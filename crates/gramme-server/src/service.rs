@@ -22,7 +22,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::users::refusals::Refusals;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::{COUNTERS_FROM, made_with};
+use gramme_core::gossip::level::ALL_COMMANDS_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Layout, NodeId, Outcome, RegionId};
 use gramme_node::request::{Call, Request, Response, Status};
@@ -192,10 +192,9 @@ impl Service {
 
     /// Gives a new cluster time to raise its format level, so that even its first Redis commands run in rounds.
     pub(crate) async fn await_first_level(&self) {
-        let is_new = self.cluster.hello.features & made_with(COUNTERS_FROM) == made_with(COUNTERS_FROM);
-        while self.cluster.users.level() < COUNTERS_FROM
-            && is_new
+        while self.cluster.users.level() < ALL_COMMANDS_FROM
             && self.started.elapsed() < FIRST_LEVEL_TIMEOUT
+            && self.statuses().await.iter().any(|shard| shard.is_first_upgrade_pending)
         {
             tokio::time::sleep(POLL_INTERVAL / 10).await;
         }

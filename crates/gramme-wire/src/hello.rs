@@ -32,7 +32,7 @@ use crate::refusal::{self, Refusal};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::{COUNTERS, GROUPS, USERS};
+use gramme_core::gossip::level::{COUNTERS, GROUPS, LIFETIMES, USERS};
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::collections::BTreeSet;
@@ -378,7 +378,7 @@ pub const COMMANDS: u64 = 1 << 6;
 /// Feature bit: when its peer shuts down one direction of a connection, the node still sends what it has queued. So the peer can close an
 /// idle connection without losing a message.
 pub const IDLE_CLOSE: u64 = 1 << 10;
-pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | IDLE_CLOSE;
+pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | LIFETIMES | IDLE_CLOSE;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

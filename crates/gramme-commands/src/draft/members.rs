@@ -80,6 +80,10 @@ impl Draft<'_> {
             Some(Change { precondition: Precondition::TtlOnly(_), .. }) if exists => {
                 (required, new(list), Expires::Changed)
             }
+            // An earlier command has deleted the key. Increments stay increments, so that concurrent ones add up with them.
+            Some(Change { precondition, .. }) if !exists => {
+                (precondition, Edits { kind, clears: true, list }, Expires::AsBefore)
+            }
             // An earlier command has replaced the entire value.
             Some(Change { precondition, .. }) => {
                 let list = collection::to_edits(&sibling).map_or_else(Vec::new, |all| all.list);

@@ -1,14 +1,17 @@
 //! The elements of one collection, with the writes that added them. Clones share structure, so a change never copies the whole collection.
 
 mod codec;
+mod run;
 mod scan;
 mod sums;
 
 pub use codec::{read_versions, write_versions};
+pub(super) use run::{Checkpoint, Run};
+pub(super) use sums::subtract_removed;
 
 use super::groups::{self, Assignment};
 use super::sorted::{Sorted, Summed};
-use super::{Edit, EditOp, Kind};
+use super::{Edit, EditOp, Kind, Retention};
 use crate::counter::IncrementError;
 use crate::hlc::Stamp;
 use crate::id::Dot;
@@ -52,7 +55,10 @@ impl Element {
     }
 
     fn bytes(&self, name: &[u8]) -> u64 {
-        self.versions.iter().map(|version| (name.len() + version.value.len()) as u64 + VERSION_BYTES).sum()
+        self.versions
+            .iter()
+            .map(|version| (name.len() + run::text_of(version).len()) as u64 + VERSION_BYTES)
+            .sum()
     }
 
     fn value(&self) -> Bytes {
@@ -169,7 +175,7 @@ impl Elements {
         self.len() == 0
     }
 
-    /// Returns the approximate encoded size. It depends only on the elements, so all homes get the same number.
+    /// Returns the approximate encoded size, without checkpoints. It depends only on the elements, so all homes get the same number.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -295,7 +301,7 @@ impl Elements {
         }
     }
 
-    /// Applies an edit as the write with this dot.
+    /// Applies an edit as the write with this dot, and keeps no checkpoints. `kept` is [`Retention::runs`].
     pub fn edit(
         &mut self,
         edit: &Edit,
@@ -303,10 +309,20 @@ impl Elements {
         stamp: Stamp,
         kept: Option<usize>,
     ) -> Result<(), IncrementError> {
+        self.apply(edit, dot, stamp, Retention { runs: kept, timed: None })
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        edit: &Edit,
+        dot: Dot,
+        stamp: Stamp,
+        retention: Retention<'_>,
+    ) -> Result<(), IncrementError> {
         let versions = match &edit.to {
             EditOp::Remove => Vec::new(),
             EditOp::Value(value) => Vec::from([Version { dot, stamp, adds: false, value: value.clone() }]),
-            EditOp::Sum(by) => increment(self.versions_of(&edit.name), *by, dot, kept)?,
+            EditOp::Sum(by) => increment(self.versions_of(&edit.name), *by, dot, retention)?,
         };
         self.put(&edit.name, versions);
         Ok(())

@@ -1,10 +1,13 @@
 //! Merges the siblings of a collection.
 
+use super::elements::subtract_removed;
 use super::history::History;
+use super::removed::RemovedTotals;
 use super::{Elements, Kind, Version, content_of, elements_of, groups};
 use crate::clock::Clock;
 use crate::counter::{self, Expiry};
 use crate::id::Dot;
+use crate::lifetime;
 use crate::record::{Record, Sibling};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,6 +16,8 @@ use alloc::vec::Vec;
 pub(super) struct Merged<'r> {
     /// Whether readers see a string, because it was written last.
     pub(super) is_string: bool,
+    /// Whether the rules of formats 4 apply.
+    is_timed: bool,
     /// The siblings, each with its history. Empty if the collection has expired.
     parts: Vec<(&'r Sibling, History)>,
     pub(super) history: History,
@@ -29,8 +34,9 @@ impl<'r> Merged<'r> {
         let kind = latest
             .max_by_key(|(sibling, _)| (sibling.stamp, sibling.dot))
             .and_then(|(_, history)| history.kind);
+        let is_timed = lifetime::is_stored_in(record);
         let mut merged =
-            Merged { is_string, parts, history: History { kind, ..History::default() }, expiry: 0 };
+            Merged { is_string, is_timed, parts, history: History { kind, ..History::default() }, expiry: 0 };
         for (sibling, history) in &merged.parts {
             merged.history.writes.join(&history.writes);
             if history.kind == kind && kind.is_some() {
@@ -46,17 +52,27 @@ impl<'r> Merged<'r> {
         merged
     }
 
+    pub(super) fn has_expired(&self) -> bool {
+        self.parts.is_empty()
+    }
+
     /// Merges the elements of all siblings of the winning kind, omitting removed ones. Returns `None` if nothing is left.
     pub(super) fn elements(&self) -> Option<Arc<Elements>> {
         if let [(one, _)] = &self.parts[..] {
             return elements_of(one).cloned();
         }
         let kind = self.history.kind?;
+        let totals =
+            self.is_timed.then(|| RemovedTotals::from_siblings(self.parts.iter().map(|part| part.0)));
         let (mut all, mut known) = (Elements::new(kind), Clock::new());
         for (sibling, history) in &self.parts {
             let own =
                 elements_of(sibling).map_or_else(|| Elements::new(kind), |elements| elements.or_empty(kind));
-            all = if known.is_empty() { own } else { join((all, &known), (own, &history.writes)) };
+            all = if known.is_empty() {
+                own
+            } else {
+                join((all, &known), (own, &history.writes), totals.as_ref())
+            };
             known.join(&history.writes);
         }
         (!all.is_empty()).then(|| Arc::new(all))
@@ -72,7 +88,11 @@ impl<'r> Merged<'r> {
 }
 
 /// Joins two collections, each with the writes that it has seen. Visits only the elements in which they differ.
-fn join((one, one_seen): (Elements, &Clock), (other, other_seen): (Elements, &Clock)) -> Elements {
+fn join(
+    (one, one_seen): (Elements, &Clock),
+    (other, other_seen): (Elements, &Clock),
+    totals: Option<&RemovedTotals>,
+) -> Elements {
     let has = |versions: &[Version], dot: Dot| versions.iter().any(|version| version.dot == dot);
     // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
@@ -80,6 +100,9 @@ fn join((one, one_seen): (Elements, &Clock), (other, other_seen): (Elements, &Cl
         let kept = ones.iter().filter(|version| has(others, version.dot) || !other_seen.covers(version.dot));
         let new = others.iter().filter(|version| !has(ones, version.dot) && !one_seen.covers(version.dot));
         let mut merged: Vec<Version> = kept.chain(new).cloned().collect();
+        if let Some(totals) = totals {
+            subtract_removed(name, &mut merged, [(ones, one_seen), (others, other_seen)], totals);
+        }
         merged.sort_unstable_by_key(|version| (version.stamp, version.dot));
         for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
         for_other.extend((merged != others).then(|| (name.clone(), merged)));

@@ -43,9 +43,18 @@ pub const REGIONS_FROM: u32 = 3;
 /// The feature of level 3: streams with consumer groups and counters, HyperLogLogs that merge, eviction, and more kinds of ring changes.
 pub const GROUPS: u64 = 1 << 7;
 
+/// The level from which all commands work. Later levels only change how concurrent writes merge.
+pub const ALL_COMMANDS_FROM: u32 = 3;
+
+/// The level from which records say when their TTL changed, and which increments of an element were removed.
+pub const LIFETIMES_FROM: u32 = 4;
+
+/// The feature of level 4: merges that respect time ([`crate::lww`]).
+pub const LIFETIMES: u64 = 1 << 16;
+
 /// For each level from 1, the bit that a node advertises if its data directory was created by a release with that level. If all founding
 /// members advertise it, the cluster is new, and no older release can rejoin it.
-const MADE_WITH_LEVELS: [u64; 3] = [1 << 2, 1 << 5, 1 << 8];
+const MADE_WITH_LEVELS: [u64; 4] = [1 << 2, 1 << 5, 1 << 8, 1 << 17];
 
 /// Returns the features that a node needs in a cluster of this level.
 pub fn features_of(level: u32) -> u64 {
@@ -64,7 +73,32 @@ pub fn made_with(level: u32) -> u64 {
     MADE_WITH_LEVELS.iter().take(level as usize).fold(0, |all, made| all | made)
 }
 
+/// Returns the level of the release that created a node's data directory, as far as the node can still read it.
+pub fn founded_level_of(features: u64) -> u32 {
+    level_of(features).min(MADE_WITH_LEVELS.iter().take_while(|&&made| features & made != 0).count() as u32)
+}
+
+/// The levels of one cluster, which may be a region.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Levels {
+    pub used: u32,
+    /// The highest level that all members can read.
+    pub readable: u32,
+    /// The highest level that every node which has ever been a member could read; 0 if that is unknown.
+    pub founded: u32,
+}
+
+impl Levels {
+    /// Returns the level to which a cluster rises without an administrator. Regions store each other's records, so they share one level: a
+    /// new cluster goes no further than its other regions do, and any cluster follows a region that was upgraded.
+    pub fn automatic(self, regions: &[Levels]) -> u32 {
+        let allowed = regions.iter().map(|region| region.used.max(region.founded).max(REGIONS_FROM));
+        let followed = regions.iter().map(|region| region.used.min(self.readable));
+        followed.fold(allowed.fold(self.founded, u32::min), u32::max).max(self.used)
+    }
+}
+
 /// The feature that each level adds, from level 1.
-const FEATURES_OF_LEVELS: [u64; 3] = [USERS, COUNTERS, GROUPS];
+const FEATURES_OF_LEVELS: [u64; 4] = [USERS, COUNTERS, GROUPS, LIFETIMES];
 /// A feature that no node has.
 const UNKNOWN: u64 = 1 << 63;

@@ -105,6 +105,11 @@ fn has_history(sibling: &Sibling) -> bool {
     sibling.meta(NAME).is_some()
 }
 
+/// Returns when the TTL last changed, if the sibling has a history.
+pub(crate) fn ttl_changed_ms(sibling: &Sibling) -> Option<u64> {
+    has_history(sibling).then(|| History::stored_in(sibling).ttl_changed_ms)
+}
+
 /// An empty value counts too, because the records in a key listing carry no values.
 fn may_be_hyperloglog(sibling: &Sibling) -> bool {
     matches!(&sibling.content, Content::Value(value) if value.is_empty() || has_header(value))
@@ -116,7 +121,7 @@ pub fn has_additions(record: &Record) -> bool {
 }
 
 /// Whether a write that keeps this value and changes only the key's TTL must go through [`write()`].
-pub fn continues(record: &Record, value: &[u8]) -> bool {
+pub(crate) fn continues(record: &Record, value: &[u8]) -> bool {
     has_additions(record) && has_header(value)
 }
 

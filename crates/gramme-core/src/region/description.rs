@@ -4,6 +4,7 @@
 
 use super::{Region, Regions, read_regions, write_regions};
 use crate::codec::{BadBytes, Writer, seal, unseal};
+use crate::gossip::level::Levels;
 use crate::id::{PartitionId, RegionId};
 use crate::layout::{Layout, Member};
 use crate::limits::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, N_MAX, PARTITIONS_MAX, REGION_ADDRESSES_MAX};
@@ -21,6 +22,8 @@ pub struct Description {
     pub decree: Decree,
     /// The region's name, and its own links.
     pub regions: Regions,
+    /// `None` while a member of the region runs release 0.2.0, so that all its members send the same description.
+    pub levels: Option<Levels>,
     /// The peer addresses of its members.
     addresses: Vec<String>,
     n: usize,
@@ -41,7 +44,7 @@ impl Description {
         let homes =
             (0..layout.partitions()).flat_map(|partition| layout.homes(PartitionId(partition as u16)));
         let (addresses, slots) = (members.iter().map(address).collect(), homes.map(index).collect());
-        Description { id, decree, regions, addresses, n: layout.n(), slots }
+        Description { id, decree, regions, levels: None, addresses, n: layout.n(), slots }
     }
 
     pub fn addresses(&self) -> &[String] {
@@ -93,6 +96,9 @@ impl Description {
         w.varint(self.n as u64);
         w.varint(self.partitions() as u64);
         self.slots.iter().for_each(|&slot| w.varint(slot.into()));
+        if let Some(Levels { used, readable, founded }) = self.levels {
+            [used, readable, founded].into_iter().for_each(|level| w.varint(level.into()));
+        }
         seal(&mut w, 0);
         w.into_bytes()
     }
@@ -109,7 +115,9 @@ impl Description {
             return Err(BadBytes::Malformed);
         }
         let slots = r.list(n * partitions, |r| Ok(r.count(members - 1)? as u16))?;
-        Ok(Description { id, decree, regions, addresses, n, slots })
+        let mut level = || u32::try_from(r.varint().ok()?).ok();
+        let levels = level().and_then(|used| Some(Levels { used, readable: level()?, founded: level()? }));
+        Ok(Description { id, decree, regions, levels, addresses, n, slots })
     }
 }
 

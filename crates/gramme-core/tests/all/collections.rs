@@ -27,7 +27,7 @@ impl Home {
         let request = u128::from(self.incarnation) << 64 | u128::from(self.n);
         let written = with_content(dot, request, content);
         let mut sibling = Sibling { stamp: Stamp::from_ms(self.now_ms), ..written };
-        collection::write(&self.record, &mut sibling, change, None, self.now_ms)?;
+        collection::write(&self.record, &mut sibling, change, Default::default(), self.now_ms)?;
         assert!(sibling.verifies());
         self.record = self.record.put(&Context::from_record(&self.record, None), sibling);
         Ok(())

@@ -142,3 +142,9 @@ pub fn cases(default: u32) -> proptest::test_runner::Config {
     let from_env = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok());
     proptest::test_runner::Config::with_cases(from_env.unwrap_or(default))
 }
+
+/// In a build with planted faults, plants the one that this process is to run with.
+pub fn plant_requested_fault() {
+    #[cfg(planted)]
+    crate::planted::plant_what_is_asked_for();
+}

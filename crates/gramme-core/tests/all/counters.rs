@@ -3,7 +3,7 @@
 use crate::common::{dot, with_content};
 use gramme_core::collection::{self, Edits, Kind};
 use gramme_core::counter::{self, Change, IncrementError, RUNS_KEPT};
-use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp};
+use gramme_core::{Content, Context, Frontier, Record, RequestId, Sibling, Stamp, lww};
 
 /// A home that coordinates writes of one key.
 struct Home {
@@ -239,7 +239,7 @@ fn a_counter_expires_whichever_sibling_has_the_time_to_live() {
         let edits = Edits { kind: Kind::Set, clears: false, list: Vec::new() };
         let mut sibling = with_content(dot(3, 1), 3, Content::Tombstone);
         let change = collection::Change::Edit { edits: &edits, first: 0, expiry: None };
-        let written = collection::write(&one.record, &mut sibling, change, None, one.now_ms);
+        let written = collection::write(&one.record, &mut sibling, change, Default::default(), one.now_ms);
         assert_eq!(written, Ok(true), "the key is free for a value of another type");
     }
 }
@@ -256,7 +256,7 @@ fn additions_that_a_set_replaced_stay_replaced_after_it_has_expired() {
     one.expire(60_000);
     let (expired, stamp) = one.record.expired(60_000).expect("it has expired");
     let mut tombstone = Sibling { stamp, ..with_content(dot(1, 9), 9, Content::Tombstone) };
-    counter::bury(&one.record, &mut tombstone);
+    lww::bury(&one.record, &mut tombstone, &Frontier::none());
     one.record = one.record.put(&expired, tombstone);
     assert_eq!(sync(&mut one, &mut other), None);
 }

@@ -12,6 +12,7 @@ use gramme_core::change::Progress;
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, encode_record};
 use gramme_core::collection::fetch::{Wanted, reply};
 use gramme_core::collection::{Changes, Elements, Kind, Version};
+use gramme_core::gossip::level::Levels;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
@@ -319,10 +320,14 @@ fn the_formats_of_regions_open_and_are_written_alike() {
 
     let (own, regions) =
         ((layout().region_id(), Decree { lineage: 0, version: 2 }), linked.regions().clone());
-    let description = Description::new(own, &linked, regions, |member| member.address.clone());
+    let mut description = Description::new(own, &linked, regions, |member| member.address.clone());
     let bytes = golden("region_description_v1.bin", &description.encode());
     assert_eq!(description.encode(), bytes);
-    assert_eq!(Description::decode(&bytes), Ok(description));
+    assert_eq!(Description::decode(&bytes), Ok(description.clone()));
+
+    description.levels = Some(Levels { used: 3, readable: 4, founded: 2 });
+    let bytes = Bytes::from(golden("region_description_v1_levels.bin", &description.encode()));
+    assert_eq!((description.encode(), Description::decode(&bytes)), (bytes, Ok(description)));
 
     let (name, mut fact) = bucket_fact();
     (fact.settings.regions, fact.settings.commands_in) = (1, Some(gramme_core::RegionId(0xe0)));
@@ -331,6 +336,15 @@ fn the_formats_of_regions_open_and_are_written_alike() {
     let bytes = golden("bucket_v1_regions.bin", w.as_slice());
     assert_eq!(w.as_slice(), bytes);
     assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_owned(), fact)));
+}
+
+#[test]
+fn lifetimes_and_removed_totals_keep_their_bytes() {
+    let names = ["lifetime_v1_hash.bin", "lifetime_v1_counter.bin"];
+    for (name, record) in names.into_iter().zip(crate::merges::records_with_all_fields()) {
+        let bytes = Bytes::from(golden(name, &encode_record(&record)));
+        assert_eq!((encode_record(&record), decode_record(&bytes)), (bytes, Ok(record)), "{name}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use gramme_core::codec::{Reader, Writer};
-use gramme_core::gossip::level::{LEVEL, features_of, level_of};
+use gramme_core::gossip::level::{LEVEL, Levels, features_of, level_of};
 use gramme_core::gossip::user::{Grant, Right, Scope, User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Line, Name, NodeFact, entry_bytes, read_entry, write_entry};
 use gramme_core::limits::{
@@ -174,6 +174,17 @@ fn an_order_for_a_level_is_never_taken_back() {
     let other = gossip_of(&[(Name::Level(1), entry(9))]);
     assert_eq!((Gossip::new().level(), one.level(), other.level()), (0, 2, 1));
     assert_eq!(joined(&other, &one).level(), 2, "whichever was given last");
+}
+
+#[test]
+fn linked_regions_share_one_level() {
+    let (new, old) =
+        (Levels { used: 0, readable: 4, founded: 4 }, Levels { used: 3, readable: 4, founded: 3 });
+    let (upgraded, unknown) = (Levels { used: 4, ..old }, Levels::default());
+    assert_eq!([new.automatic(&[]), new.automatic(&[new]), new.automatic(&[upgraded])], [4; 3]);
+    assert_eq!([new.automatic(&[old]), new.automatic(&[new, unknown])], [3; 2]);
+    assert_eq!([old.automatic(&[]), old.automatic(&[new]), old.automatic(&[old, upgraded])], [3, 3, 4]);
+    assert_eq!(Levels { readable: 3, ..old }.automatic(&[upgraded]), 3);
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod kv679;
 mod large_collections;
 mod large_rings;
 mod layout;
+mod merges;
 mod names;
 mod paxos;
 mod peek;

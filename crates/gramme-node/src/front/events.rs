@@ -53,6 +53,7 @@ impl Node {
                 trees::roots::compare(self, from, reply, &roots);
             }
             Event::Fact(Fact::Directory(state)) => set_directory_state(self, state),
+            Event::Fact(Fact::Level(level)) => self.0.env.raise_level(level),
             Event::Fact(Fact::Layouts(installing)) => self.0.layout_switch.enqueue(installing),
             Event::Fact(Fact::Report(report)) => steps::on_report(self, report),
             Event::Fact(Fact::Differs(peer)) if self.0.options.shard == 0 => {

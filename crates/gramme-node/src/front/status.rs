@@ -3,6 +3,7 @@
 use crate::heal::trees::repair;
 use crate::heal::{exchange, reclaim};
 use crate::request::{BucketConflicts, BusyCollection, Health, PeerStatus, Status};
+use crate::ring::upgrade;
 use crate::shard::Node;
 use crate::store::rows;
 use gramme_core::bucket::Mode;
@@ -28,6 +29,7 @@ impl Node {
             store: inner.options.store,
             complete: self.all_complete(),
             directory: inner.directory.get(),
+            is_first_upgrade_pending: upgrade::is_first_upgrade_pending(self),
             refilling: exchange::refilling(self),
             filling: inner.homes.borrow().values().filter(|replica| replica.is_filling()).count(),
             behind: exchange::behind(self),

@@ -12,14 +12,15 @@ use crate::store::{BatchId, StoredRecord, disk};
 use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{self, elements_of};
+use gramme_core::collection::{Horizon, Retention, elements_of};
+use gramme_core::gossip::level::LIFETIMES_FROM;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::notifications::Event;
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
-use gramme_core::{counter, hyperloglog};
+use gramme_core::{counter, lww};
 use gramme_storage::EngineError;
 use gramme_wire::{Expect, Op, Put, Reason};
 use std::rc::Rc;
@@ -111,15 +112,18 @@ impl Replica {
         if seen.is_some_and(|seen| !self.knows(local.record(), seen)) {
             return Err(Reason::Stale);
         }
-        let stamp = put.op.kept_stamp().or(decided.map(|decided| decided.stamp));
-        let stamp = stamp.unwrap_or_else(|| self.hlc.borrow_mut().next(now_ms));
+        let stamp = decided.map_or_else(|| self.hlc.borrow_mut().next(now_ms), |decided| decided.stamp);
+        let frontier = self.reclaim.frontier();
+        let is_timed = self.env.level() >= LIFETIMES_FROM || lww::has_timed_formats(local.record());
+        let timed = is_timed.then_some(Horizon { frontier: &frontier, dot: self.next_dot() });
         let write = PendingWrite {
             put,
             stored: local.record(),
             settings,
-            runs_kept: self.runs_kept(local.record()),
+            retention: Retention { runs: self.runs_kept(local.record()), timed },
+            stamp,
             now_ms,
-            sibling: self.sibling(put, settings, stamp),
+            sibling: self.sibling(put, settings, put.op.kept_stamp().unwrap_or(stamp)),
             saw: replaced_by(put, read_context, local.record(), settings.mode),
         };
         let (sibling, saw) = write.apply()?;
@@ -157,15 +161,7 @@ impl Replica {
         let Some((saw, stamp)) = local.record().expired(now_ms) else { return Ok(None) };
         let dot = self.next_dot();
         let mut tombstone = Sibling::tombstone(dot, stamp, request, self.node);
-        if counter::has_runs(local.record()) {
-            counter::bury(local.record(), &mut tombstone);
-        }
-        if collection::has_history(local.record()) {
-            collection::bury(local.record(), &mut tombstone);
-        }
-        if hyperloglog::siblings::has_additions(local.record()) {
-            hyperloglog::siblings::bury(local.record(), &mut tombstone);
-        }
+        lww::bury(local.record(), &mut tombstone, &self.reclaim.frontier());
         let record = local.record().put(&saw, tombstone);
         let has_event = self.env.notifications().owes_expired(local.record(), mode, now_ms);
         let minted = self.mint(row, &local, record, Vec::new(), dot, saw)?;

@@ -14,6 +14,8 @@ pub struct Status {
     /// Whether every home replica of this shard is complete. Only a complete replica's "not found" counts toward a quorum.
     pub complete: bool,
     pub directory: DataState,
+    /// Whether the cluster is new, and has yet to enable the formats that some commands need. Only shard 0 knows.
+    pub is_first_upgrade_pending: bool,
     /// Partitions whose local replica has lost data, and is not yet complete again.
     pub refilling: Vec<Refilling>,
     /// The number of home replicas here that are being filled for the first time, because the ring changes.

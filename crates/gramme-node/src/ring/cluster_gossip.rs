@@ -53,7 +53,7 @@ pub(crate) async fn run_loop(node: Node) {
 pub(crate) async fn apply_loop(node: Node) {
     let gossip = &node.0.cluster;
     loop {
-        upgrade::upgrade_new_cluster(&node);
+        upgrade::upgrade_automatically(&node);
         let arrived = gossip.dequeue_all().await;
         let mut updated = gossip.known().clone();
         let mut chain = node.0.ring_change.chain.borrow().clone();
@@ -79,6 +79,7 @@ pub(crate) async fn apply_loop(node: Node) {
         let before = node.0.ring_change.chain.borrow().settled();
         let after = chain.settled();
         gossip.set_known(updated);
+        upgrade::share_level(&node);
         users::update_runtime_if_changed(&node, &accepted);
         notifications::update_runtime(&node);
         *node.0.ring_change.chain.borrow_mut() = chain;

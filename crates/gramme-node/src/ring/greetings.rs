@@ -7,12 +7,12 @@
 use crate::env::{Fact, Mono};
 use crate::heal::regions::reply;
 use crate::request::{Contact, Contacts, Health};
-use crate::ring::{bucket_gossip, cluster_gossip, stage};
+use crate::ring::{bucket_gossip, cluster_gossip, stage, upgrade};
 use crate::shard::Node;
 use crate::shard::state::Remote;
 use bytes::Bytes;
 use gramme_core::RegionId;
-use gramme_core::gossip::level::REGIONS_FROM;
+use gramme_core::gossip::level::{LIFETIMES_FROM, REGIONS_FROM};
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::Member;
 use gramme_core::limits::{GREET_MS, REGION_SILENCE_MS};
@@ -234,7 +234,10 @@ fn own_description(node: &Node) -> Bytes {
         let advertised = fact.map(|fact| fact.address).filter(|address| !address.is_empty());
         advertised.unwrap_or_else(|| member.address.clone())
     };
-    Description::new((node.region_id(), decree), &node.layout(), head.regions().clone(), address).encode()
+    let mut description =
+        Description::new((node.region_id(), decree), &node.layout(), head.regions().clone(), address);
+    description.levels = Some(upgrade::own_levels(node)).filter(|levels| levels.readable >= LIFETIMES_FROM);
+    description.encode()
 }
 
 fn settings_digest(node: &Node) -> u64 {

@@ -2,37 +2,70 @@
 //! [`gramme_core::gossip::level`] has the levels, and `docs/upgrade.md` is for administrators.
 //!
 //! A new cluster upgrades automatically. If all founding members' data directories were created by releases that support a level, no older
-//! release has ever been part of the cluster.
+//! release has ever been part of the cluster. Linked regions share one level: an upgrade needs all of them, and the others follow it.
 
+use crate::env::Fact;
 use crate::request::Health;
 use crate::ring::{cluster_gossip, stage};
 use crate::shard::Node;
-use gramme_core::gossip::level::{LEVEL, features_of, made_with};
+use gramme_core::gossip::level::{ALL_COMMANDS_FROM, LEVEL, Levels, features_of, founded_level_of, level_of};
 use gramme_core::gossip::{Entry, Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
+use gramme_core::region::{Description, Region};
 use gramme_core::{NodeId, Stamp};
 use std::collections::BTreeSet;
 
-/// Raises a new cluster to the newest format level that all its nodes support. Every node does so, and they all publish the same entry.
-pub(crate) fn upgrade_new_cluster(node: &Node) {
-    let newest = {
-        let known = node.0.cluster.known();
-        (known.level() + 1..=LEVEL).rev().find(|&level| is_new(node, &known, level))
-    };
-    if let Some(level) = newest {
+/// Raises the level of a cluster that is new, or follows another region. Every node does so, and they all publish the same entry.
+pub(crate) fn upgrade_automatically(node: &Node) {
+    let known = node.0.cluster.known();
+    if known.level() >= LEVEL {
+        return;
+    }
+    let regions: Vec<Levels> =
+        stage::head(node).1.regions().linked().map(|region| levels_of(&known, region)).collect();
+    let level = own_levels(node).automatic(&regions);
+    if level > known.level() {
         let entry = Entry { stamp: Stamp::default(), tie: 0, bytes: Default::default() };
         // If the queue is full, this is retried when the next gossip arrives.
         node.0.cluster.enqueue(Name::Level(level), entry);
     }
 }
 
-/// Whether every node that has ever been in the cluster supports this level.
-fn is_new(node: &Node, known: &Gossip, level: u32) -> bool {
-    let (decree, head) = stage::head(node);
+/// Whether the cluster seems to be new, and some commands fail only because its members have not all met yet.
+pub(crate) fn is_first_upgrade_pending(node: &Node) -> bool {
+    node.0.options.shard == 0
+        && node.0.cluster.known().level() < ALL_COMMANDS_FROM
+        && levels_assuming(node, u64::MAX).founded >= ALL_COMMANDS_FROM
+}
+
+pub(crate) fn own_levels(node: &Node) -> Levels {
+    levels_assuming(node, 0)
+}
+
+/// Returns the cluster's levels, if the members that have never been heard from have these features.
+fn levels_assuming(node: &Node, unheard: u64) -> Levels {
+    let (known, (decree, head)) = (node.0.cluster.known(), stage::head(node));
+    let features =
+        head.members().iter().map(|member| fact_of(&known, member.id).map_or(unheard, |fact| fact.features));
+    let common = features.fold(u64::MAX, |common, features| common & features);
     let is_first = decree == Decree { lineage: 0, version: node.0.options.layout.version() };
-    let new = features_of(level) | made_with(level);
-    let qualifies = |id| fact_of(known, id).is_some_and(|fact| fact.features & new == new);
-    is_first && head.members().iter().all(|member| qualifies(member.id))
+    let founded = if is_first { founded_level_of(common) } else { 0 };
+    Levels { used: known.level(), readable: level_of(common), founded }
+}
+
+fn levels_of(known: &Gossip, region: &Region) -> Levels {
+    let description =
+        known.get(&Name::Region(region.id)).and_then(|entry| Description::decode(&entry.bytes).ok());
+    description.and_then(|description| description.levels).unwrap_or_default()
+}
+
+/// Tells all shards the cluster's level, if it has risen.
+pub(crate) fn share_level(node: &Node) {
+    let (env, level) = (&node.0.env, node.0.cluster.known().level());
+    if level > env.level() {
+        env.raise_level(level);
+        env.notify_shards(Fact::Level(level));
+    }
 }
 
 /// Switches the cluster to the newest formats of this release.
@@ -53,7 +86,7 @@ pub(crate) async fn upgrade(node: &Node) -> Result<(), String> {
     cluster_gossip::publish(node, vec![(Name::Level(LEVEL), entry)]).await
 }
 
-/// Names the nodes that are down or too old.
+/// Names the nodes and regions that are down or too old.
 fn obstacles(node: &Node) -> Vec<String> {
     let (_, head) = stage::head(node);
     let members = head.members().iter().map(|member| member.id).chain(node.peers());
@@ -74,7 +107,18 @@ fn obstacles(node: &Node) -> Vec<String> {
             Some(_) => None,
         }
     };
-    nodes.into_iter().filter_map(obstacle).collect()
+    let region_obstacle = |region: &Region| match node.contact(region.id).is_reachable {
+        false => Some(format!("region {} is unreachable", region.name)),
+        true if levels_of(&known, region).readable < LEVEL => {
+            Some(format!("a node of region {} runs an older release", region.name))
+        }
+        true => None,
+    };
+    nodes
+        .into_iter()
+        .filter_map(obstacle)
+        .chain(head.regions().linked().filter_map(region_obstacle))
+        .collect()
 }
 
 fn fact_of(known: &Gossip, id: NodeId) -> Option<NodeFact> {

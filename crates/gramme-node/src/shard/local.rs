@@ -9,7 +9,7 @@ use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
-use gramme_core::collection::{self, Changes};
+use gramme_core::collection::Changes;
 use gramme_core::limits::{
     FETCH_PAGE_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, READ_ATTEMPTS_MAX, READ_CHANGES_MAX,
 };
@@ -296,7 +296,7 @@ fn without_values(node: &Node, encoded: Bytes) -> Bytes {
     let Ok(mut record) = decode_record(&encoded) else { return encoded };
     // Only merging a collection's siblings shows whether it is empty. Large ones are skipped, since a home soon merges those.
     if record.siblings().len() > 1 && record.summaries().next().is_none() {
-        collection::resolve(&mut record, node.reading_ms());
+        record.resolve_collection(node.reading_ms());
     }
     encode_record(&record.without_values())
 }

@@ -8,10 +8,10 @@ use super::Store;
 use super::large::memory_of;
 use crate::memory::Pressure;
 use crate::probe::Probe;
-use gramme_core::collection::{self, Elements};
+use gramme_core::Record;
+use gramme_core::collection::Elements;
 use gramme_core::limits::{SERVED_MAX, UNSYNCED_BYTES_MAX};
 use gramme_core::reclaim::is_dead;
-use gramme_core::{Record, counter};
 use gramme_storage::EngineError;
 
 impl Store {
@@ -121,23 +121,15 @@ fn grows(before: &Record, after: &Record) -> bool {
     if is_dead(after, 0) || before.is_empty() {
         return !is_dead(after, 0);
     }
-    let growth = after.content_bytes().saturating_sub(before.content_bytes());
-    // A coordinator's first write to a collection or counter adds that coordinator to the metadata, even if the write removes an element.
-    let only_adds_coordinator = || {
-        growth <= COORDINATOR_BYTES_MAX
-            && value_bytes(after) <= value_bytes(before)
-            && (collection::has_history(after) || counter::has_runs(after))
-    };
-    growth > 0 && !only_adds_coordinator()
+    client_bytes(after) > client_bytes(before)
 }
 
-/// The bytes of a record's values and elements, without metadata.
-fn value_bytes(record: &Record) -> usize {
+/// The bytes of a record without the metadata for merging, which is bounded, and which even a removal or a TTL change can enlarge.
+fn client_bytes(record: &Record) -> usize {
     let meta = record.siblings().iter().flat_map(|sibling| &sibling.meta);
-    record.content_bytes() - meta.map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    let internal = meta.filter(|(name, _)| name.starts_with(b"\0"));
+    record.content_bytes() - internal.map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }
-
-const COORDINATOR_BYTES_MAX: usize = 128;
 
 // These messages say "a node", because the client may be connected to a different one.
 const MEMORY_FULL: &str = "a node has reached its memory limit and refuses writes that need more: delete keys or raise storage.memory_mb; `gramme status` names the node";

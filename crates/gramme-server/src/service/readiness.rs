@@ -7,6 +7,8 @@
 //! A member whose name does not resolve has probably not been started either. But it is also possible that the others are running and only
 //! this node's resolver is failing. If this node then reported ready, a rolling restart would go on to stop the next node. So a node that
 //! has been part of a cluster waits longer, which gives running peers time to connect to it.
+//!
+//! A new cluster is not ready until it has enabled the formats that its commands need. That takes all members, so the same exception applies.
 
 use crate::peers::Absence;
 use crate::service::Service;
@@ -28,7 +30,7 @@ pub(crate) struct Readiness {
     /// Whether enough members are available for a quorum.
     pub(crate) has_quorum: bool,
     /// Each check's name, whether it passed, and an explanation.
-    pub(crate) checks: [(&'static str, bool, String); 4],
+    pub(crate) checks: [(&'static str, bool, String); 5],
 }
 
 impl Readiness {
@@ -44,7 +46,7 @@ impl Readiness {
 }
 
 /// Returns each check's name, whether it passed, and an explanation.
-pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 4] {
+pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 5] {
     evaluate(service).await.checks
 }
 
@@ -76,6 +78,11 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
         detail.push_str("; the others have not been started yet");
     }
     let broken = shards.iter().find_map(|shard| shard.broken.clone());
+    let ring = service.cluster.ring();
+    let lacks_founder =
+        uptime >= START_TIMEOUT && unreachable.iter().any(|member| ring.unheard.contains(member));
+    let (has_formats, formats) =
+        formats(shards.iter().any(|shard| shard.is_first_upgrade_pending), lacks_founder);
     let checks = [
         (
             "shards",
@@ -88,6 +95,7 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
             broken.unwrap_or_else(|| store_detail(&shards, service.memory.read().pressure).into()),
         ),
         ("quorum", has_quorum || is_first, detail),
+        ("formats", has_formats, formats.into()),
         ("serving", !service.is_draining() && !presence.is_leaving(), "not shutting down".into()),
     ];
     Readiness { members, reachable, unreachable, has_quorum, checks }
@@ -123,6 +131,15 @@ fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) 
                 "{detail}; {count} of them count toward read quorums, as the others are new or have lost data"
             ),
         ),
+    }
+}
+
+/// Returns the result of the `formats` check, with an explanation. `lacks_founder` means that a member has not been started.
+fn formats(is_upgrade_pending: bool, lacks_founder: bool) -> (bool, &'static str) {
+    match (is_upgrade_pending, lacks_founder) {
+        (false, _) => (true, "the members have agreed on them"),
+        (true, false) => (false, "the cluster is new, and its members have not agreed on them yet"),
+        (true, true) => (true, "counters, collections and users need every member to have started once"),
     }
 }
 

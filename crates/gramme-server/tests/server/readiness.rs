@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, ClusterConfig, ONE, Prepared, THREE, bind_again, until};
 use crate::wire::Redis;
 use gramme_core::Layout;
+use gramme_core::gossip::level::LEVEL;
 use gramme_server::cluster_file::ClusterFile;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,6 +21,7 @@ fn nodes_that_are_started_one_after_the_other_become_ready_in_turn() {
         checks.contains("[+] quorum: 1 members reachable, 2 needed; the others have not been started yet"),
         "{checks}"
     );
+    assert!(checks.contains("[+] formats: counters, collections and users need every member"), "{checks}");
     for settings in later {
         let sockets = bind_again(&settings).unwrap();
         let node = cluster.add((settings, sockets));
@@ -39,6 +41,27 @@ fn nodes_that_are_started_one_after_the_other_become_ready_in_turn() {
         has_metric(&cluster, "\ngramme_members_up 1.0\n") && has_metric(&cluster, "\ngramme_ready 0.0\n")
     })
     .unwrap();
+}
+
+#[test]
+fn a_new_cluster_is_ready_only_once_all_commands_work() {
+    for _ in 0..5 {
+        let cluster = Cluster::prepare(&THREE, |_| ()).run();
+        std::thread::scope(|scope| {
+            for node in 0..3 {
+                let (http, resp) = (cluster.http(node), cluster.resp(node));
+                scope.spawn(move || {
+                    let get = |path| crate::wire::http(http, "GET", path, &[], b"");
+                    until(|| get("/readyz").status == 200).unwrap();
+                    assert_eq!(get("/v1/cluster/upgrade").json()["level"], LEVEL);
+                    assert_eq!(
+                        Redis::connect(resp).call(&format!("XGROUP CREATE jobs{node} workers $ MKSTREAM")),
+                        "+OK"
+                    );
+                });
+            }
+        });
+    }
 }
 
 #[test]

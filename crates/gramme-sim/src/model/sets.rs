@@ -52,7 +52,7 @@ impl World<'_> {
             0 => Change::Replace,
             _ => Change::Edit { edits: &edits, first: 0, expiry: None },
         };
-        let written = collection::write(&local, &mut sibling, change, None, self.past(at));
+        let written = collection::write(&local, &mut sibling, change, Default::default(), self.past(at));
         assert_eq!(written, Ok(true), "every value is of this kind");
         self.coordinate(at, number, &local, &Context::from_record(&local, None), sibling);
     }

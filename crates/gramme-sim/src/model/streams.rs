@@ -58,7 +58,7 @@ impl World<'_> {
         let edits = Edits { kind: Kind::Stream, clears: false, list };
         let change =
             if deletes { Change::Replace } else { Change::Edit { edits: &edits, first: 0, expiry: None } };
-        let written = collection::write(&local, &mut sibling, change, None, self.past(at));
+        let written = collection::write(&local, &mut sibling, change, Default::default(), self.past(at));
         assert_eq!(written, Ok(true), "every value is a stream");
         self.coordinate(at, number, &local, &Context::from_record(&local, None), sibling);
     }

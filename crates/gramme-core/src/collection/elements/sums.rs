@@ -1,6 +1,10 @@
 //! Computes the value of an element that several nodes have set or incremented.
 
 use super::Version;
+use super::run::{Run, text_of};
+use crate::clock::Clock;
+use crate::collection::Retention;
+use crate::collection::removed::RemovedTotals;
 use crate::counter::{self, IncrementError};
 use crate::hlc::Stamp;
 use crate::id::Dot;
@@ -12,7 +16,7 @@ use bytes::Bytes;
 pub(super) fn visible_value(versions: &[Version]) -> Bytes {
     let Some(last) = versions.last() else { return Bytes::new() };
     if versions.len() == 1 {
-        return last.value.clone();
+        return last.value.slice(..text_of(last).len());
     }
     let (set, added) = latest(versions);
     match set.map_or(Some(0), |set| counter::parse_integer(&set.value)) {
@@ -28,7 +32,7 @@ fn latest(versions: &[Version]) -> (Option<&Version>, i128) {
     let all = || versions.iter().filter(|version| Some(version.stamp) == stamp);
     let added = all()
         .filter(|version| version.adds)
-        .filter_map(|version| counter::parse_integer(&version.value))
+        .filter_map(|version| counter::parse_integer(text_of(version)))
         .map(i128::from)
         .sum();
     (all().rfind(|version| !version.adds), added)
@@ -40,7 +44,7 @@ pub(super) fn increment(
     versions: &[Version],
     by: i64,
     dot: Dot,
-    kept: Option<usize>,
+    Retention { runs: kept, timed }: Retention<'_>,
 ) -> Result<Vec<Version>, IncrementError> {
     let (set, sum) = latest(versions);
     let before =
@@ -50,13 +54,25 @@ pub(super) fn increment(
     let stamp = versions.last().map_or(INITIAL_STAMP, |last| last.stamp);
     let mut result: Vec<Version> =
         versions.iter().filter(|version| version.stamp == stamp).cloned().collect();
-    let is_own = |version: &&mut Version| version.dot.incarnation == dot.incarnation;
+    // In formats 4, a value that an earlier write has set keeps its dot, so that a removal that has seen it removes it.
+    let is_own = |version: &&mut Version| {
+        version.dot.incarnation == dot.incarnation && (version.adds || version.dot == dot || timed.is_none())
+    };
     let own = result.iter_mut().filter(is_own).find_map(|version| {
-        let sum = counter::parse_integer(&version.value)?.checked_add(by)?;
+        let sum = counter::parse_integer(text_of(version))?.checked_add(by)?;
         Some((version, sum))
     });
     match own {
-        Some((version, sum)) => (version.dot, version.value) = (dot, sum.to_string().into()),
+        Some((version, sum)) => {
+            version.value = match timed.zip(Run::from_version(version)) {
+                Some((horizon, mut run)) => {
+                    run.add(dot.n, by, horizon);
+                    run.encode()
+                }
+                None => sum.to_string().into(),
+            };
+            version.dot = dot;
+        }
         // A write may leave only one version per element, and adding to that one would overflow.
         None if versions.iter().any(|version| version.dot == dot) => return Err(IncrementError::Overflow),
         None => result.push(Version { dot, stamp, adds: true, value: by.to_string().into() }),
@@ -70,6 +86,37 @@ pub(super) fn increment(
         return Ok(Vec::from([Version { dot, stamp: Stamp(stamp.0 + 1), adds: false, value }]));
     }
     Ok(result)
+}
+
+/// Subtracts from an element's merged versions the increments that either side has removed. Each side consists of its own versions of the
+/// element, and the writes that it has seen.
+pub(in crate::collection) fn subtract_removed(
+    name: &[u8],
+    merged: &mut [Version],
+    sides: [(&[Version], &Clock); 2],
+    totals: &RemovedTotals,
+) {
+    let has_base = merged.iter().any(|version| !version.adds);
+    for version in merged {
+        let Some(mut run) = Run::from_version(version) else { continue };
+        let removed_by = |(versions, seen): (&[Version], &Clock)| {
+            if let Some(same) =
+                versions.iter().filter_map(Run::from_version).find(|other| other.first == run.first)
+            {
+                return Some(same.removed);
+            }
+            let checkpoints = run.checkpoints().chain(totals.checkpoints(run.id(name)));
+            checkpoints.filter(|checkpoint| seen.covers(Dot::new(run.coordinator(), checkpoint.n))).max()
+        };
+        let removed = sides.into_iter().filter_map(removed_by).max();
+        if removed.is_some_and(|removed| run.remove_up_to(removed)) {
+            version.value = run.encode();
+        }
+        // Increments of a value that was removed add up with those that have created the element anew.
+        if !has_base {
+            version.stamp = INITIAL_STAMP;
+        }
+    }
 }
 
 /// Increments on both sides of a network partition may together overflow 64 bits. Readers then get the nearest value that fits.

@@ -60,7 +60,7 @@ impl Side {
         };
         let edits = Edits { kind: Kind::Stream, clears: false, list };
         let change = Change::Edit { edits: &edits, first: 0, expiry: None };
-        assert_eq!(collection::write(&self.record, &mut sibling, change, None, 0), Ok(true));
+        assert_eq!(collection::write(&self.record, &mut sibling, change, Default::default(), 0), Ok(true));
         self.record = self.record.put(&Context::from_record(&self.record, None), sibling);
     }
 

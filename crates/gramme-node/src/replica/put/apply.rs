@@ -1,11 +1,10 @@
 //! Applies the operation of a put to the stored record: completes the new sibling, and decides what it replaces.
-//!
-//! A key that is or was a counter or a collection carries metadata for merging. Every operation updates that metadata, even a plain `Set`:
-//! see [`counter`] and [`collection`].
+//! [`lww`] has the rules.
 
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{self, Edit, EditError, EditOp, Edits};
-use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp, counter, hyperloglog};
+use gramme_core::collection::{self, Edit, EditError, EditOp, Edits, Retention};
+use gramme_core::lww::{self, Operation};
+use gramme_core::{Content, Context, Record, Sibling, Stamp};
 use gramme_wire::{Op, Put, Reason};
 
 /// A write that has passed its checks, but is not stored yet.
@@ -13,8 +12,9 @@ pub(super) struct PendingWrite<'w> {
     pub(super) put: &'w Put,
     pub(super) stored: &'w Record,
     pub(super) settings: &'w BucketSettings,
-    /// How many runs a counter may keep, or `None` if some home may not have seen all of them.
-    pub(super) runs_kept: Option<usize>,
+    pub(super) retention: Retention<'w>,
+    /// A new stamp, even if the sibling keeps an older one.
+    pub(super) stamp: Stamp,
     pub(super) now_ms: u64,
     /// The new sibling. It starts with the put's own content and time to live.
     pub(super) sibling: Sibling,
@@ -22,136 +22,56 @@ pub(super) struct PendingWrite<'w> {
     pub(super) saw: Context,
 }
 
-impl PendingWrite<'_> {
+impl<'w> PendingWrite<'w> {
     /// Returns the completed sibling, and the context of what it replaces.
-    pub(super) fn apply(mut self) -> Result<(Sibling, Context), Reason> {
-        let put = self.put;
-        match &put.op {
-            Op::Set(_) | Op::Delete { collection: None } | Op::Expire { .. } => self.replace(),
-            Op::Delete { collection: Some(_) } => self.delete_collection(),
-            Op::SetTtl { stamp, value } if hyperloglog::siblings::continues(self.stored, value) => {
-                self.update_hyperloglog(true, |write| write.set_ttl(*stamp))
-            }
-            Op::SetTtl { stamp, .. } => self.set_ttl(*stamp),
-            Op::AddRegisters(_) => self.update_hyperloglog(false, Self::replace),
-            Op::Add { by, named, sets_ttl, .. } => self.add(*by, named.then_some(put.request), *sets_ttl),
-            Op::Edit { edits, sets_ttl } => self.edit(edits, *sets_ttl),
-        }?;
-        Ok((self.sibling, self.saw))
-    }
-
-    fn replace(&mut self) -> Result<(), Reason> {
-        self.update_existing_counter(counter::Change::Replace)?;
-        self.update_existing_collection(collection::Change::Replace)
-    }
-
-    fn delete_collection(&mut self) -> Result<(), Reason> {
-        self.require_lww()?;
-        self.update_existing_counter(counter::Change::Replace)?;
-        self.update_collection(collection::Change::Replace)
-    }
-
-    fn set_ttl(&mut self, stamp: Stamp) -> Result<(), Reason> {
-        self.update_existing_counter(counter::Change::Extend(stamp, self.expiry_from(stamp.ms())))?;
-        self.update_existing_collection(collection::Change::Extend(self.expiry_from(stamp.ms())))
-    }
-
-    fn add(&mut self, by: i64, name: Option<RequestId>, sets_ttl: bool) -> Result<(), Reason> {
-        if collection::visible(self.stored, self.now_ms).is_some() {
-            return Err(Reason::WrongType);
+    pub(super) fn apply(self) -> Result<(Sibling, Context), Reason> {
+        if self.settings.mode != Mode::Lww {
+            return self.check_without_merging().map(|()| (self.sibling, self.saw));
         }
-        if self.is_lww() {
-            let first = self.expiry_from(self.now_ms);
-            self.update_counter(counter::Change::Add { by, first, expiry: sets_ttl.then_some(first), name })?;
-        }
-        self.update_existing_collection(collection::Change::Replace)
-    }
-
-    fn edit(&mut self, edits: &Edits, sets_ttl: bool) -> Result<(), Reason> {
-        self.require_lww()?;
-        self.update_existing_counter(counter::Change::Replace)?;
-        let first = self.expiry_from(self.now_ms);
-        self.update_collection(collection::Change::Edit { edits, first, expiry: sets_ttl.then_some(first) })?;
-        check_size(edits, &self.sibling, self.settings)
-    }
-
-    /// Applies a write to a HyperLogLog. `as_string` updates any metadata that is left from when the key was a counter or a collection.
-    fn update_hyperloglog(
-        &mut self,
-        sets_ttl: bool,
-        as_string: impl FnOnce(&mut Self) -> Result<(), Reason>,
-    ) -> Result<(), Reason> {
-        // Replace only what the client has read. Siblings that have arrived since then must stay, because they may hold other register
-        // values.
-        let read = self.saw.clone();
-        as_string(self)?;
-        self.saw = read;
-        if self.is_lww() {
-            hyperloglog::siblings::write(
-                self.stored,
-                &self.saw.clock,
-                &mut self.sibling,
-                sets_ttl,
-                self.now_ms,
-            );
-        }
-        Ok(())
-    }
-
-    fn update_existing_counter(&mut self, change: counter::Change) -> Result<(), Reason> {
-        if self.is_lww() && counter::has_runs(self.stored) { self.update_counter(change) } else { Ok(()) }
-    }
-
-    fn update_counter(&mut self, change: counter::Change) -> Result<(), Reason> {
-        let written = counter::write(self.stored, &mut self.sibling, change, self.runs_kept, self.now_ms);
-        if written.map_err(Reason::NoSum)? {
-            self.cover_stored();
-        }
-        Ok(())
-    }
-
-    fn update_existing_collection(&mut self, change: collection::Change<'_>) -> Result<(), Reason> {
-        if self.is_lww() && collection::has_history(self.stored) {
-            self.update_collection(change)
-        } else {
-            Ok(())
-        }
-    }
-
-    fn update_collection(&mut self, change: collection::Change<'_>) -> Result<(), Reason> {
-        let written = collection::write(self.stored, &mut self.sibling, change, self.runs_kept, self.now_ms);
-        let replaces_all = written.map_err(|unchanged| match unchanged {
+        let operation = self.operation();
+        let PendingWrite { stored, retention, now_ms, stamp, sibling, saw, .. } = self;
+        let write = lww::Write { stored, retention, now_ms, stamp, sibling, saw };
+        let (sibling, saw) = write.apply(operation).map_err(|unchanged| match unchanged {
             EditError::WrongKind => Reason::WrongType,
             EditError::NoSum(no_sum) => Reason::NoSum(no_sum),
         })?;
-        if replaces_all {
-            self.cover_stored();
+        if let Some(edits) = self.put.op.edits() {
+            check_size(edits, &sibling, self.settings)?;
         }
-        Ok(())
+        Ok((sibling, saw))
     }
 
-    /// Makes the write replace all siblings of the stored record.
-    fn cover_stored(&mut self) {
-        let all = Context::from_record(self.stored, None);
-        self.saw.clock.join(&all.clock);
-        self.saw.requests.extend(all.requests);
+    fn operation(&self) -> Operation<'w> {
+        let expiry = self.expiry_from(self.now_ms);
+        match self.put.op {
+            Op::Set(_) | Op::Delete { collection: None } | Op::Expire { .. } => Operation::Replace,
+            Op::Delete { collection: Some(_) } => Operation::DeleteCollection,
+            Op::SetTtl { stamp, .. } => Operation::SetTtl(self.expiry_from(stamp.ms())),
+            Op::AddRegisters(_) => Operation::AddRegisters,
+            Op::Add { by, named, sets_ttl, .. } => {
+                Operation::Add { by, name: named.then_some(self.put.request), expiry, sets_ttl }
+            }
+            Op::Edit { ref edits, sets_ttl } => Operation::Edit { edits, expiry, sets_ttl },
+        }
+    }
+
+    /// Checks a write in a `siblings` bucket, which stores its content as it is.
+    fn check_without_merging(&self) -> Result<(), Reason> {
+        match &self.put.op {
+            Op::Add { .. } if collection::visible(self.stored, self.now_ms).is_some() => {
+                Err(Reason::WrongType)
+            }
+            op if op.is_for_collection() => {
+                Err(Reason::Invalid("hashes, sets and lists need a bucket of mode lww".to_string()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns when the value expires if its time to live starts at `from_ms`; 0 means never.
     fn expiry_from(&self, from_ms: u64) -> u64 {
         let ttl_ms = self.sibling.ttl_ms;
         self.put.expires_ms.unwrap_or(if ttl_ms == 0 { 0 } else { from_ms.saturating_add(ttl_ms) })
-    }
-
-    fn is_lww(&self) -> bool {
-        self.settings.mode == Mode::Lww
-    }
-
-    fn require_lww(&self) -> Result<(), Reason> {
-        match self.is_lww() {
-            true => Ok(()),
-            false => Err(Reason::Invalid("hashes, sets and lists need a bucket of mode lww".to_string())),
-        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Both sides of a network partition keep working, and their writes merge afterwards.
 
 mod bits;
+mod merges;
 
 use super::keyspace::scan;
 use super::network::Network;

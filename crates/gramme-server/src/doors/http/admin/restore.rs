@@ -26,10 +26,10 @@ use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
 use gramme_core::collection::entries;
-use gramme_core::gossip::level::HYPERLOGLOGS_FROM;
+use gramme_core::gossip::level::{HYPERLOGLOGS_FROM, LIFETIMES_FROM};
 use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
-use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, hyperloglog, ring};
+use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, hyperloglog, lww, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
 use gramme_wire::Reason;
 use gramme_wire::{Expect, Op, Put};
@@ -144,6 +144,11 @@ async fn join(service: &Service, row: Row) -> Result<RowResult, Problem> {
     if hyperloglog::siblings::has_additions(&record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
         return Err(Problem::bad_request(
             "older releases cannot merge this HyperLogLog: once all nodes are up and run this release, run `gramme cluster upgrade`",
+        ));
+    }
+    if lww::has_timed_formats(&record) && !service.reaches_level(LIFETIMES_FROM).await {
+        return Err(Problem::bad_request(
+            "older releases cannot merge this value: once all nodes are up and run this release, run `gramme cluster upgrade`, or restore with --anew",
         ));
     }
     let before = peek(service, &key, timeout_ms).await.ok();
