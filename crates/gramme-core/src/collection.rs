@@ -204,7 +204,7 @@ pub fn write(
             Change::Extend(_) if !merged.is_string => Some(&[][..]),
             _ => None,
         };
-        removed::remember(record, sibling, edits, horizon);
+        removed::remember(record, sibling, edits, horizon, retention.runs);
     }
     let elements = match change {
         Change::Edit { edits: &Edits { kind, clears, ref list }, first, expiry } => {
@@ -258,7 +258,7 @@ pub(crate) fn bury(record: &Record, tombstone: &mut Sibling, timed: Option<Horiz
         History { writes: merged.history.writes, ..History::default() }.store_in(tombstone);
     }
     if let Some(horizon) = timed {
-        removed::remember(record, tombstone, None, horizon);
+        removed::remember(record, tombstone, None, horizon, None);
     }
 }
 

@@ -7,7 +7,7 @@ mod sums;
 
 pub use codec::{read_versions, write_versions};
 pub(super) use run::{Checkpoint, Run};
-pub(super) use sums::subtract_removed;
+pub(super) use sums::{is_fold_of, subtract_removed};
 
 use super::groups::{self, Assignment};
 use super::sorted::{Sorted, Summed};

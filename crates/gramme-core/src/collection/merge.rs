@@ -1,12 +1,11 @@
 //! Merges the siblings of a collection.
 
-use super::elements::subtract_removed;
+use super::elements::{is_fold_of, subtract_removed};
 use super::history::History;
 use super::removed::RemovedTotals;
 use super::{Elements, Kind, Version, content_of, elements_of, groups};
 use crate::clock::Clock;
 use crate::counter::{self, Expiry};
-use crate::id::Dot;
 use crate::lifetime;
 use crate::record::{Record, Sibling};
 use alloc::sync::Arc;
@@ -93,17 +92,30 @@ fn join(
     (other, other_seen): (Elements, &Clock),
     totals: Option<&RemovedTotals>,
 ) -> Elements {
-    let has = |versions: &[Version], dot: Dot| versions.iter().any(|version| version.dot == dot);
+    let has = |versions: &[Version], wanted: &Version| {
+        versions.iter().any(|version| (version.dot, version.adds) == (wanted.dot, wanted.adds))
+    };
+    let is_new_to = |versions: &[Version], seen: &Clock, version: &Version| {
+        !seen.covers(version.dot) || totals.is_some() && is_fold_of(version, versions)
+    };
     // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
     for (name, ones, others) in one.differences(&other) {
-        let kept = ones.iter().filter(|version| has(others, version.dot) || !other_seen.covers(version.dot));
-        let new = others.iter().filter(|version| !has(ones, version.dot) && !one_seen.covers(version.dot));
+        let kept =
+            ones.iter().filter(|version| has(others, version) || is_new_to(others, other_seen, version));
+        let new = others.iter().filter(|version| !has(ones, version) && is_new_to(ones, one_seen, version));
         let mut merged: Vec<Version> = kept.chain(new).cloned().collect();
         if let Some(totals) = totals {
             subtract_removed(name, &mut merged, [(ones, one_seen), (others, other_seen)], totals);
         }
         merged.sort_unstable_by_key(|version| (version.stamp, version.dot));
+        // A fold includes the run whose dot it has.
+        merged.dedup_by(|later, earlier| {
+            if later.dot == earlier.dot && earlier.adds {
+                core::mem::swap(later, earlier);
+            }
+            later.dot == earlier.dot
+        });
         for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
         for_other.extend((merged != others).then(|| (name.clone(), merged)));
     }

@@ -109,9 +109,15 @@ impl RemovedTotals {
     }
 }
 
-/// Stores in a new sibling the totals that it removes, and the earlier ones whose removal some home has not seen. `edits` is `None` if the
-/// write removes all elements. The coordinator's own totals are left out, since it adds nothing concurrently with itself.
-pub(super) fn remember(record: &Record, sibling: &mut Sibling, edits: Option<&[Edit]>, horizon: Horizon<'_>) {
+/// Stores in a new sibling the totals that it removes or folds, and earlier ones whose removal some home has not seen. `edits` is `None` if
+/// the write removes all elements. The coordinator's own totals are left out, since it adds nothing concurrently with itself.
+pub(super) fn remember(
+    record: &Record,
+    sibling: &mut Sibling,
+    edits: Option<&[Edit]>,
+    horizon: Horizon<'_>,
+    runs_kept: Option<usize>,
+) {
     let mut totals = RemovedTotals::from_siblings(record.siblings());
     totals.0.retain(|total| !horizon.frontier.covers(total.removed_by));
     let own = Some(sibling.dot.incarnation);
@@ -122,7 +128,9 @@ pub(super) fn remember(record: &Record, sibling: &mut Sibling, edits: Option<&[E
         match edits {
             None => totals.add_all(elements, &History::from_sibling(earlier).writes, horizon.dot, own),
             Some(edits) => {
-                let removals = edits.iter().filter(|edit| !matches!(edit.to, EditOp::Sum(_)));
+                let folds =
+                    |edit: &Edit| runs_kept.is_some_and(|kept| elements.versions_of(&edit.name).len() > kept);
+                let removals = edits.iter().filter(|edit| !matches!(edit.to, EditOp::Sum(_)) || folds(edit));
                 let removed = removals.map(|edit| (&edit.name, elements.versions_of(&edit.name)));
                 totals.add(removed, &Clock::new(), horizon.dot, own);
             }

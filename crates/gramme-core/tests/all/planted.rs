@@ -7,7 +7,7 @@ use std::process::Command;
 const PLANT: &str = "GRAMME_PLANT";
 
 /// Faults, and tests that must fail with them.
-const FOUND_BY: [(Bug, &str); 14] = [
+const FOUND_BY: [(Bug, &str); 15] = [
     (Bug::PromiseForgotten, "paxos::an_acceptor_holds_to_what_it_promised"),
     (Bug::AcceptedIgnored, "paxos::who_comes_second_finishes_what_the_first_has_half_done"),
     (Bug::MajorityOfAnswers, "paxos::a_minority_chooses_nothing_and_says_what_may_still_come"),
@@ -25,6 +25,10 @@ const FOUND_BY: [(Bug, &str); 14] = [
     (Bug::ExpiredBaseReturns, "merges::ttls::what_has_expired_does_not_return_with_a_later_write"),
     (Bug::RemovedTotalForgotten, "merges::totals::a_removed_total_does_not_return"),
     (Bug::CheckpointsDropped, "merges::totals::no_total_of_a_large_leaderboard_returns"),
+    (
+        Bug::FoldLooksRemoved,
+        "merges::totals::folding_runs_loses_no_concurrent_increment_and_undoes_no_delete",
+    ),
 ];
 
 /// Plants the fault that this process is to run with.

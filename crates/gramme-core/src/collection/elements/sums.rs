@@ -54,6 +54,12 @@ pub(super) fn increment(
     let stamp = versions.last().map_or(INITIAL_STAMP, |last| last.stamp);
     let mut result: Vec<Version> =
         versions.iter().filter(|version| version.stamp == stamp).cloned().collect();
+    if timed.is_some()
+        && kept.is_some_and(|kept| result.len() > kept)
+        && result.iter().all(|version| version.dot != dot)
+    {
+        fold(&mut result, i128::from(before) + sum);
+    }
     // In formats 4, a value that an earlier write has set keeps its dot, so that a removal that has seen it removes it.
     let is_own = |version: &&mut Version| {
         version.dot.incarnation == dot.incarnation && (version.adds || version.dot == dot || timed.is_none())
@@ -77,15 +83,31 @@ pub(super) fn increment(
         None if versions.iter().any(|version| version.dot == dot) => return Err(IncrementError::Overflow),
         None => result.push(Version { dot, stamp, adds: true, value: by.to_string().into() }),
     }
-    if result.len() > kept.unwrap_or(ADDED_MAX) {
-        if kept.is_none() {
-            return Err(IncrementError::Full);
-        }
+    if kept.is_none() && result.len() > ADDED_MAX {
+        return Err(IncrementError::Full);
+    }
+    if timed.is_none() && kept.is_some_and(|kept| result.len() > kept) {
         // All homes have seen these versions, so they can be folded into one new value, stamped just after the old one.
         let value = total.to_string().into();
         return Ok(Vec::from([Version { dot, stamp: Stamp(stamp.0 + 1), adds: false, value }]));
     }
     Ok(result)
+}
+
+/// Replaces versions that all homes have seen with one value. It takes the dot and the stamp of one of their runs, so a concurrent removal
+/// removes it, concurrent increments add to it, and a concurrent fold yields the same version.
+fn fold(versions: &mut Vec<Version>, total: i128) {
+    if let (Some(run), Ok(total)) = (versions.iter().rfind(|version| version.adds), i64::try_from(total)) {
+        *versions = Vec::from([Version { adds: false, value: total.to_string().into(), ..*run }]);
+    }
+}
+
+/// Whether a version is the [`fold`] of increments that `versions` still has as a run.
+pub(in crate::collection) fn is_fold_of(version: &Version, versions: &[Version]) -> bool {
+    let Dot { incarnation, n } = version.dot;
+    let counts_dot =
+        |run: Run| run.coordinator() == incarnation && run.counts_after() < n && n <= run.last().n;
+    !version.adds && versions.iter().filter_map(Run::from_version).any(counts_dot)
 }
 
 /// Subtracts from an element's merged versions the increments that either side has removed. Each side consists of its own versions of the

@@ -4,7 +4,7 @@ use crate::common::{dot, with_content};
 use gramme_core::bucket::Mode;
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::collection::{self, Edit, EditOp, Edits, Elements, Horizon, Kind, Retention, elements_of};
-use gramme_core::counter::parse_integer;
+use gramme_core::counter::{RUNS_KEPT, parse_integer};
 use gramme_core::hyperloglog::{HyperLogLog, Union};
 use gramme_core::lww::{self, Operation, Write};
 use gramme_core::{Content, Context, Frontier, Record, Sibling, Stamp, View};
@@ -191,7 +191,10 @@ impl Site {
 
     fn apply(&mut self, now_ms: u64, sibling: Sibling, operation: Operation<'_>) {
         let timed = self.frontier.as_ref().map(|frontier| Horizon { frontier, dot: sibling.dot });
-        let (retention, saw) = (Retention { runs: None, timed }, Context::from_record(&self.record, None));
+        let is_settled = matches!((self.record.siblings(), timed), ([only], Some(horizon)) if horizon.frontier.covers(only.dot));
+        // Elements fold their runs as early as possible.
+        let runs = is_settled.then_some(if self.kind == Type::Counter { RUNS_KEPT } else { 1 });
+        let (retention, saw) = (Retention { runs, timed }, Context::from_record(&self.record, None));
         let write =
             Write { stored: &self.record, retention, now_ms, stamp: Stamp::from_ms(now_ms), sibling, saw };
         let (sibling, saw) = write.apply(operation).expect("the key has one type");
@@ -208,7 +211,9 @@ pub(super) fn merged(sites: &[Site]) -> Site {
 
 /// Gives every site all writes, and a frontier that covers them.
 pub(super) fn settle(sites: &mut [Site]) {
-    let record = merged(sites).record;
+    sites[0] = merged(sites);
+    sites[0].unite();
+    let record = sites[0].record.clone();
     let frontier = Frontier::from_bases(record.clock.intervals().iter().map(|own| (own.incarnation, own.hi)));
     sites.iter_mut().for_each(|site| (site.record, site.frontier) = (record.clone(), Some(frontier.clone())));
 }

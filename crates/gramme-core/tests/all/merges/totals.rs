@@ -26,7 +26,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => prop_oneof![Just(Step::Remove), Just(Step::Delete), Just(Step::Clear)],
         6 => (0..3_usize).prop_map(Step::Receive),
         1 => Just(Step::Unite),
-        1 => Just(Step::Settle),
+        2 => Just(Step::Settle),
     ]
 }
 
@@ -122,4 +122,20 @@ fn removed_totals_are_forgotten_once_all_homes_have_seen_the_removal() {
     settle(&mut sites);
     add(&mut sites[1], 0..1, 1);
     assert!(sites[1].record.content_bytes() < 100);
+}
+
+#[test]
+fn folding_runs_loses_no_concurrent_increment_and_undoes_no_delete() {
+    plant_requested_fault();
+    let mut sites = Site::sharing(Type::Totals(Kind::Hash), |_| {});
+    sites.iter_mut().for_each(|site| add(site, 0..1, 1000));
+    settle(&mut sites);
+    let [mut folding, mut deleting, mut adding] = sites;
+    adding.frontier = Some(Default::default());
+    add(&mut folding, 0..1, 1);
+    assert!(folding.elements(20).expect("a hash").versions().all(|(_, versions)| versions.len() == 2));
+    add(&mut adding, 0..1, 10);
+    deleting.delete(20);
+    let both = merged(&[folding, adding]);
+    assert_eq!((total(&both, 0), total(&merged(&[both, deleting]), 0)), (Some(3011), Some(11)));
 }
