@@ -20,7 +20,8 @@ pub struct NetProfile {
     pub jitter_us: u64,
     /// How many frames per thousand are stragglers, late by up to `STRAGGLER_US`.
     pub straggler_permille: u32,
-    /// Whether the peers of a killed process receive all its frames before they see the connection close, as over TCP.
+    /// Whether the peers of a killed process receive all its frames before they see the connection close, as over TCP. Likewise, a
+    /// host without power then resets no connection.
     #[serde(default)]
     pub closes_in_order: bool,
 }
@@ -108,6 +109,8 @@ pub struct Net {
     /// For each pair of hosts, whether the first refuses connections with the second.
     shut: Vec<bool>,
     slow: Vec<u32>,
+    /// The hosts that answer no frame, not even with a reset.
+    silent: Vec<bool>,
     /// For each sender and receiver, the true time until which frames are held up.
     stalled_until: Vec<u64>,
     connections: u64,
@@ -136,6 +139,7 @@ impl Net {
             cut: vec![false; hosts * hosts],
             shut: vec![false; hosts * hosts],
             slow: vec![1; hosts],
+            silent: vec![false; hosts],
             stalled_until: vec![0; hosts * hosts],
             connections: 0,
             fault_counts: FaultCounts::new(),
@@ -186,7 +190,7 @@ impl Net {
         let pair = self.pairs[self.pair(from, to)];
         let known = pair.number == connection && pair.believed[side(to, from)];
         let refutable = pair.number == connection && pair.believed[side(from, to)];
-        if !known && refutable && !self.is_cut(to, from) {
+        if !known && refutable && !self.silent[to] && !self.is_cut(to, from) {
             let delay = self.delay(to, from);
             consequences.later.push((delay, NetEvent::Notice { host: from, peer: to, number: connection }));
         }
@@ -277,6 +281,7 @@ impl Net {
     /// Makes a host that has just started connect to every other host.
     pub fn started(&mut self, host: usize) -> Consequences {
         let mut consequences = Consequences::default();
+        self.silent[host] = false;
         // Reset the host's refusals, because a restarted process has yet to learn which peers it must refuse.
         for peer in 0..self.hosts {
             self.shut[host * self.hosts + peer] = false;
@@ -290,6 +295,7 @@ impl Net {
     /// Ends the connections of a host that stopped. If its operating system still runs, it resets them; if the power
     /// failed, peers notice only that the host is silent.
     pub fn stopped(&mut self, host: usize, silently: bool) -> Consequences {
+        self.silent[host] = silently && self.profile.closes_in_order;
         let mut consequences = Consequences::default();
         for peer in (0..self.hosts).filter(|&peer| peer != host) {
             let at = self.pair(host, peer);
