@@ -40,6 +40,9 @@ pub struct RedisOptions {
     /// The number of [tracers](tracer), which work beside the other clients.
     #[serde(default)]
     pub tracers: usize,
+    /// How many keys of each kind the tracers share. With few they conflict, and with many a returning home takes long to catch up.
+    #[serde(default)]
+    pub traced_keys: usize,
     /// The hosts at which no client connects during the faults.
     #[serde(default)]
     pub avoided_hosts: Vec<usize>,
@@ -84,6 +87,7 @@ impl RedisOptions {
             is_healthy: true,
             promises: Vec::new(),
             tracers: 4,
+            traced_keys: rng.pick(&[1, 1, 2]),
             avoided_hosts: Vec::new(),
             notifies: false,
         }

@@ -3,12 +3,10 @@
 
 use super::missed::summary;
 use super::reach::{DISCOVERY_US, Reach};
-use crate::workload::LWW;
 use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::TracedCommand;
 use crate::world::{name, node_id};
-use gramme_core::ring::partition_of;
-use gramme_core::{Key, Layout};
+use gramme_core::Layout;
 use std::ops::Range;
 
 /// Describes the first write that failed or hung although its side could have accepted it. The ring must not have changed.
@@ -25,10 +23,7 @@ pub(super) fn refused_write(history: &RedisHistory, layout: &Layout) -> Option<S
         let is_steady = !changes.any(|at| span.contains(&at));
         let reach = Reach::new(&history.truth, history.hosts, write.door, operation.invoked)?;
         let side: Vec<usize> = (0..history.hosts).filter(|&host| reach.includes(host)).collect();
-        let key = Key::new(LWW, write.key.name().as_bytes()).expect("traced keys are valid");
-        let home = side
-            .iter()
-            .find(|&&host| layout.is_home(partition_of(&key, layout.partitions()), node_id(host)))?;
+        let home = side.iter().find(|&&host| write.key.homes(layout).contains(&node_id(host)))?;
         (is_steady && side.len() > layout.n() / 2).then(|| {
             let side: Vec<String> = side.iter().map(|&host| name(host)).collect();
             format!(

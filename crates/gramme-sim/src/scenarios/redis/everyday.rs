@@ -11,14 +11,15 @@ use gramme_check::redis::Mix;
 
 pub(crate) const HEAL: Scenario = Scenario {
     set: |options, rng| {
-        (SIDES.set)(options, rng);
+        steady(options, rng, 5, 4_000, &[Promise::Writeable]);
+        with_backlog(options, rng);
         avoid_hosts(options, rng, 2);
     },
     must_cover: &["hint stored", "took over"],
     ..scenario("redis-heal", "a 3|2 network partition heals, with clients only on the larger side", |s| {
         let side = redis(&mut s.options).avoided_hosts.clone();
-        let healed = FAULT_MS + s.rng.between(600, 3_000);
-        s.cut_off(FAULT_MS..healed, &side, false);
+        let healed = FAULT_MS + s.rng.between(600, 2_200);
+        partition(s, &side, healed);
     })
 };
 
@@ -28,13 +29,14 @@ pub(crate) const SIDES: Scenario = Scenario {
     ..scenario("redis-sides", "both sides of a 3|2 network partition keep accepting writes", |s| {
         let (first, second) = s.pair();
         let healed = FAULT_MS + s.rng.between(2_200, 3_200);
-        s.cut_off(FAULT_MS..healed, &[first, second], false);
+        partition(s, &[first, second], healed);
     })
 };
 
 pub(crate) const RESTART_TWO: Scenario = Scenario {
     set: |options, rng| {
         steady(options, rng, 5, 4_500, &[Promise::Serializable, Promise::NoErrors]);
+        with_backlog(options, rng);
         // Otherwise clients also use the two nodes, from the moment of their return.
         if rng.chance(500) {
             avoid_hosts(options, rng, 2);
@@ -52,6 +54,7 @@ pub(crate) const RESTART_TWO: Scenario = Scenario {
             s.at(stop, Fault::Stop { host });
             s.at(start, Fault::Start { host });
         }
+        slow_down_catch_up(s, &[first, second], back);
     })
 };
 
@@ -124,7 +127,7 @@ pub(crate) const PAUSE: Scenario = Scenario {
         let (hosts, pause_ms) = (rng.pick(&[3, 3, 5]), rng.pick(&[300, 300, 400, 500, 1_000, 2_000, 9_900]));
         let length_ms = FAULT_MS + pause_ms + rng.below(100) + AFTER_PAUSE_MS;
         steady(options, rng, hosts, length_ms, &[Promise::Writeable]);
-        redis(options).tracers *= 2;
+        (redis(options).clients, redis(options).tracers) = (2, 8);
     },
     must_cover: &["fault: freeze", "took over"],
     ..scenario("redis-pause", "one process or virtual machine is paused for 0.3 to 10 s", |s| {
@@ -157,10 +160,37 @@ fn steady(options: &mut RunOptions, rng: &mut Rng, hosts: usize, length_ms: u64,
     (redis.is_healthy, redis.promises) = (false, promises.to_vec());
 }
 
+/// Gives two absent hosts many common keys and partitions to catch up on.
+fn with_backlog(options: &mut RunOptions, rng: &mut Rng) {
+    (options.zones, options.partitions, options.shards) = (1, 64, rng.pick(&[1, 1, 2]));
+    let redis = redis(options);
+    (redis.clients, redis.tracers, redis.traced_keys) = (2, 8, rng.pick(&[3, 12, 12]));
+}
+
 /// Picks the hosts that the fault will hit, and keeps the clients away from them.
 fn avoid_hosts(options: &mut RunOptions, rng: &mut Rng, count: usize) {
     let mut hosts: Vec<usize> = (0..options.hosts).collect();
     redis(options).avoided_hosts = (0..count).map(|_| hosts.swap_remove(rng.index(hosts.len()))).collect();
+}
+
+/// Cuts `side` off. Its links come back at `healed_ms`, together or one by one.
+fn partition(s: &mut Script, side: &[usize], healed_ms: u64) {
+    let spread_ms = s.rng.pick(&[1, 100, 600]);
+    for outside in (0..s.hosts).filter(|host| !side.contains(host)) {
+        for &inside in side {
+            let mended = healed_ms + s.rng.below(spread_ms);
+            s.cut(FAULT_MS..mended, |from, to| [(from, to), (to, from)].contains(&(inside, outside)));
+        }
+    }
+    slow_down_catch_up(s, side, healed_ms);
+}
+
+/// In most runs, makes returning hosts take as long to catch up as if they had missed many more writes.
+fn slow_down_catch_up(s: &mut Script, hosts: &[usize], from_ms: u64) {
+    let ms = s.rng.pick(&[0, 25, 60, 60]);
+    for &host in hosts {
+        s.at(from_ms, Fault::SlowSync { host, ms });
+    }
 }
 
 /// Stalls one link at a time, until the clients stop.

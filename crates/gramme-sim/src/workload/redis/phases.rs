@@ -50,7 +50,7 @@ impl<'a> Phases<'a> {
             plan,
             options,
             work,
-            tracers: Rc::new(Tracers::new(plan, options)),
+            tracers: Rc::new(Tracers::new(plan, options, cluster.first_layout(0))),
             clock_error_us: clock_error_us(plan),
             locks_left: RefCell::default(),
         })

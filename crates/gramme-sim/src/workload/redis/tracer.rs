@@ -3,12 +3,16 @@
 
 use super::client::{RedisClient, Shared};
 use crate::harness::run::Plan;
+use crate::workload::LWW;
 use crate::workload::nemesis::Fault;
+use crate::world::host_of;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use crate::world::truth::{Component, FOREVER, GroundTruth, TRACED_PREFIX, Token};
 use futures_util::future::LocalBoxFuture;
 use gramme_check::redis::{Operation, Reply, Request, Words};
+use gramme_core::ring::partition_of;
+use gramme_core::{Key, Layout, NodeId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -33,6 +37,11 @@ pub struct TracedKey {
 impl TracedKey {
     pub fn name(self) -> String {
         format!("{TRACED_PREFIX}{:?}{}", self.kind, self.number).to_lowercase()
+    }
+
+    pub fn homes(self, layout: &Layout) -> &[NodeId] {
+        let key = Key::new(LWW, self.name().as_bytes()).expect("traced keys are valid");
+        layout.homes(partition_of(&key, layout.partitions()))
     }
 
     fn read(self) -> Words {
@@ -75,12 +84,20 @@ pub(super) struct Tracers {
     /// When the tracers work, in milliseconds. They go on until after the last fault has ended.
     span_ms: Range<u64>,
     faults_ms: BTreeSet<u64>,
+    /// The keys that all tracers write.
+    shared_keys: Vec<TracedKey>,
+    /// The register of each tracer.
+    registers: Vec<TracedKey>,
     tokens: Cell<u32>,
     pub(super) commands: RefCell<Vec<TracedCommand>>,
 }
 
 impl Tracers {
-    pub(super) fn new(plan: &Plan, options: &super::RedisOptions) -> Tracers {
+    pub(super) fn new(plan: &Plan, options: &super::RedisOptions, layout: &Layout) -> Tracers {
+        let mut rng = Rng::stream(plan.seed, "traced keys", 0);
+        let count = options.traced_keys.max(1);
+        let targets = if rng.chance(800) { faulty_hosts(plan, options) } else { BTreeSet::new() };
+        let keys = |kind, count| keys_on(&targets, layout, kind, count);
         let faults_ms: BTreeSet<u64> = plan.faults.iter().map(|timed| timed.at_ms).collect();
         let until_ms = options.until_ms.max(faults_ms.last().map_or(0, |last| last + AFTER_FAULTS_MS));
         Tracers {
@@ -89,6 +106,13 @@ impl Tracers {
             count: if plan.knobs.regions.is_some() { 0 } else { options.tracers },
             span_ms: options.from_ms..until_ms,
             faults_ms,
+            shared_keys: [
+                keys(KeyKind::Log, 2 * count),
+                keys(KeyKind::Set, count),
+                keys(KeyKind::List, count),
+            ]
+            .concat(),
+            registers: keys(KeyKind::Register, options.tracers),
             tokens: Cell::new(0),
             commands: RefCell::default(),
         }
@@ -115,8 +139,6 @@ impl Tracers {
         let world = shared.cluster.world().clone();
         let mut client = self.connect(number, shared);
         let mut register = String::new();
-        // With few keys tracers conflict, and with many they meet more combinations of homes.
-        let keys = Rng::stream(self.seed, "traced keys", 0).pick(&[1, 3, 6]);
         Sleep::until(world.clone(), self.span_ms.start * 1_000_000).await;
         loop {
             let pause_us = self.pause_us(world.now() / 1_000_000, &mut client.rng);
@@ -124,21 +146,14 @@ impl Tracers {
             if world.now() >= self.span_ms.end * 1_000_000 {
                 return;
             }
-            let kind = client.rng.pick(&[
-                KeyKind::Log,
-                KeyKind::Log,
-                KeyKind::Register,
-                KeyKind::Set,
-                KeyKind::List,
-            ]);
-            let keys = if kind == KeyKind::Register { self.count } else { keys };
-            let mut key = TracedKey { kind, number: client.rng.index(keys) };
+            let keys = if client.rng.chance(REGISTER_PERMILLE) { &self.registers } else { &self.shared_keys };
+            let mut key = client.rng.pick(keys);
             let written =
                 client.rng.chance(WRITE_PERMILLE).then(|| Token(self.tokens.replace(self.tokens.get() + 1)));
             let request = match written {
                 None => Request::Command(key.read()),
-                Some(token) if kind == KeyKind::Register => {
-                    key.number = number;
+                Some(token) if key.kind == KeyKind::Register => {
+                    key = self.registers[number];
                     register += &token.to_string();
                     Request::Command(key.write(register.clone()))
                 }
@@ -173,6 +188,35 @@ impl Tracers {
     }
 }
 
+fn faulty_hosts(plan: &Plan, options: &super::RedisOptions) -> BTreeSet<usize> {
+    if !options.avoided_hosts.is_empty() {
+        return options.avoided_hosts.iter().copied().collect();
+    }
+    let hosts = plan.faults.iter().filter_map(|timed| match timed.fault {
+        Fault::Crash { host }
+        | Fault::PowerOff { host }
+        | Fault::Stop { host }
+        | Fault::Freeze { host }
+        | Fault::Pause { host } => Some([host, host]),
+        Fault::Cut { from, to } | Fault::StallLink { from, to, .. } => Some([from, to]),
+        _ => None,
+    });
+    hosts.flatten().collect()
+}
+
+/// Returns keys that have many of their homes, and preferably the first, among these hosts.
+fn keys_on(hosts: &BTreeSet<usize>, layout: &Layout, kind: KeyKind, count: usize) -> Vec<TracedKey> {
+    let is_elsewhere = |home: &NodeId| host_of(*home).is_none_or(|host| !hosts.contains(&host));
+    let mut keys: Vec<TracedKey> =
+        (0..CANDIDATES_PER_KEY * count).map(|number| TracedKey { kind, number }).collect();
+    keys.sort_by_cached_key(|key| {
+        let homes = key.homes(layout);
+        (homes.iter().filter(|home| is_elsewhere(home)).count(), is_elsewhere(&homes[0]))
+    });
+    keys.truncate(count);
+    keys
+}
+
 /// Adds the outages that the world does not record itself. Those that the plan leaves open end at `healed`, in microseconds.
 pub(super) fn add_planned_outages(truth: &mut GroundTruth, plan: &Plan, healed: u64) {
     let mut open: BTreeMap<(&str, usize, usize), usize> = BTreeMap::new();
@@ -202,9 +246,11 @@ pub(super) fn add_planned_outages(truth: &mut GroundTruth, plan: &Plan, healed: 
 pub(super) const REQUESTS_MAX: u64 = 300;
 /// The number of the first tracer among the clients.
 const FIRST_CLIENT: usize = 100;
+const CANDIDATES_PER_KEY: usize = 5;
+const REGISTER_PERMILLE: u32 = 200;
 const WRITE_PERMILLE: u32 = 650;
 const AFTER_FAULTS_MS: u64 = 900;
 const BUSY_BEFORE_MS: u64 = 30;
 const BUSY_AFTER_MS: u64 = 350;
-const BUSY_PAUSE_US: u64 = 12_000;
+const BUSY_PAUSE_US: u64 = 8_000;
 const QUIET_PAUSE_MS: u64 = 70;
