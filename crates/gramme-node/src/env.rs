@@ -10,6 +10,7 @@ use crate::data_state::DataState;
 use crate::live::{NewLayouts, SwitchReport};
 use crate::memory::Memory;
 use crate::observations::Observations;
+use crate::paths::Paths;
 use crate::probe::Probe;
 use crate::request::Contacts;
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use gramme_core::locks::Address;
 use gramme_core::notifications::Notifications;
 use gramme_core::{Layout, NodeId, RequestId};
 use gramme_storage::AnyEngine;
+use gramme_wire::hello::FAILOVER;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::Transact;
 use gramme_wire::{Digest, Message, TreeRoot};
@@ -117,6 +119,8 @@ pub enum Fact {
     /// A peer's port refuses connections, so its process has exited. The server sends this to the shard that dialed, and in a large cluster
     /// to all.
     Stopped(NodeId),
+    /// A peer has left pings unanswered. Every shard then pings it, so that all of them find a relay or give up at the same time.
+    Suspected(NodeId),
     /// A message about a round, for one shard.
     Transact(Box<Envelope>),
     /// What shard 0 knows of the peers and their clocks. It sends them only in a large cluster.
@@ -179,6 +183,7 @@ pub struct Env {
     runtime: Rc<dyn Runtime>,
     clocks: Rc<RefCell<Clocks>>,
     level: Rc<Cell<u32>>,
+    paths: Rc<RefCell<Paths>>,
     /// The monotonic and the wall clock, during [`Env::with_one_clock_reading`].
     reading: Rc<Cell<Option<(Mono, u64)>>>,
 }
@@ -186,7 +191,13 @@ pub struct Env {
 impl Env {
     /// Wraps the runtime of one shard.
     pub fn new(runtime: impl Runtime) -> Env {
-        Env { runtime: Rc::new(runtime), clocks: Rc::default(), level: Rc::default(), reading: Rc::default() }
+        Env {
+            runtime: Rc::new(runtime),
+            clocks: Rc::default(),
+            level: Rc::default(),
+            paths: Rc::default(),
+            reading: Rc::default(),
+        }
     }
 
     /// See [`Runtime::now`].
@@ -243,9 +254,24 @@ impl Env {
         self.runtime.spawn(name, Box::pin(task));
     }
 
-    /// See [`Runtime::send`].
+    /// Like [`Runtime::send`], but through a third node while the direct link is broken.
     pub fn send(&self, to: NodeId, message: Message) -> bool {
+        self.paths().send(&*self.runtime, to, message)
+    }
+
+    /// See [`Runtime::send`].
+    pub(crate) fn send_directly(&self, to: NodeId, message: &Message) -> bool {
         self.runtime.send(to, message)
+    }
+
+    /// The paths to this shard's peers.
+    pub(crate) fn paths(&self) -> RefMut<'_, Paths> {
+        self.paths.borrow_mut()
+    }
+
+    /// Whether a peer can be reached, and has the feature [`FAILOVER`].
+    pub(crate) fn has_failover(&self, peer: NodeId) -> bool {
+        self.runtime.peer_features(peer) & FAILOVER != 0 || self.paths().is_indirect(peer)
     }
 
     /// See [`Runtime::send_to_region`].
@@ -376,7 +402,10 @@ pub trait Runtime: 'static {
 
     /// Queues a message for a peer without blocking. `false` guarantees that none of it is ever sent: there is no connection, or the queue
     /// is full. `true` does not guarantee delivery.
-    fn send(&self, to: NodeId, message: Message) -> bool;
+    fn send(&self, to: NodeId, message: &Message) -> bool;
+
+    /// The optional protocol features of a connected peer; 0 if there is no connection.
+    fn peer_features(&self, peer: NodeId) -> u64;
 
     /// Like [`Runtime::send`], for the node of another region that has this peer address. Opens a connection if there is none. The node gets
     /// the message as [`Event::Region`].

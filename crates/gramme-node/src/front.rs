@@ -4,6 +4,7 @@
 //! ```text
 //! events  handles incoming events, and runs the shard's heartbeat
 //! regions serves requests from other regions
+//! relay   forwards messages around a broken link, and switches between paths
 //! serve   serves requests from peers
 //! sizes   reports the sizes of a partition's buckets
 //! status  reports the state of the shard to administrators
@@ -11,6 +12,7 @@
 
 mod events;
 mod regions;
+mod relay;
 mod serve;
 mod sizes;
 mod status;

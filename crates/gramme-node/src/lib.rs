@@ -30,6 +30,7 @@ mod heal;
 mod live;
 mod memory;
 mod observations;
+mod paths;
 mod peers;
 pub mod probe;
 mod replica;

@@ -249,6 +249,8 @@ pub enum Probe {
     KeptChangeSent,
     /// This shard has become the primary of some partitions.
     TookOver,
+    /// The direct link to a peer is broken, and this shard has begun to send through a third node.
+    RelayChosen,
 }
 
 /// The kind of request that a coordinator runs.

@@ -9,6 +9,7 @@
 //! former     scans and removes the data of partitions of which this node is no longer a home
 //! eviction   records the use of keys, and delays writes that have outrun eviction
 //! primary    determines the primary of a partition
+//! relays     searches for a path around a broken link
 //! remote     sends requests to other regions
 //! tasks      spawns the shard's tasks, and counts the work in flight
 //! monitor    detects silent peers, and stalls of the disk or the event loop
@@ -31,6 +32,7 @@ mod monitor;
 mod open;
 mod options;
 mod primary;
+mod relays;
 mod remote;
 mod sharing;
 pub(crate) mod state;

@@ -144,6 +144,16 @@ impl Transit {
         link.map_or(Mono(0), |link| link.exchanged.0)
     }
 
+    /// The number of the connection on which a peer was last heard.
+    pub(crate) fn connection(&self, peer: NodeId) -> Option<u64> {
+        self.links.get(&peer).map(|link| link.connection)
+    }
+
+    /// Discards the measurements of a peer that may have restarted.
+    pub(crate) fn forget(&mut self, peer: NodeId) {
+        self.links.remove(&peer);
+    }
+
     /// Replaces the measurements with those of another shard, but remembers later replies.
     pub(crate) fn adopt(&mut self, other: &Transit) {
         for (peer, own) in std::mem::replace(&mut self.links, other.links.clone()) {

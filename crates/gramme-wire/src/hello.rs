@@ -378,7 +378,10 @@ pub const COMMANDS: u64 = 1 << 6;
 /// Feature bit: when its peer shuts down one direction of a connection, the node still sends what it has queued. So the peer can close an
 /// idle connection without losing a message.
 pub const IDLE_CLOSE: u64 = 1 << 10;
-pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | LIFETIMES | IDLE_CLOSE;
+/// Feature bit: the node relays messages around a broken link, fences deposed primaries, and finishes the commits of a lost executor.
+pub const FAILOVER: u64 = 1 << 11;
+pub const FEATURES: u64 =
+    EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | LIFETIMES | IDLE_CLOSE | FAILOVER;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

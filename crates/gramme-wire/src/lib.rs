@@ -20,7 +20,7 @@ pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, TimeReport};
 pub use message::{
     Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled,
-    Reconcile, Remembered, Replicated, TreeRoot,
+    Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
 };
 pub use message::{
     Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,

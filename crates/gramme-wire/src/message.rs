@@ -8,6 +8,7 @@ mod client;
 mod op;
 mod reconcile;
 mod region;
+mod relay;
 mod replica;
 mod reply;
 mod request;
@@ -18,6 +19,7 @@ pub use reconcile::Reconcile;
 pub use region::{
     Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
+pub use relay::{Relay, Relayed};
 pub use replica::{
     Compared, Difference, Digest, Entry, Generation, PullPage, PullSource, Pulled, Remembered, Replicated,
     TimeReport, TreeRoot,
@@ -25,6 +27,7 @@ pub use replica::{
 pub use reply::PeerReply;
 pub use request::PeerRequest;
 
+use crate::hello::FAILOVER;
 use gramme_core::PartitionId;
 use gramme_core::gossip::level::COUNTERS;
 
@@ -107,6 +110,10 @@ impl Body {
                 | PeerRequest::LastUsed { .. }
                 | PeerRequest::Evict { .. },
             ) => crate::hello::COMMANDS,
+            Body::Request(PeerRequest::Relay(relay)) => match &relay.content {
+                Relayed::Message(message) => FAILOVER | message.body.required_features(),
+                _ => FAILOVER,
+            },
             _ => 0,
         }
     }

@@ -12,6 +12,7 @@ mod field;
 mod read;
 mod reconcile;
 mod region;
+mod relay;
 mod source;
 mod tags;
 mod transact;

@@ -3,7 +3,7 @@
 use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Event, Fact};
-use crate::front::{regions, serve};
+use crate::front::{regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
 use crate::ring::{bucket_gossip, cluster_gossip, commit, greetings, install, steps};
@@ -18,34 +18,8 @@ impl Node {
     pub(crate) fn handle_event(&self, event: Event) {
         match event {
             Event::Message { from, connection, message } => self.handle_message(from, connection, message),
-            Event::PeerUp(peer) => {
-                self.0.detector.borrow_mut().connected(peer, self.0.env.now());
-                self.choose_monitored();
-                transact::connected(self, peer);
-                self.0.env.clocks().connected(peer);
-                self.ask_clock(peer);
-                if self.sees_majority() {
-                    self.0.rejected.set(false);
-                }
-                handoff::on_reconnect(self);
-                if self.0.options.shard == 0 {
-                    bucket_gossip::send_digest(self, peer);
-                    cluster_gossip::send_digest(self, peer);
-                }
-                if self.0.options.exchange {
-                    exchange::connected(self, peer);
-                }
-            }
-            Event::PeerDown(peer) => {
-                self.0.detector.borrow_mut().disconnected(peer);
-                self.choose_monitored();
-                self.0.env.clocks().disconnected(peer);
-                coordinate::on_peer_lost(self, peer);
-                self.0.routes.on_disconnect(peer);
-                transact::disconnected(self, peer);
-                exchange::disconnected(self, peer);
-                self.0.cluster.agreeing.borrow_mut().remove(&peer);
-            }
+            Event::PeerUp(peer) => relay::connected(self, peer),
+            Event::PeerDown(peer) => relay::disconnected(self, peer),
             Event::Fact(Fact::Buckets(buckets)) => {
                 self.0.buckets.borrow_mut().merge(&buckets);
             }
@@ -60,7 +34,8 @@ impl Node {
                 cluster_gossip::send_digest(self, peer)
             }
             Event::Fact(Fact::Differs(_)) => {}
-            Event::Fact(Fact::Stopped(peer)) => transact::stopped(self, peer),
+            Event::Fact(Fact::Stopped(peer)) => relay::refused(self, peer),
+            Event::Fact(Fact::Suspected(peer)) => self.suspect(peer),
             Event::Fact(Fact::Transact(envelope)) => {
                 transact::receive(self, envelope.from, envelope.message, envelope.deadline)
             }
@@ -76,6 +51,38 @@ impl Node {
         }
     }
 
+    /// Called when a peer can be reached, directly or through a relay.
+    pub(super) fn peer_up(&self, peer: NodeId) {
+        self.0.detector.borrow_mut().connected(peer, self.0.env.now());
+        self.choose_monitored();
+        transact::connected(self, peer);
+        self.0.env.clocks().connected(peer);
+        self.ask_clock(peer);
+        if self.sees_majority() {
+            self.0.rejected.set(false);
+        }
+        handoff::on_reconnect(self);
+        if self.0.options.shard == 0 {
+            bucket_gossip::send_digest(self, peer);
+            cluster_gossip::send_digest(self, peer);
+        }
+        if self.0.options.exchange {
+            exchange::connected(self, peer);
+        }
+    }
+
+    /// Called when no path to a peer is left.
+    pub(super) fn peer_down(&self, peer: NodeId) {
+        self.0.detector.borrow_mut().disconnected(peer);
+        self.choose_monitored();
+        self.0.env.clocks().disconnected(peer);
+        coordinate::on_peer_lost(self, peer);
+        self.0.routes.on_disconnect(peer);
+        transact::disconnected(self, peer);
+        exchange::disconnected(self, peer);
+        self.0.cluster.agreeing.borrow_mut().remove(&peer);
+    }
+
     pub(crate) fn handle_message(&self, from: NodeId, connection: u64, message: Message) {
         self.heard_time(from, connection, &message);
         let Message { correlation, partition, remaining_us, sent_ns, body } = message;
@@ -86,6 +93,7 @@ impl Node {
                 exchange::on_reply(self, from, correlation, compared);
             }
             Body::Reply(reply) => {
+                self.0.env.paths().to(from).replied(now);
                 transact::replied(self, from);
                 if let Some(reply) = coordinate::on_reply(self, from, correlation, reply, now) {
                     self.0.routes.on_reply(from, correlation, reply);
@@ -109,6 +117,7 @@ impl Node {
             self.check_health(env.now().since(due));
             self.admission().beat(self.queues_percent());
             self.ping_quiet_peers();
+            self.maintain_paths();
             transact::give_up_on_down_peers(&self);
             self.keep_time();
             transact::watch_expiry(&self);

@@ -217,6 +217,7 @@ pub(crate) fn serve(
             }
             _ => respond(refused(Reason::Unsuitable)),
         },
+        PeerRequest::Relay(relay) => super::relay::receive(node, from, partition, *relay),
         PeerRequest::AuditDone => roots::done(node, partition, from),
     }
 }

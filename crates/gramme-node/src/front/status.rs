@@ -22,7 +22,8 @@ impl Node {
             let health = detector.health(id, now);
             let degraded = detector.is_degraded(id);
             let incomplete = inner.exchange.is_incomplete(id);
-            PeerStatus { node: id, connected, health, incomplete, degraded, p50_us, p99_us }
+            let relayed_by = inner.env.paths().relay(id);
+            PeerStatus { node: id, connected, relayed_by, health, incomplete, degraded, p50_us, p99_us }
         };
         Status {
             node: inner.options.id,

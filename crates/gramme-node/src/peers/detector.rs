@@ -150,6 +150,13 @@ impl Detector {
         overdue.map(|(id, _)| *id).collect()
     }
 
+    /// Returns the peers that are disconnected, or overdue for `span`.
+    pub(crate) fn missing(&self, span: Duration, now: Mono) -> Vec<NodeId> {
+        let missing =
+            self.peers.iter().filter(|(_, state)| !state.connected || state.overdue_for(now) >= span);
+        missing.map(|(id, _)| *id).collect()
+    }
+
     /// Records that a peer has sent any message. This does not reset its count of unanswered requests, because a peer whose disk hangs
     /// still sends messages.
     pub(crate) fn heard(&mut self, peer: NodeId, now: Mono) {

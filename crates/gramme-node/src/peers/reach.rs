@@ -1,7 +1,8 @@
 //! Decides which peers a shard treats as unreachable when it chooses primaries and releases locks.
 //!
 //! This verdict is slower than the failure detector's, because a wrong one gives a partition two primaries. A peer is lost once it has
-//! ignored pings for [`SILENCE_MS`]. Only time in which this shard was running counts, so its own stalls are not blamed on a peer.
+//! ignored pings for [`SILENCE_MS`], also those through relays. Only time in which this shard was running counts, so its own stalls are
+//! not blamed on a peer.
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -13,20 +14,30 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
     /// The peers with an unanswered ping, and how long each has been silent.
-    probed: BTreeMap<NodeId, Duration>,
+    probed: BTreeMap<NodeId, Silence>,
     silent: BTreeSet<NodeId>,
     /// The silent or disconnected peers, and the time by which their last messages will have taken effect.
     settles_at: BTreeMap<NodeId, Mono>,
     /// The peers whose processes have exited.
     stopped: BTreeSet<NodeId>,
     busy_until: Mono,
+    /// Until when the network counts as lossy, because a link has stalled and recovered.
+    lossy_until: Mono,
     /// The end of the grace period after startup, in which peers may still be connecting.
     grace_until: Mono,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+struct Silence {
+    /// The time since this shard's first ping.
+    own: Duration,
+    /// The same, plus the time for which another shard had already waited.
+    total: Duration,
+}
+
 impl Reach {
     pub(crate) fn new(now: Mono) -> Reach {
-        Reach { grace_until: now + SILENCE, ..Reach::default() }
+        Reach { grace_until: now + STARTUP_GRACE, ..Reach::default() }
     }
 
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
@@ -37,15 +48,29 @@ impl Reach {
     pub(crate) fn probe(&mut self, peer: NodeId) -> bool {
         !self.is_silent(peer)
             && !self.probed.contains_key(&peer)
-            && self.probed.insert(peer, Duration::ZERO).is_none()
+            && self.probed.insert(peer, Silence::default()).is_none()
     }
 
     pub(crate) fn probed(&self) -> impl Iterator<Item = NodeId> {
         self.probed.keys().copied()
     }
 
-    pub(crate) fn silent_for(&self, peer: NodeId) -> Duration {
-        self.probed.get(&peer).copied().unwrap_or_default()
+    /// Records that another shard, here or at another node, has been waiting for a probed peer.
+    pub(crate) fn suspected(&mut self, peer: NodeId) {
+        if let Some(silence) = self.probed.get_mut(&peer) {
+            silence.total = silence.total.max(HEARSAY);
+        }
+    }
+
+    /// Returns the peers that need another path, each with whether this shard knows that from its own pings alone.
+    pub(crate) fn overdue(&self) -> Vec<(NodeId, bool)> {
+        let overdue = self.probed.iter().filter(|(_, silence)| silence.total >= SEARCH_AFTER);
+        overdue.map(|(&peer, silence)| (peer, silence.own >= SEARCH_AFTER)).collect()
+    }
+
+    /// Records that a link works again after a stall, which suggests packet loss.
+    pub(crate) fn link_recovered(&mut self, now: Mono) {
+        self.lossy_until = now + LOSSY_FOR;
     }
 
     /// Records any reply from a peer. Returns whether the peer had been lost.
@@ -60,8 +85,11 @@ impl Reach {
         if self.is_busy(now) {
             return Vec::new();
         }
-        self.probed.values_mut().for_each(|silent| *silent += running);
-        self.probed.iter().filter(|(_, silent)| **silent >= SILENCE).map(|(peer, _)| *peer).collect()
+        for silence in self.probed.values_mut() {
+            *silence = Silence { own: silence.own + running, total: silence.total + running };
+        }
+        let limit = if now < self.lossy_until { LOSSY_SILENCE } else { SILENCE };
+        self.probed.iter().filter(|(_, silence)| silence.total >= limit).map(|(peer, _)| *peer).collect()
     }
 
     /// Marks a peer as lost although it is still connected.
@@ -114,7 +142,16 @@ impl Reach {
 const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
 /// The time within which a node redials a peer, and so learns whether its process has exited.
 pub(crate) const REDIAL: Duration = Duration::from_millis(80);
-const RESEND: Duration = Duration::from_millis(10);
+/// The time within which all nodes give up on a peer, and resend what it has left unfinished.
+const RESEND: Duration = Duration::from_millis(50);
+const STARTUP_GRACE: Duration = Duration::from_millis(2 * SILENCE_MS);
+/// After this much silence, a shard searches for a relay.
+const SEARCH_AFTER: Duration = Duration::from_millis(SILENCE_MS / 3);
+/// The silence that another shard's suspicion counts for. It leaves the direct link time for one round trip.
+const HEARSAY: Duration = Duration::from_millis(SILENCE_MS / 3 - 20);
+/// On a lossy network, all links of a node can wait for TCP's retransmission timers at once. This allows for three timeouts in a row.
+const LOSSY_SILENCE: Duration = Duration::from_millis(1500);
+const LOSSY_FOR: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -141,9 +178,30 @@ mod tests {
     #[test]
     fn a_shard_that_has_just_started_waits_for_its_peers_unless_their_ports_refuse() {
         let mut reach = Reach::new(Mono(0));
-        assert!(!reach.has_settled(PEER, Mono(0) + STEP) && reach.has_settled(PEER, Mono(0) + SILENCE));
+        assert!(!reach.has_settled(PEER, Mono(0) + STEP) && reach.has_settled(PEER, Mono(0) + STARTUP_GRACE));
         reach.stopped(PEER, Mono(0));
         assert!(reach.has_settled(PEER, Mono(0) + STEP));
+    }
+
+    #[test]
+    fn hearsay_starts_a_search_sooner_but_is_not_passed_on() {
+        let mut reach = Reach::default();
+        reach.probe(PEER);
+        reach.suspected(PEER);
+        assert_eq!(reach.overdue(), []);
+        reach.add_silence(SEARCH_AFTER / 2, Mono(0));
+        assert_eq!(reach.overdue(), [(PEER, false)]);
+        reach.add_silence(SEARCH_AFTER / 2, Mono(0));
+        assert_eq!(reach.overdue(), [(PEER, true)]);
+    }
+
+    #[test]
+    fn on_a_lossy_network_a_peer_may_be_silent_for_longer() {
+        let mut reach = Reach::default();
+        reach.link_recovered(Mono(0));
+        reach.probe(PEER);
+        assert_eq!(reach.add_silence(2 * SILENCE, Mono(0)), []);
+        assert_eq!(reach.add_silence(Duration::ZERO, Mono(0) + LOSSY_FOR), [PEER]);
     }
 
     #[test]

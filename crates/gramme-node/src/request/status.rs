@@ -124,6 +124,8 @@ pub struct Lag {
 pub struct PeerStatus {
     pub node: NodeId,
     pub connected: bool,
+    /// The node through which this one reaches the peer, while their direct link is broken.
+    pub relayed_by: Option<NodeId>,
     /// Whether this node asks the peer first, last, or not at all.
     pub health: Health,
     /// Whether the peer last reported that it has no complete replica. Its replies do not count for reads.

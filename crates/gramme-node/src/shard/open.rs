@@ -5,6 +5,7 @@
 use crate::admission::Admission;
 use crate::data_state::DataState;
 use crate::env::Env;
+use crate::paths::Paths;
 use crate::peers::{Detector, Pulse, Reach, Routes};
 use crate::replica::{EndedByPartition, EndedIncarnations, HintStores, Replica, Shared, Trees};
 use crate::shard::load::{StoredRing, load_acceptor, load_buckets};
@@ -17,6 +18,7 @@ use crate::signal::Signal;
 use crate::store::rows::{self, KIND_ACCEPTOR, KIND_REPLICA};
 use crate::store::{Store, loss};
 use bytes::Bytes;
+use gramme_core::locks::Address;
 use gramme_core::{Hlc, PartitionId};
 use gramme_storage::{EngineError, NODE_ROWS};
 use std::cell::{Cell, RefCell};
@@ -26,6 +28,7 @@ use std::rc::Rc;
 impl Node {
     /// Opens a shard. For shard 0, the caller must then pass the node's layouts to the runtime.
     pub(crate) async fn open_shard(env: Env, options: Options) -> Result<Node, EngineError> {
+        *env.paths() = Paths::new(Address { node: options.id, shard: options.shard as u8 });
         let admission = Admission::new(env.clone());
         let store = Store::new(env.clone(), options.cache_bytes, options.shards, admission.clone());
         env.spawn("admission", admission.clone().run_loop());

@@ -110,11 +110,16 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
         else {
             continue;
         };
-        let waits_for_lost = now.since(began) < SILENCE;
+        let waits_for_lost =
+            now.since(began) < if node.0.env.has_failover(member) { AGREEMENT_TIMEOUT } else { SILENCE };
         let recover = Recover { terms: terms.clone(), lost: lost.clone(), waits_for_lost };
         if send_to_partition(node, member, terms[0].0, Transact::Recover(recover), now + SILENCE) {
             if now > began {
                 node.probe(member);
+                // The member may be waiting because it still hears one of the lost.
+                if let Some(position) = (node.0.env.random() as usize).checked_rem(lost.len()) {
+                    node.search_through(member, lost[position], false);
+                }
             }
         } else if !waits_for_lost {
             // The member runs a release without rounds, so it cannot be a primary.
@@ -196,15 +201,10 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     }
 }
 
-/// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate may simply not have connected to that
-/// member yet.
+/// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.
 fn has_lost(node: &Node, member: NodeId) -> bool {
-    node.probe(member);
-    let reach = node.0.reach.borrow();
-    match node.reaches(member) {
-        true => reach.silent_for(member) >= SILENCE / 4,
-        false => reach.has_settled(member, node.0.env.now()),
-    }
+    node.suspect(member);
+    !node.reaches(member) && node.0.reach.borrow().has_settled(member, node.0.env.now())
 }
 
 /// Handles a member's reply to `Recover`.
@@ -244,5 +244,7 @@ pub(super) fn resign_on_return(node: &Node, member: NodeId) {
 }
 
 const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
+/// How long a candidate waits for a member that still hears a lost node. If no relay has worked by then, availability comes first.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a node that has yielded waits before it starts a term. This is longer than a candidate's resend interval.
 const YIELD_BACKOFF: Duration = Duration::from_millis(25);

@@ -29,12 +29,25 @@ pub(crate) async fn tick_loop(node: Node) {
             let probed: Vec<NodeId> = node.0.reach.borrow().probed().collect();
             probed.into_iter().for_each(|peer| node.ping_own_shard(peer));
         }
+        if ticks.is_multiple_of(TICKS_PER_SEARCH) {
+            search_paths(&node);
+        }
         watch_runs(&node, now);
         watch_locks(&node, now);
         takeover::resend_terms(&node);
         kept::expire(&node, now);
         notify_rounds(&node, || Mail::Tick);
         rounds.is_ticking.set(!is_idle(&node));
+    }
+}
+
+fn search_paths(node: &Node) {
+    let overdue = node.0.reach.borrow().overdue();
+    for (peer, is_suspicious) in overdue {
+        node.search_path(peer, is_suspicious);
+        if is_suspicious {
+            node.spread_suspicion(peer);
+        }
     }
 }
 
@@ -176,6 +189,7 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 pub(super) const PROBE_AFTER: Duration = Duration::from_millis(20);
 /// A ping may be lost, so it is repeated.
 const TICKS_PER_PING: u64 = 5;
+const TICKS_PER_SEARCH: u64 = 2;
 /// A door resends a run that has had no claim or reply for this long.
 const RESEND_AFTER: Duration = Duration::from_millis(REQUEST_MS);
 const INQUIRE_AFTER: Duration = Duration::from_millis(250);

@@ -404,6 +404,8 @@ pub struct World {
     /// What the node has sent to its other shards.
     facts: RefCell<Vec<Fact>>,
     pub unreachable: RefCell<BTreeSet<NodeId>>,
+    /// The features that all peers report.
+    pub peer_features: Cell<u64>,
     /// Peers that run release 5ab0ddf3. Their connections refuse messages that need a later feature.
     pub outdated: RefCell<BTreeSet<NodeId>>,
     /// Peers that do not reply to pings. Ignoring their other requests is up to the test.
@@ -429,6 +431,7 @@ impl Wake for TaskWaker {
 impl World {
     fn new(memory: MemoryEngine, seed: u64) -> Rc<World> {
         Rc::new(World {
+            peer_features: Cell::new(0),
             outdated: RefCell::default(),
             peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),

@@ -37,7 +37,7 @@ pub(super) struct Connection {
     pub(super) number: u64,
     pub(super) peer: NodeId,
     /// The optional protocol features that the peer supports.
-    features: u64,
+    pub(super) features: u64,
     pub(super) origin: Origin,
     /// Whether the connection has carried traffic in either direction in the current interval.
     pub(super) was_used: Cell<bool>,
@@ -250,7 +250,10 @@ fn is_urgent(body: &Body) -> bool {
     matches!(
         body,
         Body::Request(
-            PeerRequest::Transact { .. } | PeerRequest::Check { .. } | PeerRequest::MergeBatch { .. }
+            PeerRequest::Transact { .. }
+                | PeerRequest::Check { .. }
+                | PeerRequest::MergeBatch { .. }
+                | PeerRequest::Relay(_)
         ) | Body::Reply(PeerReply::Checked { .. })
     )
 }

@@ -79,15 +79,21 @@ impl Links {
 
     /// Queues a message. Returns `false` if there is no connection, its queue is full, or the peer runs a release that would misread the
     /// message.
-    pub(crate) fn send(&self, to: NodeId, message: Message) -> bool {
+    pub(crate) fn send(&self, to: NodeId, message: &Message) -> bool {
         if let Some(connection) = self.by_peer.borrow().get(&to).and_then(|all| best_of(all)) {
-            return connection.queue(&message);
+            return connection.queue(message);
         }
-        let is_sent = self.uses_trunks() && self.trunks.send(to, message);
+        let is_sent = self.uses_trunks() && self.trunks.send(to, message.clone());
         if self.trunks.has_become_busy(to) {
             self.wake_dialer(to);
         }
         is_sent
+    }
+
+    /// The optional protocol features of a peer; 0 if it is not connected.
+    pub(crate) fn features(&self, peer: NodeId) -> u64 {
+        let own = self.by_peer.borrow().get(&peer).and_then(|all| best_of(all)).map(|best| best.features);
+        own.unwrap_or_else(|| self.trunks.features(peer))
     }
 
     /// Whether shard 0 may still have messages of this shard to send.
@@ -285,8 +291,8 @@ mod tests {
             let body = PeerRequest::Reconcile(Reconcile::Entries(entries)).into();
             let partition = Message::NO_PARTITION;
             let message = Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body };
-            assert_eq!(links.send(older, message.clone()), to_older);
-            assert!(links.send(newer, message));
+            assert_eq!(links.send(older, &message), to_older);
+            assert!(links.send(newer, &message));
         }
     }
 

@@ -118,7 +118,7 @@ impl Relay {
     pub(crate) fn send_outbound(self: &Rc<Self>, outbound: Outbound) {
         match outbound {
             Outbound::Message(to, message) => {
-                if !self.links.send(to, message) {
+                if !self.links.send(to, &message) {
                     self.metrics.dropped.inc();
                 }
             }

@@ -4,9 +4,9 @@
 
 use crate::runtime::mailbox::{Envelope, Outbound, Shards};
 use gramme_core::NodeId;
-use gramme_wire::Message;
 use gramme_wire::hello::IDLE_CLOSE;
 use gramme_wire::pubsub::PubSub;
+use gramme_wire::{Body, Message, PeerRequest, Relayed};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
@@ -49,6 +49,10 @@ impl Trunks {
 
     pub(super) fn contains(&self, peer: NodeId) -> bool {
         self.open.borrow().contains_key(&peer)
+    }
+
+    pub(super) fn features(&self, peer: NodeId) -> u64 {
+        self.open.borrow().get(&peer).map_or(0, |trunk| trunk.features)
     }
 
     pub(super) fn peers(&self) -> Vec<NodeId> {
@@ -108,7 +112,12 @@ impl Trunks {
 
 /// Whether a message is a reason to open a connection, or to keep one open. Clock polls, gossip and digests are not: they never stop.
 pub(super) fn is_traffic(message: &Message) -> bool {
-    message.partition != Message::NO_PARTITION
+    match &message.body {
+        Body::Request(PeerRequest::Relay(relay)) => {
+            matches!(&relay.content, Relayed::Message(inner) if is_traffic(inner))
+        }
+        _ => message.partition != Message::NO_PARTITION,
+    }
 }
 
 /// A shard dials a peer once it has sent this many messages on the trunk in one interval. A few messages to every member, as after a

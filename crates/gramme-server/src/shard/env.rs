@@ -103,7 +103,11 @@ impl Runtime for TokioEnv {
         tokio::task::spawn_local(task);
     }
 
-    fn send(&self, to: NodeId, message: Message) -> bool {
+    fn peer_features(&self, peer: NodeId) -> u64 {
+        self.links.features(peer)
+    }
+
+    fn send(&self, to: NodeId, message: &Message) -> bool {
         let sent = self.links.send(to, message);
         if !sent {
             self.metrics.dropped.inc();

@@ -104,6 +104,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::OwnCopyLate => "own copy late",
         Probe::ChangeFenced => "change fenced",
         Probe::KeptChangeSent => "kept change sent",
+        Probe::RelayChosen => "relay chosen",
         Probe::TookOver => "took over",
         Probe::Clock(_) => "clock moved",
         Probe::ClockOff(_) => "clock off",

@@ -82,13 +82,17 @@ impl Runtime for SimEnv {
         self.world.spawn(self.owner(), name, task);
     }
 
-    fn send(&self, to: NodeId, message: Message) -> bool {
-        self.is_alive() && self.world.send(self.host, to, &message)
+    fn peer_features(&self, _peer: NodeId) -> u64 {
+        gramme_wire::hello::FEATURES
+    }
+
+    fn send(&self, to: NodeId, message: &Message) -> bool {
+        self.is_alive() && self.world.send(self.host, to, message)
     }
 
     fn send_to_region(&self, address: &str, message: Message) -> bool {
         let number = address.strip_prefix('n').and_then(|rest| rest.split(':').next()?.parse().ok());
-        number.is_some_and(|number| self.send(NodeId(number), message))
+        number.is_some_and(|number| self.send(NodeId(number), &message))
     }
 
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()> {

@@ -204,6 +204,8 @@ pub enum PeerRequest {
     Paxos(Box<Request>),
     /// A request from another region. Only `IsFilled` and `Overwritten` arrive on a connection within the cluster.
     Region(Box<super::RegionCall>),
+    /// A node sends a message through a third node, or tests whether it can.
+    Relay(Box<super::Relay>),
 }
 
 impl PeerRequest {

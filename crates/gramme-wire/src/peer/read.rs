@@ -47,6 +47,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         }
         NOTIFY => PeerRequest::Notify { entry: Field::read(r)? },
         MERGE_BATCH => PeerRequest::MergeBatch { fence: Field::read(r)?, records: Field::read(r)? },
+        RELAY => PeerRequest::Relay(Field::read(r)?),
         CHECK => PeerRequest::Check { keys: Field::read(r)? },
         LAST_USED => PeerRequest::LastUsed { keys: Field::read(r)? },
         EVICT => PeerRequest::Evict { keys: Field::read(r)?, cutoff_ms: Field::read(r)? },

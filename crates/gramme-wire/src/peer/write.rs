@@ -43,6 +43,7 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::List { .. } => LIST,
         PeerRequest::Copy { .. } => COPY,
         PeerRequest::Ping => PING,
+        PeerRequest::Relay(_) => RELAY,
         PeerRequest::BucketsDigest { .. } => BUCKETS_DIGEST,
         PeerRequest::Buckets { .. } => BUCKETS,
         PeerRequest::Reconcile(step) => tag_of_reconcile(step),
@@ -103,6 +104,7 @@ pub(super) fn write_fields(w: &mut FrameWriter<'_>, body: &Body) {
 fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
     match request {
         PeerRequest::Ping => {}
+        PeerRequest::Relay(relay) => relay.write(w),
         PeerRequest::Read { key, have, base } | PeerRequest::ReadPrimary { key, have, base } => {
             w.slice(key.as_bytes());
             write_mark(w, have.as_ref().or(base.map(|_| &NO_MARK)));

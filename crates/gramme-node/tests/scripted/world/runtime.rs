@@ -39,13 +39,17 @@ impl Runtime for ScriptEnv {
         self.0.spawn(task);
     }
 
-    fn send(&self, to: NodeId, message: Message) -> bool {
+    fn peer_features(&self, _peer: NodeId) -> u64 {
+        self.0.peer_features.get()
+    }
+
+    fn send(&self, to: NodeId, message: &Message) -> bool {
         let is_too_new =
             message.body.required_features() & COMMANDS != 0 && self.0.outdated.borrow().contains(&to);
         if is_too_new || self.0.unreachable.borrow().contains(&to) {
             return false;
         }
-        let Message { correlation, body, partition, .. } = message;
+        let Message { correlation, body, partition, .. } = message.clone();
         if body == Body::Request(PeerRequest::Ping) && !self.0.frozen.borrow().contains(&to) {
             let clock = TimeReport {
                 wall_ms: WALL_MS + self.0.now.get() / 1_000_000 + self.0.peers_ahead_ms.get(),

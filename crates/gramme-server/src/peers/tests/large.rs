@@ -47,7 +47,7 @@ impl Node {
     fn send(&self, to: &Node, correlation: u64) -> bool {
         let body = PeerRequest::Ping.into();
         let message = Message { correlation, partition: PartitionId(1), remaining_us: 1, sent_ns: 1, body };
-        self.second.peers.links.send(to.first.id, message)
+        self.second.peers.links.send(to.first.id, &message)
     }
 
     fn sockets(&self, to: &Node) -> [usize; 2] {

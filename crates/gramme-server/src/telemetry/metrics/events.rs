@@ -82,6 +82,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::OwnCopyLate => "own_copy_late",
         Probe::ChangeFenced => "change_fenced",
         Probe::KeptChangeSent => "kept_change_sent",
+        Probe::RelayChosen => "relay_chosen",
         Probe::TookOver => "took_over",
         Probe::Clock(_) => "clock_moved",
         Probe::ClockOff(_) => "clock_off",

@@ -1,0 +1,178 @@
+//! Forwards messages around a broken link, and switches between [paths](crate::paths). The rest of the node sees a peer as connected for
+//! as long as some path to it works.
+
+use crate::paths::{Interruption, envelope};
+use crate::peers::REDIAL;
+use crate::probe::Probe;
+use crate::shard::Node;
+use crate::transact;
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::{Message, Relay, Relayed};
+use std::time::Duration;
+
+/// Handles an envelope that has arrived from `hop`.
+pub(super) fn receive(node: &Node, hop: NodeId, partition: PartitionId, relay: Relay) {
+    if relay.to != node.id() {
+        return forward(node, hop, partition, relay);
+    }
+    let Relay { from, shard, content, .. } = relay;
+    // No handshake has admitted the sender, which may have been removed from the cluster.
+    if from == node.id() || !node.live().participants().contains(&from) {
+        return;
+    }
+    match content {
+        Relayed::Message(message) => deliver(node, hop, from, message),
+        Relayed::Probe { is_suspicious } => {
+            node.send_envelope(hop, from, shard, Relayed::Echo);
+            if is_suspicious {
+                node.spread_suspicion(from);
+            }
+        }
+        Relayed::Echo => handle_echo(node, hop, from),
+        Relayed::Unreachable => handle_unreachable(node, hop, from),
+    }
+}
+
+fn forward(node: &Node, hop: NodeId, partition: PartitionId, relay: Relay) {
+    let (env, &Relay { from, shard, to, .. }) = (&node.0.env, &relay);
+    if from != hop {
+        return;
+    }
+    if relay.content == (Relayed::Probe { is_suspicious: true }) {
+        node.spread_suspicion(to);
+    }
+    if !env.send_directly(to, &envelope(partition, relay, env.now())) {
+        let notice = Relay { from: to, shard, to: from, content: Relayed::Unreachable };
+        env.send_directly(from, &envelope(PartitionId(shard.into()), notice, env.now()));
+    }
+}
+
+fn deliver(node: &Node, relay: NodeId, from: NodeId, message: Message) {
+    // The peer has found the direct link broken, so a reply on it would probably be lost.
+    let follows = node.0.env.paths().to(from).follows_peer(node.0.env.now());
+    if follows && relay != from {
+        switch(node, from, Some(relay));
+    }
+    // The delays that were measured on the direct link still apply, so messages that were stuck there count as late.
+    let connection = node.0.transit.borrow().connection(from).unwrap_or(NO_CONNECTION);
+    node.handle_message(from, connection, message);
+}
+
+fn handle_echo(node: &Node, hop: NodeId, peer: NodeId) {
+    let (mut paths, now) = (node.0.env.paths(), node.0.env.now());
+    let path = paths.to(peer);
+    let is_wanted = if hop == peer { path.is_connected } else { path.is_searching };
+    if hop == peer && path.relayed_for(now) >= STALL_MIN {
+        node.0.reach.borrow_mut().link_recovered(now);
+    }
+    drop(paths);
+    if is_wanted {
+        switch(node, peer, Some(hop).filter(|&hop| hop != peer));
+        node.0.detector.borrow_mut().heard(peer, now);
+        transact::replied(node, peer);
+    }
+}
+
+fn switch(node: &Node, peer: NodeId, relay: Option<NodeId>) {
+    let env = &node.0.env;
+    if relay.is_some() && env.paths().relay(peer) != relay {
+        env.probe(Probe::RelayChosen);
+    }
+    let retained = env.paths().to(peer).switch(relay, env.now());
+    retained.into_iter().for_each(|message| _ = env.send(peer, message));
+    if !node.0.detector.borrow().is_connected(peer) {
+        node.0.transit.borrow_mut().forget(peer);
+        node.peer_up(peer);
+    }
+}
+
+fn handle_unreachable(node: &Node, relay: NodeId, peer: NodeId) {
+    if node.0.env.paths().relay(peer) == Some(relay) {
+        return replace_path(node, peer);
+    }
+    let is_last = node.0.env.paths().to(peer).interruption.as_mut().is_some_and(|interruption| {
+        interruption.awaited.retain(|&awaited| awaited != relay);
+        interruption.awaited.is_empty()
+    });
+    if is_last {
+        give_up(node, peer);
+    }
+}
+
+/// Called when the direct link has got a connection.
+pub(super) fn connected(node: &Node, peer: NodeId) {
+    // The peer may be a new process, which knows nothing of the requests in flight.
+    give_up(node, peer);
+    let mut paths = node.0.env.paths();
+    paths.to(peer).is_connected = true;
+    paths.to(peer).switch(None, node.0.env.now());
+    drop(paths);
+    node.peer_up(peer);
+}
+
+/// Called when the direct link has lost its last connection.
+pub(super) fn disconnected(node: &Node, peer: NodeId) {
+    node.0.env.paths().to(peer).is_connected = false;
+    let relayed = node.0.env.paths().relayed();
+    if !node.0.env.paths().is_indirect(peer) {
+        replace_path(node, peer);
+    }
+    relayed
+        .into_iter()
+        .filter(|&(_, relay)| relay == peer)
+        .for_each(|(behind, _)| replace_path(node, behind));
+}
+
+/// Called when a peer's port refuses connections. Its process has exited, unless a relay still reaches it.
+pub(super) fn refused(node: &Node, peer: NodeId) {
+    if let Some(interruption) = &mut node.0.env.paths().to(peer).interruption {
+        interruption.is_refused = true;
+    }
+    transact::stopped(node, peer);
+}
+
+/// Searches for another path to a peer. Without a direct connection, the peer is down once all relays have lost it too, which after a
+/// crash takes one round trip.
+fn replace_path(node: &Node, peer: NodeId) {
+    node.0.env.paths().to(peer).drop_relay();
+    if node.0.env.paths().to(peer).is_connected {
+        return node.suspect(peer);
+    }
+    let awaited = node.search_path(peer, false);
+    let has_relays = !awaited.is_empty();
+    node.0.env.paths().to(peer).interruption = Some(Interruption { awaited, is_refused: false });
+    if !has_relays {
+        return give_up(node, peer);
+    }
+    node.spawn("search a path", async move |node| {
+        let (env, end) = (&node.0.env, node.0.env.now() + REDIAL);
+        while env.now() < end {
+            // A relay that had not noticed the crash yet has forwarded the probe, and says nothing.
+            env.sleep_until(env.now() + PROBE_INTERVAL).await;
+            let awaited = env.paths().to(peer).interruption.as_ref().map(|open| open.awaited.clone());
+            let Some(awaited) = awaited else { return };
+            for relay in awaited {
+                if !node.search_through(relay, peer, false) {
+                    handle_unreachable(&node, relay, peer);
+                }
+            }
+        }
+        give_up(&node, peer);
+    });
+}
+
+/// Reports a peer as down, if the path to it is interrupted.
+fn give_up(node: &Node, peer: NodeId) {
+    let Some(interruption) = node.0.env.paths().to(peer).interruption.take() else { return };
+    node.0.env.paths().forget(peer);
+    node.peer_down(peer);
+    if interruption.is_refused {
+        transact::stopped(node, peer);
+    }
+}
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+/// The connection number of a peer that has only been heard through a relay.
+const NO_CONNECTION: u64 = u64::MAX;
+/// A shorter use of a relay says nothing about the link: after a pause, a peer answers on all paths at once.
+const STALL_MIN: Duration = Duration::from_millis(120);

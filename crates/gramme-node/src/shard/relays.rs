@@ -1,0 +1,81 @@
+//! Searches for a path to a peer that does not reply, by probing it through other nodes, as SWIM does.
+
+use super::Node;
+use crate::env::Fact;
+use crate::paths::envelope;
+use gramme_core::limits::{PING_MS, SMALL_CLUSTER_PEERS_MAX};
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::{Relay, Relayed};
+use std::time::Duration;
+
+impl Node {
+    /// Probes a peer through the relays. The first echo chooses the path. Returns the relays that were asked.
+    pub(crate) fn search_path(&self, peer: NodeId, is_suspicious: bool) -> Vec<NodeId> {
+        let mut relays: Vec<NodeId> =
+            self.peers().filter(|&relay| relay != peer && self.may_relay(relay)).collect();
+        if relays.len() > SMALL_CLUSTER_PEERS_MAX {
+            self.keep_random(&mut relays, RELAYS_ASKED);
+        }
+        relays.retain(|&relay| self.search_through(relay, peer, is_suspicious));
+        relays
+    }
+
+    /// Probes a peer through one relay. Returns whether the probe was sent.
+    pub(crate) fn search_through(&self, relay: NodeId, peer: NodeId, is_suspicious: bool) -> bool {
+        self.0.env.paths().to(peer).is_searching = true;
+        self.send_envelope(relay, peer, self.address().shard, Relayed::Probe { is_suspicious })
+    }
+
+    /// Sends an envelope to a shard of `to`, by way of `hop`.
+    pub(crate) fn send_envelope(&self, hop: NodeId, to: NodeId, shard: u8, content: Relayed) -> bool {
+        let (env, relay) = (&self.0.env, Relay { from: self.id(), shard: self.address().shard, to, content });
+        env.has_failover(hop)
+            && env.send_directly(hop, &envelope(PartitionId(shard.into()), relay, env.now()))
+    }
+
+    /// Makes all shards ping a peer that has not answered some shard in the cluster.
+    pub(crate) fn spread_suspicion(&self, peer: NodeId) {
+        self.suspect(peer);
+        self.0.env.notify_shards(Fact::Suspected(peer));
+    }
+
+    pub(crate) fn suspect(&self, peer: NodeId) {
+        self.probe(peer);
+        self.0.reach.borrow_mut().suspected(peer);
+    }
+
+    /// Called ten times a second. Tests whether broken links work again, and searches paths to a few of the peers that are quiet or lost.
+    pub(crate) fn maintain_paths(&self) {
+        let (env, now) = (&self.0.env, self.0.env.now());
+        env.paths().expire(now);
+        let relayed = env.paths().relayed();
+        for (peer, _) in relayed {
+            self.send_envelope(peer, peer, self.address().shard, Relayed::Probe { is_suspicious: false });
+        }
+        let mut missing = self.0.detector.borrow().missing(QUIET, now);
+        self.keep_random(&mut missing, SEARCHES_PER_BEAT);
+        for peer in missing {
+            let mut relays = self.peers().filter(|&relay| relay != peer && self.may_relay(relay)).collect();
+            self.keep_random(&mut relays, 1);
+            relays.into_iter().for_each(|relay| _ = self.search_through(relay, peer, false));
+        }
+    }
+
+    fn may_relay(&self, peer: NodeId) -> bool {
+        self.reaches(peer) && self.0.env.has_failover(peer) && !self.0.env.paths().is_indirect(peer)
+    }
+
+    fn keep_random(&self, nodes: &mut Vec<NodeId>, count: usize) {
+        if nodes.len() > count {
+            let first = self.0.env.random() as usize % nodes.len();
+            nodes.rotate_left(first);
+            nodes.truncate(count);
+        }
+    }
+}
+
+/// How many relays a shard asks at once in a large cluster. In a small one it asks all.
+const RELAYS_ASKED: usize = 3;
+const SEARCHES_PER_BEAT: usize = 2;
+/// A peer that has been quiet for this long has missed a ping.
+const QUIET: Duration = Duration::from_millis(PING_MS + 150);
