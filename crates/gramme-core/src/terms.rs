@@ -5,7 +5,7 @@
 
 use crate::id::NodeId;
 use crate::seen::Seen;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 /// Terms are ordered by their numbers, and then by their nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,8 +22,9 @@ pub struct Primacy {
     /// The highest term that this node has heard of.
     term: Term,
     role: Role,
-    /// The union of the other homes' seen clocks when they accepted this node's term; `None` once this node has seen all those writes.
-    catch_up_to: Option<Seen>,
+    /// What each member had seen, as a home or in its hints, when it accepted this node's term. An entry is removed once this node has
+    /// seen all those writes.
+    catch_up_to: BTreeMap<NodeId, Seen>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +53,7 @@ impl Primacy {
     /// Starts a new term with this node as the candidate.
     pub fn start_term(&mut self, me: NodeId, layout: u64) {
         let term = Term { number: self.term.number + 1, node: me, layout };
-        *self = Primacy { term, role: Role::Candidate(BTreeSet::new()), catch_up_to: None };
+        *self = Primacy { term, role: Role::Candidate(BTreeSet::new()), catch_up_to: BTreeMap::new() };
     }
 
     /// Whether this node is a candidate, and this member has yet to accept its term.
@@ -60,13 +61,13 @@ impl Primacy {
         matches!(&self.role, Role::Candidate(accepted) if !accepted.contains(&member))
     }
 
-    /// Records that a member has accepted a term. `seen` is its seen clock for the partition, if it is a home.
+    /// Records that a member has accepted a term. `seen` is its seen clock for the partition, if it is a home or has hints.
     pub fn accepted_by(&mut self, member: NodeId, term: Term, seen: Option<&Seen>) {
         if let Role::Candidate(accepted) = &mut self.role
             && term == self.term
         {
             accepted.insert(member);
-            seen.into_iter().for_each(|seen| self.catch_up_to.get_or_insert_default().join(seen));
+            self.catch_up_to.extend(seen.map(|seen| (member, seen.clone())));
         }
     }
 
@@ -83,7 +84,7 @@ impl Primacy {
     pub fn follow(&mut self, term: Term) -> bool {
         let is_current = term >= self.term;
         if is_current {
-            *self = Primacy { term, role: Role::Other, catch_up_to: None };
+            *self = Primacy { term, role: Role::Other, catch_up_to: BTreeMap::new() };
         }
         is_current
     }
@@ -99,9 +100,16 @@ impl Primacy {
 
     /// Whether this node has all the writes of earlier terms. Only then may it overwrite a key without reading the other homes: a write
     /// replaces only the increments and elements that its coordinator has.
-    pub fn has_caught_up(&mut self, has_seen: impl FnOnce(&Seen) -> bool) -> bool {
-        self.catch_up_to.take_if(|target| has_seen(target));
-        self.catch_up_to.is_none()
+    pub fn has_caught_up(&mut self, has_seen: impl Fn(&Seen) -> bool) -> bool {
+        if !self.catch_up_to.is_empty() {
+            self.catch_up_to.retain(|_, target| !has_seen(target));
+        }
+        self.catch_up_to.is_empty()
+    }
+
+    /// The members that had writes which this node lacked at the last call of [`Primacy::has_caught_up`].
+    pub fn members_ahead(&self) -> impl Iterator<Item = NodeId> {
+        self.catch_up_to.keys().copied()
     }
 }
 

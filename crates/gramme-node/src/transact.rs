@@ -42,7 +42,7 @@ pub(crate) use forward::set_for_peer;
 pub(crate) use read::latest;
 pub(crate) use strings::{get, set};
 pub(crate) use watch::{
-    connected, disconnected, finish_locks, give_up_on_down_peers, replied, stopped, tick_loop,
+    connected, disconnected, finish_locks, give_up_on_down_peers, replied, requested, stopped, tick_loop,
 };
 
 use crate::env::{Envelope, Fact, Mono};

@@ -71,7 +71,7 @@ pub enum Transact {
     Recovered {
         /// The member's hybrid logical clock.
         clock: Stamp,
-        /// For each partition: the highest term that the member knows, and its seen clock if it is a home.
+        /// For each partition: the highest term that the member knows, and its seen clock if it is a home or has hints.
         terms: Vec<(PartitionId, Term, Option<Seen>)>,
     },
     /// A large command is about to keep some nodes busy. For the next `ms` milliseconds, a node that does not reply is not considered

@@ -5,9 +5,12 @@
 //! disk (`docs/protocol.md#refill`). A read with a `min` context also needs a home's reply, because a fallback may still have what all
 //! homes have removed. A read without `min` may be served by fallbacks alone, and then returns only what is in their hints.
 
+mod ahead;
 mod background;
 mod large;
 mod replies;
+
+pub(super) use ahead::get_as_primary;
 
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
@@ -77,6 +80,8 @@ struct Reading {
     get: Get,
     partition: PartitionId,
     primary: Option<Primary>,
+    /// The members whose replies this node still needs, because it is a primary and they are ahead of it.
+    ahead: Vec<NodeId>,
     /// How the bucket shows siblings.
     mode: Mode,
     /// The record whose mark this node sent with its requests, so that homes could reply `Same`; empty if it sent none.
@@ -153,6 +158,7 @@ impl Reading {
             get,
             partition,
             primary: None,
+            ahead: Vec::new(),
             mode: settings.mode,
             have: Bytes::new(),
             row,
@@ -238,6 +244,9 @@ impl Reading {
         let get =
             Get { r: self.get.r.map(|r| r.within(n)), pr: self.get.pr.min(n as u8), ..self.get.clone() };
         *self = Reading::begin(&self.node, self.partition, get, primary, deadline)?;
+        if primary == Some(self.node.id()) {
+            self.ask_members_ahead();
+        }
         Ok(())
     }
 
@@ -274,6 +283,7 @@ impl Reading {
             && (found || self.complete_home)
             && self.session_holds()
             && has_primary
+            && self.ahead.is_empty()
     }
 
     /// Whether the primary has refused, or has gone silent.
@@ -356,6 +366,7 @@ impl Reading {
             self.listen_at = self.gather.deadline();
             self.node.detect_silence();
         }
+        self.watch_members_ahead();
         let silent = self.gather.take_silent();
         for &peer in &silent {
             self.explain.line(|| format!("{} has gone silent: another was asked", self.node.name_of(peer)));

@@ -92,8 +92,14 @@ async fn ask_homes(
     gather.watch_silence(true);
     let mut not_asked: VecDeque<NodeId> = best_homes(node, live, partition);
     let mut overdue = false;
+    // Two homes that were away can form a quorum, although a fallback has acknowledged writes in their place.
+    let mut asks_all = 2 * need > live.reads().n()
+        && live.members().len() > live.reads().n()
+        && node.0.reach.borrow().has_recent_return(node.0.env.now());
     loop {
-        while (overdue || quorum.verdict() == Verdict::Impossible)
+        while (overdue
+            || asks_all && not_asked.front().is_some_and(|&home| node.reaches(home) && !node.is_silent(home))
+            || quorum.verdict() == Verdict::Impossible)
             && let Some(next) = not_asked.pop_front()
         {
             overdue = false;
@@ -104,12 +110,13 @@ async fn ask_homes(
                 gather.ask(next, request.clone());
             }
         }
-        if quorum.verdict() == Verdict::Reached {
+        if quorum.verdict() == Verdict::Reached && !(asks_all && gather.is_waiting()) {
             return Ok(());
         }
         let wait_until = if not_asked.is_empty() { deadline } else { node.0.env.now() + OVERDUE };
         match gather.next(wait_until).await {
             Step::Outcome(peer, reply) => joined.take(&mut quorum, peer, reply),
+            Step::Timeout if quorum.verdict() == Verdict::Reached => asks_all = false,
             Step::Timeout if node.0.env.now() < deadline => overdue = true,
             Step::Timeout | Step::Exhausted => {
                 let acks = acks(&quorum);

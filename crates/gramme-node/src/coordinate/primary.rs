@@ -1,7 +1,7 @@
 //! The reads and writes of a key's primary, for Redis commands ([`crate::transact`]).
 
 use super::fast_path::{FastPut, begin_put};
-use super::get::get_with;
+use super::get::get_as_primary;
 use super::put::{self, Origin, check_reachable};
 use super::within;
 use crate::env::Mono;
@@ -99,8 +99,8 @@ pub(crate) fn responsive_homes(node: &Node, partition: PartitionId) -> usize {
     node.live().reads().homes(partition).iter().filter(is_responsive).count()
 }
 
-/// Reads a key from `need` nodes, including this one, and merges the result into the local replica. Also returns the batch that has the
-/// merged record.
+/// Reads a key from `need` nodes, including this one, and from the members that are ahead of it. Merges the result into the local
+/// replica, and also returns the batch that has the merged record.
 pub(crate) async fn read_into_own_copy(
     node: &Node,
     partition: PartitionId,
@@ -115,10 +115,10 @@ pub(crate) async fn read_into_own_copy(
     let within_n = |count: usize| count.min(node.layout().n()) as u8;
     let read =
         |pr: usize| Get { r: Some(Level::Count(within_n(need))), pr: within_n(pr), ..Get::new(key.clone()) };
-    let mut got = get_with(node, partition, read(need.min(homes)), Some(node.id()), deadline).await;
+    let mut got = get_as_primary(node, partition, read(need.min(homes)), deadline).await;
     // An incomplete home is responsive, but its reply does not count towards `pr`. So retry without `pr`.
     if got.as_ref().is_err_and(|failure| matches!(failure.reason, Reason::Unproven(_))) {
-        got = get_with(node, partition, read(0), Some(node.id()), deadline).await;
+        got = get_as_primary(node, partition, read(0), deadline).await;
     }
     let record = got?.record;
     let Some(home) = node.home(partition).filter(|home| !record.is_empty() && !home.has(key, &record)) else {

@@ -41,6 +41,12 @@ pub(crate) fn serve(
     if let PeerRequest::Read { key, .. } = &request {
         node.touch(partition, key);
     }
+    if matches!(
+        request,
+        PeerRequest::Transact { .. } | PeerRequest::Set { .. } | PeerRequest::ReadPrimary { .. }
+    ) {
+        transact::requested(node, from);
+    }
     match request {
         // Ignore a duplicate request. The first copy gets the reply.
         _ if needs_dedup(&request) && !node.0.once.borrow_mut().is_first(from, correlation) => {}

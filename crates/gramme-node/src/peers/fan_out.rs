@@ -333,6 +333,12 @@ impl Gather {
         self.deadline
     }
 
+    /// Whether [`Gather::next`] has yet to yield the outcome of a request to this peer.
+    pub(crate) fn has_asked(&self, peer: NodeId) -> bool {
+        self.route.waiting.borrow().iter().any(|waiting| waiting.peer == peer)
+            || self.route.outcomes.borrow().iter().any(|(from, _)| *from == peer)
+    }
+
     /// Whether a reply may still come.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.route.waiting.borrow().is_empty() || !self.route.outcomes.borrow().is_empty()

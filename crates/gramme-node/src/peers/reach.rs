@@ -23,6 +23,8 @@ pub(crate) struct Reach {
     busy_until: Mono,
     /// Until when the network counts as lossy, because a link has stalled and recovered.
     lossy_until: Mono,
+    /// Until when some node may still be catching up after its return.
+    catching_up_until: Mono,
     /// The end of the grace period after startup, in which peers may still be connecting.
     grace_until: Mono,
 }
@@ -110,6 +112,15 @@ impl Reach {
         self.settles_at.remove(&peer);
     }
 
+    pub(crate) fn note_return(&mut self, now: Mono) {
+        self.catching_up_until = now + CATCH_UP;
+    }
+
+    /// Whether this node or a peer has returned so recently that it may still lack writes.
+    pub(crate) fn has_recent_return(&self, now: Mono) -> bool {
+        now < self.catching_up_until
+    }
+
     /// Records that a peer's process has exited. Returns `false` if that was already known.
     pub(crate) fn stopped(&mut self, peer: NodeId, now: Mono) -> bool {
         let is_new = self.stopped.insert(peer);
@@ -151,6 +162,7 @@ const SEARCH_AFTER: Duration = Duration::from_millis(SILENCE_MS / 3);
 const HEARSAY: Duration = Duration::from_millis(SILENCE_MS / 3 - 20);
 /// On a lossy network, all links of a node can wait for TCP's retransmission timers at once. This allows for three timeouts in a row.
 const LOSSY_SILENCE: Duration = Duration::from_millis(1500);
+const CATCH_UP: Duration = Duration::from_secs(3600);
 const LOSSY_FOR: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

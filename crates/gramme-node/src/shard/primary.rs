@@ -78,17 +78,38 @@ impl Node {
             && !self.is_leaving()
     }
 
-    /// Whether a GET may rely on this node's copy of a key: no transaction is about to change it.
+    /// Whether a GET may rely on this node's copy of a key: it lacks no acknowledged write, and no transaction is about to change it.
     pub(crate) fn may_read_unlocked(&self, partition: PartitionId, key: &Key) -> bool {
         usize::from(partition.0) < self.0.live.borrow().partitions()
             && self.is_primary(partition)
             && !self.0.locks.table.borrow().is_locked_exclusively(partition, key)
+            && self.members_ahead(partition).is_empty()
     }
 
     /// Whether this node is a home and has all writes that earlier primaries acknowledged.
     pub(crate) fn has_caught_up(&self, partition: PartitionId) -> bool {
         let Some(home) = self.home(partition).filter(|home| self.is_complete(home)) else { return false };
         self.0.locks.primary_state(partition).primacy.has_caught_up(|owed| home.seen().contains(owed))
+    }
+
+    /// Returns the reachable nodes that may have acknowledged writes which this primary lacks. A read quorum is not enough to find those:
+    /// fallbacks may have acknowledged them in place of all the homes in that quorum.
+    pub(crate) fn members_ahead(&self, partition: PartitionId) -> Vec<NodeId> {
+        let primacy = &mut self.0.locks.primary_state(partition).primacy;
+        if primacy
+            .has_caught_up(|theirs| self.home(partition).is_some_and(|home| home.seen().contains(theirs)))
+        {
+            return Vec::new();
+        }
+        let mut ahead: Vec<NodeId> = primacy.members_ahead().collect();
+        // A member that is lost may have passed its writes on.
+        if ahead.iter().any(|&member| !self.reaches(member)) {
+            ahead.extend(self.co_homes(partition));
+            ahead.retain(|&member| self.reaches(member));
+            ahead.sort_unstable();
+            ahead.dedup();
+        }
+        ahead
     }
 
     /// Whether a SET may overwrite a key here without a round.

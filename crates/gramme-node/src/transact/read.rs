@@ -38,7 +38,8 @@ pub(super) struct QuorumCheck {
     _live: Rc<crate::live::Live>,
 }
 
-/// Asks other homes for their latest writes to these keys, as many homes as a quorum needs.
+/// Asks other homes for their latest writes to these keys, as many homes as a quorum needs. Until this node has caught up, it also asks
+/// every member that is ahead of it.
 pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> QuorumCheck {
     let (live, now) = (node.live(), node.0.env.now());
     let mut missing = Vec::with_capacity(keys.len());
@@ -64,13 +65,17 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
             dots.push((position, dot));
         }
         let others = others - usize::from(executor_counts);
-        missing[position] = others;
+        let ahead = node.members_ahead(*partition);
+        ahead.iter().for_each(|member| queries.entry(*member).or_default().push(position));
+        let others = others.saturating_sub(ahead.len());
+        missing[position] = others + ahead.len();
         if others == 0 {
             continue;
         }
         let detector = node.0.detector.borrow();
         let is_candidate = |home: &NodeId| {
-            let is_counted = *home == node.id() || *home == executor && executor_counts;
+            let is_counted =
+                *home == node.id() || *home == executor && executor_counts || ahead.contains(home);
             !is_counted && detector.health(*home, now) == Health::Up && !live.is_lost(*home)
         };
         peers.clear();

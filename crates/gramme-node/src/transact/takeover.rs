@@ -186,7 +186,7 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
         drop(office);
         owners.extend(locks.table.borrow().owners_in(partition));
         if agrees_on_lost && locks.is_drained(partition) {
-            replies.push((partition, term, node.home(partition).map(|home| home.seen().clone())));
+            replies.push((partition, term, seen_here(node, partition)));
         }
     }
     owners.retain(|owner| {
@@ -199,6 +199,12 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     if !replies.is_empty() && !was_left_out {
         send(node, from, Transact::Recovered { clock: node.0.hlc.borrow().last(), terms: replies });
     }
+}
+
+/// Returns the writes of a partition that this node has, as a home or as hints.
+fn seen_here(node: &Node, partition: PartitionId) -> Option<Seen> {
+    let replica = node.home(partition).or_else(|| Some(node.0.hints.get(partition)?.replica().clone()))?;
+    Some(replica.seen().clone())
 }
 
 /// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.

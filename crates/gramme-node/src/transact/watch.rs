@@ -146,13 +146,22 @@ pub(crate) fn stopped(node: &Node, peer: NodeId) {
 
 pub(crate) fn connected(node: &Node, peer: NodeId) {
     node.0.reach.borrow_mut().connected(peer);
+    node.0.reach.borrow_mut().note_return(node.0.env.now());
     takeover::resign_on_return(node, peer);
+}
+
+/// Called before a peer's command is served. If the peer counts as lost, it has returned, and may bring writes that this node lacks.
+pub(crate) fn requested(node: &Node, peer: NodeId) {
+    if node.0.reach.borrow().is_silent(peer) {
+        replied(node, peer);
+    }
 }
 
 /// Called for every reply from a peer.
 pub(crate) fn replied(node: &Node, peer: NodeId) {
     let has_returned = node.0.reach.borrow_mut().replied(peer);
     if has_returned {
+        node.0.reach.borrow_mut().note_return(node.0.env.now());
         takeover::resign_on_return(node, peer);
     }
 }

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 impl Reading {
     pub(super) fn take(&mut self, from: NodeId, reply: PeerOutcome) {
+        self.note_member_ahead(from, &reply);
         match reply {
             PeerOutcome::Replied(PeerReply::Read { complete, record, frontier }) => {
                 self.take_record(from, complete, record.unwrap_or_default(), &[], frontier)

@@ -1,0 +1,58 @@
+//! Makes a primary's read wait for every reachable member that is ahead of it, in addition to its quorum.
+
+use super::Reading;
+use crate::env::Mono;
+use crate::peers::PeerOutcome;
+use crate::request::{Get, Got};
+use crate::shard::Node;
+use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::{Failure, PeerReply, Reason};
+use std::time::Duration;
+
+pub(in crate::coordinate) async fn get_as_primary(
+    node: &Node,
+    partition: PartitionId,
+    get: Get,
+    deadline: Mono,
+) -> Result<Got, Failure> {
+    let began = node.0.env.now();
+    let mut reading = Reading::begin(node, partition, get, Some(node.id()), deadline)?;
+    reading.ask_members_ahead();
+    reading.finish(began).await
+}
+
+impl Reading {
+    pub(super) fn ask_members_ahead(&mut self) {
+        self.ahead = self.node.members_ahead(self.partition);
+        for member in self.ahead.clone() {
+            if !self.gather.has_asked(member) {
+                self.not_asked.retain(|&other| other != member);
+                self.not_asked.push_front(member);
+                self.ask_next();
+            }
+        }
+    }
+
+    /// Stops waiting for a member that has replied, or cannot read its record. If it is merely busy, the read fails, and is repeated.
+    pub(super) fn note_member_ahead(&mut self, from: NodeId, outcome: &PeerOutcome) {
+        let is_busy = match outcome {
+            PeerOutcome::Replied(PeerReply::Refused { failure }) => {
+                matches!(failure.reason, Reason::Overloaded | Reason::TooLate)
+            }
+            PeerOutcome::Replied(_) => false,
+            PeerOutcome::Lost | PeerOutcome::Unsent => self.node.reaches(from),
+        };
+        self.ahead.retain(|&member| member != from || is_busy);
+    }
+
+    /// Stops waiting for the members that are lost.
+    pub(super) fn watch_members_ahead(&mut self) {
+        self.ahead.retain(|&member| self.node.reaches(member));
+        for &member in &self.ahead {
+            self.node.probe(member);
+            self.listen_at =
+                self.listen_at.min(self.node.0.env.now() + Duration::from_millis(FALLBACK_AFTER_MS_MIN));
+        }
+    }
+}
