@@ -22,6 +22,10 @@ pub struct Primacy {
     /// The highest term that this node has heard of.
     term: Term,
     role: Role,
+    /// The last term in which this node was the primary.
+    served: Term,
+    /// The highest term that is known to have started while this node was lost.
+    deposed_by: Term,
     /// What each member had seen, as a home or in its hints, when it accepted this node's term. An entry is removed once this node has
     /// seen all those writes.
     catch_up_to: BTreeMap<NodeId, Seen>,
@@ -53,7 +57,8 @@ impl Primacy {
     /// Starts a new term with this node as the candidate.
     pub fn start_term(&mut self, me: NodeId, layout: u64) {
         let term = Term { number: self.term.number + 1, node: me, layout };
-        *self = Primacy { term, role: Role::Candidate(BTreeSet::new()), catch_up_to: BTreeMap::new() };
+        *self =
+            Primacy { term, role: Role::Candidate(BTreeSet::new()), catch_up_to: BTreeMap::new(), ..*self };
     }
 
     /// Whether this node is a candidate, and this member has yet to accept its term.
@@ -75,7 +80,7 @@ impl Primacy {
     pub fn try_to_serve(&mut self, reachable: &[NodeId]) -> bool {
         let is_accepted = self.is_candidate() && !reachable.iter().any(|&member| self.awaits(member));
         if is_accepted {
-            self.role = Role::Primary;
+            (self.role, self.served) = (Role::Primary, self.term);
         }
         is_accepted
     }
@@ -84,9 +89,31 @@ impl Primacy {
     pub fn follow(&mut self, term: Term) -> bool {
         let is_current = term >= self.term;
         if is_current {
-            *self = Primacy { term, role: Role::Other, catch_up_to: BTreeMap::new() };
+            // Rounds that hold locks here may still read, so `catch_up_to` stays.
+            (self.term, self.role) = (term, Role::Other);
         }
         is_current
+    }
+
+    /// Records that a term has started without this node, so nobody has waited for its locks and writes. Returns whether that is news,
+    /// and ends a term in which this node has served.
+    pub fn depose(&mut self, by: Term) -> bool {
+        let was_valid = self.served.number > 0 && self.is_valid(self.served);
+        self.deposed_by = self.deposed_by.max(by);
+        if by > self.term {
+            self.follow(by);
+        }
+        was_valid && !self.is_valid(self.served)
+    }
+
+    /// The last term in which this node was the primary.
+    pub fn served(&self) -> Term {
+        self.served
+    }
+
+    /// Whether a write that this node began in this term may still be acknowledged.
+    pub fn is_valid(&self, term: Term) -> bool {
+        term >= self.deposed_by
     }
 
     /// Stops serving, because another node may have started a term meanwhile. Returns whether this node was the primary.
@@ -143,6 +170,20 @@ mod tests {
         assert!(b.is_candidate() && !a.try_to_serve(&[]));
         a.start_term(A, 1);
         assert!(b.follow(a.term()));
+    }
+
+    #[test]
+    fn only_a_term_that_left_the_primary_out_invalidates_its_writes() {
+        let mut primacy = Primacy::default();
+        primacy.start_term(NodeId(1), 0);
+        primacy.try_to_serve(&[]);
+        let (first, next) = (primacy.served(), Term { number: 2, node: NodeId(2), layout: 0 });
+        assert!(primacy.follow(next) && primacy.is_valid(first), "a handover waits for the writes");
+        assert!(primacy.depose(next) && !primacy.depose(next));
+        primacy.start_term(NodeId(1), 0);
+        primacy.try_to_serve(&[]);
+        assert!(!primacy.depose(next) && primacy.is_primary(0), "a late notice");
+        assert!(primacy.is_valid(primacy.served()) && !primacy.is_valid(first));
     }
 
     #[test]

@@ -249,6 +249,8 @@ pub enum Probe {
     KeptChangeSent,
     /// This shard has become the primary of some partitions.
     TookOver,
+    /// This shard has learned that another primary took over while it was paused or cut off.
+    Deposed,
     /// The direct link to a peer is broken, and this shard has begun to send through a third node.
     RelayChosen,
 }

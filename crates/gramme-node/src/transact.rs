@@ -16,10 +16,12 @@
 //!                  evict     evicts keys for a home that is short of space
 //!                  takeover  becomes the primary of partitions, and hands them over
 //! as a member      kept      finishes the commits of an executor that is lost
+//!                  deposed   keeps a deposed primary from succeeding
 //!                  watch     timeouts, and peers that are lost or return
 //! ```
 
 mod apply;
+mod deposed;
 mod door;
 mod evict;
 mod expire;
@@ -35,6 +37,7 @@ mod strings;
 mod takeover;
 mod watch;
 
+pub(crate) use deposed::{fence_reply, handle_deposed};
 pub(crate) use door::submit;
 pub(crate) use evict::evict;
 pub(crate) use expire::watch_expiry;
@@ -75,6 +78,8 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         }
         Transact::Recover(recover) => takeover::handle_recover(node, from, recover),
         Transact::Recovered { clock, terms } => takeover::handle_recovered(node, from.node, clock, terms),
+        Transact::Deposed { terms } => handle_deposed(node, from, terms),
+        Transact::Resigned { terms } => deposed::handle_resigned(node, from.node, terms),
         Transact::Busy { ms } => extend_timeouts(node, ms.into()),
         Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
         Transact::Inquire { owner } if !is_running(node, owner) => {

@@ -98,6 +98,8 @@ impl Body {
                 COUNTERS
             }
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => COUNTERS,
+            Body::Reply(PeerReply::Fenced { .. }) => FAILOVER,
+            Body::Request(PeerRequest::Transact { message, .. }) if message.needs_failover() => FAILOVER,
             Body::Request(PeerRequest::Fetch { .. } | PeerRequest::Watch { .. }) => COUNTERS,
             Body::Request(
                 PeerRequest::Transact { .. }

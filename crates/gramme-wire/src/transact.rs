@@ -77,6 +77,17 @@ pub enum Transact {
     /// A large command is about to keep some nodes busy. For the next `ms` milliseconds, a node that does not reply is not considered
     /// unreachable.
     Busy { ms: u32 },
+    /// A member tells a node that it has accepted these terms while that node was lost.
+    Deposed { terms: Vec<(PartitionId, Term)> },
+    /// The reply to `Deposed`: the sender will report no success for what it began in earlier terms.
+    Resigned { terms: Vec<(PartitionId, Term)> },
+}
+
+impl Transact {
+    /// Whether only a node with the feature [`FAILOVER`](crate::hello::FAILOVER) can read the message.
+    pub(crate) fn needs_failover(&self) -> bool {
+        matches!(self, Transact::Deposed { .. } | Transact::Resigned { .. })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

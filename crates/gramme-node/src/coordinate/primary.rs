@@ -17,7 +17,7 @@ use std::pin::Pin;
 /// A write that the primary has appended and sent to the other homes. The next primary waits until it has finished.
 pub(crate) struct PendingWrite<'n> {
     path: WritePath<'n>,
-    _unconfirmed: Unconfirmed,
+    unconfirmed: Unconfirmed,
 }
 
 enum WritePath<'n> {
@@ -36,10 +36,11 @@ impl PendingWrite<'_> {
 
     /// Waits until W nodes have the write.
     pub(crate) async fn finish(self) -> Result<Done, Failure> {
-        match self.path {
+        let result = match self.path {
             WritePath::Fast(put) => put.finish().await,
             WritePath::General(result) => result.await,
-        }
+        };
+        self.unconfirmed.check_term().and(result)
     }
 }
 
@@ -52,9 +53,9 @@ pub(crate) async fn begin_as_primary<'n>(
     origin: Origin,
     deadline: Mono,
 ) -> Result<PendingWrite<'n>, Failure> {
-    let _unconfirmed = node.0.locks.count_write(partition);
+    let unconfirmed = node.0.locks.count_write(partition);
     if let Some(fast_put) = begin_put(node, partition, put, origin, deadline) {
-        return Ok(PendingWrite { path: WritePath::Fast(fast_put), _unconfirmed });
+        return Ok(PendingWrite { path: WritePath::Fast(fast_put), unconfirmed });
     }
     let began = node.0.env.now();
     let general = async {
@@ -66,7 +67,7 @@ pub(crate) async fn begin_as_primary<'n>(
         put::begin(node, partition, put, origin, deadline).await
     };
     let writing = Box::pin(general).await?;
-    Ok(PendingWrite { path: WritePath::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed })
+    Ok(PendingWrite { path: WritePath::General(Box::pin(put::spawn(node, writing, began))), unconfirmed })
 }
 
 /// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. Returns `None` if no value has
@@ -77,20 +78,27 @@ pub(crate) async fn bury_as_primary<'n>(
     now_ms: u64,
     deadline: Mono,
 ) -> Result<Option<PendingWrite<'n>>, Failure> {
-    let (began, _unconfirmed) = (node.0.env.now(), node.0.locks.count_write(node.partition_of(key)));
+    let (began, unconfirmed) = (node.0.env.now(), node.0.locks.count_write(node.partition_of(key)));
     let writing = put::begin_burial(node, key, now_ms, deadline).await?;
     Ok(writing.map(|writing| PendingWrite {
         path: WritePath::General(Box::pin(put::spawn(node, writing, began))),
-        _unconfirmed,
+        unconfirmed,
     }))
 }
 
 /// Refuses a write if fewer than W nodes are reachable.
 pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Result<(), Reason> {
     let need = w.resolve(node.0.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
-    let is_up = |home: &&NodeId| node.health(**home) != Health::Down;
+    let is_up = |home: &&NodeId| node.reaches(**home) && node.health(**home) != Health::Down;
     let homes = node.0.live.borrow().reads().homes(partition).iter().filter(is_up).count();
-    if homes >= need { Ok(()) } else { check_reachable(node, partition, need, 0) }
+    if homes >= need {
+        return Ok(());
+    }
+    // A member that is lost has not accepted this node's term, so its acknowledgement would prove nothing.
+    if 1 + node.peers().filter(|&peer| node.reaches(peer)).count() < need {
+        return Err(Reason::Unavailable);
+    }
+    check_reachable(node, partition, need, 0)
 }
 
 /// Counts the homes of a partition that are reachable and respond to pings.

@@ -11,6 +11,7 @@ use crate::shard::Node;
 use crate::transact;
 use gramme_core::NodeId;
 use gramme_core::limits::FREEZE_MS;
+use gramme_core::locks::Address;
 use gramme_wire::{Body, Message, PeerReply};
 use std::time::Duration;
 
@@ -92,7 +93,11 @@ impl Node {
                 self.0.detector.borrow_mut().heard(from, now);
                 exchange::on_reply(self, from, correlation, compared);
             }
-            Body::Reply(reply) => {
+            Body::Reply(mut reply) => {
+                if let PeerReply::Fenced { shard, terms, reply: inner } = reply {
+                    transact::handle_deposed(self, Address { node: from, shard }, terms);
+                    reply = *inner;
+                }
                 self.0.env.paths().to(from).replied(now);
                 transact::replied(self, from);
                 if let Some(reply) = coordinate::on_reply(self, from, correlation, reply, now) {

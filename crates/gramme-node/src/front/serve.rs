@@ -294,7 +294,7 @@ fn forward(
 }
 
 fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, reply: PeerReply) {
-    let (sent_ns, body) = (node.0.env.now().0, reply.into());
+    let (sent_ns, body) = (node.0.env.now().0, transact::fence_reply(node, to, reply).into());
     // If the reply cannot be sent, the peer's request times out.
     let _ = node.0.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body });
 }

@@ -63,6 +63,11 @@ impl Pulse {
         stalled
     }
 
+    /// The time since the last beat.
+    pub(crate) fn gap(&self, now: Mono) -> Duration {
+        now.since(self.last)
+    }
+
     /// Records that the loop has resumed after a stall.
     pub(crate) fn thaw(&mut self, now: Mono) {
         self.thawed = Some(now);

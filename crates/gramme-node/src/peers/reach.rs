@@ -46,6 +46,10 @@ impl Reach {
         self.silent.contains(&peer)
     }
 
+    pub(crate) fn has_silent_peers(&self) -> bool {
+        !self.silent.is_empty()
+    }
+
     /// Starts to measure a peer's silence. Returns whether the caller must ping it.
     pub(crate) fn probe(&mut self, peer: NodeId) -> bool {
         !self.is_silent(peer)

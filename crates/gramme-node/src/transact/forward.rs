@@ -3,6 +3,7 @@
 //! If the door is a home and W is 2, the primary replies as soon as its own copy is durable, and the door counts its own copy as the
 //! second. That takes one round trip instead of two.
 
+use super::deposed;
 use super::strings::begin_as_primary;
 use super::watch::unless_lost;
 use crate::coordinate::{confirm, within};
@@ -30,6 +31,10 @@ pub(super) async fn forward(
     if node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
+    if deposed::notify(node, primary) {
+        return Err(Failure::not_applied(Reason::Locked));
+    }
+    let depositions = deposed::count(node, primary);
     // The primary must not start the write after this node has given up on it, or it would hide later writes.
     let sent_at = node.0.env.now();
     let begin_by = sent_at + Duration::from_millis(SILENCE_MS);
@@ -40,7 +45,12 @@ pub(super) async fn forward(
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Stored { dot }))) => {
             // If the primary's sync was slow, this node's probably is too.
             let timeout = OWN_COPY_TIMEOUT_MIN.max(node.0.env.now().since(sent_at));
-            await_second_copy(node, partition, &put.key, dot, timeout, deadline).await
+            let receipt = await_second_copy(node, partition, &put.key, dot, timeout, deadline).await;
+            if deposed::count(node, primary) == depositions {
+                receipt
+            } else {
+                Err(Failure::maybe_applied(Reason::Locked))
+            }
         }
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result }))) => {
             result.map(|done| Receipt::new(partition, &done)).map_err(|failure| *failure)

@@ -14,6 +14,7 @@ mod thread;
 use super::{queue, send};
 use crate::env::Mono;
 use crate::probe::Probe;
+use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::{Job, Mail, Mailbox, QueueName};
 use gramme_commands::round::{Executed, Finished, Locks, Outcome};
@@ -186,8 +187,8 @@ impl Round {
             && (time.is_empty() || !values.filter_map(|value| value.expires_ms()).any(expires))
     }
 
-    /// Whether a command has failed as unavailable although all nodes are reachable, so that a retry may succeed. Either a fetch has
-    /// failed, or the homes' disks have stalled and the primary is a fallback, which accepts no increments.
+    /// Whether a command has failed as unavailable although no node is down, so that a retry may succeed. A fetch has failed, links
+    /// have stalled, or the homes' disks have stalled and the primary is a fallback, which accepts no increments.
     fn is_briefly_unavailable(&self, executed: &Executed) -> bool {
         let is_unavailable = |failure: &Failure| failure.reason == Reason::Unavailable;
         let has_failed = |outcome: &Outcome| match outcome {
@@ -201,7 +202,11 @@ impl Round {
         let node = &self.node;
         executed.outcomes.iter().any(has_failed)
             && node.0.env.now().since(self.began) < UNAVAILABLE_RETRY
-            && node.live().members().iter().all(|&member| node.reaches(member))
+            && node
+                .live()
+                .members()
+                .iter()
+                .all(|&member| node.reaches(member) || node.health(member) != Health::Down)
     }
 
     /// Moves the jobs that did not finish in this round into new rounds.

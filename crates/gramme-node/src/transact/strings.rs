@@ -5,7 +5,7 @@
 
 use super::door::submit;
 use super::forward::forward;
-use super::regions;
+use super::{deposed, regions};
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -32,11 +32,12 @@ pub(crate) async fn get(
     let primary = node.first_reachable(partition, &[]).filter(|_| is_strict);
     let skips_round = primary.is_none_or(|primary| match primary == node.id() {
         true => node.may_read_unlocked(partition, &key),
-        false => !node.is_silent(primary),
+        false => !node.is_silent(primary) && !deposed::notify(node, primary),
     });
     if skips_round && regions::other_region(node, key.bucket()).is_none() {
-        let _in_flight = node.track_in_flight();
+        let (_in_flight, resignations) = (node.track_in_flight(), node.0.locks.resignations.get());
         match coordinate::get_string(node, partition, get, primary, deadline).await {
+            Ok(_) if primary == Some(node.id()) && node.0.locks.resignations.get() != resignations => {}
             Ok(reply) => return Ok(reply),
             // This node may have just started, and not have contacted enough homes yet. Fall back to a round, in which the primary reads
             // the key.
@@ -71,8 +72,8 @@ pub(crate) async fn set(
     drop(in_flight);
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
-        // The key is locked, another region runs the command, or the primary is lost or cannot store anything.
-        Err(failure) if failure.reason == Reason::Locked => failure.outcome,
+        // The key is locked, another region runs the command, or the primary is lost, deposed or cannot store anything.
+        Err(failure) if matches!(failure.reason, Reason::Locked | Reason::Unexpected) => failure.outcome,
         Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
             failure.outcome
         }
@@ -102,7 +103,14 @@ pub(super) async fn begin_as_primary<'n>(
     arrival: Arrival,
     deadline: Mono,
 ) -> Result<PendingWrite<'n>, Failure> {
-    if !node.may_overwrite(partition, &put.key) || !node.is_fit() {
+    let lacks_quorum = || {
+        let w = put.w.unwrap_or_else(|| node.settings(put.key.bucket()).w);
+        coordinate::can_reach_w(node, partition, w).is_err()
+    };
+    if !node.may_overwrite(partition, &put.key)
+        || !node.is_fit()
+        || node.0.reach.borrow().has_silent_peers() && lacks_quorum()
+    {
         return Err(Failure::not_applied(Reason::Locked));
     }
     coordinate::begin_as_primary(node, partition, put, Origin::Client(arrival), deadline).await

@@ -5,7 +5,7 @@
 //! not ready does not reply, and the candidate asks again.
 
 use super::grant::wound;
-use super::{send, send_local, send_to_partition, split_by_shard};
+use super::{deposed, send, send_local, send_to_partition, split_by_shard};
 use crate::probe::Probe;
 use crate::shard::Node;
 use gramme_core::limits::SILENCE_MS;
@@ -75,6 +75,7 @@ fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
             && may_start_term(node, other)
     };
     let partitions: BTreeSet<PartitionId> = node.own_partitions().filter(is_due).chain([wanted]).collect();
+    renew_outdated_terms(node);
     for &partition in &partitions {
         let (layout, mut office) = (node.layout_number(), node.0.locks.primary_state(partition));
         office.primacy.start_term(node.id(), layout);
@@ -84,6 +85,22 @@ fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
     node.0.rounds.keep_ticking();
     propose_terms(node, &partitions);
     serve_accepted(node);
+}
+
+/// Starts this node's pending terms again if other members are lost than before, because each acceptance fences only the members that
+/// were lost at the time. Returns the reachable and the lost members.
+fn renew_outdated_terms(node: &Node) -> (Vec<NodeId>, Vec<NodeId>) {
+    let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
+    let left_out = node.0.rounds.left_out.replace(lost.clone());
+    if lost.iter().any(|member| !left_out.contains(member)) {
+        for &partition in node.0.rounds.candidacies.borrow().iter() {
+            let primacy = &mut node.0.locks.primary_state(partition).primacy;
+            if primacy.is_candidate() {
+                primacy.start_term(node.id(), node.layout_number());
+            }
+        }
+    }
+    (members, lost)
 }
 
 /// Resends this node's terms to the members that have not accepted them.
@@ -132,17 +149,21 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
 
 /// Starts serving the partitions whose terms all reachable members have accepted.
 fn serve_accepted(node: &Node) {
-    let mut candidacies = node.0.rounds.candidacies.borrow_mut();
-    if candidacies.is_empty() {
+    if node.0.rounds.candidacies.borrow().is_empty() {
         return;
     }
-    let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
+    let (members, lost) = renew_outdated_terms(node);
+    let mut candidacies = node.0.rounds.candidacies.borrow_mut();
     let has_settled = lost.iter().all(|&peer| node.0.reach.borrow().has_settled(peer, node.0.env.now()));
     let mut took_over = false;
     candidacies.retain(|&partition| {
-        let primacy = &mut node.0.locks.primary_state(partition).primacy;
-        took_over |= has_settled && primacy.try_to_serve(&members);
-        primacy.is_candidate()
+        let state = || node.0.locks.primary_state(partition);
+        if has_settled && state().primacy.try_to_serve(&members) {
+            let term = state().primacy.term();
+            deposed::accept(node, partition, term, &lost);
+            took_over = true;
+        }
+        state().primacy.is_candidate()
     });
     drop(candidacies);
     if took_over {
@@ -175,6 +196,8 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     let (mut replies, mut owners) = (Vec::new(), BTreeSet::<Owner>::new());
     let agrees_on_lost =
         !recover.waits_for_lost || recover.lost.iter().filter(|&&lost| !has_lost(node, lost)).count() == 0;
+    // A candidate must first give up the locks that it had granted before it was deposed.
+    let may_accept = !deposed::notify(node, from.node) && agrees_on_lost && !was_left_out;
     for (partition, term) in recover.terms {
         let mut office = locks.primary_state(partition);
         let known = office.primacy.term();
@@ -185,7 +208,8 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
         office.changed_at = Some(node.0.env.now());
         drop(office);
         owners.extend(locks.table.borrow().owners_in(partition));
-        if agrees_on_lost && locks.is_drained(partition) {
+        if may_accept && locks.is_drained(partition) {
+            deposed::accept(node, partition, term, &recover.lost);
             replies.push((partition, term, seen_here(node, partition)));
         }
     }
@@ -240,6 +264,7 @@ pub(super) fn handle_recovered(
 /// Resigns all of this shard's terms when a member becomes reachable, since that member may have been acting as primary too. Also tells the
 /// member about these terms, which started without it.
 pub(super) fn resign_on_return(node: &Node, member: NodeId) {
+    deposed::notify(node, member);
     let served = node.0.locks.resign().into_iter();
     let terms: Vec<(PartitionId, Term)> =
         served.map(|partition| (partition, node.0.locks.primary_state(partition).primacy.term())).collect();

@@ -105,6 +105,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::ChangeFenced => "change fenced",
         Probe::KeptChangeSent => "kept change sent",
         Probe::RelayChosen => "relay chosen",
+        Probe::Deposed => "deposed",
         Probe::TookOver => "took over",
         Probe::Clock(_) => "clock moved",
         Probe::ClockOff(_) => "clock off",

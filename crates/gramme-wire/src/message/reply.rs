@@ -6,7 +6,8 @@ use bytes::Bytes;
 use gramme_core::closed::Closed;
 use gramme_core::paxos::Reply;
 use gramme_core::seen::SeenRow;
-use gramme_core::{Dot, Frontier, Incarnation, Key, Seen};
+use gramme_core::terms::Term;
+use gramme_core::{Dot, Frontier, Incarnation, Key, PartitionId, Seen};
 
 /// A reply to a peer. Most variants belong to the request of the same name in [`super::PeerRequest`].
 #[derive(Clone, Debug, PartialEq)]
@@ -137,4 +138,12 @@ pub enum PeerReply {
     Paxos(Box<Reply>),
     /// Reply to a request from another region.
     Region(Box<super::RegionReply>),
+    /// Wraps a reply to a read or merge, until the requester has confirmed [`Deposed`](crate::transact::Transact::Deposed). So a deposed
+    /// primary cannot count the reply without learning of its successor.
+    Fenced {
+        /// The number of the sender's shard.
+        shard: u8,
+        terms: Vec<(PartitionId, Term)>,
+        reply: Box<PeerReply>,
+    },
 }

@@ -144,6 +144,11 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         }
         SAME => PeerReply::Same,
         CONFIRMED => PeerReply::Confirmed { is_durable: r.flag()? },
+        FENCED => {
+            let (shard, terms, tag) = Field::read(r)?;
+            let reply = if tag == FENCED { None } else { read_reply_fields(r, tag)? };
+            PeerReply::Fenced { shard, terms, reply: Box::new(reply.ok_or(WireError::Malformed)?) }
+        }
         STORED => PeerReply::Stored { dot: Field::read(r)? },
         CHECKED => PeerReply::Checked { latest: Field::read(r)? },
         LAST_USED_REPLY => PeerReply::LastUsed { times_ms: Field::read(r)? },

@@ -49,6 +49,8 @@ enums! {
         14 => Recover(recover),
         15 => Recovered { clock, terms },
         16 => Busy { ms },
+        17 => Deposed { terms },
+        18 => Resigned { terms },
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Insist { 0 => No, 1 => IfFit, 2 => Always, }

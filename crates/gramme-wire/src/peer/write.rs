@@ -67,6 +67,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
     match reply {
         PeerReply::Read { .. } => READ_REPLY,
         PeerReply::Same => SAME,
+        PeerReply::Fenced { .. } => FENCED,
         PeerReply::Stored { .. } => STORED,
         PeerReply::Checked { .. } => CHECKED,
         PeerReply::Confirmed { .. } => CONFIRMED,
@@ -253,6 +254,12 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         PeerReply::Fetch { page } => w.bytes(page),
         PeerReply::Confirmed { is_durable } => is_durable.write(w),
         PeerReply::Stored { dot } => dot.write(w),
+        PeerReply::Fenced { shard, terms, reply } => {
+            w.u8(*shard);
+            terms.write(w);
+            w.u8(tag_of_reply(reply));
+            write_reply_fields(w, reply);
+        }
         PeerReply::Checked { latest } => latest.write(w),
         PeerReply::LastUsed { times_ms } => times_ms.write(w),
         PeerReply::Watched { tag } => w.u64(*tag),

@@ -147,9 +147,11 @@ impl WriteBatch {
         for Write { put, unconfirmed } in &mut self.writes {
             let acks = Acks { homes: 1 + put.acknowledged() as u8, fallbacks: 0 };
             let receipt = Receipt::new(put.partition, &put.written.done(node.id(), acks));
-            results.push((put.written.key.clone(), Ok(receipt)));
+            results.push((
+                put.written.key.clone(),
+                check_term(unconfirmed.take()).and(Ok(receipt)).map_err(Box::new),
+            ));
             node.coordinated(Operation::Put, took, true);
-            *unconfirmed = None;
         }
         if self.gather.is_waiting() && !self.writes.is_empty() {
             node.spawn("late replies to a batch", async move |_| self.collect_late().await);
@@ -195,7 +197,7 @@ impl WriteBatch {
 
     fn resend<'n>(&self, node: &'n Node, Write { put, unconfirmed }: Write) -> Single<'n> {
         let (partition, key) = (put.partition, put.written.key.clone());
-        Single { partition, key, put: put.replicate(node, self.gather.deadline()), _unconfirmed: unconfirmed }
+        Single { partition, key, put: put.replicate(node, self.gather.deadline()), unconfirmed }
     }
 }
 
@@ -204,14 +206,19 @@ struct Single<'n> {
     partition: PartitionId,
     key: Key,
     put: FastPut<'n>,
-    _unconfirmed: Option<Unconfirmed>,
+    unconfirmed: Option<Unconfirmed>,
 }
 
 impl Single<'_> {
     async fn finish(self) -> (Key, Result<Receipt, Box<Failure>>) {
         let result = self.put.finish().await;
+        let result = check_term(self.unconfirmed).and(result);
         (self.key, result.map(|done| Receipt::new(self.partition, &done)).map_err(Box::new))
     }
+}
+
+fn check_term(unconfirmed: Option<Unconfirmed>) -> Result<(), Failure> {
+    unconfirmed.map_or(Ok(()), |unconfirmed| unconfirmed.check_term())
 }
 
 /// Called when a peer finds a batch unsuitable. It probably has another number of shards, so no shard of it owns all partitions of a batch.

@@ -5,8 +5,9 @@ use crate::live::Live;
 use crate::signal::Signal;
 use gramme_core::limits::SLOW_ROUND_MS;
 use gramme_core::locks::{LockTable, Owner};
-use gramme_core::terms::Primacy;
-use gramme_core::{Key, PartitionId};
+use gramme_core::terms::{Primacy, Term};
+use gramme_core::{Key, NodeId, PartitionId};
+use gramme_wire::{Failure, Reason};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -51,6 +52,8 @@ pub(crate) struct PrimaryState {
     pub(crate) primacy: Primacy,
     /// When this node started its term, or last yielded to another node's.
     pub(crate) changed_at: Option<Mono>,
+    /// The node whose term this one accepted last.
+    pub(crate) last_accepted: Option<NodeId>,
     /// The writes that this node has made as the primary, and that have not reached W.
     pub(crate) writes: usize,
 }
@@ -117,8 +120,9 @@ impl Locks {
 
     /// Counts a write of the primary as unconfirmed until the returned guard is dropped.
     pub(crate) fn count_write(self: &Rc<Self>, partition: PartitionId) -> Unconfirmed {
-        self.primary_state(partition).writes += 1;
-        Unconfirmed(self.clone(), partition)
+        let mut state = self.primary_state(partition);
+        state.writes += 1;
+        Unconfirmed(self.clone(), partition, state.primacy.served())
     }
 
     /// Stops serving all partitions. Returns those of which this node was the primary.
@@ -130,6 +134,24 @@ impl Locks {
             .zip(0..)
             .filter_map(|(state, number)| state.primacy.resign().then_some(number));
         served.map(PartitionId).collect()
+    }
+
+    /// Records that a term has started without this node. Returns whether it had been the primary.
+    pub(crate) fn depose(&self, partition: PartitionId, by: Term) -> bool {
+        let was_primary = self.primary_state(partition).primacy.depose(by);
+        if was_primary {
+            self.resignations.set(self.resignations.get() + 1);
+            let mut tenures = self.tenures.borrow_mut();
+            for owner in self.table.borrow().owners_in(partition) {
+                tenures.get_mut(&owner).expect("each owner has a tenure").is_doubtful = true;
+            }
+        }
+        was_primary
+    }
+
+    pub(crate) fn is_deposed(&self, partition: PartitionId) -> bool {
+        let state = self.primary_state(partition);
+        !state.primacy.is_valid(state.primacy.served())
     }
 
     /// Called when this shard was frozen, so that other nodes may have continued without it.
@@ -154,8 +176,16 @@ impl Tenure {
     }
 }
 
-/// A write of the primary that has not reached W.
-pub(crate) struct Unconfirmed(Rc<Locks>, PartitionId);
+/// A write of the primary that has not reached W, with the term in which it began.
+pub(crate) struct Unconfirmed(Rc<Locks>, PartitionId, Term);
+
+impl Unconfirmed {
+    /// Fails a write that W nodes have, if another primary has taken over without it. That primary may have missed the write.
+    pub(crate) fn check_term(&self) -> Result<(), Failure> {
+        let is_valid = self.0.primary_state(self.1).primacy.is_valid(self.2);
+        if is_valid { Ok(()) } else { Err(Failure::maybe_applied(Reason::Unexpected)) }
+    }
+}
 
 impl Drop for Unconfirmed {
     fn drop(&mut self) {

@@ -8,6 +8,7 @@ use gramme_commands::round::Program;
 use gramme_commands::script::ScriptCache;
 use gramme_core::limits::{CONTENDED_MS, SCRIPT_THREADS_MAX};
 use gramme_core::locks::Address;
+use gramme_core::terms::Term;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::Failure;
 use gramme_wire::transact::{Commit, Ran, Taken, Transact};
@@ -33,6 +34,10 @@ pub(crate) struct Rounds {
     pub(crate) fences: Rc<Fences>,
     /// The partitions for which this node has started a term that is not accepted yet.
     pub(crate) candidacies: RefCell<BTreeSet<PartitionId>>,
+    /// The members that these terms leave out.
+    pub(crate) left_out: RefCell<Vec<NodeId>>,
+    /// The possible primaries that were lost when this node accepted a term.
+    pub(crate) deposed: RefCell<BTreeMap<NodeId, Deposed>>,
     pub(crate) contention: Contention,
     pub(crate) scripts: RefCell<ScriptCache>,
     pub(crate) threads: Semaphore,
@@ -41,6 +46,15 @@ pub(crate) struct Rounds {
     /// Whether the task that enforces timeouts is awake.
     pub(crate) is_ticking: Cell<bool>,
     pub(crate) has_work: Signal,
+}
+
+/// The terms that have started without one node.
+#[derive(Default)]
+pub(crate) struct Deposed {
+    /// Those of which the node may not know yet.
+    pub(crate) unconfirmed: BTreeMap<PartitionId, Term>,
+    /// How many there have been.
+    pub(crate) count: u64,
 }
 
 /// Identifies a queue by its name, R and W. All runs of a round share these.
@@ -126,6 +140,8 @@ impl Rounds {
             kept,
             fences: Rc::default(),
             candidacies,
+            left_out: RefCell::default(),
+            deposed: RefCell::default(),
             contention: Contention::default(),
             scripts,
             threads: Semaphore::new(SCRIPT_THREADS_MAX),

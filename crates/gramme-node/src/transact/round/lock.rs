@@ -8,7 +8,7 @@ use crate::shard::state::Mail;
 use crate::store::rows::{self, KIND_DATA};
 use crate::transact::read::latest_in;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
-use crate::transact::{send_to_partition, shard_of};
+use crate::transact::{deposed, send_to_partition, shard_of};
 use gramme_commands::round::Locked;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
@@ -125,7 +125,8 @@ impl Round {
                 .flatten();
             let saves_check = request.node != node.id()
                 && request.read != Read::Nothing
-                && node.live().fast_path_homes(request.partition).is_some();
+                && node.live().fast_path_homes(request.partition).is_some()
+                && !deposed::is_unaware(&node, request.node);
             let to = Address { node: request.node, shard: shard_of(&node, request.partition) as u8 };
             let (_, keys) = messages.entry((to, request.insist)).or_insert((request.partition, Vec::new()));
             keys.push(Wanted {

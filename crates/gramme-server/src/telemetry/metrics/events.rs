@@ -83,6 +83,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::ChangeFenced => "change_fenced",
         Probe::KeptChangeSent => "kept_change_sent",
         Probe::RelayChosen => "relay_chosen",
+        Probe::Deposed => "deposed",
         Probe::TookOver => "took_over",
         Probe::Clock(_) => "clock_moved",
         Probe::ClockOff(_) => "clock_off",
