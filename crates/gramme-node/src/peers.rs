@@ -1,11 +1,12 @@
 //! Requests to other nodes, and failure detection.
 //!
 //! ```text
-//! fan_out   sends a request to several nodes, and collects their replies
-//! detector  tracks which peers reply, how fast, and which to ask last or not at all
-//! once      drops duplicates of a forwarded put
-//! reach     decides which peers count as unreachable when primaries are chosen
-//! pulse     detects when this node itself has stalled
+//! fan_out     sends a request to several nodes, and collects their replies
+//! detector    tracks which peers reply, how fast, and which to ask last or not at all
+//! once        drops duplicates of a forwarded put
+//! reach       decides which peers count as unreachable when primaries are chosen
+//! slow_disks  compares the sync latencies of the nodes
+//! pulse       detects when this node itself has stalled
 //! ```
 
 mod detector;
@@ -14,12 +15,14 @@ mod monitored;
 mod once;
 mod pulse;
 mod reach;
+mod slow_disks;
 
 pub(crate) use detector::{Detector, RequestKind};
 pub(crate) use fan_out::{Gather, PeerOutcome, Routes, Step, is_peer_failure, request_kind};
 pub(crate) use once::Once;
 pub(crate) use pulse::{Arrival, Pulse};
 pub(crate) use reach::{REDIAL, Reach};
+pub(crate) use slow_disks::SlowDisks;
 
 use crate::store::disk;
 use gramme_storage::EngineError;

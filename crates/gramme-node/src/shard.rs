@@ -47,7 +47,7 @@ use crate::by_partition::ByPartition;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::live::Live;
-use crate::peers::{Detector, Once, Pulse, Reach, Routes};
+use crate::peers::{Detector, Once, Pulse, Reach, Routes, SlowDisks};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
@@ -103,6 +103,7 @@ pub(crate) struct Inner {
     pub(crate) expiring: Expiring,
     pub(crate) eviction: Eviction,
     pub(crate) reach: RefCell<Reach>,
+    pub(crate) slow_disks: RefCell<SlowDisks>,
     pub(crate) transit: RefCell<Transit>,
     pub(crate) once: RefCell<Once>,
     pub(crate) pulse: RefCell<Pulse>,

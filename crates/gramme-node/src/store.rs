@@ -183,6 +183,11 @@ impl Store {
         self.disk.borrow().stalls_for(self.env.now())
     }
 
+    /// See [`DiskPulse::latency`].
+    pub(crate) fn sync_latency(&self) -> Duration {
+        self.disk.borrow().latency(self.env.now())
+    }
+
     pub(crate) fn is_stalled(&self) -> bool {
         self.disk.borrow().is_stalled(self.env.now())
     }

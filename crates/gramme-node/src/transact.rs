@@ -45,7 +45,8 @@ pub(crate) use forward::set_for_peer;
 pub(crate) use read::latest;
 pub(crate) use strings::{get, set};
 pub(crate) use watch::{
-    connected, disconnected, finish_locks, give_up_on_down_peers, replied, requested, stopped, tick_loop,
+    connected, disconnected, finish_locks, give_up_on_down_peers, replied, report_slow_disk, requested,
+    stopped, tick_loop,
 };
 
 use crate::env::{Envelope, Fact, Mono};
@@ -80,6 +81,7 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         Transact::Recovered { clock, terms } => takeover::handle_recovered(node, from.node, clock, terms),
         Transact::Deposed { terms } => handle_deposed(node, from, terms),
         Transact::Resigned { terms } => deposed::handle_resigned(node, from.node, terms),
+        Transact::SlowDisk { sync_ms } => watch::record_slow_disk(node, from, sync_ms),
         Transact::Busy { ms } => extend_timeouts(node, ms.into()),
         Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
         Transact::Inquire { owner } if !is_running(node, owner) => {

@@ -81,12 +81,14 @@ pub enum Transact {
     Deposed { terms: Vec<(PartitionId, Term)> },
     /// The reply to `Deposed`: the sender will report no success for what it began in earlier terms.
     Resigned { terms: Vec<(PartitionId, Term)> },
+    /// A node whose disk is slow tells shard 0 of every member how long its syncs take, once a second.
+    SlowDisk { sync_ms: u32 },
 }
 
 impl Transact {
     /// Whether only a node with the feature [`FAILOVER`](crate::hello::FAILOVER) can read the message.
     pub(crate) fn needs_failover(&self) -> bool {
-        matches!(self, Transact::Deposed { .. } | Transact::Resigned { .. })
+        matches!(self, Transact::Deposed { .. } | Transact::Resigned { .. } | Transact::SlowDisk { .. })
     }
 }
 

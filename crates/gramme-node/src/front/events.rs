@@ -123,6 +123,7 @@ impl Node {
             self.admission().beat(self.queues_percent());
             self.ping_quiet_peers();
             self.maintain_paths();
+            transact::report_slow_disk(&self);
             transact::give_up_on_down_peers(&self);
             self.keep_time();
             transact::watch_expiry(&self);

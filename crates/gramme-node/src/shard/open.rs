@@ -134,6 +134,7 @@ impl Node {
             expiring: Default::default(),
             eviction: Default::default(),
             reach,
+            slow_disks: RefCell::default(),
             ask_clocks_at: Cell::default(),
             clock_polls: Cell::default(),
             asks_all_clocks: Cell::new(true),

@@ -37,12 +37,14 @@ impl Node {
     }
 
     /// Returns the node that should be a partition's primary: its first reachable home, or else its first reachable fallback. Skips the
-    /// nodes in `avoided`.
+    /// nodes in `avoided`, and homes whose disks are much slower than another's.
     pub(crate) fn first_reachable(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
         let live = self.0.live.borrow();
         let is_eligible =
             |node: &NodeId| !live.is_lost(*node) && !avoided.contains(node) && self.reaches(*node);
-        let home = live.reads().homes(partition).iter().copied().find(is_eligible);
+        let (homes, slow_disks) =
+            (live.reads().homes(partition).iter().copied().filter(is_eligible), self.0.slow_disks.borrow());
+        let home = homes.clone().find(|&home| !slow_disks.is_slower(home, homes.clone()));
         home.or_else(|| live.reads().fallbacks(partition).into_iter().find(is_eligible))
     }
 

@@ -12,6 +12,9 @@ pub(crate) struct DiskPulse {
     /// normal.
     usual: Duration,
     stalled: Option<(Mono, Duration)>,
+    /// The durations of the last syncs, oldest first, and when the last one ended.
+    latest: [Duration; 3],
+    ended: Mono,
 }
 
 impl DiskPulse {
@@ -24,6 +27,7 @@ impl DiskPulse {
     pub(crate) fn end(&mut self, now: Mono) {
         let Some(began) = self.began.take() else { return };
         let took = now.since(began);
+        (self.latest, self.ended) = ([self.latest[1], self.latest[2], took], now);
         if self.is_stall(took) {
             self.stalled = Some((now, took));
         }
@@ -31,16 +35,19 @@ impl DiskPulse {
         self.usual = (self.usual * 15 + counted) / 16;
     }
 
-    /// Returns the duration of the current stall, or else of the last one if it was recent. Returns zero otherwise.
+    /// Returns the duration of the current stall or of a recent one, whichever is longer. Returns zero if there is neither.
     pub(crate) fn stalls_for(&self, now: Mono) -> Duration {
+        let current = self.began.map(|began| now.since(began)).filter(|&elapsed| self.is_stall(elapsed));
+        let recent = self.stalled.filter(|(at, _)| now.since(*at) < STALL_REPORTED_FOR).map(|(_, took)| took);
+        current.max(recent).unwrap_or_default()
+    }
+
+    /// Returns how long the last three syncs have each taken at least, however usual that has become. Zero if they are not recent.
+    pub(crate) fn latency(&self, now: Mono) -> Duration {
         let elapsed = self.began.map_or(Duration::ZERO, |began| now.since(began));
-        if self.is_stall(elapsed) {
-            return elapsed;
-        }
-        match self.stalled {
-            Some((at, took)) if now.since(at) < STALL_REPORTED_FOR => took,
-            _ => Duration::ZERO,
-        }
+        let [oldest, previous, last] = self.latest;
+        let is_recent = now.since(self.ended) < LATENCY_REPORTED_FOR;
+        if is_recent { oldest.max(elapsed).min(previous).min(last) } else { Duration::ZERO }
     }
 
     /// Whether the commit in progress has stalled.
@@ -56,6 +63,7 @@ impl DiskPulse {
 const TIMES_SLOWER: u32 = 10;
 /// A sync that takes at most this long never counts as a stall.
 const STALL_MIN: Duration = Duration::from_millis(100);
+const LATENCY_REPORTED_FOR: Duration = Duration::from_secs(10);
 const STALL_REPORTED_FOR: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
@@ -84,6 +92,25 @@ mod tests {
         pulse.end(at(200_300));
         assert_eq!(pulse.stalls_for(at(201_000)), Duration::from_millis(300));
         assert_eq!(pulse.stalls_for(at(203_000)), Duration::ZERO);
+    }
+
+    #[test]
+    fn the_start_of_a_slow_sync_does_not_hide_the_previous_one() {
+        let mut pulse = with_average(2);
+        pulse.begin(at(200_000));
+        pulse.end(at(200_600));
+        pulse.begin(at(200_600));
+        assert_eq!(pulse.stalls_for(at(200_750)), Duration::from_millis(600));
+        assert_eq!(pulse.latency(at(200_750)), Duration::from_millis(2), "one slow sync is no trend");
+    }
+
+    #[test]
+    fn a_disk_stays_slow_when_that_has_become_usual() {
+        let pulse = with_average(600);
+        assert_eq!(
+            (pulse.stalls_for(at(100_000)), pulse.latency(at(100_000))),
+            (Duration::ZERO, Duration::from_millis(600))
+        );
     }
 
     #[test]

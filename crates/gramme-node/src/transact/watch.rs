@@ -1,7 +1,7 @@
 //! Enforces the timeouts of runs, rounds and locks, and reacts when a peer is lost or returns. One task per shard does all this, and sleeps
 //! while there is nothing to watch.
 
-use super::{kept, send, takeover};
+use super::{kept, send, send_local, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::REDIAL;
@@ -10,7 +10,7 @@ use crate::shard::Node;
 use crate::shard::state::{Mail, RunUpdate};
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
-use gramme_core::locks::Owner;
+use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
 use std::pin::pin;
 use std::time::Duration;
@@ -109,6 +109,29 @@ pub(crate) fn give_up_on_down_peers(node: &Node) {
     let is_busy = node.0.reach.borrow().is_busy(node.0.env.now());
     let is_down = |&peer: &NodeId| !is_busy && node.reaches(peer) && node.health(peer) == Health::Down;
     node.peers().filter(is_down).for_each(|peer| give_up_on(node, peer));
+}
+
+/// Tells all members if this node's disk is slow, so that they agree on the next primaries. Called ten times a second.
+pub(crate) fn report_slow_disk(node: &Node) {
+    let (now, latency) = (node.0.env.now(), node.0.store.sync_latency());
+    node.0.slow_disks.borrow_mut().expire(now);
+    let is_due = node.0.slow_disks.borrow().is_due(node.id(), latency, now);
+    // A member that ignored the report would keep moving the partitions back.
+    if is_due && node.peers().all(|peer| !node.reaches(peer) || node.0.env.has_failover(peer)) {
+        let sync_ms = u32::try_from(latency.as_millis()).unwrap_or(u32::MAX);
+        for member in node.peers().chain([node.id()]) {
+            send(node, Address { node: member, shard: 0 }, Transact::SlowDisk { sync_ms });
+        }
+    }
+}
+
+pub(super) fn record_slow_disk(node: &Node, from: Address, sync_ms: u32) {
+    let now = node.0.env.now();
+    node.0.slow_disks.borrow_mut().record(from.node, Duration::from_millis(sync_ms.into()), now);
+    if node.0.options.shard == 0 {
+        (1..node.0.options.shards)
+            .for_each(|shard| send_local(node, shard, from, Transact::SlowDisk { sync_ms }, now));
+    }
 }
 
 fn give_up_on(node: &Node, peer: NodeId) {

@@ -51,6 +51,7 @@ enums! {
         16 => Busy { ms },
         17 => Deposed { terms },
         18 => Resigned { terms },
+        19 => SlowDisk { sync_ms },
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Insist { 0 => No, 1 => IfFit, 2 => Always, }

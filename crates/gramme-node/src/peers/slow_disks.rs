@@ -1,0 +1,69 @@
+//! The sync latencies that nodes with slow disks have reported, this one included. A primary syncs every write, so a home whose disk is
+//! much slower than another home's is passed over. The comparison is relative: if all disks are slow, nothing moves.
+
+use crate::env::Mono;
+use gramme_core::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Callers pass in the current time.
+#[derive(Debug, Default)]
+pub(crate) struct SlowDisks {
+    reports: BTreeMap<NodeId, (Mono, Duration)>,
+}
+
+impl SlowDisks {
+    pub(crate) fn record(&mut self, node: NodeId, latency: Duration, now: Mono) {
+        self.reports.insert(node, (now, latency));
+    }
+
+    pub(crate) fn expire(&mut self, now: Mono) {
+        self.reports.retain(|_, (at, _)| now.since(*at) < VALID_FOR);
+    }
+
+    /// Whether a node with this latency must report it now.
+    pub(crate) fn is_due(&self, node: NodeId, latency: Duration, now: Mono) -> bool {
+        let is_outdated =
+            |&(at, reported): &(Mono, Duration)| now.since(at) >= INTERVAL || latency >= 2 * reported;
+        latency > REPORTED_ABOVE && self.reports.get(&node).is_none_or(is_outdated)
+    }
+
+    /// Whether one of `others` has a much faster disk than this node.
+    pub(crate) fn is_slower(&self, node: NodeId, mut others: impl Iterator<Item = NodeId>) -> bool {
+        let latency = |node| self.reports.get(&node).map_or(REPORTED_ABOVE, |(_, latency)| *latency);
+        self.reports.contains_key(&node) && others.any(|other| latency(node) >= TIMES_SLOWER * latency(other))
+    }
+}
+
+/// A node that reports nothing is assumed to have this latency.
+const REPORTED_ABOVE: Duration = Duration::from_millis(20);
+const TIMES_SLOWER: u32 = 4;
+const INTERVAL: Duration = Duration::from_secs(1);
+const VALID_FOR: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOMES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+    const SLOW: Duration = Duration::from_millis(100);
+
+    #[test]
+    fn a_slow_disk_is_passed_over_only_while_another_is_much_faster() {
+        let mut disks = SlowDisks::default();
+        disks.record(HOMES[0], SLOW, Mono(0));
+        assert_eq!(HOMES.map(|home| disks.is_slower(home, HOMES.into_iter())), [true, false, false]);
+        HOMES[1..].iter().for_each(|&home| disks.record(home, SLOW / 2, Mono(0)));
+        assert_eq!(HOMES.map(|home| disks.is_slower(home, HOMES.into_iter())), [false; 3]);
+    }
+
+    #[test]
+    fn a_report_is_repeated_before_it_expires() {
+        let mut disks = SlowDisks::default();
+        assert!(!disks.is_due(HOMES[0], REPORTED_ABOVE, Mono(0)) && disks.is_due(HOMES[0], SLOW, Mono(0)));
+        disks.record(HOMES[0], SLOW, Mono(0));
+        assert!(!disks.is_due(HOMES[0], SLOW, Mono(0)) && disks.is_due(HOMES[0], SLOW, Mono(0) + INTERVAL));
+        disks.expire(Mono(0) + VALID_FOR);
+        assert!(!disks.is_slower(HOMES[0], HOMES.into_iter()));
+    }
+}
