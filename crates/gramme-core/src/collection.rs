@@ -26,6 +26,8 @@ mod sorted;
 pub use changes::Changes;
 pub use elements::{Elements, Version, Versions, read_versions, write_versions};
 pub use expected::Expected;
+pub use history::includes;
+pub(crate) use history::set_dot;
 
 use crate::codec::BadBytes;
 use crate::counter::{self, Expiry, IncrementError};

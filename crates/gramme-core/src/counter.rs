@@ -297,6 +297,12 @@ pub fn has_runs(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
 }
 
+/// Whether a sibling has the increment with this dot, or a later one of the same coordinator.
+pub fn includes(sibling: &Sibling, increment: Dot) -> bool {
+    let is_later = |(id, run): (&Dot, &Run)| id.incarnation == increment.incarnation && run.n >= increment.n;
+    Runs::from_sibling(sibling).is_some_and(|runs| runs.all.iter().any(is_later))
+}
+
 /// Parses an integer in Redis's canonical form. Only such values can be incremented.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);

@@ -126,6 +126,13 @@ impl LockTable {
         self.lock(partition, key).is_some_and(|lock| lock.is_exclusive)
     }
 
+    /// Returns the partition of each key that an owner has locked exclusively.
+    pub fn partitions_locked_by(&self, owner: Owner) -> impl Iterator<Item = PartitionId> {
+        let keys = self.owners.get(&owner).into_iter().flat_map(|requests| &requests.keys);
+        let is_locked = move |lock: &Lock| lock.is_exclusive && lock.holders.contains(&owner);
+        keys.filter(move |name| self.locks.get(name).is_some_and(is_locked)).map(|(partition, _)| *partition)
+    }
+
     /// Returns the owners that hold or await a lock in a partition.
     pub fn owners_in(&self, partition: PartitionId) -> impl Iterator<Item = Owner> {
         let locks = self

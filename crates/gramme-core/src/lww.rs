@@ -57,13 +57,25 @@ pub struct Write<'w> {
 
 impl Write<'_> {
     /// Returns the completed sibling, and the context of what it replaces.
-    pub fn apply(mut self, operation: Operation<'_>) -> Result<(Sibling, Context), EditError> {
+    pub fn apply(self, operation: Operation<'_>) -> Result<(Sibling, Context), EditError> {
+        self.apply_as(operation, None)
+    }
+
+    /// Like [`Write::apply`]. A counter or collection records the write under `change_dot`, if there is one, so that two coordinators can
+    /// apply it and it still counts once.
+    pub fn apply_as(
+        mut self,
+        operation: Operation<'_>,
+        change_dot: Option<Dot>,
+    ) -> Result<(Sibling, Context), EditError> {
         let aligned = Aligned::new(self.stored);
         let is_hyperloglog = match (operation, &self.sibling.content) {
             (Operation::SetTtl(_), Content::Value(value)) => hyperloglog::continues(self.stored, value),
             _ => matches!(operation, Operation::AddRegisters),
         };
+        let own_dot = change_dot.map(|dot| core::mem::replace(&mut self.sibling.dot, dot));
         let replaces_all = self.update_crdts(&aligned.record, operation)?;
+        own_dot.into_iter().for_each(|dot| collection::set_dot(&mut self.sibling, dot));
         if is_hyperloglog {
             // Siblings that the client has not read must stay, because they may hold other register values.
             let sets_ttl = matches!(operation, Operation::SetTtl(_));

@@ -271,7 +271,10 @@ impl Env {
 
     /// Whether a peer can be reached, and has the feature [`FAILOVER`].
     pub(crate) fn has_failover(&self, peer: NodeId) -> bool {
-        self.runtime.peer_features(peer) & FAILOVER != 0 || self.paths().is_indirect(peer)
+        match self.runtime.peer_features(peer) {
+            0 => self.paths().had_failover(peer),
+            features => features & FAILOVER != 0,
+        }
     }
 
     /// See [`Runtime::send_to_region`].

@@ -25,6 +25,8 @@ pub(crate) struct Paths {
 pub(crate) struct Path {
     /// Whether the direct link has a connection, which may be dead.
     pub(crate) is_connected: bool,
+    /// Whether the peer had the feature that relays need when it connected.
+    pub(crate) has_failover: bool,
     relay: Option<NodeId>,
     changed_at: Option<Mono>,
     /// Whether the shard has sent probes since the peer's last reply, so that the first echo chooses the path.
@@ -53,6 +55,11 @@ impl Paths {
 
     pub(crate) fn relay(&self, peer: NodeId) -> Option<NodeId> {
         self.by_peer.get(&peer)?.relay
+    }
+
+    /// Whether a peer has the feature that relays need, although the direct link has no connection.
+    pub(crate) fn had_failover(&self, peer: NodeId) -> bool {
+        self.by_peer.get(&peer).is_some_and(|path| path.relay.is_some() || path.has_failover)
     }
 
     /// Whether a peer is reached through a relay.

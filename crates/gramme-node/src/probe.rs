@@ -249,6 +249,10 @@ pub enum Probe {
     KeptChangeSent,
     /// This shard has become the primary of some partitions.
     TookOver,
+    /// An executor has withdrawn a proposal that a door did not accept.
+    ProposalWithdrawn,
+    /// A door has lost the executor of a proposal, and commits the changes itself.
+    ProposalFinished,
     /// This shard has learned that another primary took over while it was paused or cut off.
     Deposed,
     /// The direct link to a peer is broken, and this shard has begun to send through a third node.

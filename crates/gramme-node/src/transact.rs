@@ -3,29 +3,37 @@
 //!
 //! ```text
 //! as a door        door      sends a run to its executor, and grants one claim on it at a time
+//!                  finish    finishes a proposal whose executor is lost
 //!                  strings   GET and SET, which need a round only if their key is locked
 //!                  forward   passes a SET to its primary
 //!                  regions   sends a run to the region that runs its database's commands
 //! as an executor   queue     gathers runs for the next round
 //!                  round     locks keys, runs commands, commits their changes
+//!                  committer waits for the changes, and resends them if a primary is lost
 //! as a primary     grant     grants locks, with the values under them
 //!                  read      reads these values, and checks them with other homes
+//!                  change_id gives the changes their ids
 //!                  apply     stores the changes of a commit
 //!                  fence     stores those whose locks are gone
 //!                  expire    sends the event `expired`
 //!                  evict     evicts keys for a home that is short of space
 //!                  takeover  becomes the primary of partitions, and hands them over
 //! as a member      kept      finishes the commits of an executor that is lost
+//!                  votes     decides whether a proposal is finished or withdrawn
 //!                  deposed   keeps a deposed primary from succeeding
 //!                  watch     timeouts, and peers that are lost or return
 //! ```
 
 mod apply;
+mod avoided;
+mod change_id;
+mod committer;
 mod deposed;
 mod door;
 mod evict;
 mod expire;
 mod fence;
+mod finish;
 mod forward;
 mod grant;
 mod kept;
@@ -35,6 +43,7 @@ pub(crate) mod regions;
 mod round;
 mod strings;
 mod takeover;
+mod votes;
 mod watch;
 
 pub(crate) use deposed::{fence_reply, handle_deposed};
@@ -67,6 +76,14 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         _ if names_unknown_partition(node, &message) => {}
         Transact::Run { id, queue, run } => queue::enqueue(node, from, id, queue, run, deadline),
         Transact::Claim { round, claims } => door::claim(node, from, round, claims),
+        Transact::Propose { proposal, runs } => door::propose(node, from, proposal, runs),
+        Transact::Poll { poll, owner, wanted, is_door } => {
+            votes::handle_poll(node, from, poll, owner, wanted, is_door)
+        }
+        Transact::Voted { poll, .. } => _ = deliver_to_round(node, poll, None, from, message),
+        Transact::Committed { owner, .. } if let Some(number) = finish::mailbox_number(node, owner) => {
+            deliver_to_round(node, number, None, from, message);
+        }
         Transact::Ran { id, ticket, result } => door::ran(node, from, id, ticket, result),
         Transact::Lock(lock) => {
             now_or_later(node, "grant locks", async move |node| {
@@ -74,6 +91,7 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
             });
         }
         Transact::Release { owner } => node.0.locks.release(owner),
+        Transact::Abandon { owner } => node.0.locks.abandon(owner),
         Transact::Commit(commit) => {
             now_or_later(node, "commit", async move |node| apply::apply(&node, from, commit, deadline).await);
         }
@@ -84,16 +102,14 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         Transact::SlowDisk { sync_ms } => watch::record_slow_disk(node, from, sync_ms),
         Transact::Busy { ms } => extend_timeouts(node, ms.into()),
         Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
-        Transact::Inquire { owner } if !is_running(node, owner) => {
-            _ = send(node, from, Transact::Release { owner })
-        }
+        Transact::Inquire { owner } if !is_running(node, owner) => abandon(node, from, owner),
         Transact::Inquire { .. } => {}
         Transact::Granted(gramme_wire::transact::Granted { owner, .. })
         | Transact::Blocked { owner, .. }
         | Transact::Wound { owner } => {
             // The round has ended or restarted. Its `Release` may have overtaken its `Lock` or missed this shard, so release the locks now.
             if !deliver_to_round(node, owner.round, Some(owner), from, message) {
-                send(node, from, Transact::Release { owner });
+                abandon(node, from, owner);
             }
         }
         Transact::Moved { owner, .. } | Transact::Committed { owner, .. } => {
@@ -102,11 +118,20 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
     }
 }
 
+/// Releases the locks of an attempt that has ended.
+fn abandon(node: &Node, primary: Address, owner: Owner) {
+    let has_ids = node.has_failover(primary.node);
+    send(node, primary, if has_ids { Transact::Abandon { owner } } else { Transact::Release { owner } });
+}
+
 fn names_unknown_partition(node: &Node, message: &Transact) -> bool {
     let is_unknown = |partition: PartitionId| usize::from(partition.0) >= node.0.options.layout.partitions();
     match message {
         Transact::Lock(lock) => lock.keys.iter().any(|wanted| is_unknown(wanted.partition)),
         Transact::Commit(commit) => commit.changes.iter().any(|change| is_unknown(change.partition)),
+        Transact::Propose { proposal, .. } => {
+            proposal.commit.changes.iter().any(|change| is_unknown(change.partition))
+        }
         _ => false,
     }
 }
@@ -141,12 +166,17 @@ fn send_to_partition(
     node: &Node,
     to: NodeId,
     partition: PartitionId,
-    message: Transact,
+    mut message: Transact,
     deadline: Mono,
 ) -> bool {
     if to == node.id() {
         send_local(node, shard_of(node, partition), node.address(), message, deadline);
         return true;
+    }
+    if let Transact::Commit(commit) = &mut message
+        && !node.has_failover(to)
+    {
+        change_id::strip(&mut commit.changes);
     }
     let request = PeerRequest::Transact { shard: node.address().shard, message: Box::new(message) };
     node.0.routes.send_once(to, partition, request, deadline)

@@ -10,9 +10,11 @@
 //! Each message is one-way, from shard to shard, and may be lost, duplicated or reordered. Shards of the same process use the same
 //! messages.
 
+mod proposal;
 mod receipt;
 mod run;
 
+pub use proposal::{Proposal, Vote, Voter};
 pub use receipt::Receipt;
 pub use run::{Command, End, Ran, Run, Taken, Watched};
 
@@ -83,12 +85,40 @@ pub enum Transact {
     Resigned { terms: Vec<(PartitionId, Term)> },
     /// A node whose disk is slow tells shard 0 of every member how long its syncs take, once a second.
     SlowDisk { sync_ms: u32 },
+    /// Like `Release`, from an executor that no longer knows whether the round has sent its changes to another primary.
+    Abandon { owner: Owner },
+    /// Like `Claim`, for runs that have been executed. It carries all that the door needs to finish the commit without the executor.
+    Propose { proposal: Arc<Proposal>, runs: Vec<(Claim, Ran)> },
+    /// A door that wants to finish a proposal, or an executor that wants to withdraw it, asks for a vote.
+    Poll {
+        /// The number to which the reply goes.
+        poll: u64,
+        owner: Owner,
+        wanted: Vote,
+        /// Whether the receiver votes as a door.
+        is_door: bool,
+    },
+    /// The reply to `Poll`. `memory_ms` says for how far back the sender remembers all its votes.
+    Voted { poll: u64, vote: Vote, memory_ms: u64 },
 }
 
 impl Transact {
     /// Whether only a node with the feature [`FAILOVER`](crate::hello::FAILOVER) can read the message.
     pub(crate) fn needs_failover(&self) -> bool {
-        matches!(self, Transact::Deposed { .. } | Transact::Resigned { .. } | Transact::SlowDisk { .. })
+        match self {
+            Transact::Granted(granted) => {
+                granted.grants.iter().flat_map(|(_, grant)| grant).any(|grant| grant.id.is_some())
+            }
+            Transact::Commit(commit) => commit.changes.iter().any(|change| change.id.is_some()),
+            Transact::Deposed { .. }
+            | Transact::Resigned { .. }
+            | Transact::SlowDisk { .. }
+            | Transact::Abandon { .. }
+            | Transact::Propose { .. }
+            | Transact::Poll { .. }
+            | Transact::Voted { .. } => true,
+            _ => false,
+        }
     }
 }
 
@@ -175,6 +205,20 @@ pub struct Grant {
     pub clock: Clock,
     /// The changes that the primary would refuse, and why.
     pub refusal: Option<Box<(Refused, Reason)>>,
+    /// The id of the round's change to this key, should it make one.
+    pub id: Option<ChangeId>,
+}
+
+/// Makes a change idempotent: every primary that stores it on the same base produces the same increments and elements, so two copies merge
+/// into one (`docs/commands.md#resent-changes`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangeId {
+    /// The dot under which a counter or collection records the change. Records never have it in their clocks.
+    pub dot: gramme_core::Dot,
+    /// The low half of the request id of the key's latest write, which stays the same if that write is resent; 0 if there is none.
+    pub base: u64,
+    /// Whether all homes had seen that write, so that the change may compact the key's metadata.
+    pub may_compact: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +257,8 @@ pub struct Change {
     pub primary: Address,
     /// Whether the change belongs to a transaction over several keys, which other nodes finish if its executor is lost.
     pub is_kept: bool,
+    /// The id from the key's `Grant`.
+    pub id: Option<ChangeId>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -81,7 +81,15 @@ impl Executor {
 
 fn grant(value: Option<Sibling>) -> Grant {
     let tag = value.as_ref().map(|_| TAG);
-    Grant { read: Read::Value, value, changes: Bytes::new(), tag, clock: Clock::new(), refusal: None }
+    Grant {
+        read: Read::Value,
+        value,
+        changes: Bytes::new(),
+        tag,
+        clock: Clock::new(),
+        refusal: None,
+        id: None,
+    }
 }
 
 fn key(name: &str) -> Key {

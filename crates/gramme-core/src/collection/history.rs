@@ -57,6 +57,21 @@ impl History {
     }
 }
 
+/// Whether a sibling has seen the write of a collection that has this dot.
+pub fn includes(sibling: &Sibling, write: Dot) -> bool {
+    History::from_sibling(sibling).writes.covers(write)
+}
+
+/// Gives a new sibling its final dot, after its write has been applied under another one.
+pub(crate) fn set_dot(sibling: &mut Sibling, dot: Dot) {
+    if sibling.meta(NAME).is_some() {
+        let mut history = History::from_sibling(sibling);
+        history.add_write(dot);
+        history.store_in(sibling);
+    }
+    sibling.dot = dot;
+}
+
 /// The name of the metadata entry that holds the history. It is not a valid HTTP header name, and clients never see it.
 pub(super) const NAME: &[u8] = b"\0seen";
 const VERSION: u8 = 1;

@@ -103,8 +103,10 @@ fn handle_unreachable(node: &Node, relay: NodeId, peer: NodeId) {
 pub(super) fn connected(node: &Node, peer: NodeId) {
     // The peer may be a new process, which knows nothing of the requests in flight.
     give_up(node, peer);
+    let has_failover = node.0.env.has_failover(peer);
     let mut paths = node.0.env.paths();
     paths.to(peer).is_connected = true;
+    paths.to(peer).has_failover = has_failover;
     paths.to(peer).switch(None, node.0.env.now());
     drop(paths);
     node.peer_up(peer);

@@ -70,6 +70,9 @@ fn transact_bytes(message: &Transact) -> Option<usize> {
             sizes.sum::<usize>() + granted.grants.len() * KEY_BYTES
         }
         Transact::Commit(commit) => commit_bytes(commit),
+        Transact::Propose { proposal, runs } => {
+            commit_bytes(&proposal.commit) + runs.iter().map(|(_, ran)| reply_bytes(ran)).sum::<usize>()
+        }
         Transact::Committed { results, .. } => results.len() * KEY_BYTES,
         // These are repeated anyway, or would be out of date.
         Transact::Recover(_)

@@ -22,6 +22,7 @@ use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
 use gramme_core::{counter, lww};
 use gramme_storage::EngineError;
+use gramme_wire::transact::ChangeId;
 use gramme_wire::{Expect, Op, Put, Reason};
 use std::rc::Rc;
 
@@ -52,6 +53,15 @@ pub(crate) struct Decided {
     pub(crate) now_ms: u64,
     /// Whether the record has the write already.
     pub(crate) is_stored: bool,
+    pub(crate) id: Option<ChangeId>,
+    /// Whether the write has passed the fence, so another primary may have stored it too.
+    pub(crate) is_fenced: bool,
+}
+
+impl Decided {
+    pub(crate) fn new(stamp: Stamp, now_ms: u64) -> Decided {
+        Decided { stamp, now_ms, is_stored: false, id: None, is_fenced: false }
+    }
 }
 
 impl Replica {
@@ -108,7 +118,11 @@ impl Replica {
             // The homes may have increments that this fallback lacks.
             return Err(Reason::Unavailable);
         }
-        let seen = put.context.as_ref().filter(|_| needs_latest(&put.op, local.record(), now_ms));
+        let (id, is_fenced) = decided.map_or((None, false), |decided| (decided.id, decided.is_fenced));
+        let seen = put
+            .context
+            .as_ref()
+            .filter(|_| is_fenced && id.is_some() || needs_latest(&put.op, local.record(), now_ms));
         if seen.is_some_and(|seen| !self.knows(local.record(), seen)) {
             return Err(Reason::Stale);
         }
@@ -116,11 +130,18 @@ impl Replica {
         let frontier = self.reclaim.frontier();
         let is_timed = self.env.level() >= LIFETIMES_FROM || lww::has_timed_formats(local.record());
         let timed = is_timed.then_some(Horizon { frontier: &frontier, dot: self.next_dot() });
+        let id = id.filter(|_| matches!(put.op, Op::Add { .. } | Op::Edit { .. }));
+        // Every primary that stores a change must make the same choice.
+        let runs = match id {
+            Some(id) if is_fenced || !id.may_compact => id.may_compact.then_some(counter::RUNS_KEPT),
+            _ => self.runs_kept(local.record()),
+        };
         let write = PendingWrite {
             put,
             stored: local.record(),
             settings,
-            retention: Retention { runs: self.runs_kept(local.record()), timed },
+            retention: Retention { runs, timed },
+            change_dot: id.map(|id| id.dot),
             stamp,
             now_ms,
             sibling: self.sibling(put, settings, put.op.kept_stamp().unwrap_or(stamp)),

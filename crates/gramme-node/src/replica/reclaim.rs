@@ -151,9 +151,12 @@ impl Replica {
     /// Returns how many runs a counter may keep. `None` means no limit for now, for example because other homes may not have seen all
     /// writes of the record.
     pub(super) fn runs_kept(&self, record: &Record) -> Option<usize> {
-        let frontier = self.reclaim.frontier.borrow();
-        let is_settled = matches!(record.siblings(), [sibling] if frontier.covers(sibling.dot));
-        (is_settled && !self.must_keep_all()).then_some(RUNS_KEPT)
+        matches!(record.siblings(), [sibling] if self.may_compact(sibling.dot)).then_some(RUNS_KEPT)
+    }
+
+    /// Whether a write may compact the metadata of a record whose only sibling has this dot.
+    pub(crate) fn may_compact(&self, dot: gramme_core::Dot) -> bool {
+        self.reclaim.covers(dot) && !self.must_keep_all()
     }
 
     /// Whether this home must keep everything for now: a pull session reads from it, or its copy is incomplete.

@@ -103,7 +103,7 @@ impl Node {
         let detector = Rc::new(RefCell::new(Detector::new(peers)));
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
         let fast_path = FastPath::new(options.shard, env.random());
-        let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random()));
+        let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random(), env.now()));
         let reach = RefCell::new(Reach::new(env.now()));
         let pulse = RefCell::new(Pulse::new(env.now()));
         Ok(Node(Rc::new(Inner {

@@ -22,6 +22,11 @@ impl Node {
             || self.0.detector.borrow().is_connected(node) && !self.0.reach.borrow().is_silent(node)
     }
 
+    /// Whether a node is this one, or a reachable peer of release 0.3.0 or later.
+    pub(crate) fn has_failover(&self, node: NodeId) -> bool {
+        node == self.id() || self.0.env.has_failover(node)
+    }
+
     /// Checks whether a peer that this shard has been waiting for still replies.
     pub(crate) fn probe(&self, peer: NodeId) {
         if peer != self.id() && self.reaches(peer) && self.0.reach.borrow_mut().probe(peer) {

@@ -18,6 +18,7 @@ mod repairs;
 mod ring_change;
 mod rounds;
 mod transfers;
+mod votes;
 
 pub(crate) use audits::Audits;
 pub(crate) use buckets::{bucket_row, decode_bucket};
@@ -35,5 +36,5 @@ pub(crate) use regions::{Missed, PartitionLink, PendingCall, Postponed, RegionLi
 pub(crate) use repairs::Repairs;
 pub(crate) use ring_change::RingChange;
 pub use rounds::Guard;
-pub(crate) use rounds::{ClaimState, Job, Mail, Mailbox, QueueName, Rounds, RunUpdate, Submitted};
+pub(crate) use rounds::{Accepted, ClaimState, Job, Mail, Mailbox, QueueName, Rounds, RunUpdate, Submitted};
 pub(crate) use transfers::Transfers;

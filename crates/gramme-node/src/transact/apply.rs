@@ -3,7 +3,7 @@
 //! A change that has lost its lock, or is resent, must pass the [`fence`] first.
 
 use super::fence::fence;
-use super::{kept, send, send_local, split_by_shard};
+use super::{change_id, kept, send, send_local, split_by_shard};
 use crate::coordinate::{self, BatchBuilder, Origin, PendingWrite, WriteBatch};
 use crate::env::Mono;
 use crate::replica::Decided;
@@ -34,8 +34,14 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     let mut started = Vec::with_capacity(singles.len());
     for &(partition, change) in &singles {
         let (holds_lock, is_trusted) = lock_state(node, partition, change, &commit);
-        let begun =
-            if is_trusted { Some(begin(node, partition, &change.put, &commit, false).await) } else { None };
+        let begun = if is_trusted {
+            Some(begin(node, partition, &change.put, decided(&commit, change)).await)
+        } else {
+            None
+        };
+        if holds_lock && !matches!(begun, Some(Ok(_))) {
+            locks.start_series(partition);
+        }
         started.push((partition, holds_lock, begun));
     }
     let is_fenced_under_lock = started.iter().any(|(_, holds_lock, begun)| *holds_lock && begun.is_none());
@@ -64,7 +70,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     if commit.is_last && is_fenced_under_lock {
         locks.release(owner);
     }
-    if !results.is_empty() && from == owner.executor {
+    if !results.is_empty() {
         send(node, from, Transact::Committed { owner, results });
     }
 }
@@ -77,10 +83,9 @@ fn store_batches<'c>(
 ) -> (Vec<WriteBatch>, Vec<(PartitionId, &'c Change)>) {
     let mut singles: Vec<_> = changes.iter().map(|change| (change.partition, &**change)).collect();
     let Some(mut builder) = BatchBuilder::new(node, changes.len()) else { return (Vec::new(), singles) };
-    let decided = Decided { stamp: commit.stamp, now_ms: commit.now_ms, is_stored: false };
     singles.retain(|&(partition, change)| {
         let (_, is_trusted) = lock_state(node, partition, change, commit);
-        !(is_trusted && builder.add(partition, &change.put, decided))
+        !(is_trusted && builder.add(partition, &change.put, decided(commit, change)))
     });
     (builder.send(), singles)
 }
@@ -90,7 +95,10 @@ fn lock_state(node: &Node, partition: PartitionId, change: &Change, commit: &Com
     let locks = &node.0.locks;
     let holds_lock = locks.table.borrow().holds(partition, &change.put.key, commit.owner);
     let is_certain = locks.tenures.borrow().get(&commit.owner).is_some_and(|tenure| !tenure.is_doubtful);
-    (holds_lock, holds_lock && is_certain)
+    (
+        holds_lock,
+        holds_lock && is_certain && change.id.is_none_or(|id| change_id::is_current(node, partition, id)),
+    )
 }
 
 /// Returns the changes that this shard must store. If this is the original commit, also keeps a copy of the changes that belong to
@@ -107,15 +115,19 @@ fn own_changes(node: &Node, from: Address, commit: &mut Commit, deadline: Mono) 
     std::mem::take(&mut commit.changes)
 }
 
-/// Appends a change, and sends it to the other homes. If `is_stored`, the record already has the change, and is only sent.
+pub(super) fn decided(commit: &Commit, change: &Change) -> Decided {
+    Decided { id: change.id, ..Decided::new(commit.stamp, commit.now_ms) }
+}
+
+/// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent.
 pub(super) async fn begin<'n>(
     node: &'n Node,
     partition: PartitionId,
     put: &Put,
-    commit: &Commit,
-    is_stored: bool,
+    decided: Decided,
 ) -> Result<PendingWrite<'n>, Failure> {
-    let decided = Decided { stamp: commit.stamp, now_ms: commit.now_ms, is_stored };
+    let is_locked = node.0.locks.table.borrow().is_locked_exclusively(partition, &put.key);
+    assert!(is_locked, "a change is stored only under its key's lock");
     let own = node.home(partition).and_then(|home| node.0.store.cached(&home.row(&put.key)));
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = own.iter().filter(|_| replaces).flat_map(|own| own.large_collections());

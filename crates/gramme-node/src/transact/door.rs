@@ -1,21 +1,21 @@
 //! The door's side of a run: sends it to an executor, and ensures that it commits at most once.
 //!
 //! An executor needs the door's claim to commit a run, and the door grants one claim at a time. While no executor holds the claim, the door
-//! may resend the run elsewhere, or report `not_applied`. If the door loses the executor that holds the claim, the run may have been
-//! applied.
+//! may resend the run elsewhere, or report `not_applied`. A remote executor requests the claim with a proposal, which the door
+//! [finishes](super::finish) if it loses the executor.
 
-use super::{announce_work, regions, send, send_to_partition};
+use super::{announce_work, finish, regions, send, send_to_partition};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::Node;
-use crate::shard::state::{Guard, RunUpdate, Submitted};
+use crate::shard::state::{Accepted, Guard, RunUpdate, Submitted};
 use gramme_commands::round::{Route, route};
 use gramme_core::limits::{
     COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
 };
 use gramme_core::locks::Address;
-use gramme_core::{Key, NodeId, PartitionId};
-use gramme_wire::transact::{Claim, End, Ran, Run, Transact};
+use gramme_core::{Key, NodeId, Outcome, PartitionId};
+use gramme_wire::transact::{Claim, End, Proposal, Ran, Run, Transact, Vote};
 use gramme_wire::{Failure, Reason};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -65,6 +65,7 @@ pub(super) async fn submit_here(
         deadline: deadline + Duration::from_millis(COMMIT_WAIT_MS),
         arrival,
         claim: None,
+        accepted: None,
         guard,
         update: None,
         waker: None,
@@ -199,6 +200,30 @@ pub(super) fn claim(node: &Node, from: Address, round: u64, claims: Vec<Claim>) 
     send(node, from, Transact::Claimed { round, tickets });
 }
 
+/// Handles a request for claims that comes with a proposal. The door accepts the proposal if it can grant all of them.
+pub(super) fn propose(node: &Node, from: Address, proposal: Arc<Proposal>, runs: Vec<(Claim, Ran)>) {
+    let (owner, now, rounds) = (proposal.commit.owner, node.0.env.now(), &node.0.rounds);
+    // This is a duplicate, or a poll has overtaken it and aborted the proposal.
+    if rounds.votes.borrow().knows(owner) {
+        return;
+    }
+    let mut tickets = Vec::with_capacity(runs.len());
+    for (claim, ran) in runs {
+        let (id, ticket) = (claim.id, claim.ticket);
+        let is_granted = grant_claim(node, from, claim);
+        if let Some(submitted) = rounds.submitted.borrow_mut().get_mut(&id).filter(|_| is_granted) {
+            submitted.accepted = Some(Accepted { proposal: proposal.clone(), ran, at: now });
+        }
+        tickets.push((ticket, is_granted));
+    }
+    if tickets.iter().any(|(_, is_granted)| !is_granted) {
+        rounds.votes.borrow_mut().cast(owner, Vote::Abort, true, now);
+    } else {
+        rounds.votes.borrow_mut().accept(owner, now);
+    }
+    send(node, from, Transact::Claimed { round: owner.round, tickets });
+}
+
 fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {
     let Some(arrival) = node.0.rounds.submitted.borrow().get(&id).map(|submitted| submitted.arrival) else {
         return false;
@@ -228,11 +253,20 @@ pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Resu
     if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {
         return;
     }
-    if result.as_ref().is_err_and(|failure| failure.outcome == gramme_core::Outcome::NotApplied) {
-        submitted.claim = None;
-        submitted.guard.iter().for_each(|guard| guard(None));
+    if let Some(accepted) = &submitted.accepted {
+        let is_finishing = finish::mailbox_number(node, accepted.proposal.commit.owner).is_some();
+        // An executor that has failed has left the proposal to its doors, or has returned from a pause.
+        let is_left_to_door = match &result {
+            Ok(ran) => is_finishing && ran.replies != accepted.ran.replies,
+            Err(failure) => {
+                failure.outcome == Outcome::MaybeApplied && (is_finishing || failure.reason == Reason::Locked)
+            }
+        };
+        if is_left_to_door && finish::start(node, submitted) {
+            return;
+        }
     }
-    submitted.notify(RunUpdate::Ran(result));
+    submitted.conclude(result);
 }
 
 /// The name of the queue that all doors share under high contention.

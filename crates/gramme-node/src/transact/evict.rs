@@ -94,7 +94,7 @@ async fn write(
     work_ms: u64,
     locks: impl Sized,
 ) -> Result<(), Reason> {
-    let decided = Decided { stamp: node.next_stamp(), now_ms: node.0.env.time_ms(), is_stored: false };
+    let decided = Decided::new(node.next_stamp(), node.0.env.time_ms());
     let mut batches = Vec::new();
     if let Some(mut builder) = BatchBuilder::new(node, puts.len()) {
         puts.retain(|put| !builder.add(partition, put, decided));

@@ -1,16 +1,20 @@
 //! The fence for a change that has lost its lock, or is resent. The primary locks the key again and reads all reachable homes. It stores
 //! the change only if the key has no write that the round did not see.
 
-use super::apply::begin;
-use super::kept;
+mod compare;
+
+use super::apply::{begin, decided};
 use super::takeover::{self, Role};
 use super::watch::TICK;
+use super::{change_id, kept};
 use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
+use crate::replica::Decided;
 use crate::shard::Node;
-use gramme_core::{Context, Key, Outcome, PartitionId, Record, Sibling, Stamp};
-use gramme_wire::transact::{Change, Commit, Insist};
+use compare::{Comparison, commutes, compare};
+use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
+use gramme_wire::transact::{Change, ChangeId, Commit, Insist};
 use gramme_wire::{Failure, Op, Reason};
 use std::time::Duration;
 
@@ -27,6 +31,7 @@ pub(super) async fn fence<'n>(
     let (key, refuse, fences) = (&change.put.key, Failure::not_applied, &node.0.rounds.fences);
     let too_late = || refuse(Reason::Unavailable);
     let place = fences.enqueue(key, commit.stamp);
+    let _pinned = holds_lock.then(|| node.0.locks.pin(commit.owner));
     if !holds_lock {
         become_primary(node, partition, commit.again.unwrap_or(Insist::No), deadline)
             .await
@@ -42,27 +47,42 @@ pub(super) async fn fence<'n>(
         place.keep_lock(locking.await.ok_or_else(too_late)?);
     }
     let record = read_all_homes(node, partition, key, deadline).await?;
-    let mut put = change.put.clone();
-    let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
-    // A later blind SET leaves no trace of an earlier one. Whether that was stored makes no difference: it counts as stored just before.
-    let hides_change = |sibling: &Sibling| {
-        sibling.request.is_blind_set() && sibling.stamp > commit.stamp && !read.covers(sibling.dot)
-    };
-    let is_stored = record.sibling_of(put.request).is_some()
-        || record.spent().iter().any(|spent| spent.request == put.request)
-        || put.request.is_blind_set() && record.last_written().is_some_and(hides_change);
-    if is_stored {
-        return begin(node, partition, &put, commit, true).await;
+    let has_lost_lock = holds_lock && !node.0.locks.has(commit.owner);
+    if has_lost_lock || node.0.locks.is_deposed(partition) {
+        return Err(refuse(Reason::Locked));
     }
-    let mut seen = place.earlier_writes(&read);
-    seen.join(&read);
-    if !record.siblings().iter().all(|sibling| seen.covers(sibling.dot)) {
+    let (mut put, mut decided) = (change.put.clone(), Decided { is_fenced: true, ..decided(commit, change) });
+    coordinate::can_reach_w(node, partition, put.w.unwrap_or_else(|| node.settings(key.bucket()).w))
+        .map_err(refuse)?;
+    let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
+    let home = node.home(partition);
+    let has_seen = |dot| home.as_ref().is_some_and(|home| home.seen().has(dot));
+    let Comparison { is_stored, has_base, is_outdated, seen } =
+        compare(&record, change, commit.stamp, place.earlier_writes(&read), has_seen);
+    // The outcome is `maybe_applied`: the writes that the round did not see may have been built on this very change.
+    let conflict = || {
         place.refused();
-        // Report `maybe_applied`: the writes that the round did not see may have been built on this very change.
-        return Err(Failure::maybe_applied(Reason::Unexpected));
+        Failure::maybe_applied(Reason::Unexpected)
+    };
+    if is_stored {
+        return if is_outdated {
+            Err(conflict())
+        } else {
+            begin(node, partition, &put, Decided { is_stored, ..decided }).await
+        };
     }
     if node.0.env.now() >= deadline {
         return Err(too_late());
+    }
+    // An id implies all earlier changes of its series.
+    decided.id = change
+        .id
+        .filter(|_| has_base)
+        .map(|id| ChangeId { may_compact: id.may_compact && !is_outdated, ..id });
+    let completes_transaction = change.is_kept && decided.id.is_some() && commutes(&put.op);
+    let may_count_twice = change.id.is_some() && !has_base && !change_id::may_repeat(node, change);
+    if is_outdated && !completes_transaction || may_count_twice {
+        return Err(conflict());
     }
     // The round may have seen writes that only the lost primary has. A change that builds on the value must not replace them.
     let replaces_value = matches!(put.op, Op::Set(_) | Op::Delete { collection: None });
@@ -71,8 +91,13 @@ pub(super) async fn fence<'n>(
     if !matches!(put.op, Op::AddRegisters(_)) {
         put.context = Some(Context { clock, ..Context::blind() });
     }
-    let begun = begin(node, partition, &put, commit, false).await?;
-    if let Some(home) = node.home(partition)
+    let begun = begin(node, partition, &put, decided).await?;
+    if is_outdated {
+        // The transaction is whole, but its replies may be wrong.
+        _ = begun.finish().await;
+        return Err(conflict());
+    }
+    if let Some(home) = &home
         && let Ok(stored) = node.0.store.latest(&home.row(key)).await
     {
         place.passed(read, Context::clock_of(stored.record()));

@@ -4,7 +4,7 @@
 //! changes; if none received the commit, nothing was stored. So there is no commit log and no second sync. To give these nodes time, the
 //! primaries hold the lost executor's locks a moment longer. The nodes that take over its partitions wait just as long.
 
-use super::send_to_partition;
+use super::{change_id, send_to_partition};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -26,30 +26,31 @@ pub(super) fn keep(node: &Node, commit: &Commit) {
     }
 }
 
-/// Sends the kept changes of a lost executor to their primaries. An increment whose primary was the executor itself is held back until that
-/// process is known to have exited. If the process still had the increment, it would count twice.
+/// Sends the kept changes of a lost executor to their primaries. Holds back those that would count twice.
 pub(super) fn finish(node: &Node, lost: NodeId) {
     expire(node, node.0.env.now());
-    let (mut due, has_stopped) = (Vec::new(), |peer| node.0.reach.borrow().has_stopped(peer));
+    let mut due = Vec::new();
     for (_, (_, commit)) in
         node.0.rounds.kept.borrow_mut().iter_mut().filter(|((executor, _), _)| executor.node == lost)
     {
-        let is_safe = |change: &mut Arc<Change>| {
-            let primary = change.primary.node;
-            change.put.op.is_repeatable() || has_stopped(primary) || primary != lost && node.reaches(primary)
-        };
-        let changes: Vec<_> = commit.changes.extract_if(.., is_safe).collect();
-        due.extend(changes.into_iter().map(|change| Commit { changes: vec![change], ..*commit }));
+        for change in std::mem::take(&mut commit.changes) {
+            let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
+            let next = || {
+                node.first_reachable(change.partition, &[lost])
+                    .filter(|&next| change_id::may_resend(node, &change, next))
+            };
+            match first.or_else(next) {
+                Some(primary) => {
+                    due.push((primary, change.partition, Commit { changes: vec![change], ..*commit }))
+                }
+                None => commit.changes.push(change),
+            }
+        }
     }
     let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
-    for commit in due {
-        let change = &commit.changes[0];
-        let partition = node.partition_of(&change.put.key);
-        let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
-        if let Some(primary) = first.or_else(|| node.first_reachable(partition, &[lost])) {
-            node.0.env.probe(Probe::KeptChangeSent);
-            send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
-        }
+    for (primary, partition, commit) in due {
+        node.0.env.probe(Probe::KeptChangeSent);
+        send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
     }
 }
 
@@ -59,8 +60,14 @@ pub(super) fn expire(node: &Node, now: Mono) {
     if !kept.is_empty() {
         // Check the system clock too: the monotonic clock may stop while a virtual machine is paused.
         let time_ms = node.0.env.time_ms();
-        kept.retain(|_, (at, commit)| {
-            now.since(*at) < RETENTION && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
+        kept.retain(|(executor, _), (at, commit)| {
+            // The executor may have died since, without anything here waiting for it.
+            let is_in_doubt = || node.0.detector.borrow().quiet_for(executor.node, now) >= RETENTION / 2;
+            let is_old = now.since(*at) >= RETENTION;
+            if is_old && is_in_doubt() {
+                node.probe(executor.node);
+            }
+            (!is_old || is_in_doubt()) && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
         });
     }
 }

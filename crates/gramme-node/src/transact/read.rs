@@ -5,6 +5,7 @@
 //! one message for all keys, and the home replies from memory. An executor that is a home includes its dots in its lock request. A full get
 //! is needed only for keys that this check does not confirm.
 
+use super::change_id;
 use crate::coordinate;
 use crate::request::Health;
 use crate::shard::Node;
@@ -152,6 +153,7 @@ pub(super) async fn read(
     quorum_check: &QuorumCheck,
 ) -> Vec<(Key, ReadResult)> {
     let now_ms = node.reading_ms();
+    let gives_ids = lock.exclusive && node.has_failover(lock.owner.executor.node);
     let is_up = |member: &NodeId| node.health(*member) == Health::Up;
     let has_n_up = lock.exclusive && {
         let live = node.live();
@@ -165,6 +167,9 @@ pub(super) async fn read(
         }
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
+        }
+        if gives_ids && wanted.read != Read::Nothing {
+            grant.id = change_id::assign(node, *partition, &wanted.key, &grant);
         }
         (grant, if batch > 0 && node.settings(wanted.key.bucket()).buffered { 0 } else { batch })
     };
@@ -322,7 +327,15 @@ pub(super) fn grant_from_record(record: &Record, read: Read, now_ms: u64) -> Gra
         }
     }
     let tag = (!record.siblings().is_empty()).then(|| record.tag());
-    Grant { read, value, changes: Bytes::new(), tag, clock: Context::clock_of(record), refusal: None }
+    Grant {
+        read,
+        value,
+        changes: Bytes::new(),
+        tag,
+        clock: Context::clock_of(record),
+        refusal: None,
+        id: None,
+    }
 }
 
 /// Like [`grant_from_record`], without decoding the record. Returns `None` unless it is an intact string with a short clock.
@@ -340,6 +353,7 @@ fn grant_from_string(encoded: &Bytes, read: Read, now_ms: u64) -> Option<Grant> 
         tag: Some(tag_of([peek.dot])),
         clock: peek.clock(),
         refusal: None,
+        id: None,
     })
 }
 

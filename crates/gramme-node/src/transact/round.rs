@@ -8,9 +8,11 @@ mod claim;
 mod commit;
 mod execute;
 mod lock;
+mod propose;
 mod reply;
 mod thread;
 
+use super::avoided::Avoided;
 use super::{queue, send};
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -19,13 +21,15 @@ use crate::shard::Node;
 use crate::shard::state::{Job, Mail, Mailbox, QueueName};
 use gramme_commands::round::{Executed, Finished, Locks, Outcome};
 use gramme_core::locks::{Address, Owner};
-use gramme_core::{Key, NodeId, Stamp};
+use gramme_core::{Key, Stamp};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Read, Transact};
+use gramme_wire::transact::{Proposal, Read, Transact};
 use gramme_wire::{Failure, Reason};
 use lock::Request;
+use propose::Decision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) struct Round {
@@ -38,7 +42,7 @@ pub(super) struct Round {
     placement: Placement,
     began: Mono,
     /// The nodes that cannot take this attempt's writes.
-    avoided: Vec<NodeId>,
+    avoided: Avoided,
     attempt: Attempt,
 }
 
@@ -66,6 +70,10 @@ struct Attempt {
     now_ms: u64,
     value_bytes: usize,
     is_wounded: bool,
+    /// Whether the changes and replies are too large for a proposal, so that all doors get plain claims.
+    skips_proposal: bool,
+    /// What the doors have been shown, and when.
+    proposal: Option<(Arc<Proposal>, Mono)>,
 }
 
 /// Why an attempt has ended without a commit.
@@ -80,11 +88,9 @@ enum Abort {
 
 impl Round {
     pub(super) fn new(node: &Node, jobs: Vec<Job>, queue: Option<QueueName>, age: Stamp) -> Round {
-        let owner = Owner { age, executor: node.address(), round: node.0.rounds.next_number(), attempt: 0 };
-        let mailbox = Rc::<Mailbox>::default();
-        node.0.rounds.mailboxes.borrow_mut().insert(owner.round, mailbox.clone());
-        node.0.rounds.keep_ticking();
-        let (placement, avoided, attempt) = (Placement::Shard, Vec::new(), Attempt::default());
+        let (round, mailbox) = node.0.rounds.open_mailbox();
+        let owner = Owner { age, executor: node.address(), round, attempt: 0 };
+        let (placement, avoided, attempt) = (Placement::Shard, Avoided::default(), Attempt::default());
         let began = node.0.env.now();
         Round { node: node.clone(), owner, mailbox, jobs, queue, placement, began, avoided, attempt }
     }
@@ -99,11 +105,16 @@ impl Round {
         };
         while self.drop_overdue_jobs() {
             match self.prepare().await {
-                Ok((executed, now_ms)) => {
+                Ok((mut executed, now_ms)) => {
                     if let Some((None, ..)) = self.queue {
                         node.0.rounds.contention.note(self.owner.attempt > 0, node.0.env.now());
                     }
-                    return self.commit(executed, now_ms).await;
+                    let plan = self.plan(&mut executed, now_ms);
+                    match self.propose(&executed, &plan).await {
+                        Decision::Commit => return self.commit(executed, plan).await,
+                        Decision::Restart => self.restart(),
+                        Decision::InDoubt => return self.leave_to_doors(),
+                    }
                 }
                 Err(Abort::Retry) => self.restart(),
                 Err(Abort::TooLarge) => {
@@ -292,7 +303,7 @@ impl Round {
         self.release();
         // Forget the avoided nodes. Otherwise this round would keep forcing the next homes to take over, while other rounds force the
         // partitions back to the first home.
-        self.avoided.clear();
+        self.avoided = Avoided::default();
         self.attempt = Attempt::default();
         self.owner.attempt += 1;
         self.mailbox.attempt.set(self.owner.attempt);

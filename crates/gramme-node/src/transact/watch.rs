@@ -1,13 +1,13 @@
 //! Enforces the timeouts of runs, rounds and locks, and reacts when a peer is lost or returns. One task per shard does all this, and sleeps
 //! while there is nothing to watch.
 
-use super::{kept, send, send_local, takeover};
+use super::{finish, kept, send, send_local, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::REDIAL;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::shard::state::{Mail, RunUpdate};
+use crate::shard::state::{Mail, RunUpdate, Submitted};
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::locks::{Address, Owner};
@@ -70,10 +70,20 @@ fn watch_runs(node: &Node, now: Mono) {
         if now >= submitted.deadline {
             submitted.notify(RunUpdate::TimedOut);
         } else if !node.reaches(submitted.executor) {
-            submitted.notify(RunUpdate::Lost);
+            lose_executor(node, submitted);
+        } else if submitted.accepted.as_ref().is_some_and(|accepted| now.since(accepted.at) >= FINISH_AFTER)
+            && !node.0.reach.borrow().is_busy(now)
+        {
+            finish::start(node, submitted);
         } else if waited >= RESEND_AFTER && is_remote && submitted.is_small && submitted.claim.is_none() {
             submitted.notify(RunUpdate::Overdue);
         }
+    }
+}
+
+fn lose_executor(node: &Node, run: &mut Submitted) {
+    if !finish::start(node, run) {
+        run.notify(RunUpdate::Lost);
     }
 }
 
@@ -88,14 +98,14 @@ fn watch_locks(node: &Node, now: Mono) {
         if !node.reaches(owner.executor.node) {
             tenure.ends_at = tenure.ends_at.min(now + ORPHAN_GRACE);
         }
-        if now >= tenure.ends_at {
+        if now >= tenure.ends_at && !tenure.is_pinned() {
             ended.push(*owner);
         } else if now.since(tenure.heard_at) >= INQUIRE_AFTER && tenure.ends_at > now + ORPHAN_GRACE {
             tenure.heard_at = now;
             old.push(*owner);
         }
     }
-    ended.into_iter().for_each(|owner| node.0.locks.release(owner));
+    ended.into_iter().for_each(|owner| node.0.locks.abandon(owner));
     old.into_iter().for_each(|owner| _ = send(node, owner.executor, Transact::Inquire { owner }));
 }
 
@@ -146,7 +156,7 @@ pub(crate) fn disconnected(node: &Node, peer: NodeId) {
 
 fn handle_lost_peer(node: &Node, peer: NodeId) {
     let mut submitted = node.0.rounds.submitted.borrow_mut();
-    submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| run.notify(RunUpdate::Lost));
+    submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| lose_executor(node, run));
     drop(submitted);
     let ends_at = node.0.env.now() + ORPHAN_GRACE;
     for (_, tenure) in
@@ -224,6 +234,8 @@ const TICKS_PER_PING: u64 = 5;
 const TICKS_PER_SEARCH: u64 = 2;
 /// A door resends a run that has had no claim or reply for this long.
 const RESEND_AFTER: Duration = Duration::from_millis(REQUEST_MS);
+/// A door finishes a proposal whose result has not come for this long, in case that message was lost.
+const FINISH_AFTER: Duration = Duration::from_millis(2 * REQUEST_MS);
 const INQUIRE_AFTER: Duration = Duration::from_millis(250);
 /// How long a lost executor's locks stay, so that the nodes that keep its commits can complete them.
-const ORPHAN_GRACE: Duration = REDIAL;
+const ORPHAN_GRACE: Duration = REDIAL.saturating_mul(2);

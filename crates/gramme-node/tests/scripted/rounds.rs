@@ -199,6 +199,7 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
             tag,
             clock: Clock::default(),
             refusal: None,
+            id: None,
         };
         let (now_ms, grants) = (wall_ms(&harness), vec![(lock.keys[0].key.clone(), Ok(grant))]);
         let granted =

@@ -106,6 +106,8 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::KeptChangeSent => "kept change sent",
         Probe::RelayChosen => "relay chosen",
         Probe::Deposed => "deposed",
+        Probe::ProposalFinished => "proposal finished",
+        Probe::ProposalWithdrawn => "proposal withdrawn",
         Probe::TookOver => "took over",
         Probe::Clock(_) => "clock moved",
         Probe::ClockOff(_) => "clock off",

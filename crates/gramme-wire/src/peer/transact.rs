@@ -7,8 +7,8 @@ use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{
-    Change, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Recover, Refused,
-    Run, Taken, Transact, Wanted, Watched,
+    Change, ChangeId, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Proposal, Ran, Read,
+    Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
@@ -25,9 +25,10 @@ structs! {
     Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys }
     Wanted { partition, key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
-    Grant { read, value, changes, tag, clock, refusal }
+    ChangeId { dot, base, may_compact }
     Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }
-    Change { partition, put, primary, is_kept }
+    Proposal { commit, voters, unsynced_reads, publishes }
+    Voter { address, is_door }
     Recover { terms, lost, waits_for_lost }
 }
 
@@ -52,8 +53,13 @@ enums! {
         17 => Deposed { terms },
         18 => Resigned { terms },
         19 => SlowDisk { sync_ms },
+        20 => Abandon { owner },
+        21 => Propose { proposal, runs },
+        22 => Poll { poll, owner, wanted, is_door },
+        23 => Voted { poll, vote, memory_ms },
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
+    Vote { 0 => Commit, 1 => Abort, }
     Insist { 0 => No, 1 => IfFit, 2 => Always, }
     Read { 0 => Nothing, 1 => Presence, 2 => Value, }
     Refused { 0 => All, 1 => Growth, 2 => Additions, }
@@ -80,6 +86,51 @@ impl Field for Ran {
         let unconfirmed = if r.r.skip_if(UNCONFIRMED) { Field::read(r)? } else { Vec::new() };
         let (end, steps, receipts) = Field::read(r)?;
         Ok(Ran { replies, end, steps, receipts, unconfirmed })
+    }
+}
+
+/// The byte that introduces a [`ChangeId`], which is omitted for nodes of release 0.2.0. It precedes a field that never starts with it.
+const CHANGE_ID: u8 = 128;
+
+fn write_id(w: &mut FrameWriter<'_>, id: Option<ChangeId>) {
+    id.into_iter().for_each(|id| (CHANGE_ID, id).write(w));
+}
+
+fn read_id(r: &mut Source<'_>) -> Result<Option<ChangeId>, WireError> {
+    let id = r.r.skip_if(CHANGE_ID).then(|| ChangeId::read(r)).transpose()?;
+    if id.is_some_and(|id| id.dot.n == 0) { Err(WireError::Malformed) } else { Ok(id) }
+}
+
+impl Field for Grant {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        write_id(w, self.id);
+        self.read.write(w);
+        self.value.write(w);
+        self.changes.write(w);
+        self.tag.write(w);
+        self.clock.write(w);
+        self.refusal.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Grant, WireError> {
+        let id = read_id(r)?;
+        let ((read, value, changes), (tag, clock, refusal)) = Field::read(r)?;
+        Ok(Grant { read, value, changes, tag, clock, refusal, id })
+    }
+}
+
+impl Field for Change {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.partition.write(w);
+        self.put.write(w);
+        self.primary.write(w);
+        write_id(w, self.id);
+        self.is_kept.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Change, WireError> {
+        let (partition, put, primary) = Field::read(r)?;
+        Ok(Change { partition, put, primary, id: read_id(r)?, is_kept: Field::read(r)? })
     }
 }
 

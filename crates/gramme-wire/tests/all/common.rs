@@ -9,7 +9,7 @@ mod rounds;
 pub(crate) use any::message;
 pub(crate) use each::{one_of_each, one_of_each_op};
 pub(crate) use golden::{golden, golden_names};
-pub(crate) use rounds::{commit, one_of_each_for_rounds, ran};
+pub(crate) use rounds::{commit, one_of_each_for_failover, one_of_each_for_rounds, ran};
 
 use bytes::BytesMut;
 use gramme_wire::Message;

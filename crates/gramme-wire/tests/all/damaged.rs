@@ -1,7 +1,7 @@
 //! Fuzzes the parsers of frames, messages, handshakes and Redis commands. Damaged input must be rejected, or parse to something that
 //! survives a round trip.
 
-use crate::common::{framed, one_of_each, one_of_each_for_rounds, one_of_each_op};
+use crate::common::{framed, one_of_each, one_of_each_for_failover, one_of_each_for_rounds, one_of_each_op};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::checksum32;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
@@ -58,7 +58,11 @@ fn damaged_messages_and_their_frames() {
 #[test]
 fn damaged_messages_of_rounds() {
     let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
-    let valid: Vec<Vec<u8>> = one_of_each_for_rounds().iter().map(|(_, message)| body(message)).collect();
+    let valid: Vec<Vec<u8>> = one_of_each_for_rounds()
+        .iter()
+        .chain(&one_of_each_for_failover())
+        .map(|(_, message)| body(message))
+        .collect();
     samples(&valid).damage(|input| {
         let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
         // Compares bytes, since a reply may hold a NaN.

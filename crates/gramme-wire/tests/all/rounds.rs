@@ -1,13 +1,14 @@
 //! Tests the encoding of the messages by which nodes run Redis commands in rounds.
 
-use crate::common::{commit, framed, golden, one_of_each_for_rounds, ran};
+use crate::common::{commit, framed, golden, one_of_each_for_failover, one_of_each_for_rounds, ran};
 use bytes::{Buf, Bytes};
+use gramme_core::NodeId;
 use gramme_core::limits::DATABASES;
 use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::hello::{COMMANDS, FEATURES};
+use gramme_wire::hello::{COMMANDS, FAILOVER, FEATURES};
 use gramme_wire::resp::{Reply, RequestResult};
 use gramme_wire::transact::{Command, Run, Transact};
-use gramme_wire::{Body, Message, Op, Outgoing, PeerRequest, WireError, peer};
+use gramme_wire::{Body, Message, Op, Outgoing, PeerReply, PeerRequest, Relay, Relayed, WireError, peer};
 use std::io::IoSlice;
 use std::sync::Arc;
 
@@ -95,5 +96,30 @@ fn a_command_needs_a_name_and_a_database_that_exists() {
         let request = PeerRequest::Transact { shard: 0, message: Box::new(run) };
         let message = Message { body: request.into(), ..ran(Vec::new()) };
         assert_eq!(peer::decode(body(&message)), Err(WireError::Malformed));
+    }
+}
+
+#[test]
+fn every_message_of_failover_keeps_its_bytes_and_needs_the_feature() {
+    let messages = one_of_each_for_failover();
+    let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
+    for ((name, bytes), (_, message)) in golden("failover.txt", &current).into_iter().zip(&messages) {
+        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)).as_ref(), Ok(message), "{name}");
+        assert_eq!(message.body.required_features(), FAILOVER, "{name}");
+    }
+}
+
+#[test]
+fn envelopes_and_fenced_replies_do_not_nest() {
+    let with_body = |body| Message { body, ..ran(Vec::new()) };
+    let relay = |inner| {
+        let content = Relayed::Message(inner);
+        with_body(
+            PeerRequest::Relay(Box::new(Relay { from: NodeId(1), shard: 0, to: NodeId(2), content })).into(),
+        )
+    };
+    let fence = |reply| PeerReply::Fenced { shard: 0, terms: Vec::new(), reply: Box::new(reply) };
+    for nested in [relay(relay(ran(Vec::new()))), with_body(fence(fence(PeerReply::Merge)).into())] {
+        assert_eq!(peer::decode(body(&nested)), Err(WireError::Malformed));
     }
 }

@@ -4,7 +4,7 @@
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{self, Edit, EditError, EditOp, Edits, Retention};
 use gramme_core::lww::{self, Operation};
-use gramme_core::{Content, Context, Record, Sibling, Stamp};
+use gramme_core::{Content, Context, Dot, Record, Sibling, Stamp};
 use gramme_wire::{Op, Put, Reason};
 
 /// A write that has passed its checks, but is not stored yet.
@@ -15,6 +15,8 @@ pub(super) struct PendingWrite<'w> {
     pub(super) retention: Retention<'w>,
     /// A new stamp, even if the sibling keeps an older one.
     pub(super) stamp: Stamp,
+    /// See [`lww::Write::apply_as`].
+    pub(super) change_dot: Option<Dot>,
     pub(super) now_ms: u64,
     /// The new sibling. It starts with the put's own content and time to live.
     pub(super) sibling: Sibling,
@@ -31,10 +33,11 @@ impl<'w> PendingWrite<'w> {
         let operation = self.operation();
         let PendingWrite { stored, retention, now_ms, stamp, sibling, saw, .. } = self;
         let write = lww::Write { stored, retention, now_ms, stamp, sibling, saw };
-        let (sibling, saw) = write.apply(operation).map_err(|unchanged| match unchanged {
-            EditError::WrongKind => Reason::WrongType,
-            EditError::NoSum(no_sum) => Reason::NoSum(no_sum),
-        })?;
+        let (sibling, saw) =
+            write.apply_as(operation, self.change_dot).map_err(|unchanged| match unchanged {
+                EditError::WrongKind => Reason::WrongType,
+                EditError::NoSum(no_sum) => Reason::NoSum(no_sum),
+            })?;
         if let Some(edits) = self.put.op.edits() {
             check_size(edits, &sibling, self.settings)?;
         }

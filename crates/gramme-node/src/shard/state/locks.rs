@@ -42,6 +42,8 @@ pub(crate) struct Tenure {
     /// Whether the owner's changes must pass the fence, because another primary may have granted the same locks, or a resent change has
     /// arrived.
     pub(crate) is_doubtful: bool,
+    /// Has further references while changes of the owner are at the fence. The locks do not expire meanwhile.
+    pins: Rc<()>,
     /// Delays any ring change, so that this node is still a home of the keys when the commit arrives.
     _live: Rc<Live>,
 }
@@ -56,6 +58,9 @@ pub(crate) struct PrimaryState {
     pub(crate) last_accepted: Option<NodeId>,
     /// The writes that this node has made as the primary, and that have not reached W.
     pub(crate) writes: usize,
+    /// The current series of change ids, and the number of the last id.
+    pub(crate) series: u64,
+    pub(crate) last_id: u64,
 }
 
 impl Locks {
@@ -101,6 +106,11 @@ impl Locks {
         !holders.contains(&owner) && holders.iter().any(|holder| now >= tenures[holder].slow_from)
     }
 
+    /// Keeps an owner's locks from expiring until the result is dropped.
+    pub(crate) fn pin(&self, owner: Owner) -> Option<Rc<()>> {
+        self.tenures.borrow().get(&owner).map(|tenure| tenure.pins.clone())
+    }
+
     pub(crate) fn has(&self, owner: Owner) -> bool {
         self.tenures.borrow().contains_key(&owner)
     }
@@ -111,6 +121,19 @@ impl Locks {
         let ready = self.table.borrow_mut().release(owner);
         tenure.granted.notify();
         ready.iter().for_each(|next| self.tenures.borrow()[next].granted.notify());
+    }
+
+    /// Releases the locks of an owner whose changes may be stored by another primary.
+    pub(crate) fn abandon(&self, owner: Owner) {
+        for partition in self.table.borrow().partitions_locked_by(owner) {
+            self.start_series(partition);
+        }
+        self.release(owner);
+    }
+
+    /// Starts a new series of change ids, because another primary may store a change that this one lacks.
+    pub(crate) fn start_series(&self, partition: PartitionId) {
+        self.primary_state(partition).series += 1;
     }
 
     /// Whether the next primary of a partition may begin: no lock is left, and all writes have reached W or have failed.
@@ -171,8 +194,13 @@ impl Tenure {
             slow_from: now + Duration::from_millis(SLOW_ROUND_MS),
             ends_at,
             is_doubtful: false,
+            pins: Rc::default(),
             _live: live,
         }
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        Rc::strong_count(&self.pins) > 1
     }
 }
 

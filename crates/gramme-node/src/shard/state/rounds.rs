@@ -1,20 +1,22 @@
 //! A shard's state as a door and as an executor: the runs that wait for their replies or for a round, and the rounds' mailboxes.
 
 use super::fences::Fences;
+use super::votes::Votes;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
 use gramme_commands::script::ScriptCache;
 use gramme_core::limits::{CONTENDED_MS, SCRIPT_THREADS_MAX};
-use gramme_core::locks::Address;
+use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::Failure;
-use gramme_wire::transact::{Commit, Ran, Taken, Transact};
+use gramme_wire::transact::{Commit, Proposal, Ran, Taken, Transact};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
@@ -32,6 +34,9 @@ pub(crate) struct Rounds {
     /// Possibly unfinished commits of other nodes, by executor and round, with their arrival times.
     pub(crate) kept: RefCell<BTreeMap<(Address, u64), (Mono, Commit)>>,
     pub(crate) fences: Rc<Fences>,
+    pub(crate) votes: RefCell<Votes>,
+    /// The proposals that this shard is finishing as a door, each with the number of its mailbox.
+    pub(crate) finishing: RefCell<BTreeMap<Owner, u64>>,
     /// The partitions for which this node has started a term that is not accepted yet.
     pub(crate) candidacies: RefCell<BTreeSet<PartitionId>>,
     /// The members that these terms leave out.
@@ -75,9 +80,18 @@ pub(crate) struct Submitted {
     pub(crate) arrival: Arrival,
     /// The executor that holds the claim, and the ticket that it assigned to the run.
     pub(crate) claim: Option<(Address, u64)>,
+    pub(crate) accepted: Option<Accepted>,
     pub(crate) guard: Option<Guard>,
     pub(crate) update: Option<RunUpdate>,
     pub(crate) waker: Option<Waker>,
+}
+
+/// The proposal for which a door has granted a run's claim.
+pub(crate) struct Accepted {
+    pub(crate) proposal: Arc<Proposal>,
+    /// The run's result if the proposal is committed.
+    pub(crate) ran: Ran,
+    pub(crate) at: Mono,
 }
 
 /// What a door learns of a run.
@@ -110,6 +124,8 @@ pub(crate) enum ClaimState {
     Asked(Mono),
     /// The claim was granted. Holds this shard's thaw count at that time, because a later freeze invalidates the claim.
     Granted(u64),
+    /// The claim was requested with a proposal.
+    Proposed,
     Denied,
 }
 
@@ -129,7 +145,7 @@ pub(crate) enum Mail {
 }
 
 impl Rounds {
-    pub(crate) fn new(random: u64) -> Rounds {
+    pub(crate) fn new(random: u64, now: Mono) -> Rounds {
         let (submitted, queues, mailboxes, kept, candidacies, scripts) = Default::default();
         let (last_publisher, is_ticking, has_work) = Default::default();
         Rounds {
@@ -139,6 +155,8 @@ impl Rounds {
             mailboxes,
             kept,
             fences: Rc::default(),
+            votes: RefCell::new(Votes::new(now)),
+            finishing: RefCell::default(),
             candidacies,
             left_out: RefCell::default(),
             deposed: RefCell::default(),
@@ -154,6 +172,14 @@ impl Rounds {
     pub(crate) fn next_number(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
         self.last_number.get()
+    }
+
+    /// Registers a mailbox, which gets ticks until it is removed. Also returns its number.
+    pub(crate) fn open_mailbox(&self) -> (u64, Rc<Mailbox>) {
+        let (number, mailbox) = (self.next_number(), Rc::<Mailbox>::default());
+        self.mailboxes.borrow_mut().insert(number, mailbox.clone());
+        self.keep_ticking();
+        (number, mailbox)
     }
 
     /// Wakes the task that enforces timeouts, if it is asleep.
@@ -190,6 +216,16 @@ impl Contention {
 }
 
 impl Submitted {
+    /// Ends the current attempt with its result.
+    pub(crate) fn conclude(&mut self, result: Result<Ran, Box<Failure>>) {
+        if result.as_ref().is_err_and(|failure| failure.outcome == gramme_core::Outcome::NotApplied) {
+            self.claim = None;
+            self.guard.iter().for_each(|guard| guard(None));
+        }
+        self.accepted = None;
+        self.notify(RunUpdate::Ran(result));
+    }
+
     pub(crate) fn notify(&mut self, update: RunUpdate) {
         if !matches!(self.update, Some(RunUpdate::Ran(_))) {
             self.update = Some(update);

@@ -1,5 +1,7 @@
-//! Obtains the doors' claims on the runs that write. Claims are requested in parallel with the locks, so they add no latency.
+//! Obtains the doors' claims on the runs that write. Most remote doors get a [proposal](super::propose) instead. The other claims are
+//! requested in parallel with the locks, so they add no latency.
 
+use super::propose::takes_proposal;
 use super::{Abort, Round};
 use crate::shard::state::{ClaimState, Job};
 use crate::transact::{queue, send};
@@ -14,8 +16,12 @@ use std::time::Duration;
 impl Round {
     /// Requests the claims that are needed regardless of the keys' values. A blocking command needs one only if it pops something.
     pub(super) fn request_claims(&mut self) {
+        let node = self.node.clone();
         self.claim(|job| {
-            job.claim == ClaimState::None && job.program.writes() && !job.program.run().is_blocking
+            job.claim == ClaimState::None
+                && job.program.writes()
+                && !job.program.run().is_blocking
+                && !takes_proposal(&node, job)
         });
     }
 
@@ -28,7 +34,8 @@ impl Round {
         for (job, outcome) in self.jobs.iter_mut().zip(&executed.outcomes) {
             let Outcome::Finished(finished) = outcome else { continue };
             let is_needed = !finished.writers.is_empty() || job.taken.is_some();
-            if is_needed && (job.claim != valid || job.taken != finished.taken) {
+            let is_deferred = !self.attempt.skips_proposal && takes_proposal(&self.node, job);
+            if is_needed && !is_deferred && (job.claim != valid || job.taken != finished.taken) {
                 (job.claim, job.taken) = (ClaimState::Due, finished.taken.clone());
             }
         }
@@ -94,4 +101,4 @@ pub(super) fn forget_requests(jobs: &mut [Job]) {
         .for_each(|job| job.claim = ClaimState::None);
 }
 
-const CLAIM_TIMEOUT: Duration = Duration::from_millis(CLAIM_MS);
+pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_millis(CLAIM_MS);

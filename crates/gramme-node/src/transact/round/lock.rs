@@ -37,7 +37,7 @@ impl Round {
         for chunk in keys.chunks(LOCK_KEYS_MAX) {
             for (key, read) in chunk {
                 let partition = self.node.partition_of(key);
-                let (node, insist) = self.choose_primary(partition);
+                let (node, insist) = self.avoided.choose_primary(&self.node, partition);
                 let request = Request { partition, read: *read, node, insist, heard_at: None, redirects: 0 };
                 self.attempt.requests.insert(key.clone(), request);
             }
@@ -91,18 +91,6 @@ impl Round {
         Abort::Retry
     }
 
-    /// Returns the node to ask for locks in a partition, and whether it must take over.
-    pub(super) fn choose_primary(&self, partition: PartitionId) -> (NodeId, Insist) {
-        let first = self.node.first_reachable(partition, &[]).unwrap_or(self.node.id());
-        if !self.avoided.contains(&first) {
-            return (first, Insist::No);
-        }
-        // If this many nodes are unfit, the rest probably are too. The first home then serves the commands that need no more space.
-        let next =
-            self.node.first_reachable(partition, &self.avoided).filter(|_| self.avoided.len() < AVOIDED_MAX);
-        next.map_or((first, Insist::Always), |next| (next, Insist::IfFit))
-    }
-
     /// Sends the unsent requests that `is_due` selects, in one message per shard.
     fn send_requests(&mut self, is_due: impl Fn(&Request) -> bool) {
         let (node, now, deadline) = (self.node.clone(), self.node.0.env.now(), self.deadline());
@@ -154,7 +142,7 @@ impl Round {
             };
             if !send_to_partition(&node, to.node, partition, Transact::Lock(lock), deadline) {
                 // The next tick sends them elsewhere.
-                self.avoid(to.node);
+                self.avoided.add(to.node);
                 let unsent = self.attempt.requests.iter().filter(|(_, request)| request.node == to.node);
                 for key in unsent.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
                     self.redirect(&key, to.node, None);
@@ -163,15 +151,9 @@ impl Round {
         }
     }
 
-    pub(super) fn avoid(&mut self, node: NodeId) {
-        if !self.avoided.contains(&node) {
-            self.avoided.push(node);
-        }
-    }
-
     fn handle_moved(&mut self, from: NodeId, keys: &[Key], to: Option<NodeId>) {
         if to.is_none() {
-            self.avoid(from);
+            self.avoided.add(from);
         }
         keys.iter().for_each(|key| self.redirect(key, from, to));
         // During a ring change, two nodes may briefly redirect to each other.
@@ -188,12 +170,12 @@ impl Round {
             to.is_some_and(|to| !self.node.reaches(to) && !self.node.0.reach.borrow().has_settled(to, now));
         let redirects = if awaits_connection { QUICK_REDIRECTS_MAX + 1 } else { request.redirects + 1 };
         let (node, insist) = match to {
-            None => self.choose_primary(request.partition),
+            None => self.avoided.choose_primary(&self.node, request.partition),
             Some(_) if awaits_connection => (from, request.insist),
             Some(to) if to == from => (from, request.insist),
             Some(to)
                 if self.node.reaches(to)
-                    && !self.avoided.contains(&to)
+                    && !self.avoided.contains(to)
                     && request.redirects < REDIRECTS_MAX =>
             {
                 (to, Insist::No)
@@ -316,4 +298,3 @@ const RESEND_AFTER: Duration = Duration::from_millis(400);
 const QUICK_REDIRECTS_MAX: u32 = 3;
 /// After this many redirects, the executor insists that the node take over.
 const REDIRECTS_MAX: u32 = 16;
-const AVOIDED_MAX: usize = 8;

@@ -1,8 +1,8 @@
 //! Builds the reply to a job's door from the job's result and the outcome of the commit.
 
-use super::commit::Receipts;
 use crate::shard::Node;
 use crate::shard::state::Job;
+use crate::transact::committer::{Receipts, add_receipt};
 use gramme_commands::round::Finished;
 use gramme_core::{Key, Outcome};
 use gramme_wire::resp::Reply;
@@ -46,13 +46,7 @@ pub(super) fn job_result(
 
 /// Adds the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
 fn with_receipts(node: &Node, mut ran: Ran, job: &Job, all: &Receipts, is_shared: bool) -> Ran {
-    let has_regions = node.has_regions();
-    let mut add = |(key, receipt): &(Key, Receipt)| {
-        receipt.add_to(&mut ran.receipts);
-        if has_regions && node.regions_needed(key, None) > 0 {
-            ran.unconfirmed.push((key.clone(), receipt.last_dot()));
-        }
-    };
+    let mut add = |stored: &(Key, Receipt)| add_receipt(node, &mut ran, stored);
     if is_shared && !job.program.may_use_any_key() {
         let positions =
             job.program.keys().filter_map(|(key, _)| all.binary_search_by(|(other, _)| other.cmp(key)).ok());

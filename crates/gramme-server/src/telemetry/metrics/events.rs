@@ -84,6 +84,8 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::KeptChangeSent => "kept_change_sent",
         Probe::RelayChosen => "relay_chosen",
         Probe::Deposed => "deposed",
+        Probe::ProposalFinished => "proposal_finished",
+        Probe::ProposalWithdrawn => "proposal_withdrawn",
         Probe::TookOver => "took_over",
         Probe::Clock(_) => "clock_moved",
         Probe::ClockOff(_) => "clock_off",

@@ -1,5 +1,9 @@
 //! One message of every kind that rounds use.
 
+mod failover;
+
+pub(crate) use failover::one_of_each_for_failover;
+
 use super::each::seen_of;
 use bytes::Bytes;
 use gramme_core::Frontier;
@@ -208,6 +212,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         tag: None,
         clock: Clock::new(),
         refusal: None,
+        id: None,
     };
     let full = Grant {
         read: Read::Value,
@@ -216,6 +221,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         tag: Some(0x7a6),
         clock: clock(),
         refusal: None,
+        id: None,
     };
     let refusing = |refused, reason| Grant { refusal: Some(Box::new((refused, reason))), ..empty.clone() };
     let grants = vec![
@@ -276,7 +282,9 @@ fn commit_of(puts: impl IntoIterator<Item = Put>) -> Commit {
         stamp: STAMP,
         now_ms: 2000,
         changes: changes
-            .map(|(put, is_kept)| Arc::new(Change { partition: PartitionId(9), put, primary, is_kept }))
+            .map(|(put, is_kept)| {
+                Arc::new(Change { partition: PartitionId(9), put, primary, is_kept, id: None })
+            })
             .collect(),
         again: None,
         is_last: true,

@@ -1,0 +1,77 @@
+//! Compares a key's record with the state on which a round has built its change.
+
+use gramme_core::collection::{self, EditOp, Kind};
+use gramme_core::{Clock, Dot, Record, RequestId, Sibling, Stamp, counter};
+use gramme_wire::Op;
+use gramme_wire::transact::Change;
+
+pub(super) struct Comparison {
+    /// Whether the record has the change already.
+    pub(super) is_stored: bool,
+    /// Whether it has all writes that the round has read.
+    pub(super) has_base: bool,
+    /// Whether it has a write that is concurrent with the change.
+    pub(super) is_outdated: bool,
+    /// The writes that the round has read, including the new dots of those that were resent.
+    pub(super) seen: Clock,
+}
+
+/// `resent` covers the writes that the round has read under other dots. `has_seen` knows the dots that were pruned from the record.
+pub(super) fn compare(
+    record: &Record,
+    change: &Change,
+    stamp: Stamp,
+    resent: Clock,
+    has_seen: impl Fn(Dot) -> bool,
+) -> Comparison {
+    let (put, mut seen) = (&change.put, resent);
+    let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
+    let requests = || {
+        record
+            .siblings()
+            .iter()
+            .map(|sibling| sibling.request)
+            .chain(record.spent().iter().map(|spent| spent.request))
+    };
+    let is_base = |request: RequestId| change.id.is_some_and(|id| id.base == request.0 as u64);
+    seen.join(&read);
+    record
+        .siblings()
+        .iter()
+        .filter(|sibling| is_base(sibling.request))
+        .for_each(|sibling| seen.add_dot(sibling.dot));
+
+    // A later blind SET leaves no trace of an earlier one. Whether that was stored makes no difference: it counts as stored just before.
+    let hides_change = |sibling: &Sibling| {
+        sibling.request.is_blind_set() && sibling.stamp > stamp && !read.covers(sibling.dot)
+    };
+    let is_overwritten = record.spent().iter().any(|spent| spent.request == put.request)
+        || put.request.is_blind_set() && record.last_written().is_some_and(hides_change)
+        || record.siblings().iter().any(|sibling| {
+            sibling.request != put.request && change.id.is_some_and(|id| includes(sibling, id.dot))
+        });
+    let is_unseen = |sibling: &Sibling| sibling.request != put.request && !seen.covers(sibling.dot);
+    let mut last_read = read.intervals().iter().map(|interval| Dot::new(interval.incarnation, interval.hi));
+    Comparison {
+        is_stored: is_overwritten || record.sibling_of(put.request).is_some(),
+        has_base: last_read.all(|dot| record.clock.covers(dot) || has_seen(dot)) || requests().any(is_base),
+        is_outdated: !is_overwritten && record.siblings().iter().any(is_unseen),
+        seen,
+    }
+}
+
+fn includes(sibling: &Sibling, change: Dot) -> bool {
+    counter::includes(sibling, change) || collection::includes(sibling, change)
+}
+
+/// Whether an operation undoes no write that its round has missed, so that it can still be applied after such a write.
+pub(super) fn commutes(op: &Op) -> bool {
+    match op {
+        Op::Add { sets_ttl, .. } => !sets_ttl,
+        Op::Edit { edits, sets_ttl: false } if !edits.clears => {
+            // The names of a list's items are unique.
+            edits.kind == Kind::List || edits.list.iter().all(|edit| matches!(edit.to, EditOp::Sum(_)))
+        }
+        _ => false,
+    }
+}

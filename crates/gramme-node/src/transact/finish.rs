@@ -1,0 +1,73 @@
+//! Lets a door finish a proposal whose executor is lost, and reply to its clients with the results that came with the proposal.
+
+use super::committer::{Committer, Receipts, add_receipt};
+use super::votes;
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::shard::Node;
+use crate::shard::state::{Mailbox, Submitted};
+use gramme_core::limits::KEPT_COMMIT_MS;
+use gramme_core::locks::Owner;
+use gramme_wire::transact::{Proposal, Vote};
+use gramme_wire::{Failure, Reason};
+
+/// Starts to finish the proposal of a run, unless that has begun. Returns whether the run has a proposal.
+pub(super) fn start(node: &Node, run: &Submitted) -> bool {
+    let Some(accepted) = &run.accepted else { return false };
+    let (proposal, made_after) = (accepted.proposal.clone(), run.arrival.at);
+    let owner = proposal.commit.owner;
+    if mailbox_number(node, owner).is_none() {
+        let (number, mailbox) = node.0.rounds.open_mailbox();
+        node.0.rounds.finishing.borrow_mut().insert(owner, number);
+        node.spawn("finish a proposal", async move |node| {
+            let _in_flight = node.track_in_flight();
+            let result = finish(&node, &proposal, made_after, &mailbox).await;
+            node.0.rounds.finishing.borrow_mut().remove(&owner);
+            node.0.rounds.mailboxes.borrow_mut().remove(&number);
+            conclude_runs(&node, owner, &result);
+        });
+    }
+    true
+}
+
+/// Returns where the replies to a commit go, if this shard is finishing it.
+pub(super) fn mailbox_number(node: &Node, owner: Owner) -> Option<u64> {
+    node.0.rounds.finishing.borrow().get(&owner).copied()
+}
+
+async fn finish(
+    node: &Node,
+    proposal: &Proposal,
+    made_after: Mono,
+    mailbox: &Mailbox,
+) -> Result<Receipts, Box<Failure>> {
+    let (env, commit) = (&node.0.env, &proposal.commit);
+    let in_doubt = || Box::new(Failure::maybe_applied(Reason::Unavailable));
+    if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
+        return Err(Box::new(Failure::not_applied(Reason::Locked)));
+    }
+    // The keys may since have been deleted and their tombstones reclaimed, and then the fence could not stop the changes.
+    if env.time_ms() >= commit.stamp.ms() + 3 * KEPT_COMMIT_MS {
+        return Err(in_doubt());
+    }
+    env.probe(Probe::ProposalFinished);
+    let mut committer = Committer::resume(node, commit);
+    committer.wait(mailbox).await;
+    match committer.finish(&proposal.unsynced_reads).await {
+        // Messages are published at most once, and the executor may or may not have done so.
+        Ok(_) if proposal.publishes => Err(in_doubt()),
+        Err(failure) if failure.reason == Reason::Locked => Err(in_doubt()),
+        result => result,
+    }
+}
+
+fn conclude_runs(node: &Node, owner: Owner, result: &Result<Receipts, Box<Failure>>) {
+    for run in node.0.rounds.submitted.borrow_mut().values_mut() {
+        let Some(mut accepted) = run.accepted.take_if(|accepted| accepted.proposal.commit.owner == owner)
+        else {
+            continue;
+        };
+        result.iter().flatten().for_each(|stored| add_receipt(node, &mut accepted.ran, stored));
+        run.conclude(result.as_ref().map(|_| accepted.ran).map_err(Clone::clone));
+    }
+}

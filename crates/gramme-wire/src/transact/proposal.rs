@@ -1,0 +1,31 @@
+//! What an executor shows its doors before it commits (`docs/commands.md#exactly-once`).
+
+use super::Commit;
+use gramme_core::locks::Address;
+use gramme_core::{Clock, Key};
+
+/// The result of one attempt of a round. The commit's owner identifies it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Proposal {
+    /// All changes of the round.
+    pub commit: Commit,
+    pub voters: Vec<Voter>,
+    /// The keys that the round has only read, from primaries that had not synced them yet.
+    pub unsynced_reads: Vec<(Key, Clock)>,
+    /// Whether a script publishes messages, which only the executor does.
+    pub publishes: bool,
+}
+
+/// A shard whose consent a door needs to finish a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Voter {
+    pub address: Address,
+    /// Whether it is a door with a run in the proposal. Otherwise it is a witness, which learns of the proposal only if it is polled.
+    pub is_door: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vote {
+    Commit,
+    Abort,
+}
