@@ -6,7 +6,9 @@
 //! is needed only for keys that this check does not confirm.
 
 use super::change_id;
+use super::watch::TICK;
 use crate::coordinate;
+use crate::peers::REDIAL;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
@@ -255,6 +257,7 @@ async fn read_with_quorum(
         let result = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
         (result, node.0.env.now() >= timeout)
     };
+    let began = node.0.env.now();
     loop {
         let (mut result, mut has_timed_out) = read(need).await;
         if result.is_err() && r < need {
@@ -268,6 +271,14 @@ async fn read_with_quorum(
                 if has_timed_out
                     && coordinate::responsive_homes(node, *partition) >= r
                     && node.0.locks.has(lock.owner) => {}
+            // A node that the read has counted on may just have stopped.
+            Err(Failure { reason: Reason::Unavailable, .. })
+                if node.0.env.now().since(began) <= REDIAL + 2 * TICK
+                    && coordinate::responsive_homes(node, *partition) > 0
+                    && 1 + node.peers().filter(|&peer| node.reaches(peer)).count() >= r =>
+            {
+                node.0.env.sleep_until(node.0.env.now() + TICK).await
+            }
             result => return result.map_err(Box::new),
         }
     }

@@ -44,8 +44,10 @@ pub(crate) async fn tick_loop(node: Node) {
 fn search_paths(node: &Node) {
     let overdue = node.0.reach.borrow().overdue();
     for (peer, is_suspicious) in overdue {
-        node.search_path(peer, is_suspicious);
+        let relays = node.search_path(peer, is_suspicious);
         if is_suspicious {
+            // In a network partition some of them are lost too, which would otherwise take a second timeout to find out.
+            relays.into_iter().for_each(|relay| node.probe(relay));
             node.spread_suspicion(peer);
         }
     }
