@@ -290,7 +290,9 @@ fn is_late(open: &FastRequest, detector: &Detector, may_hedge: bool, now: Mono) 
                     .awaited()
                     .any(|peer| is_slow(peer) || may_hedge && waited >= detector.hedge_after(peer))
         }
-        (Stage::Waiting, FastOp::Put(_)) => open.awaited().any(is_slow),
+        (Stage::Waiting, FastOp::Put(_)) => {
+            open.awaited().any(is_slow) || !open.is_local_done && waited >= OVERDUE
+        }
         (Stage::Responded, _) => waited >= OVERDUE,
         (Stage::General(_), _) => false,
     }

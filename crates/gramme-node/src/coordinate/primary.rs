@@ -66,7 +66,7 @@ pub(crate) async fn begin_as_primary<'n>(
         }
         put::begin(node, partition, put, origin, deadline).await
     };
-    let writing = Box::pin(general).await?;
+    let writing = Box::pin(general).await?.at_primary();
     Ok(PendingWrite { path: WritePath::General(Box::pin(put::spawn(node, writing, began))), unconfirmed })
 }
 

@@ -86,9 +86,10 @@ impl Remainder {
 }
 
 /// Continues a put that has left the fast path. The put finishes even if the client disconnects.
-pub(super) async fn resume(node: &Node, handover: Handover) -> Result<Done, Failure> {
+pub(super) async fn resume(node: &Node, handover: Handover, is_primary: bool) -> Result<Done, Failure> {
     let began = handover.open.began;
-    spawn(node, Writing::resume(node, handover), began).await
+    let writing = Writing::resume(node, handover);
+    spawn(node, if is_primary { writing.at_primary() } else { writing }, began).await
 }
 
 /// Finishes a put in its own task, and returns a future of the result.

@@ -24,14 +24,19 @@ pub(crate) async fn put(
     arrival: Arrival,
     deadline: Mono,
 ) -> Option<Result<Done, Failure>> {
-    Some(begin_put(node, partition, put, Origin::Client(arrival), deadline)?.finish().await)
+    Some(begin_put(node, partition, put, Origin::Client(arrival), deadline)?.finish_as(false).await)
 }
 
 /// A put that has been stored locally and sent to the other homes.
 pub(crate) struct FastPut<'n>(Client<'n>);
 
 impl FastPut<'_> {
-    pub(in crate::coordinate) async fn finish(self) -> Result<Done, Failure> {
+    /// Waits until W nodes have a primary's write.
+    pub(in crate::coordinate) fn finish(self) -> impl Future<Output = Result<Done, Failure>> {
+        self.finish_as(true)
+    }
+
+    async fn finish_as(self, is_primary: bool) -> Result<Done, Failure> {
         let node = self.0.node;
         let done = self.0.wait(|open, acks| match &mut open.op {
             FastOp::Put(written) => Some((written.done(node.id(), acks), open.began)),
@@ -43,7 +48,7 @@ impl FastPut<'_> {
                 node.coordinated(Operation::Put, node.0.env.now().since(began), true);
                 Ok(done)
             }
-            Err(handover) => crate::coordinate::put::resume(node, *handover).await,
+            Err(handover) => crate::coordinate::put::resume(node, *handover, is_primary).await,
         }
     }
 

@@ -18,6 +18,7 @@ pub(in crate::coordinate) struct Writing {
     spread: Spread,
     /// When the client's request times out. Hints may still be sent for a little longer.
     deadline: Mono,
+    needs_own_sync: bool,
 }
 
 impl Writing {
@@ -49,7 +50,7 @@ impl Writing {
         spread.element_bytes = minted.element_bytes;
         spread.ask_homes(true, &stamp);
         spread.fill_seats();
-        Writing { minted, spread, deadline }
+        Writing { minted, spread, deadline, needs_own_sync: true }
     }
 
     /// Takes over a put that the fast path has sent to the other homes.
@@ -70,10 +71,15 @@ impl Writing {
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
         spread.element_bytes = minted.element_bytes;
         spread.resume(asked.into_iter().flatten(), began, stamp);
-        Writing { minted, spread, deadline }
+        Writing { minted, spread, deadline, needs_own_sync: true }
     }
 
-    /// Waits until W nodes have the record, this one among them, or until that has become impossible.
+    /// Lets W other homes suffice. A primary has no substitute, so its clients would otherwise depend on one disk.
+    pub(in crate::coordinate) fn at_primary(self) -> Writing {
+        Writing { needs_own_sync: false, ..self }
+    }
+
+    /// Waits until W nodes have the record, normally this one among them, or until that has become impossible.
     pub(super) async fn until_reached(&mut self) -> Result<Done, Failure> {
         loop {
             self.spread.fill_seats();
@@ -81,6 +87,13 @@ impl Writing {
             match self.spread.quorum.verdict() {
                 Verdict::Reached if own => return Ok(self.done()),
                 _ if self.spread.own_failed => return Err(self.failure()),
+                Verdict::Reached
+                    if !self.needs_own_sync
+                        && usize::from(self.spread.quorum.acks().homes)
+                            >= self.spread.quorum.need().max(2) =>
+                {
+                    return Ok(self.done());
+                }
                 // Wait for this node's own result before failing, since the failure reports how many nodes have the record.
                 Verdict::Impossible if !self.spread.quorum.is_pending(self.spread.node.id()) => {
                     return Err(self.failure());
