@@ -185,6 +185,10 @@ impl<'s> Draft<'s> {
         Some(subscribers)
     }
 
+    pub(crate) fn message_count(&self) -> usize {
+        self.messages.len()
+    }
+
     /// Returns the changes and the published messages of commands that ran under locks.
     pub(crate) fn finish(self) -> (BTreeMap<Key, Change>, Vec<Published>) {
         (self.changes, self.messages)

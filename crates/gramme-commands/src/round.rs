@@ -75,6 +75,7 @@ pub struct Finished {
     pub taken: Option<Taken>,
     /// Whether the program has used a key that was not locked.
     pub has_new_keys: bool,
+    pub has_published: bool,
 }
 
 /// Runs the programs in order. Calls `pause` between two commands.
@@ -147,7 +148,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let (run, count) = (program.run(), program.steps.len());
         let (mut ran, mut writers) = (Ran::new(Vec::with_capacity(count), End::Complete), Vec::new());
         let before = self.blocked_on(program);
-        let mut failure = None;
+        let (mut failure, messages) = (None, self.draft.message_count());
         let (units, length) = if run.is_multi { (1, count) } else { (count, 1) };
         for position in 0..units {
             if self.output_bytes > ROUND_OUTPUT_BYTES {
@@ -173,7 +174,14 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             ran.end = End::Paused;
         }
         let (taken, has_new_keys) = (self.taken(before), self.values.take_has_new_keys(program));
-        Outcome::Finished(Finished { result: failure.map_or(Ok(ran), Err), writers, taken, has_new_keys })
+        let has_published = self.draft.message_count() > messages;
+        Outcome::Finished(Finished {
+            result: failure.map_or(Ok(ran), Err),
+            writers,
+            taken,
+            has_new_keys,
+            has_published,
+        })
     }
 
     /// Runs commands atomically, and appends their replies. Returns whether they have changed something.

@@ -59,7 +59,13 @@ pub(super) fn execute(programs: &[&Program], locks: &Locks, conditions: &Conditi
             return None;
         }
         let result = Ok(Ran::new(replies, End::Complete));
-        outcomes.push(Outcome::Finished(Finished { result, writers, taken: None, has_new_keys: false }));
+        outcomes.push(Outcome::Finished(Finished {
+            result,
+            writers,
+            taken: None,
+            has_new_keys: false,
+            has_published: false,
+        }));
     }
     let changes = written.into_iter().map(|(key, last)| (key.clone(), last.into_change(now_ms))).collect();
     Some(Executed { outcomes, changes, ..Executed::default() })

@@ -42,7 +42,6 @@ async fn finish(
     mailbox: &Mailbox,
 ) -> Result<Receipts, Box<Failure>> {
     let (env, commit) = (&node.0.env, &proposal.commit);
-    let in_doubt = || Box::new(Failure::maybe_applied(Reason::Unavailable));
     if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
         return Err(Box::new(Failure::not_applied(Reason::Locked)));
     }
@@ -54,8 +53,6 @@ async fn finish(
     let mut committer = Committer::resume(node, commit);
     committer.wait(mailbox).await;
     match committer.finish(&proposal.unsynced_reads).await {
-        // Messages are published at most once, and the executor may or may not have done so.
-        Ok(_) if proposal.publishes => Err(in_doubt()),
         Err(failure) if failure.reason == Reason::Locked => Err(in_doubt()),
         result => result,
     }
@@ -67,7 +64,18 @@ fn conclude_runs(node: &Node, owner: Owner, result: &Result<Receipts, Box<Failur
         else {
             continue;
         };
+        // Messages are published at most once, and the executor may or may not have done so.
+        if result.is_ok()
+            && run.claim.is_some_and(|(_, ticket)| accepted.proposal.publishers.contains(&ticket))
+        {
+            run.conclude(Err(in_doubt()));
+            continue;
+        }
         result.iter().flatten().for_each(|stored| add_receipt(node, &mut accepted.ran, stored));
         run.conclude(result.as_ref().map(|_| accepted.ran).map_err(Clone::clone));
     }
+}
+
+fn in_doubt() -> Box<Failure> {
+    Box::new(Failure::maybe_applied(Reason::Unavailable))
 }

@@ -71,7 +71,13 @@ fn forbidden_failure(history: &RedisHistory) -> Option<&String> {
     };
     let traced = history.traced.iter().filter_map(|command| Some((command.door, command.failure.as_ref()?)));
     let mut failures = history.work.failures.iter().map(|(host, text)| (*host, text)).chain(traced);
-    failures.find(|(host, _)| is_forbidden(*host)).map(|(_, text)| text)
+    // Nobody can know whether an executor has published a script's messages before it died, and they must not be published twice.
+    let is_publish_in_doubt = |text: &str| {
+        history.promises.contains(&Promise::Atomic)
+            && text.contains("EVAL <announce>")
+            && text.contains("maybe_applied")
+    };
+    failures.find(|(host, text)| is_forbidden(*host) && !is_publish_in_doubt(text)).map(|(_, text)| text)
 }
 
 /// Returns the verdict of the rules that hold in every run.

@@ -27,7 +27,7 @@ structs! {
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
     ChangeId { dot, base, may_compact }
     Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }
-    Proposal { commit, voters, unsynced_reads, publishes }
+    Proposal { commit, voters, unsynced_reads, publishers }
     Voter { address, is_door }
     Recover { terms, lost, waits_for_lost }
 }

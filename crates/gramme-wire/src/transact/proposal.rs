@@ -12,8 +12,8 @@ pub struct Proposal {
     pub voters: Vec<Voter>,
     /// The keys that the round has only read, from primaries that had not synced them yet.
     pub unsynced_reads: Vec<(Key, Clock)>,
-    /// Whether a script publishes messages, which only the executor does.
-    pub publishes: bool,
+    /// The tickets of the runs that publish messages, which only the executor does.
+    pub publishers: Vec<u64>,
 }
 
 /// A shard whose consent a door needs to finish a proposal.

@@ -72,10 +72,12 @@ impl Round {
 
     /// Returns one ticket from each door.
     fn send_proposal(&mut self, executed: &Executed, plan: &Plan) -> Vec<u64> {
+        let mut publishers = Vec::new();
         let mut by_door: BTreeMap<Address, Vec<(Claim, Ran)>> = BTreeMap::new();
         for (job, outcome) in self.jobs.iter_mut().zip(&executed.outcomes) {
-            if let Some(Finished { result: Ok(ran), taken, .. }) = unclaimed(job, outcome) {
+            if let Some(Finished { result: Ok(ran), taken, has_published, .. }) = unclaimed(job, outcome) {
                 job.claim = ClaimState::Proposed;
+                publishers.extend(has_published.then_some(job.ticket));
                 let claim = Claim { id: job.id, ticket: job.ticket, taken: taken.clone() };
                 by_door.entry(job.door).or_default().push((claim, ran.clone()));
             }
@@ -87,8 +89,7 @@ impl Round {
             voters.extend(witness(&self.node, first, plan.commit.changes[0].partition));
         }
         let (commit, unsynced_reads) = (plan.commit.clone(), plan.unsynced_reads.clone());
-        let proposal =
-            Arc::new(Proposal { commit, voters, unsynced_reads, publishes: !executed.messages.is_empty() });
+        let proposal = Arc::new(Proposal { commit, voters, unsynced_reads, publishers });
         self.attempt.proposal = Some((proposal.clone(), self.node.0.env.now()));
         let tickets = by_door.values().map(|runs| runs[0].0.ticket).collect();
         for (door, runs) in by_door {

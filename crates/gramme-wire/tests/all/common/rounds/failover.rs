@@ -33,7 +33,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         commit: commit.clone(),
         voters,
         unsynced_reads: vec![(key("b"), clock())],
-        publishes: true,
+        publishers: vec![6],
     });
     let runs =
         vec![(Claim { id: 5, ticket: 6, taken: None }, Ran::new(vec![Reply::Integer(1)], End::Complete))];
