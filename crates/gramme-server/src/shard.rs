@@ -222,8 +222,10 @@ impl Receiver {
             Envelope::Trunk { peer, features } => self.links.set_trunk(peer, features),
             Envelope::Outbound(outbound) => self.shard.relay.send_outbound(*outbound),
             Envelope::Drain(done) => {
+                let links = self.links.clone();
                 spawn_local(async move {
                     node.drain().await;
+                    links.wait_until_sent().await;
                     let _ = done.send(());
                 });
             }

@@ -253,6 +253,10 @@ pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Resu
     if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {
         return;
     }
+    // The run has been sent elsewhere since, for example because this executor was stopping.
+    if result.is_err() && from.node != submitted.executor {
+        return;
+    }
     if let Some(accepted) = &submitted.accepted {
         let is_finishing = finish::mailbox_number(node, accepted.proposal.commit.owner).is_some();
         // An executor that has failed has left the proposal to its doors, or has returned from a pause.

@@ -106,6 +106,17 @@ impl Links {
         self.trunks.flush().await;
     }
 
+    /// Gives the last replies of a node that stops time to arrive. Closing a socket with unread data discards what it has not sent.
+    pub(crate) async fn wait_until_sent(&self) {
+        for _ in 0..LINGER_STEPS_MAX {
+            let is_sent = self.waiting_bytes() == 0;
+            tokio::time::sleep(LINGER_STEP).await;
+            if is_sent {
+                return;
+            }
+        }
+    }
+
     /// Queues a pub/sub frame for each peer whose connection passes `is_wanted`. Returns those for which it was queued.
     pub(super) fn multicast(
         &self,
@@ -264,6 +275,9 @@ impl Links {
         self.by_peer.borrow().values().flatten().map(|connection| connection.waiting_bytes()).sum()
     }
 }
+
+const LINGER_STEP: std::time::Duration = std::time::Duration::from_millis(20);
+const LINGER_STEPS_MAX: usize = 10;
 
 /// Returns the connection to send on.
 fn best_of(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
