@@ -240,6 +240,15 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
+            Reason::Unavailable if self.needed > 0 && self.acks.total() >= self.needed => {
+                match self.acks.homes {
+                    0 => write!(
+                        f,
+                        "none of the nodes that store this key can be reached: try again when one of them is back"
+                    ),
+                    _ => write!(f, "a node that stores this key did not answer in time: try again"),
+                }
+            }
             Reason::Unavailable if self.needed > 0 => {
                 write!(f, "{} ({} of {} nodes answered)", self.reason, self.acks.total(), self.needed)
             }
