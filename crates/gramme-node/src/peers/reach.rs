@@ -166,7 +166,7 @@ const SEARCH_AFTER: Duration = Duration::from_millis(SILENCE_MS / 3);
 const HEARSAY: Duration = Duration::from_millis(SILENCE_MS / 3 - 20);
 /// On a lossy network, all links of a node can wait for TCP's retransmission timers at once. This allows for three timeouts in a row.
 const LOSSY_SILENCE: Duration = Duration::from_millis(1500);
-const CATCH_UP: Duration = Duration::from_secs(3600);
+const CATCH_UP: Duration = Duration::from_secs(600);
 const LOSSY_FOR: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ fn sets(harness: &Harness, names: &[&str]) -> Commit {
             put,
             primary: Address { node: harness.list[0], shard: 0 },
             is_kept: false,
+            id: None,
         })
     };
     let (owner, now_ms, changes) = (round(harness), wall_ms(harness), names.iter().map(change).collect());

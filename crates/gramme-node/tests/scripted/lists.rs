@@ -20,9 +20,18 @@ fn keys(listed: &Listed) -> Vec<String> {
     listed.entries.iter().map(|entry| String::from_utf8_lossy(&entry.0).into_owned()).collect()
 }
 
+/// A fallback whose peers have all been connected for long, so that R homes suffice.
+fn settled() -> Harness {
+    let harness = Harness::at_fallback();
+    harness.freeze_ms(600_000);
+    harness.pass_ms(1);
+    harness.take_sent();
+    harness
+}
+
 #[test]
 fn a_page_that_one_replica_cut_short_ends_there_for_all() {
-    let harness = Harness::at_fallback();
+    let harness = settled();
     let list = harness.request(Request::List(page()));
     let asked = harness.take_sent();
     harness.reply(&asked[0], reply(&[("a", 1), ("c", 3)], true));
@@ -41,7 +50,7 @@ fn a_page_that_one_replica_cut_short_ends_there_for_all() {
 
 #[test]
 fn a_page_holds_no_more_keys_than_were_asked_for() {
-    let harness = Harness::at_fallback();
+    let harness = settled();
     let list = harness.request(Request::List(ListPage { keys_max: 3, ..page() }));
     let asked = harness.take_sent();
     harness.reply(&asked[0], reply(&[("a", 1), ("c", 3), ("e", 5)], true));
@@ -53,7 +62,7 @@ fn a_page_holds_no_more_keys_than_were_asked_for() {
 
 #[test]
 fn a_home_that_is_silent_does_not_fail_a_list() {
-    let harness = Harness::at_fallback();
+    let harness = settled();
     let list = harness.request(Request::List(page()));
     let asked = harness.take_sent();
     harness.reply(&asked[0], reply(&[("a", 1)], false));
@@ -83,4 +92,14 @@ fn a_bucket_that_cannot_be_is_refused_by_name() {
     let harness = Harness::at_home();
     let failure = harness.request(Request::List(ListPage { bucket: "x".repeat(257), ..page() })).failure();
     assert!(matches!(failure.reason, Reason::Invalid(_)), "{failure}");
+}
+
+#[test]
+fn after_a_return_two_stale_homes_do_not_hide_the_keys_of_the_third() {
+    let harness = Harness::at_fallback();
+    let list = harness.request(Request::List(page()));
+    let asked = harness.take_sent();
+    asked[..2].iter().for_each(|stale| harness.reply(stale, reply(&[], false)));
+    harness.reply(&asked[2], reply(&[("a", 1)], false));
+    assert_eq!(keys(&list.listed()), ["a"]);
 }

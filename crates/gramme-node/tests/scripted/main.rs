@@ -13,6 +13,7 @@ mod disks;
 mod eviction;
 mod exchange;
 mod expiry;
+mod failover;
 mod gets;
 mod handoff;
 mod hints;

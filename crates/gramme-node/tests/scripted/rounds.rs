@@ -81,23 +81,25 @@ pub(crate) fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, c
 
 /// If the node has started a term, the members accept it with `clock`. Returns what the node has sent since.
 pub(crate) fn accept_term(harness: &Harness, clock: Stamp) -> Vec<Sent> {
-    let Some((_, recover)) = recover_in(&harness.take_sent()) else { return Vec::new() };
+    let sent = harness.take_sent();
+    let Some((_, recover)) = recover_in(&sent) else { return sent };
     let accepted = Transact::Recovered { clock, terms: vec![(PARTITION, recover.terms[0].1, None)] };
     harness.others().into_iter().flat_map(|member| exchange(harness, member, accepted.clone())).collect()
 }
 
-fn granted_in(sent: &[Sent]) -> Option<Granted> {
+pub(crate) fn granted_in(sent: &[Sent]) -> Option<Granted> {
     find(sent, |message| if let Transact::Granted(granted) = message { Some(granted) } else { None })
         .map(|(_, granted)| granted)
 }
 
 /// That round's commit of a transaction that sets `k` at this primary.
-fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transact {
+pub(crate) fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transact {
     let change = Change {
         partition: PARTITION,
         put: put("k", "v", 1),
         primary: Address { node: primary, shard: 0 },
         is_kept: true,
+        id: None,
     };
     let (owner, changes) = (round(harness), vec![Arc::new(change)]);
     Transact::Commit(Commit {
@@ -112,7 +114,7 @@ fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transact {
     })
 }
 
-fn run(words: &[&'static str]) -> Run {
+pub(crate) fn run(words: &[&'static str]) -> Run {
     Run::pipeline(vec![Command::new(0, words.iter().map(|word| Bytes::from(*word)).collect())])
 }
 

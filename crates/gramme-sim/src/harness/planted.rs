@@ -116,6 +116,10 @@ pub const ALL: &[Planted] = &[
     within(Bug::CommitNotFenced, "redis-split", 300),
     within(Bug::SumStoredPlain, "redis-split", 300),
     within(Bug::AdditionRepeated, "redis-split", 300),
+    within(Bug::QuorumSuffices, "redis-restart-two", 300),
+    within(Bug::NoRelay, "redis-link", 100),
+    within(Bug::SlowDiskUnreported, "redis-disk", 100),
+    within(Bug::ProposalUnfinished, "redis-death", 100),
     within(Bug::EvictsWithoutTtl, "cache-healthy", 50),
     within(Bug::EvictsUnlocked, "cache-healthy", 500),
 ];

@@ -10,6 +10,8 @@ use gramme_wire::{Body, Failure, PeerReply, PeerRequest, Put, Reason};
 
 pub fn kind_of(body: &Body) -> &'static str {
     match body {
+        Body::Request(PeerRequest::Relay(_)) => "relay",
+        Body::Reply(PeerReply::Fenced { .. }) => "fenced",
         Body::Request(PeerRequest::Region(_)) | Body::Reply(PeerReply::Region(_)) => "region",
         Body::Request(PeerRequest::Read { .. }) => "read",
         Body::Reply(PeerReply::Read { .. }) => "read reply",

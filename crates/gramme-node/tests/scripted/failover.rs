@@ -1,0 +1,198 @@
+//! Tests the rules for broken links, deposed primaries and lost executors whose races are too narrow for random runs.
+
+use crate::rounds::{commit, exchange, find, granted_in, request_lock, round, run, wall_ms, wanted};
+use crate::world::*;
+use gramme_core::locks::{Address, Owner};
+use gramme_core::terms::Term;
+use gramme_core::{NodeId, Outcome, Stamp};
+use gramme_node::request::Request;
+use gramme_wire::hello::FEATURES;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Claim, End, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter};
+use gramme_wire::{Body, PeerReply, PeerRequest, Relay, Relayed};
+use std::sync::Arc;
+
+fn with_failover(harness: Harness) -> Harness {
+    harness.world.peer_features.set(FEATURES);
+    harness
+}
+
+fn has_sent(sent: &[Sent], is_wanted: impl Fn(&Transact) -> bool) -> bool {
+    find(sent, |message| is_wanted(&message).then_some(())).is_some()
+}
+
+fn term_of(node: NodeId) -> Term {
+    Term { number: 9, node, layout: 0 }
+}
+
+fn takeover(candidate: NodeId, lost: NodeId, waits_for_lost: bool) -> Transact {
+    Transact::Recover(Recover {
+        terms: vec![(PARTITION, term_of(candidate))],
+        lost: vec![lost],
+        waits_for_lost,
+    })
+}
+
+#[test]
+fn a_run_that_a_broken_link_has_swallowed_is_retransmitted_through_a_relay() {
+    let harness = with_failover(Harness::at_second_home());
+    let (primary, me, relay) = (harness.list[0], harness.list[1], harness.list[2]);
+    harness.world.frozen.borrow_mut().insert(primary);
+    let _reply = harness.request(Request::Run(Box::new(run(&["INCR", "k"]))));
+    let swallowed = harness.take_sent().remove(0).body;
+    harness.pass_ms(160);
+    assert!(harness.take_kinds().contains(&(relay, "relay")));
+    let echo = Relay { from: primary, shard: 0, to: me, content: Relayed::Echo };
+    harness.receive(relay, 0, 0, PeerRequest::Relay(Box::new(echo)));
+    let Sent { to, body: Body::Request(PeerRequest::Relay(envelope)), .. } = harness.take_sent().remove(0)
+    else {
+        panic!("no envelope")
+    };
+    assert_eq!((to, envelope.to), (relay, primary));
+    assert!(matches!(envelope.content, Relayed::Message(message) if message.body == swallowed));
+}
+
+#[test]
+fn a_member_that_still_hears_the_primary_accepts_no_term_without_it() {
+    let harness = with_failover(Harness::at_fallback());
+    let (primary, candidate) = (harness.list[0], harness.list[1]);
+    let accepts = || {
+        has_sent(&exchange(&harness, candidate, takeover(candidate, primary, true)), |message| {
+            matches!(message, Transact::Recovered { .. })
+        })
+    };
+    assert!(!accepts());
+    harness.pass_ms(400);
+    harness.world.frozen.borrow_mut().insert(primary);
+    assert!(!accepts());
+    harness.pass_ms(400);
+    assert!(accepts());
+}
+
+#[test]
+fn a_home_tells_a_deposed_primary_with_every_reply_until_it_has_resigned() {
+    let harness = with_failover(Harness::at_second_home());
+    let (primary, candidate) = (harness.list[0], harness.list[2]);
+    let check = || {
+        harness.receive(primary, 1, 500_000, PeerRequest::Check { keys: vec![key("k")] });
+        harness.take_kinds() == [(primary, "fenced")]
+    };
+    assert!(!check());
+    exchange(&harness, candidate, takeover(candidate, primary, false));
+    assert!(check() && check());
+    exchange(&harness, primary, Transact::Resigned { terms: vec![(PARTITION, term_of(candidate))] });
+    assert!(!check());
+}
+
+#[test]
+fn a_deposed_primary_reports_no_success_although_a_quorum_has_its_write() {
+    let harness = with_failover(Harness::at_home());
+    let owner = round(&harness);
+    request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
+    let sent = exchange(
+        &harness,
+        owner.executor.node,
+        commit(&harness, harness.list[0], Stamp::from_ms(wall_ms(&harness))),
+    );
+    for merge in sent.iter().filter(|one| kind_of(&one.body) == "merge") {
+        let terms = vec![(PARTITION, term_of(harness.list[1]))];
+        harness.reply(merge, PeerReply::Fenced { shard: 0, terms, reply: Box::new(PeerReply::Merge) });
+    }
+    harness.pass_ms(1);
+    let result =
+        |message| if let Transact::Committed { mut results, .. } = message { results.pop() } else { None };
+    let (_, (_, result)) = find(&harness.take_sent(), result).unwrap();
+    assert_eq!(result.unwrap_err().outcome, Outcome::MaybeApplied);
+}
+
+#[test]
+fn a_primary_starts_a_new_series_of_ids_once_another_may_have_used_one() {
+    let series_continues_after = |end: fn(Owner) -> Transact| {
+        let harness = with_failover(Harness::at_home());
+        let [first, second] = [1, 2].map(|number| {
+            let owner = Owner {
+                executor: Address { node: harness.list[1], shard: 0 },
+                round: number,
+                ..round(&harness)
+            };
+            let sent = request_lock(&harness, owner, wanted(Read::Value, Latest::Nothing), Stamp(0));
+            exchange(&harness, owner.executor.node, end(owner));
+            granted_in(&sent).unwrap().grants.remove(0).1.unwrap().id.unwrap().dot
+        });
+        first.incarnation == second.incarnation
+    };
+    assert!(series_continues_after(|owner| Transact::Release { owner }));
+    assert!(!series_continues_after(|owner| Transact::Abandon { owner }));
+}
+
+/// A door accepts a proposal, loses its executor, and gets this vote from the other door. Returns what it sends next.
+fn after_vote(vote: Vote, memory_ms: u64) -> Vec<Sent> {
+    let harness = with_failover(Harness::at_fallback());
+    harness.pass_ms(100);
+    let (executor, other_door) = (harness.list[0], harness.list[4]);
+    let _reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
+    let (_, id) =
+        find(
+            &harness.take_sent(),
+            |message| if let Transact::Run { id, .. } = message { Some(id) } else { None },
+        )
+        .unwrap();
+    let Transact::Commit(mut commit) = commit(&harness, executor, Stamp::from_ms(wall_ms(&harness))) else {
+        unreachable!()
+    };
+    commit.owner.executor.node = executor;
+    let voters = [harness.list[3], other_door]
+        .map(|node| Voter { address: Address { node, shard: 0 }, is_door: true })
+        .into();
+    let proposal = Arc::new(Proposal { commit, voters, unsynced_reads: Vec::new(), publishers: Vec::new() });
+    let runs = vec![(Claim { id, ticket: 1, taken: None }, Ran::new(vec![Reply::Integer(1)], End::Complete))];
+    exchange(&harness, executor, Transact::Propose { proposal, runs });
+    harness.lose(&[executor]);
+    harness.pass_ms(100);
+    let (_, poll) =
+        find(
+            &harness.take_sent(),
+            |message| if let Transact::Poll { poll, .. } = message { Some(poll) } else { None },
+        )
+        .unwrap();
+    exchange(&harness, other_door, Transact::Voted { poll, vote, memory_ms })
+}
+
+#[test]
+fn a_door_finishes_a_proposal_or_resends_its_run_as_the_voters_decide() {
+    let commits_and_reruns = |sent: Vec<Sent>| {
+        (
+            has_sent(&sent, |message| matches!(message, Transact::Commit(_))),
+            has_sent(&sent, |message| matches!(message, Transact::Run { .. })),
+        )
+    };
+    assert_eq!(commits_and_reruns(after_vote(Vote::Commit, 60_000)), (true, false));
+    assert_eq!(commits_and_reruns(after_vote(Vote::Abort, 60_000)), (false, true));
+    assert_eq!(
+        commits_and_reruns(after_vote(Vote::Abort, 10)),
+        (false, false),
+        "that voter has restarted since"
+    );
+}
+
+#[test]
+fn an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal() {
+    let harness = with_failover(Harness::at_home());
+    let door = harness.list[3];
+    let request = Transact::Run { id: 1, queue: None, run: Arc::new(run(&["SET", "k", "v"])) };
+    harness.receive(door, 1, 5_000_000, PeerRequest::Transact { shard: 0, message: Box::new(request) });
+    harness.pass_ms(1);
+    crate::rounds::accept_term(&harness, Stamp(0));
+    harness.pass_ms(200);
+    let (sent, has_ended) =
+        (harness.take_sent(), |message: &Transact| matches!(message, Transact::Ran { .. }));
+    assert!(!has_sent(&sent, has_ended));
+    let (witness, poll) = find(&sent, |message| {
+        if let Transact::Poll { poll, is_door: false, .. } = message { Some(poll) } else { None }
+    })
+    .unwrap();
+    assert!(has_sent(
+        &exchange(&harness, witness, Transact::Voted { poll, vote: Vote::Abort, memory_ms: 60_000 }),
+        has_ended
+    ));
+}
