@@ -2,7 +2,7 @@
 //!
 //! A node may send a write and crash before the write is on its disk. If no other node received the write either, its number is a *hole* in
 //! every seen clock, and the frontier cannot advance past it. *Closing* the incarnation decides which of its writes are valid. All others
-//! are *void* and count as seen, so the frontier advances. No acknowledged write is void, because its coordinator had it on disk first.
+//! are *void* and count as seen, so the frontier advances. No acknowledged write is void, because some node had it on disk first.
 //!
 //! Messages from the dead incarnation may still arrive, so closing takes two steps:
 //!

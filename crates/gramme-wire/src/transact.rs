@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! door ── Run ──▶ executor ── Lock ───▶ primaries ── Check ──▶ other homes
-//!      ◀─ Claim ─          ◀─ Granted ─
+//!      ◀ Propose ─         ◀─ Granted ─
 //!      ─ Claimed ▶         ── Commit ─▶           ── Merge ──▶
 //!      ◀── Ran ──          ◀ Committed ─
 //! ```
