@@ -1,14 +1,15 @@
 //! Walks over hashes, sets, sorted sets and lists. Clients add and remove members, increment a counter that is one of the elements, and
 //! delete the whole collection. At the end, an added member must be present unless a client that had seen the addition removed it. The
-//! counter must include each increment that no DEL has seen, exactly once. Each increment of a key is a different power of 4.
+//! counter must include each increment that no DEL has seen, exactly once, and no other. Each is a different power of 4.
 
 use super::Invariant;
 use super::check::ensure;
 use super::step::Broken;
 use super::world::{ClientContext, HOMES, WRITES_MAX, World};
 use bytes::Bytes;
-use gramme_core::collection::{self, Change, Edit, EditOp, Edits, Kind};
+use gramme_core::collection::{self, Edit, EditOp, Edits, Horizon, Kind, Retention};
 use gramme_core::counter::parse_integer;
+use gramme_core::lww::{Operation, Write};
 use gramme_core::{Context, Record, Stamp};
 use std::rc::Rc;
 
@@ -41,20 +42,24 @@ impl World<'_> {
             _ => 0,
         };
         let number = self.begin(&context, adds == 0, adds, 0);
-        let mut sibling = self.sibling(at, number);
+        let sibling = self.sibling(at, number);
         let (name, to) = match adds {
             FIRST_SUM.. => (SUM, EditOp::Sum(adds)),
             1.. => (name_of(member), EditOp::Value(Bytes::new())),
             _ => (name_of(member), EditOp::Remove),
         };
         let edits = Edits { kind: self.kind, clears: false, list: vec![Edit { name, to }] };
-        let change = match adds {
-            0 => Change::Replace,
-            _ => Change::Edit { edits: &edits, first: 0, expiry: None },
+        let operation = match adds {
+            0 => Operation::DeleteCollection,
+            _ => Operation::Edit { edits: &edits, expiry: 0, sets_ttl: false },
         };
-        let written = collection::write(&local, &mut sibling, change, Default::default(), self.past(at));
-        assert_eq!(written, Ok(true), "every value is of this kind");
-        self.coordinate(at, number, &local, &Context::from_record(&local, None), sibling);
+        let frontier = self.nodes[at].live.vouched();
+        let retention =
+            Retention { runs: None, timed: Some(Horizon { frontier: &frontier, dot: sibling.dot }) };
+        let (now_ms, stamp) = (self.past(at), sibling.stamp);
+        let write = Write { stored: &local, retention, now_ms, stamp, sibling, saw: Context::blind() };
+        let (sibling, saw) = write.apply(operation).expect("every value is of this kind");
+        self.coordinate(at, number, &local, &saw, sibling);
     }
 }
 
@@ -92,8 +97,10 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let was_forgotten = HOMES.iter().any(|&at| world.nodes[at].live.reclaimed_stamp[key] > Stamp::default());
     for (number, write) in in_key().filter(|(_, write)| write.adds >= FIRST_SUM) {
         let is_deleted = in_key().any(|(_, by)| by.delete && by.past.has(number));
+        let is_surely_deleted = in_key().any(|(_, by)| by.delete && by.acked && by.past.has(number));
+        let most = i64::from(!is_surely_deleted || was_forgotten);
         let (times, least) = (sum / write.adds % 4, i64::from(write.acked && !is_deleted));
-        ensure((least..=1).contains(&times), Invariant::CountsOnce, || {
+        ensure((least..=most).contains(&times), Invariant::CountsOnce, || {
             format!("key {key}: {sum} has write {number}, which added {}, {times} times", write.adds)
         })?;
     }
