@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
 
 /// Repeats `observe` until its text contains all of `expected`.
-fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
+pub(crate) fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
         let text = observe();

@@ -1,5 +1,5 @@
-//! Compatibility with releases: the data of releases 83b03a0, 5feb7bb and 5ab0ddf3 stays usable, and so do programs that were written
-//! against the first.
+//! Compatibility with releases (`docs/upgrade.md#releases`): the data of each stays usable, and so do programs that were written against the
+//! first.
 
 mod client;
 mod command;
@@ -7,3 +7,4 @@ mod data;
 mod http;
 mod raw_http;
 mod redis;
+mod regions;
