@@ -18,6 +18,8 @@ use std::time::Duration;
 pub(crate) struct Paths {
     node: NodeId,
     shard: u8,
+    /// See [`Relayed::Echo`].
+    pub(crate) boot: u64,
     by_peer: BTreeMap<NodeId, Path>,
 }
 
@@ -27,6 +29,8 @@ pub(crate) struct Path {
     pub(crate) is_connected: bool,
     /// Whether the peer had the feature that relays need when it connected.
     pub(crate) has_failover: bool,
+    /// The number in the peer's last echo.
+    pub(crate) boot: Option<u64>,
     relay: Option<NodeId>,
     changed_at: Option<Mono>,
     /// Whether the shard has sent probes since the peer's last reply, so that the first echo chooses the path.
@@ -45,8 +49,8 @@ pub(crate) struct Interruption {
 }
 
 impl Paths {
-    pub(crate) fn new(Address { node, shard }: Address) -> Paths {
-        Paths { node, shard, by_peer: BTreeMap::new() }
+    pub(crate) fn new(Address { node, shard }: Address, boot: u64) -> Paths {
+        Paths { node, shard, boot, by_peer: BTreeMap::new() }
     }
 
     pub(crate) fn to(&mut self, peer: NodeId) -> &mut Path {
@@ -124,6 +128,15 @@ impl Path {
         }
         self.changed_at = Some(now);
         if has_failed { self.retained.take() } else { Vec::new() }
+    }
+
+    /// Records the number in an echo. Returns whether the peer is a new process, which must not get its predecessor's messages.
+    pub(crate) fn note_boot(&mut self, boot: u64) -> bool {
+        let has_restarted = self.boot.replace(boot).is_some_and(|known| known != boot);
+        if has_restarted {
+            self.retained = Retained::default();
+        }
+        has_restarted
     }
 
     pub(crate) fn drop_relay(&mut self) {

@@ -23,12 +23,13 @@ pub(super) fn receive(node: &Node, hop: NodeId, partition: PartitionId, relay: R
     match content {
         Relayed::Message(message) => deliver(node, hop, from, message),
         Relayed::Probe { is_suspicious } => {
-            node.send_envelope(hop, from, shard, Relayed::Echo);
+            let boot = node.0.env.paths().boot;
+            node.send_envelope(hop, from, shard, Relayed::Echo { boot });
             if is_suspicious {
                 node.spread_suspicion(from);
             }
         }
-        Relayed::Echo => handle_echo(node, hop, from),
+        Relayed::Echo { boot } => handle_echo(node, hop, from, boot),
         Relayed::Unreachable => handle_unreachable(node, hop, from),
     }
 }
@@ -52,16 +53,21 @@ fn deliver(node: &Node, relay: NodeId, from: NodeId, message: Message) {
     let follows = node.0.env.paths().to(from).follows_peer(node.0.env.now());
     if follows && relay != from {
         switch(node, from, Some(relay));
+        node.test_path(relay, from);
     }
     // The delays that were measured on the direct link still apply, so messages that were stuck there count as late.
     let connection = node.0.transit.borrow().connection(from).unwrap_or(NO_CONNECTION);
     node.handle_message(from, connection, message);
 }
 
-fn handle_echo(node: &Node, hop: NodeId, peer: NodeId) {
+fn handle_echo(node: &Node, hop: NodeId, peer: NodeId, boot: u64) {
+    let has_restarted = node.0.env.paths().to(peer).note_boot(boot);
+    if has_restarted && node.0.detector.borrow().is_connected(peer) {
+        node.peer_down(peer);
+    }
     let (mut paths, now) = (node.0.env.paths(), node.0.env.now());
     let path = paths.to(peer);
-    let is_wanted = if hop == peer { path.is_connected } else { path.is_searching };
+    let is_wanted = if hop == peer { path.is_connected } else { path.is_searching || has_restarted };
     if hop == peer && path.relayed_for(now) >= STALL_MIN {
         node.0.reach.borrow_mut().link_recovered(now);
     }
@@ -107,9 +113,11 @@ pub(super) fn connected(node: &Node, peer: NodeId) {
     let mut paths = node.0.env.paths();
     paths.to(peer).is_connected = true;
     paths.to(peer).has_failover = has_failover;
+    paths.to(peer).boot = None;
     paths.to(peer).switch(None, node.0.env.now());
     drop(paths);
     node.peer_up(peer);
+    node.test_path(peer, peer);
 }
 
 /// Called when the direct link has lost its last connection.

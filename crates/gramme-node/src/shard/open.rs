@@ -28,7 +28,7 @@ use std::rc::Rc;
 impl Node {
     /// Opens a shard. For shard 0, the caller must then pass the node's layouts to the runtime.
     pub(crate) async fn open_shard(env: Env, options: Options) -> Result<Node, EngineError> {
-        *env.paths() = Paths::new(Address { node: options.id, shard: options.shard as u8 });
+        *env.paths() = Paths::new(Address { node: options.id, shard: options.shard as u8 }, env.random());
         let admission = Admission::new(env.clone());
         let store = Store::new(env.clone(), options.cache_bytes, options.shards, admission.clone());
         env.spawn("admission", admission.clone().run_loop());

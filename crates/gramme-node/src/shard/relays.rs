@@ -26,6 +26,11 @@ impl Node {
         self.send_envelope(relay, peer, self.address().shard, Relayed::Probe { is_suspicious })
     }
 
+    /// Asks a peer for an echo by way of `hop`, which may be the peer itself.
+    pub(crate) fn test_path(&self, hop: NodeId, peer: NodeId) {
+        self.send_envelope(hop, peer, self.address().shard, Relayed::Probe { is_suspicious: false });
+    }
+
     /// Sends an envelope to a shard of `to`, by way of `hop`.
     pub(crate) fn send_envelope(&self, hop: NodeId, to: NodeId, shard: u8, content: Relayed) -> bool {
         let (env, relay) = (&self.0.env, Relay { from: self.id(), shard: self.address().shard, to, content });
@@ -50,7 +55,7 @@ impl Node {
         env.paths().expire(now);
         let relayed = env.paths().relayed();
         for (peer, _) in relayed {
-            self.send_envelope(peer, peer, self.address().shard, Relayed::Probe { is_suspicious: false });
+            self.test_path(peer, peer);
         }
         let mut missing = self.0.detector.borrow().missing(QUIET, now);
         self.keep_random(&mut missing, SEARCHES_PER_BEAT);

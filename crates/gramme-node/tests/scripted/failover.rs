@@ -42,7 +42,7 @@ fn a_run_that_a_broken_link_has_swallowed_is_retransmitted_through_a_relay() {
     let swallowed = harness.take_sent().remove(0).body;
     harness.pass_ms(160);
     assert!(harness.take_kinds().contains(&(relay, "relay")));
-    let echo = Relay { from: primary, shard: 0, to: me, content: Relayed::Echo };
+    let echo = Relay { from: primary, shard: 0, to: me, content: Relayed::Echo { boot: 1 } };
     harness.receive(relay, 0, 0, PeerRequest::Relay(Box::new(echo)));
     let Sent { to, body: Body::Request(PeerRequest::Relay(envelope)), .. } = harness.take_sent().remove(0)
     else {

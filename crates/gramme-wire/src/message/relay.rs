@@ -23,7 +23,10 @@ pub enum Relayed {
         is_suspicious: bool,
     },
     /// The reply to `Probe`, which returns on the same path.
-    Echo,
+    Echo {
+        /// A random number of the replying shard. Behind a relay, nothing else shows that a peer has restarted.
+        boot: u64,
+    },
     /// The relay could not forward an envelope to `from`, and replies in its place.
     Unreachable,
 }

@@ -13,7 +13,7 @@ structs! {
 }
 
 enums! {
-    Relayed { 0 => Message(message), 1 => Probe { is_suspicious }, 2 => Echo, 3 => Unreachable, }
+    Relayed { 0 => Message(message), 1 => Probe { is_suspicious }, 2 => Echo { boot }, 3 => Unreachable, }
 }
 
 impl Field for Message {

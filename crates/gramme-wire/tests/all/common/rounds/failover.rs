@@ -46,7 +46,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
     let all = [
         ("relay_message", relay(Relayed::Message(with_head(PeerRequest::Ping.into())))),
         ("relay_probe", relay(Relayed::Probe { is_suspicious: true })),
-        ("relay_echo", relay(Relayed::Echo)),
+        ("relay_echo", relay(Relayed::Echo { boot: 77 })),
         ("relay_unreachable", relay(Relayed::Unreachable)),
         (
             "fenced",
