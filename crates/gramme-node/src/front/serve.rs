@@ -41,10 +41,7 @@ pub(crate) fn serve(
     if let PeerRequest::Read { key, .. } = &request {
         node.touch(partition, key);
     }
-    if matches!(
-        request,
-        PeerRequest::Transact { .. } | PeerRequest::Set { .. } | PeerRequest::ReadPrimary { .. }
-    ) {
+    if needs_primary(&request) {
         transact::requested(node, from);
     }
     match request {
@@ -225,6 +222,16 @@ pub(crate) fn serve(
         },
         PeerRequest::Relay(relay) => super::relay::receive(node, from, partition, *relay),
         PeerRequest::AuditDone => roots::done(node, partition, from),
+    }
+}
+
+/// Whether a request asks this node to act as a primary. Reports do not: a peer that hears nobody goes on sending those.
+fn needs_primary(request: &PeerRequest) -> bool {
+    match request {
+        PeerRequest::Transact { message, .. } => {
+            matches!(**message, Transact::Run { .. } | Transact::Lock(_) | Transact::Recover(_))
+        }
+        _ => matches!(request, PeerRequest::Set { .. } | PeerRequest::ReadPrimary { .. }),
     }
 }
 
