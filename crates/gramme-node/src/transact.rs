@@ -120,8 +120,19 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
 
 /// Releases the locks of an attempt that has ended.
 fn abandon(node: &Node, primary: Address, owner: Owner) {
-    let has_ids = node.has_failover(primary.node);
-    send(node, primary, if has_ids { Transact::Abandon { owner } } else { Transact::Release { owner } });
+    let has_restarted = node
+        .0
+        .rounds
+        .mailboxes
+        .borrow()
+        .get(&owner.round)
+        .is_some_and(|mailbox| mailbox.attempt.get() > owner.attempt);
+    let may_have_used_ids = !has_restarted && node.has_failover(primary.node);
+    send(
+        node,
+        primary,
+        if may_have_used_ids { Transact::Abandon { owner } } else { Transact::Release { owner } },
+    );
 }
 
 fn names_unknown_partition(node: &Node, message: &Transact) -> bool {

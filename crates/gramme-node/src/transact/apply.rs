@@ -39,7 +39,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
         } else {
             None
         };
-        if holds_lock && !matches!(begun, Some(Ok(_))) {
+        if matches!(begun, Some(Err(_))) {
             locks.start_series(partition);
         }
         started.push((partition, holds_lock, begun));
@@ -59,7 +59,11 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     let finish = async |(&(_, change), (partition, holds_lock, begun)): (&(_, &Change), Started<'_>)| {
         let begun = match begun {
             Some(begun) => begun,
-            None => fence(node, partition, change, &commit, holds_lock, deadline).await,
+            None => fence(node, partition, change, &commit, holds_lock, deadline).await.inspect_err(|_| {
+                if holds_lock {
+                    locks.start_series(partition)
+                }
+            }),
         };
         let result = async { begun?.finish().await.map(|done| Receipt::new(partition, &done)) }.await;
         (change.put.key.clone(), result.map_err(Box::new))
