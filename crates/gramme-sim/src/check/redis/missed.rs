@@ -146,6 +146,9 @@ mod tests {
         out.iter().for_each(|&component| history.truth.add_outage(component, 2 * SECOND..4 * SECOND));
         let copies = [1, 2].map(|host| StoredCopy { host, is_hint: host == 2, span: SECOND..FOREVER });
         history.truth.copies.insert(Token(0), copies.to_vec());
+        // It reaches host 0 just after the outages.
+        let late_copy = StoredCopy { host: 0, is_hint: false, span: 4 * SECOND + 50..FOREVER };
+        history.truth.copies.entry(Token(0)).or_default().push(late_copy);
         for &(invoked, written, seen) in [(SECOND, Some(0), &[0][..])].iter().chain(commands) {
             let request = Request::Command(vec!["GET".into(), "k".into()]);
             history.traced.push(TracedCommand {
@@ -170,6 +173,7 @@ mod tests {
     fn a_stale_read_is_excused_only_while_every_copy_is_out_of_reach() {
         let stale_read = |out: &[Component], at| violations(KeyKind::Log, out, &[(at, None, &[])]);
         assert_eq!(stale_read(&ISOLATED, 3 * SECOND), 0);
+        assert_eq!(stale_read(&ISOLATED, 4 * SECOND + 100), 0, "the links are not yet known to be back");
         assert_eq!(stale_read(&ISOLATED, 5 * SECOND), 1, "the links are back");
         assert_eq!(stale_read(&ISOLATED[..2], 3 * SECOND), 1, "host 3 can relay");
         assert_eq!(stale_read(&[Component::Process(1)], 3 * SECOND), 1, "host 2 has a hint");

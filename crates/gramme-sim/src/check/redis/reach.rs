@@ -12,6 +12,8 @@ pub(super) struct Reach {
     node: usize,
     hosts: usize,
     out: Vec<Component>,
+    /// When those components came back that the node may not have discovered yet.
+    undiscovered_returns: Vec<u64>,
 }
 
 impl Reach {
@@ -25,7 +27,9 @@ impl Reach {
             returned < outage.span.end && at < outage.span.end.saturating_add(DISCOVERY_US)
         };
         let out = begun().filter(counts).map(|outage| outage.component).collect();
-        (returned <= at).then_some(Reach { node, hosts, out })
+        let undiscovered_returns =
+            begun().filter(counts).map(|outage| outage.span.end).filter(|&end| end <= at).collect();
+        (returned <= at).then_some(Reach { node, hosts, out, undiscovered_returns })
     }
 
     /// Whether the node can read from a host, directly or through a third node.
@@ -66,7 +70,10 @@ pub(super) fn was_out_of_reach(
                 .iter()
                 .any(|&(host, wiped)| host == copy.host && (copy.span.start..=at).contains(&wiped))
         };
-        let copies = copies_at(truth, token, at.max(completed));
-        !copies.is_empty() && copies.iter().all(|copy| is_wiped(copy) || !reach.includes(copy.host))
+        // Until a node has discovered that a link is back, it has no reason to look for copies that have since crossed it.
+        reach.undiscovered_returns.iter().chain([&at]).any(|&known| {
+            let copies = copies_at(truth, token, known.max(completed));
+            !copies.is_empty() && copies.iter().all(|copy| is_wiped(copy) || !reach.includes(copy.host))
+        })
     })
 }
