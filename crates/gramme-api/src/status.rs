@@ -207,6 +207,9 @@ pub struct Member {
     #[serde(rename = "self")]
     pub is_self: bool,
     pub connected: bool,
+    /// The name of the node that relays messages to the member, while the direct link is broken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relayed_by: Option<String>,
     pub health: Health,
     pub colour: Colour,
     /// Whether the member runs an old release that executes Redis commands without locks.

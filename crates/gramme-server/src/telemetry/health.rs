@@ -6,6 +6,7 @@
 
 mod change;
 mod failures;
+mod links;
 mod memory;
 mod outages;
 mod problems;
@@ -18,6 +19,7 @@ use failures::Failures;
 use gramme_api::Verbatim;
 use gramme_api::overview::{Change, Level, NodeOverview, Overview, State, Verdict};
 use gramme_api::status::{self, Health, Standing, Status, Trust};
+use links::BrokenLinks;
 use problems::Cluster;
 
 /// A member's status, or the reason why it could not be fetched.
@@ -103,9 +105,13 @@ pub(crate) fn overview(
         }
         None => {
             let (level, sentence) = verdict::verdict(layouts, &members, &outages);
-            let verdict = Verdict { level, sentence };
+            let (links, summary) = (BrokenLinks::find(&members), verdict::summary(&members, &outages));
+            for (node, member) in nodes.iter_mut().zip(&members) {
+                node.problems.extend(links.problem(member.name));
+            }
+            let verdict = links.lower(Verdict { level, sentence }, &summary);
             match &failures {
-                Some(failures) => failures.lower(verdict, &verdict::summary(&members, &outages)),
+                Some(failures) => failures.lower(verdict, &summary),
                 None => verdict,
             }
         }

@@ -327,3 +327,29 @@ fn failing_requests_lower_the_verdict_although_all_nodes_are_up() {
     assert_eq!(many["failures"]["what"], "421 of 3,000 failed in the last 30 s, at n1");
     assert_eq!(with(3000, 1500)["verdict"]["level"], "critical");
 }
+
+#[test]
+fn a_broken_link_between_running_nodes_is_named() {
+    // Returns the overview at n0, if n2 has this view of n1.
+    let with_view = |health: &str, relay: Option<&str>, n1: StatusResult| {
+        let mut n2 = status_with("continuous").unwrap();
+        n2["members"] = json!([{ "id": id(1).to_string(), "health": health, "relayed_by": relay }]);
+        let local = local_status(["up", if n1.is_ok() { "up" } else { "down" }, "up"]);
+        overview(local, &[status_with("continuous"), n1, Ok(n2)], json!({}))
+    };
+    for (health, relay, problem) in [
+        ("down", None, "its link to n2 is broken"),
+        ("up", Some("n0"), "its link to n2 (relayed by n0) is broken"),
+    ] {
+        let overview = with_view(health, relay, status_with("continuous"));
+        assert_eq!(
+            first_line(&overview),
+            "degraded 3 of 3 nodes up, but the link between n1 and n2 is broken"
+        );
+        assert!(overview["nodes"][1].to_string().contains(problem), "{overview:#}");
+    }
+    let starting = Ok(json!({ "node": { "standing": "continuous", "uptime_ms": 50 } }));
+    for (health, n1) in [("suspect", status_with("continuous")), ("down", silent()), ("down", starting)] {
+        assert!(!with_view(health, None, n1).to_string().contains("link"));
+    }
+}

@@ -78,6 +78,11 @@ impl Network {
         });
     }
 
+    /// Blocks all traffic between two nodes.
+    pub(super) fn break_link(&self, a: usize, b: usize) {
+        self.blocked.send_modify(|blocked| blocked.extend([((a, b), 0), ((b, a), 0)]));
+    }
+
     /// Ends the partition, and waits until the nodes are connected and have handed off their hints.
     pub(super) fn heal(&self) {
         self.blocked.send_modify(Blocked::clear);

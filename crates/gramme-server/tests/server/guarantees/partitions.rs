@@ -214,3 +214,26 @@ fn a_removed_member_does_not_come_back_from_a_retried_addition() {
         assert_eq!(is_member, if removed == ":1" { ":0" } else { ":1" }, "SREM answered {removed}");
     }
 }
+
+#[test]
+fn every_node_names_a_broken_link() {
+    let network = Network::start();
+    let await_verdict = |level: &str, words: &str| {
+        for (node, form) in
+            (0..4).flat_map(|node| [(node, "return=minimal"), (node, "return=representation")])
+        {
+            let mut verdict = serde_json::Value::Null;
+            let agrees = until(|| {
+                let response =
+                    network.cluster.request(node, "GET", "/v1/cluster/overview", &[("Prefer", form)], b"");
+                verdict = response.json()["verdict"].take();
+                verdict["level"] == level && verdict["sentence"].as_str().unwrap().contains(words)
+            });
+            assert!(agrees.is_ok(), "node {node} still says {verdict}");
+        }
+    };
+    network.break_link(0, 1);
+    await_verdict("degraded", "the link between n0 and n1 is broken");
+    network.heal();
+    await_verdict("healthy", "4 of 4 nodes up");
+}

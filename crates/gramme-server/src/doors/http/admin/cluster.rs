@@ -237,6 +237,10 @@ fn member_status(service: &Service, ring: &Ring, shards: &[Status], member: &Mem
         resp,
         is_self,
         connected: is_self || (!statuses.is_empty() && statuses.iter().all(|peer| peer.connected)),
+        relayed_by: statuses
+            .iter()
+            .find_map(|peer| peer.relayed_by)
+            .map(|relay| service.cluster.name_of(relay)),
         health,
         colour,
         without_rounds: ring.without_rounds.contains(&member.id),

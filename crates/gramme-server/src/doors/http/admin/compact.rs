@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 use gramme_api::Verbatim;
 use gramme_api::overview::Overview;
-use gramme_api::status::{Health, Status};
+use gramme_api::status::{Health, Member, Status};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,9 +44,13 @@ pub(super) fn varies(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-/// Drops the members that are up, and those that carry none of this node's requests.
+fn is_impaired(member: &Member) -> bool {
+    member.health != Health::Up || member.relayed_by.is_some()
+}
+
+/// Drops the members that are up and reached directly, and those that carry none of this node's requests.
 pub(super) fn status(status: &mut Status) {
-    status.members.retain(|member| member.health != Health::Up);
+    status.members.retain(is_impaired);
     status.load.carries.retain(|_, requests| *requests > 0);
 }
 
@@ -71,8 +75,7 @@ pub(super) fn overview(overview: &mut Overview) {
 
 /// Edits the status as JSON, which keeps the fields of other releases.
 fn trim(status: Verbatim<Status>, responding: &BTreeSet<String>) -> Verbatim<Status> {
-    let peers =
-        status.members.iter().filter(|peer| peer.health != Health::Up && responding.contains(&peer.id));
+    let peers = status.members.iter().filter(|peer| is_impaired(peer) && responding.contains(&peer.id));
     let mut peers: Vec<_> = peers.collect();
     peers.sort_by_key(|peer| peer.health != Health::Down);
     peers.truncate(PEERS_MAX);
