@@ -44,5 +44,6 @@ mod text;
 mod users;
 
 pub use config::{cluster_file, identity, partitions, settings};
+pub use gramme_storage::delay_syncs;
 pub use telemetry::{load, logs};
 pub use text::{escapes, numbers as figures, time};

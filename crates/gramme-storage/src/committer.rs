@@ -15,6 +15,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
+static SYNC_DELAY_MS: AtomicU64 = AtomicU64::new(0);
+
+/// Makes every group commit of this process take `ms` longer. `gramme chaos` simulates a slow disk with it, which needs no privileges.
+pub fn delay_syncs(ms: u64) {
+    SYNC_DELAY_MS.store(ms, Relaxed);
+}
+
 /// What the committer writes to: a database's journal and tables.
 pub(crate) trait Log {
     /// Returns how many of `bytes` fit on the disk, including the space that is kept in reserve.
@@ -261,6 +268,9 @@ impl Committer {
 
     fn timed_sync(&self, log: &mut impl Log) -> Result<(), Fault> {
         let started = Instant::now();
+        if let ms @ 1.. = SYNC_DELAY_MS.load(Relaxed) {
+            std::thread::sleep(Duration::from_millis(ms));
+        }
         log.sync()?;
         let nanos = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.counts.add_sync(nanos);

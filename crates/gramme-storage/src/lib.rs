@@ -24,6 +24,8 @@ pub mod log;
 #[cfg(feature = "log")]
 mod read_pool;
 
+#[cfg(feature = "log")]
+pub use committer::delay_syncs;
 pub use engine::{
     AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Page, Pending, Scan, Stats,
 };

@@ -11,6 +11,7 @@ mod catch_up;
 mod counts;
 mod deletes;
 mod direct;
+mod events;
 mod faults;
 mod foreground;
 mod load;
@@ -41,7 +42,7 @@ use verdict::Grade;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --faults ocean,kill,wipe    two regions\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
+    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --faults ocean,kill,wipe    two regions\n  gramme chaos --scenario events   what restarts, broken links and the like cost clients\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
 )]
 pub(crate) struct Chaos {
     /// The initial number of nodes [default: 5, 3 for ring, 9 for direct, 3 in each region for ocean]
@@ -53,6 +54,9 @@ pub(crate) struct Chaos {
     /// Run one scenario with measurements, instead of rounds
     #[arg(long, ignore_case = true)]
     scenario: Option<Scenario>,
+    /// Which events the scenario `events` runs, each for --round-secs [default: all]
+    #[arg(long, value_delimiter = ',', ignore_case = true)]
+    events: Vec<events::Event>,
     /// What the clients do
     #[arg(long, default_value = "http", ignore_case = true)]
     workload: Workload,
@@ -119,6 +123,8 @@ enum Scenario {
     Ring,
     /// Compare clients that contact a home of the key with clients that contact any node: table 2 of the paper
     Direct,
+    /// Measure what restarts, deaths, a slow disk and network faults cost the Redis and HTTP clients of the other nodes
+    Events,
 }
 
 impl Chaos {
@@ -127,6 +133,13 @@ impl Chaos {
             remark(
                 "gramme: --keep-tombstones has no effect: nodes always remove tombstones that all homes have seen",
             );
+        }
+        let is_events = self.scenario == Some(Scenario::Events);
+        if !is_events && !self.events.is_empty() {
+            return Err(Failure::usage("--events needs --scenario events"));
+        }
+        if is_events && self.nodes.is_some() {
+            return Err(Failure::usage("each event has its own number of nodes: leave out --nodes"));
         }
         if !self.redis.is_empty() {
             let grade =
@@ -149,7 +162,11 @@ impl Chaos {
             Some(dir) => dir.clone(),
             None => std::env::temp_dir().join(format!("gramme-chaos-{}", std::process::id())),
         };
-        let grade = runtime()?.block_on(LocalSet::new().run_until(self.rounds(&dir)))?;
+        let grade = if is_events {
+            events::events(&self, &dir)?
+        } else {
+            runtime()?.block_on(LocalSet::new().run_until(self.rounds(&dir)))?
+        };
         match grade.failure() {
             Some(message) => Err(failure_with_logs(&format!("{message} (seed {})", self.seed), &dir)),
             None if self.dir.is_none() => test_cluster::remove_dir(&dir),
@@ -174,6 +191,7 @@ impl Chaos {
             }
             Some(Scenario::Ring) => ring::ring(&mut cluster, self).await,
             Some(Scenario::Direct) => direct::direct(&mut cluster, self.json).await,
+            Some(Scenario::Events) => unreachable!("each event starts its own cluster"),
             None => self.faults(&mut cluster).await,
         };
         cluster.stop().await;

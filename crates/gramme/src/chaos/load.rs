@@ -200,10 +200,13 @@ impl Worker {
         })
     }
 
-    /// Sends requests until the round ends.
-    pub(super) async fn work(mut self) -> ClientLog {
+    /// Sends requests until the round ends, with at least this pause between two steps.
+    pub(super) async fn work(mut self, pause: Duration) -> ClientLog {
         while !self.shared.stop.get() {
             self.step().await;
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
             if self.rng.u32(..4) == 0 {
                 tokio::time::sleep(Duration::from_millis(self.rng.u32(..8).into())).await;
             }

@@ -15,10 +15,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// What the proxy does with bytes from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub(super) enum Link {
     Blocked,
     /// Delays them by this time.
     Late(Duration),
+    /// Loses this share of the packets. TCP resends them, so the connection only stalls.
+    Lossy { percent: u8 },
     /// Breaks the connections, and closes new ones at once.
     Refused,
 }
@@ -39,35 +42,58 @@ pub(super) struct Network {
     links: watch::Sender<Links>,
     /// The links that are not open even without a fault.
     usual: Links,
+    members: Arc<BTreeMap<NodeId, usize>>,
+    /// The task that accepts connections for each node whose port is open.
+    listeners: BTreeMap<usize, JoinHandle<()>>,
 }
 
 impl Network {
     /// Returns a network in which all links but these are open, and which does not listen yet.
-    pub(super) fn new(usual: impl IntoIterator<Item = ((usize, usize), Link)>) -> Network {
+    pub(super) fn new(
+        usual: impl IntoIterator<Item = ((usize, usize), Link)>,
+        members: BTreeMap<NodeId, usize>,
+    ) -> Network {
         let usual: Links = usual.into_iter().collect();
-        Network { links: watch::channel(usual.clone()).0, usual }
+        Network {
+            links: watch::channel(usual.clone()).0,
+            usual,
+            members: Arc::new(members),
+            listeners: BTreeMap::new(),
+        }
     }
 
-    /// Listens at `address`, and forwards connections to `upstream`, where the node itself listens.
+    /// Listens at `address`, and forwards connections to `upstream`, where the node itself listens. Does nothing if the port is open.
     pub(super) async fn listen(
-        &self,
+        &mut self,
         node: usize,
         address: &str,
         upstream: String,
-        members: Arc<BTreeMap<NodeId, usize>>,
     ) -> Result<(), Failure> {
+        if self.listeners.contains_key(&node) {
+            return Ok(());
+        }
         let listener = TcpListener::bind(address)
             .await
             .map_err(|e| Failure::failed(format!("the fault proxy cannot listen on {address}: {e}")))?;
-        let links = self.links.subscribe();
-        tokio::spawn(async move {
+        let (links, members) = (self.links.subscribe(), self.members.clone());
+        let task = tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let (upstream, members, links) = (upstream.clone(), members.clone(), links.clone());
                 // Connections break on purpose here, so errors are ignored.
                 tokio::spawn(async move { drop(forward(socket, node, &upstream, &members, links).await) });
             }
         });
+        self.listeners.insert(node, task);
         Ok(())
+    }
+
+    /// Closes a node's port, so that its peers can tell that its process has ended.
+    pub(super) async fn close_port(&mut self, node: usize) {
+        if let Some(task) = self.listeners.remove(&node) {
+            task.abort();
+            // The task ends as cancelled, once it has dropped its listener.
+            drop(task.await);
+        }
     }
 
     pub(super) fn set(&self, changed: impl IntoIterator<Item = ((usize, usize), Link)>) {
@@ -86,7 +112,7 @@ async fn forward(
     to: usize,
     upstream: &str,
     members: &BTreeMap<NodeId, usize>,
-    links: watch::Receiver<Links>,
+    mut links: watch::Receiver<Links>,
 ) -> std::io::Result<()> {
     let mut received = BytesMut::new();
     let from = loop {
@@ -104,17 +130,34 @@ async fn forward(
     if link(&links, from, to) == Link::Refused || link(&links, to, from) == Link::Refused {
         return Ok(());
     }
-    let acceptor = TcpStream::connect(upstream).await?;
+    let ended = connect(&mut dialer, upstream, received, (from, to), &links).await;
+    // The end of a connection does not cross a cut either, so both sockets stay open meanwhile.
+    let is_cut =
+        |links: &Links| [(from, to), (to, from)].iter().all(|pair| links.get(pair) == Some(&Link::Blocked));
+    drop(links.wait_for(|links| !is_cut(links)).await);
+    ended.map(drop)
+}
+
+/// Connects to `upstream`, and forwards bytes until either direction ends. Returns the upstream socket.
+async fn connect(
+    dialer: &mut TcpStream,
+    upstream: &str,
+    received: BytesMut,
+    (from, to): (usize, usize),
+    links: &watch::Receiver<Links>,
+) -> std::io::Result<TcpStream> {
+    let mut acceptor = TcpStream::connect(upstream).await?;
     dialer.set_nodelay(true)?;
     acceptor.set_nodelay(true)?;
-    let (from_dialer, to_dialer) = dialer.into_split();
-    let (from_acceptor, to_acceptor) = acceptor.into_split();
+    let (from_dialer, to_dialer) = dialer.split();
+    let (from_acceptor, to_acceptor) = acceptor.split();
     let there = pump(from_dialer, to_acceptor, received, (from, to), links.clone());
-    let back = pump(from_acceptor, to_dialer, BytesMut::new(), (to, from), links);
+    let back = pump(from_acceptor, to_dialer, BytesMut::new(), (to, from), links.clone());
     tokio::select! {
-        ended = there => ended,
-        ended = back => ended,
+        _ = there => {}
+        _ = back => {}
     }
+    Ok(acceptor)
 }
 
 fn link(links: &watch::Receiver<Links>, from: usize, to: usize) -> Link {
@@ -124,8 +167,8 @@ fn link(links: &watch::Receiver<Links>, from: usize, to: usize) -> Link {
 /// Forwards bytes in one direction. It keeps reading while earlier chunks are delayed, up to a limit, so that latency does not reduce
 /// throughput.
 async fn pump(
-    mut reader: OwnedReadHalf,
-    mut writer: OwnedWriteHalf,
+    mut reader: ReadHalf<'_>,
+    mut writer: WriteHalf<'_>,
     received: BytesMut,
     (from, to): (usize, usize),
     mut links: watch::Receiver<Links>,
@@ -155,7 +198,11 @@ async fn pump(
     let write = async {
         while let Some((due, mut chunk)) = arrivals.recv().await {
             sleep_until(due).await;
-            let is_blocked = |links: &Links| links.get(&(from, to)) == Some(&Link::Blocked);
+            if let Link::Lossy { percent } = link(&links, from, to) {
+                retransmit(percent, || !arrivals.is_empty()).await;
+            }
+            let is_blocked =
+                |links: &Links| matches!(links.get(&(from, to)), Some(Link::Blocked | Link::Refused));
             // Waiting fails only if the run has ended, because the network exists as long as the run.
             if links.wait_for(|links| !is_blocked(links)).await.is_err() {
                 return Ok(());
@@ -170,5 +217,28 @@ async fn pump(
     }
 }
 
+/// Waits as long as TCP would take to get one packet across a lossy link. A later packet reveals a loss at once (fast retransmit). Without
+/// one, or if the retransmission is lost too, the sender waits for a timeout that doubles each time.
+async fn retransmit(percent: u8, has_later_packet: impl Fn() -> bool) {
+    let is_lost = || fastrand::u8(..100) < percent;
+    if !is_lost() {
+        return;
+    }
+    let (sent, mut timeout) = (Instant::now(), RETRANSMISSION_TIMEOUT);
+    while !has_later_packet() {
+        if sent.elapsed() >= timeout {
+            timeout *= 2;
+            break;
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    while is_lost() {
+        sleep(timeout).await;
+        timeout *= 2;
+    }
+}
+
+/// The shortest retransmission timeout of Linux.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 const CHUNK_BYTES: usize = 64 << 10;
 const CHUNKS_IN_FLIGHT_MAX: usize = 64;

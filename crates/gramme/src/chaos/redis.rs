@@ -4,7 +4,7 @@
 //! be ones that a single Redis server could have given. A phase with a fault is checked against the weaker guarantees that apply during
 //! faults, and is followed by a healthy phase.
 
-mod clients;
+pub(super) mod clients;
 mod report;
 
 use super::ring::{self, Kills, Resize};
@@ -17,21 +17,19 @@ use crate::support::output::remark;
 use clients::{Clients, History};
 use fastrand::Rng;
 use gramme_check::redis::{Operation, Verdict, check_strict, check_with_faults, final_reads};
-use gramme_client::{Client, Options};
 use report::{Phase, Report, Rules};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How far the clocks of two nodes may differ, in microseconds.
-const CLOCK_ERROR_US: u64 = 50_000;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const CLOCK_ERROR_US: u64 = 50_000;
 
 /// Runs a healthy phase, and then for each round a phase with a fault and another healthy one.
 pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
     let mut run = Run::new(options);
     let mut rng = Rng::with_seed(options.seed);
     let (nodes, times) = (cluster.redis_addresses(), options.times());
-    run.recover(cluster).await?;
+    settle::recover(cluster, run.deadline()).await?;
     run.healthy_phase(&nodes, options.quarter() * 2).await?;
     for fault in options.faults.iter().cycle().take(options.rounds.into()) {
         let mut plan = faults::draw(*fault, cluster.topology, &mut rng);
@@ -42,7 +40,7 @@ pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
         sleep(options.quarter()).await;
         let history = clients.stop().await?;
         injected?;
-        run.recover(cluster).await?;
+        settle::recover(cluster, run.deadline()).await?;
         let finals = clients::read(&nodes, final_reads(&history.operations), run.deadline()).await?;
         let phase = Phase::new(plan.description.clone(), Rules::WithFaults, &history, &plan.nodes());
         run.check(phase, history, move |history| check_with_faults(history, &finals, CLOCK_ERROR_US)).await?;
@@ -55,7 +53,7 @@ pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
 pub(super) async fn with_ring_changes(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
     let mut run = Run::new(options);
     for resize in Resize::grow_then_shrink(cluster.members().len()) {
-        run.recover(cluster).await?;
+        settle::recover(cluster, run.deadline()).await?;
         let mut nodes = cluster.redis_addresses();
         if let Resize::Shrink(leaving) = &resize {
             // A node that has left refuses commands, so the clients use those that stay.
@@ -100,7 +98,7 @@ impl Run<'_> {
         let prefix = format!("chaos-{}-{phase}", self.started_ms);
         let earlier_requests = self.report.phases.iter().map(|phase| phase.requests).sum();
         let seed = self.options.seed.wrapping_add(phase);
-        Clients::start(nodes, self.options.clients as usize, seed, &prefix, earlier_requests)
+        Clients::start(nodes, self.options.clients as usize, seed, &prefix, earlier_requests, Duration::ZERO)
     }
 
     async fn healthy_phase(&mut self, nodes: &[String], duration: Duration) -> Result<(), Failure> {
@@ -132,20 +130,5 @@ impl Run<'_> {
 
     fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_secs(self.options.settle_secs)
-    }
-
-    /// Waits until all nodes are up, have their data, and have handed off their hints.
-    async fn recover(&self, cluster: &TestCluster) -> Result<(), Failure> {
-        let client = Client::without_asking(&cluster.urls(), Options::default())?;
-        let deadline = self.deadline();
-        while let Some(problem) = settle::reported_problems(cluster, &client).await.first() {
-            if Instant::now() >= deadline {
-                return Err(Failure::failed(format!(
-                    "the cluster did not recover within --settle-secs: {problem}"
-                )));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
     }
 }

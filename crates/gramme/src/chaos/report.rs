@@ -90,7 +90,7 @@ impl Round {
         self.violations.iter().filter(|violation| violation.promise == promise).count()
     }
 
-    fn gap(&self) -> Duration {
+    pub(super) fn gap(&self) -> Duration {
         self.gaps.values().max().copied().unwrap_or_default()
     }
 

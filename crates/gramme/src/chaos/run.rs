@@ -16,7 +16,7 @@ use crate::support::failure::Failure;
 use crate::support::output::remark;
 use fastrand::Rng;
 use gramme_api::overview::Overview;
-use gramme_check::{History, Key, judge};
+use gramme_check::{History, Key, Violation, judge};
 use gramme_client::{Client, Options};
 use gramme_core::limits::REQUEST_MS;
 use std::rc::Rc;
@@ -62,6 +62,11 @@ impl Run<'_> {
 
     /// Starts the clients of a round, which send their requests to the nodes of one region each.
     pub(super) fn begin(&self, regions: &[Vec<String>]) -> Result<Load, Failure> {
+        self.begin_with_pause(regions, Duration::ZERO)
+    }
+
+    /// Like [`Run::begin`], with clients that pause between their steps.
+    pub(super) fn begin_with_pause(&self, regions: &[Vec<String>], pause: Duration) -> Result<Load, Failure> {
         let keys = Keys { round: self.rounds.len() as u32, cold: self.options.cold_keys };
         self.shared.set_stop(false);
         let mut running = Vec::new();
@@ -69,7 +74,7 @@ impl Run<'_> {
             // Each region gets clients of both classes.
             let urls = &regions[client as usize / 2 % regions.len()];
             let worker = Worker::new(client, urls, keys, self.options.seed, self.shared.clone())?;
-            running.push(tokio::task::spawn_local(worker.work()));
+            running.push(tokio::task::spawn_local(worker.work(pause)));
         }
         Ok(Load { keys, shared: self.shared.clone(), running })
     }
@@ -79,22 +84,20 @@ impl Run<'_> {
         &mut self,
         cluster: &mut TestCluster,
         mut round: Round,
-        results: RoundResults,
+        mut results: RoundResults,
     ) -> Result<(), Failure> {
-        let RoundResults { keys, mut history, counts } = results;
         let client = Client::without_asking(&cluster.urls(), Options::default())?;
-        let all: Vec<Key> = keys.all().collect();
+        let all: Vec<Key> = results.keys.all().collect();
         // This includes the keys of earlier rounds. No client has used them since, so only the cluster itself can
         // repair them.
         let all_rounds_keys: Vec<Key> =
-            self.history.final_states.keys().chain(&all).copied().chain(counts.keys()).collect();
+            self.history.final_states.keys().chain(&all).copied().chain(results.counts.keys()).collect();
         let timeout = Duration::from_secs(self.options.settle_secs);
         round.settled(&settle::settle(cluster, &client, &all_rounds_keys, timeout).await?);
         // Clocks may differ slightly, and a late retry of a write restarts its TTL.
         tokio::time::sleep(Duration::from_secs(2 * TTL_SECONDS)).await;
-        history.final_states = settle::read_all(&client, &all).await?;
-        round.violations = judge(&history, GRACE_US);
-        round.violations.extend(counts.judge(&client).await?);
+        round.violations = results.judge(&client).await?;
+        let RoundResults { history, counts, .. } = results;
         self.counts.extend(counts);
         round.died =
             cluster.dead().into_iter().map(|(node, log)| format!("node {node} died: {log}")).collect();
@@ -126,6 +129,16 @@ impl Run<'_> {
             remark(&line);
         }
         report::print(&self.rounds, last, self.options.json)
+    }
+}
+
+impl RoundResults {
+    /// Reads the final state of every key, and checks the clients' responses against it.
+    pub(super) async fn judge(&mut self, client: &Client) -> Result<Vec<Violation>, Failure> {
+        self.history.final_states = settle::read_all(client, &self.keys.all().collect::<Vec<_>>()).await?;
+        let mut violations = judge(&self.history, GRACE_US);
+        violations.extend(self.counts.judge(client).await?);
+        Ok(violations)
     }
 }
 

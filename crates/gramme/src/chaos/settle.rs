@@ -69,6 +69,20 @@ pub(super) async fn settle(
     }
 }
 
+/// Waits until all nodes are up, have their data, and have handed off their hints.
+pub(super) async fn recover(cluster: &TestCluster, deadline: Instant) -> Result<(), Failure> {
+    let client = Client::without_asking(&cluster.urls(), Options::default())?;
+    while let Some(problem) = reported_problems(cluster, &client).await.first() {
+        if Instant::now() >= deadline {
+            return Err(Failure::failed(format!(
+                "the cluster did not recover within --settle-secs: {problem}"
+            )));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
 /// Returns one line for each case of a node that does not consider another one up.
 async fn suspected(client: &Client) -> Vec<String> {
     let mut problems = Vec::new();

@@ -10,13 +10,13 @@ use crate::cluster::{SETTINGS_FILE, random_node_id};
 use crate::dev::process::{LOG, Process, last_words};
 use crate::dev::ready::ready_or_joining;
 use crate::support::failure::Failure;
-use gramme_core::{Member, NodeId};
+use gramme_core::Member;
 use rustix::process::Signal;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 use tokio::time::timeout;
@@ -48,9 +48,8 @@ impl TestCluster {
         }
         let members = (0..total).map(|node| member(port, node)).collect::<Result<Vec<_>, _>>()?;
         topology.write_cluster_files(dir, &members)?;
-        let network = Network::new(topology.ocean(Link::Late(regions::DELAY)));
-        let numbers: Arc<BTreeMap<NodeId, usize>> =
-            Arc::new(members.iter().enumerate().map(|(at, member)| (member.id, at)).collect());
+        let numbers = members.iter().enumerate().map(|(at, member)| (member.id, at)).collect();
+        let mut network = Network::new(topology.ocean(Link::Late(regions::DELAY)), numbers);
         for (node, member) in members.iter().enumerate() {
             let node_dir = dir.join(&member.name);
             fs::create_dir_all(&node_dir).map_err(|e| Failure::io("cannot make", &node_dir, &e))?;
@@ -60,7 +59,7 @@ impl TestCluster {
                 members[topology.nodes_of(region)].iter().map(|seed| &*seed.address).collect();
             fs::write(&path, settings(port, node, member, &regions::cluster_file(region), &seeds))
                 .map_err(|e| Failure::io("cannot write", &path, &e))?;
-            network.listen(node, &member.address, address(port, node, PEER), numbers.clone()).await?;
+            network.listen(node, &member.address, address(port, node, PEER)).await?;
         }
         let mut cluster = TestCluster {
             dir: dir.to_path_buf(),
@@ -70,10 +69,7 @@ impl TestCluster {
             topology,
             network,
         };
-        (0..nodes).try_for_each(|node| cluster.launch(node))?;
-        for node in 0..nodes {
-            cluster.wait_ready(node).await?;
-        }
+        cluster.start_nodes(0..nodes).await?;
         Ok(cluster)
     }
 
@@ -148,6 +144,35 @@ impl TestCluster {
         self.launch(node)?;
         self.wait_ready(node).await?;
         Ok(begun.elapsed())
+    }
+
+    /// Ends the processes of several nodes at once. Their peers then find their ports closed, until [`TestCluster::start_nodes`].
+    pub(super) async fn stop_nodes(&mut self, nodes: Range<usize>, signal: Signal) {
+        nodes.clone().for_each(|node| self.signal(node, signal));
+        for node in nodes {
+            self.wait_for_exit(node).await;
+            self.network.close_port(node).await;
+        }
+    }
+
+    /// Starts several nodes at once, and waits until they serve.
+    pub(super) async fn start_nodes(&mut self, nodes: Range<usize>) -> Result<(), Failure> {
+        for node in nodes.clone() {
+            self.network
+                .listen(node, &address(self.port, node, PROXY), address(self.port, node, PEER))
+                .await?;
+            self.launch(node)?;
+        }
+        for node in nodes {
+            self.wait_ready(node).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes each sync of a running node take this much longer.
+    pub(super) async fn delay_syncs(&mut self, node: usize, delay: Duration) -> Result<(), Failure> {
+        let Some((process, _)) = &mut self.nodes[node] else { return Ok(()) };
+        process.delay_syncs(delay).await.map_err(|_| self.failed(node, "ended by itself"))
     }
 
     /// Starts a new node, which asks to join.

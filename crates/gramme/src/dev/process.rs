@@ -5,19 +5,22 @@
 //! stops the nodes cleanly.
 
 use crate::cluster::SETTINGS_FILE;
+use crate::node::server::DELAY_SYNCS;
 use crate::support::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 
 /// The running process of a node.
 pub(crate) struct Process {
     pid: Pid,
     /// The pipe to the server. When it is dropped, the server stops.
-    _stdin: ChildStdin,
+    stdin: ChildStdin,
 }
 
 impl Process {
@@ -47,11 +50,16 @@ impl Process {
         let started = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).zip(child.stdin.take());
         let (pid, stdin) =
             started.ok_or_else(|| Failure::failed(format!("node {node} ended before it was started")))?;
-        Ok((Process { pid, _stdin: stdin }, child))
+        Ok((Process { pid, stdin }, child))
     }
 
     pub(crate) fn pid(&self) -> i32 {
         self.pid.as_raw_nonzero().get()
+    }
+
+    /// Makes the server simulate a slow disk.
+    pub(crate) async fn delay_syncs(&mut self, delay: Duration) -> std::io::Result<()> {
+        self.stdin.write_all(format!("{DELAY_SYNCS}{}\n", delay.as_millis()).as_bytes()).await
     }
 
     /// Sends a signal. Errors are ignored: they mean that the process has exited, which its [`Child`] reports.

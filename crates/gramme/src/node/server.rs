@@ -5,7 +5,7 @@ use crate::support::output::remark;
 use clap::Args;
 use gramme_server::run::{Heap, RunError};
 use gramme_server::settings::{Settings, SettingsError};
-use std::io::Read;
+use std::io::{BufRead, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -111,12 +111,23 @@ pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-/// Sends this process SIGTERM when stdin closes, so that it shuts down normally.
+/// The start of the line with which `gramme chaos` slows down the disk of a node that it has started. The milliseconds follow.
+pub(crate) const DELAY_SYNCS: &str = "delay-syncs ";
+const LINE_BYTES_MAX: u64 = 64;
+
+/// Sends this process SIGTERM when stdin closes, so that it shuts down normally. Until then, obeys [`DELAY_SYNCS`].
 fn stop_with_parent() -> Result<(), Failure> {
     use rustix::process::{Signal, getpid, kill_process};
     let watch = || {
-        let mut ignored = [0; 64];
-        while std::io::stdin().read(&mut ignored).is_ok_and(|read| read > 0) {}
+        let (mut stdin, mut line) = (std::io::stdin().lock(), Vec::new());
+        while stdin.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
+            if let Some(Ok(ms)) =
+                String::from_utf8_lossy(&line).trim_end().strip_prefix(DELAY_SYNCS).map(str::parse)
+            {
+                gramme_server::delay_syncs(ms);
+            }
+            line.clear();
+        }
         if let Err(e) = kill_process(getpid(), Signal::TERM) {
             remark(&format!(
                 "gramme: the parent process has exited, and this process cannot stop itself: {e}"

@@ -21,18 +21,18 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(10);
 
 /// What the clients of a phase sent and received.
 #[derive(Default)]
-pub(super) struct History {
-    pub(super) operations: Vec<Operation>,
+pub(in crate::chaos) struct History {
+    pub(in crate::chaos) operations: Vec<Operation>,
     /// For each node, the longest time that a request to it took.
-    pub(super) longest_waits: Vec<Duration>,
+    pub(in crate::chaos) longest_waits: Vec<Duration>,
     /// How many requests got no reply, because the connection broke or timed out.
-    pub(super) unanswered: usize,
+    pub(in crate::chaos) unanswered: usize,
     /// How many requests got `not_applied` or `maybe_applied` as their reply.
-    pub(super) failed: usize,
-    pub(super) first_failure: Option<String>,
+    pub(in crate::chaos) failed: usize,
+    pub(in crate::chaos) first_failure: Option<String>,
 }
 
-pub(super) struct Clients {
+pub(in crate::chaos) struct Clients {
     shared: Rc<Shared>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -42,28 +42,29 @@ struct Shared {
     workloads: RefCell<Vec<Workload>>,
     history: RefCell<History>,
     first_mix: usize,
+    /// The pause of a client between two requests.
+    pause: Duration,
     started: Instant,
     is_stopped: Cell<bool>,
 }
 
 impl Clients {
     /// Starts the clients. The rotation of mixes continues from where the `earlier_requests` of previous phases left it.
-    pub(super) fn start(
+    pub(in crate::chaos) fn start(
         nodes: &[String],
         count: usize,
         seed: u64,
         prefix: &str,
         earlier_requests: usize,
+        pause: Duration,
     ) -> Clients {
         let shared = Rc::new(Shared {
             workloads: RefCell::new(
                 Mix::OF_FORMATS_2.iter().map(|mix| Workload::new(seed, prefix, &[*mix])).collect(),
             ),
-            history: RefCell::new(History {
-                longest_waits: vec![Duration::ZERO; nodes.len()],
-                ..History::default()
-            }),
+            history: RefCell::new(History::new(nodes.len())),
             first_mix: earlier_requests.div_ceil(REQUESTS_PER_MIX),
+            pause,
             started: Instant::now(),
             is_stopped: Cell::new(false),
         });
@@ -72,7 +73,7 @@ impl Clients {
     }
 
     /// Stops the clients after their current requests.
-    pub(super) async fn stop(self) -> Result<History, Failure> {
+    pub(in crate::chaos) async fn stop(self) -> Result<History, Failure> {
         self.shared.is_stopped.set(true);
         for task in self.tasks {
             task.await.map_err(|e| Failure::failed(format!("a client of the run crashed: {e}")))?;
@@ -82,7 +83,7 @@ impl Clients {
 }
 
 /// Sends each read until it succeeds.
-pub(super) async fn read(
+pub(in crate::chaos) async fn read(
     nodes: &[String],
     reads: Vec<Request>,
     deadline: Instant,
@@ -104,7 +105,7 @@ pub(super) async fn read(
 }
 
 /// Fails unless the server at this address accepts commands.
-pub(super) async fn ping(address: &str) -> Result<(), Failure> {
+pub(in crate::chaos) async fn ping(address: &str) -> Result<(), Failure> {
     let ping = Request::Command(vec!["PING".into()]);
     let problem = match Client::new(&[address.to_owned()], 0).send(&ping).await {
         Ok(replies) => replies.iter().find_map(RespReply::error).map(str::to_owned),
@@ -114,7 +115,7 @@ pub(super) async fn ping(address: &str) -> Result<(), Failure> {
         .map_or(Ok(()), |problem| Err(Failure::failed(format!("{address} does not answer PING: {problem}"))))
 }
 
-struct Client {
+pub(in crate::chaos) struct Client {
     index: usize,
     nodes: Vec<String>,
     node: usize,
@@ -123,6 +124,7 @@ struct Client {
     left_at: Option<Instant>,
     /// Whether the current connection watches keys.
     is_watching: bool,
+    pub(in crate::chaos) reply_timeout: Duration,
 }
 
 enum Unanswered {
@@ -131,9 +133,17 @@ enum Unanswered {
 }
 
 impl Client {
-    fn new(nodes: &[String], index: usize) -> Client {
+    pub(in crate::chaos) fn new(nodes: &[String], index: usize) -> Client {
         let node = index % nodes.len();
-        Client { index, nodes: nodes.to_vec(), node, connection: None, left_at: None, is_watching: false }
+        Client {
+            index,
+            nodes: nodes.to_vec(),
+            node,
+            connection: None,
+            left_at: None,
+            is_watching: false,
+            reply_timeout: REPLY_TIMEOUT,
+        }
     }
 
     async fn work(mut self, shared: Rc<Shared>) {
@@ -147,13 +157,12 @@ impl Client {
                 }
             }
             let request = shared.workloads.borrow_mut()[mix].next(self.index);
-            let (node, invoked) = (self.node, shared.started.elapsed());
-            let result = self.send(&request).await;
-            let operation = shared.record(self.index, node, request, invoked, &result);
-            shared.workloads.borrow_mut()[mix].observe(self.index, &operation.replies);
-            let has_failed = operation.has_failed();
-            shared.history.borrow_mut().operations.push(operation);
-            if has_failed {
+            let replies = self.record(request, shared.started, &shared.history).await;
+            shared.workloads.borrow_mut()[mix].observe(self.index, &replies);
+            if !shared.pause.is_zero() {
+                sleep(shared.pause).await;
+            }
+            if replies.iter().any(Reply::is_failure) {
                 // The workload abandons its WATCH after a failure.
                 if std::mem::take(&mut self.is_watching) {
                     self.connection = None;
@@ -161,6 +170,18 @@ impl Client {
                 sleep(PAUSE_AFTER_FAILURE).await;
             }
         }
+    }
+
+    /// Sends a request, adds it to a history that began at `started`, and returns its replies.
+    pub(in crate::chaos) async fn record(
+        &mut self,
+        request: Request,
+        started: Instant,
+        history: &RefCell<History>,
+    ) -> Vec<Reply> {
+        let (node, invoked) = (self.node, started.elapsed());
+        let result = self.send(&request).await;
+        history.borrow_mut().add(self.index, node, request, [invoked, started.elapsed()], &result)
     }
 
     /// Returns the replies that belong in the history. For a transaction, that is only the reply to EXEC.
@@ -193,40 +214,43 @@ impl Client {
                 self.connection.insert(connection)
             }
         };
-        let replies = timeout(REPLY_TIMEOUT, connection.exchange(commands)).await;
+        let replies = timeout(self.reply_timeout, connection.exchange(commands)).await;
         replies.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(Unanswered::Sent)
     }
 }
 
-impl Shared {
-    /// Counts the result of a request that has just ended, and returns it as an operation.
-    fn record(
-        &self,
+impl History {
+    pub(in crate::chaos) fn new(nodes: usize) -> History {
+        History { longest_waits: vec![Duration::ZERO; nodes], ..History::default() }
+    }
+
+    /// Adds a request that has ended, and returns its replies.
+    fn add(
+        &mut self,
         client: usize,
         node: usize,
         request: Request,
-        invoked: Duration,
+        [invoked, returned]: [Duration; 2],
         result: &Result<Vec<RespReply>, Unanswered>,
-    ) -> Operation {
-        let returned = self.started.elapsed();
-        let mut history = self.history.borrow_mut();
-        history.longest_waits[node] = history.longest_waits[node].max(returned - invoked);
+    ) -> Vec<Reply> {
+        self.longest_waits[node] = self.longest_waits[node].max(returned - invoked);
         let replies = match result {
             Ok(raw_replies) => {
                 if let Some(error) = failure_in(raw_replies) {
-                    history.failed += 1;
-                    history.first_failure.get_or_insert_with(|| format!("{request}: {error}"));
+                    self.failed += 1;
+                    self.first_failure.get_or_insert_with(|| format!("{request}: {error}"));
                 }
                 raw_replies.iter().map(reply).collect()
             }
             Err(Unanswered::NotSent(_)) => request.failed(Reply::NotApplied),
             Err(Unanswered::Sent(_)) => {
-                history.unanswered += 1;
+                self.unanswered += 1;
                 request.failed(Reply::MaybeApplied)
             }
         };
         let [invoked, returned] = [invoked, returned].map(|time| time.as_micros() as u64);
-        Operation { client, invoked, returned, request, replies }
+        self.operations.push(Operation { client, invoked, returned, request, replies: replies.clone() });
+        replies
     }
 }
 
