@@ -16,6 +16,7 @@ pub use budget::{Budget, Exceeded};
 use bytes::Bytes;
 pub use change::{Change, Expires, Precondition, Sum, new_sibling};
 use gramme_core::Key;
+use gramme_core::collection::Elements;
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::record::Sibling;
 use gramme_wire::pubsub::Subject;
@@ -35,6 +36,11 @@ pub trait Source {
     /// Whether a key for which `load` returned `None` will be read later. If not, it is unreadable, and a script aborts immediately.
     fn reads_later(&self) -> bool {
         true
+    }
+
+    /// Returns how many more pending entries fit into the memory of a stream, if their group's and consumer's names take `name_bytes`.
+    fn pending_entries_max(&self, _key: &Key, _stream: &Elements, _name_bytes: usize) -> usize {
+        usize::MAX
     }
 
     /// Returns how many clients would receive a message on this channel; `None` if scripts cannot publish.
@@ -164,6 +170,13 @@ impl<'s> Draft<'s> {
 
     pub(crate) fn reads_later(&self) -> bool {
         self.source.reads_later()
+    }
+
+    /// See [`Source::pending_entries_max`].
+    pub(crate) fn pending_entries_max(&self, at: usize, stream: &Elements, name_bytes: usize) -> usize {
+        self.keys[at]
+            .as_ref()
+            .map_or(usize::MAX, |key| self.source.pending_entries_max(key, stream, name_bytes))
     }
 
     /// Returns a key's current value, without running a command.

@@ -4,11 +4,15 @@
 //! [`Outside`], where the executor guesses its value or waits for its lock. Nothing here has side effects, so the executor may discard the
 //! result.
 
+mod limits;
 mod program;
+mod put_back;
 mod strings;
 mod values;
 
+pub use limits::{StoreLimits, collection_memory, collection_too_large};
 pub use program::{Program, Route, route};
+pub use put_back::{is_put_back, put_back_run};
 pub use values::{Locked, Locks, Outside};
 
 use crate::{Budget, Change, Draft, Exceeded, Interrupt, Precondition, command_seed, new_sibling, script};
@@ -20,9 +24,11 @@ use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{End, Grant, Ran, Refused, Taken};
+use gramme_wire::transact::{End, Grant, Ran, Taken};
 use gramme_wire::{Failure, Reason};
+use limits::{Effect, Transition};
 use program::Step;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use values::Values;
@@ -52,6 +58,8 @@ pub struct Executed {
     pub transaction_keys: BTreeSet<Key>,
     /// The keys that were looked up through [`Outside`], with the results.
     pub looked_up: BTreeMap<Key, Grant>,
+    /// The keys that were changed before they were locked, so that their limits are not checked yet.
+    pub unchecked: BTreeSet<Key>,
     /// What scripts have published: channels and messages.
     pub messages: Vec<(Subject, Bytes, Bytes)>,
     /// The keyspace notifications of the changes; `None` if they are off. Those for unchanged keys are in `messages`.
@@ -123,7 +131,16 @@ async fn execute_on_draft(
         messages.extend(notifications.map(|(channel, message)| (Subject::Channel, channel, message)));
     }
     let events = flags.is_on().then_some(events);
-    Executed { outcomes, changes, transaction_keys, looked_up: values.into_looked_up(), messages, events }
+    let unchecked = changes.keys().filter(|key| !locks.contains_key(*key)).cloned().collect();
+    Executed {
+        outcomes,
+        changes,
+        transaction_keys,
+        looked_up: values.into_looked_up(),
+        unchecked,
+        messages,
+        events,
+    }
 }
 
 struct Round<'r, 'v, P> {
@@ -272,24 +289,33 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     /// break atomicity.
     fn check_changes(&self, program: &Program) -> Result<(), Stop> {
         let refuse = |reason| Stop::Failed(Box::new(Failure::not_applied(reason)));
+        let transition = |key, change| {
+            let before = self.draft.change_at_checkpoint(key).map(|earlier| &earlier.sibling);
+            Transition { before: before.or_else(|| self.values.locked_value(key)), change }
+        };
+        let effect = LazyCell::new(|| {
+            let changes = self.draft.changed_since_checkpoint();
+            match changes.map(|(key, change)| transition(key, change).growth()).sum::<i64>() {
+                ..=0 => Effect::Moves,
+                _ => Effect::Grows,
+            }
+        });
+        let puts_back = is_put_back(program.run());
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = &self.conditions.settings[&program.database_of(key)];
-            change.check_size(settings.value_bytes_max).map_err(refuse)?;
+            if !puts_back {
+                change.check_size(settings.value_bytes_max).map_err(refuse)?;
+            }
             if settings.require_context
                 && change.precondition == Precondition::Anything
                 && change.edits.is_none()
             {
                 return Err(refuse(Reason::ContextRequired));
             }
-            let Some(grant) = self.values.grant_for_change(key).map_err(Stop::Failed)? else { continue };
-            if let Some((refused, reason)) = grant.refusal.as_deref()
-                && match refused {
-                    Refused::All => true,
-                    Refused::Growth => change.grows(grant.value.as_ref()),
-                    Refused::Additions => change.sum.is_some(),
-                }
-            {
-                return Err(refuse(reason.clone()));
+            let locked = self.values.lock_for_change(key).map_err(Stop::Failed)?;
+            if let Some(locked) = locked.filter(|locked| locked.may_refuse(change)) {
+                let effect = if puts_back { Effect::PutsBack } else { *effect };
+                locked.admit(&transition(key, change), effect).map_err(refuse)?;
             }
         }
         Ok(())

@@ -21,6 +21,8 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 pub const COLLECTION_BYTES_MAX: u64 = 64 << 20;
 /// Elements of a collection. A home stores or removes them all in one batch when it receives or deletes the whole collection.
 pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
+/// The memory that an element of a collection takes besides its name and value, in bytes.
+pub const ELEMENT_MEMORY_BYTES: usize = 265;
 /// A stream with consumer groups refuses new entries once it reaches this many bytes or elements. The rest of the collection limit is
 /// reserved for the groups' pending entries.
 pub const GROUPED_STREAM_BYTES_MAX: u64 = COLLECTION_BYTES_MAX / 8 * 7;
@@ -226,8 +228,7 @@ pub const PUBSUB_QUEUE_BYTES_MAX: usize = PEER_QUEUE_BYTES_MAX / 4;
 pub const PUBSUB_QUEUE_FRAMES_MAX: usize = PEER_QUEUE_MESSAGES_MAX / 2;
 /// How long PUBLISH waits for other nodes to report their numbers of receivers, in milliseconds.
 pub const PUBSUB_REPLY_MS: u64 = 100;
-/// The deadline for a blocking pop to deliver its element to the client, after which another node puts the element back. It exceeds the
-/// write timeout, so that the popping node has time to learn whether the removal succeeded.
+/// How long a node must be unreachable before another puts back the elements that it popped for blocked clients, in milliseconds.
 pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
 /// Bytes of popped but undelivered elements of which a shard keeps a backup copy for other nodes. Beyond this limit, it keeps no further
 /// copies.

@@ -23,7 +23,7 @@ use gramme_core::{Layout, NodeId, RequestId};
 use gramme_storage::AnyEngine;
 use gramme_wire::hello::FAILOVER;
 use gramme_wire::pubsub::Subject;
-use gramme_wire::transact::Transact;
+use gramme_wire::transact::{Taken, Transact};
 use gramme_wire::{Digest, Message, TreeRoot};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -332,6 +332,11 @@ impl Env {
         self.runtime.subscribers(subject, channel)
     }
 
+    /// See [`Runtime::copy_to_older_release`].
+    pub fn copy_to_older_release(&self, taken: &Taken) -> Option<Box<dyn FnOnce()>> {
+        self.runtime.copy_to_older_release(taken)
+    }
+
     /// See [`Runtime::engine`].
     pub fn engine(&self) -> &dyn AnyEngine {
         self.runtime.engine()
@@ -454,6 +459,11 @@ pub trait Runtime: 'static {
     /// Returns how many clients of this node would get a message of this channel.
     fn subscribers(&self, _subject: Subject, _channel: &Bytes) -> u64 {
         0
+    }
+
+    /// Sends popped elements to a peer of release 0.2.0, which puts them back unless the returned callback runs in time.
+    fn copy_to_older_release(&self, _taken: &Taken) -> Option<Box<dyn FnOnce()>> {
+        None
     }
 
     /// The storage engine that this node uses.

@@ -27,9 +27,8 @@ use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
 use crate::ring::{notifications, upgrade, users};
-use crate::shard::state::Guard;
 use crate::shard::{Node, Options};
-use crate::transact;
+use crate::transact::{self, Popped};
 use gramme_core::{Frontier, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
@@ -69,6 +68,7 @@ impl Node {
         self.0.env.spawn("pulse", self.clone().heartbeat_loop());
         self.0.env.spawn("plain requests", coordinate::timeout_loop(self.clone()));
         self.0.env.spawn("rounds", transact::tick_loop(self.clone()));
+        self.0.env.spawn("put back", transact::put_back_loop(self.clone()));
         self.0.env.spawn("handoff", handoff::run_loop(self.clone()));
         self.0.env.spawn("layouts", install::run_loop(self.clone()));
         self.0.env.spawn("hand over", leave::run_loop(self.clone()));
@@ -156,7 +156,7 @@ impl Node {
                 }
                 Response::Stored(receipt)
             }
-            Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied, None).await?)),
+            Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied).await?)),
             Request::Confirm(receipt, wanted) => {
                 Response::Confirmed(Box::pin(coordinate::confirm(self, receipt, wanted, deadline)).await)
             }
@@ -247,16 +247,24 @@ impl Node {
     }
 
     /// Submits a run of Redis commands for a client of this shard. For `emptied` see [`Call::emptied`].
-    pub fn submit(
-        &self,
-        run: Run,
-        emptied: Option<Mono>,
-        guard: Option<Guard>,
-    ) -> Pending<Result<Ran, Failure>> {
+    pub fn submit(&self, run: Run, emptied: Option<Mono>) -> Pending<Result<Ran, Failure>> {
         let node = self.clone();
         Box::pin(async move {
             node.admit().map_err(Failure::not_applied)?;
-            transact::submit(&node, run, Arrival::from_client(node.0.env.now(), emptied), guard).await
+            transact::submit(&node, run, Arrival::from_client(node.0.env.now(), emptied), None).await
+        })
+    }
+
+    /// Submits one attempt of a blocking command. What it pops is put back, unless the caller ends the delivery.
+    pub fn submit_blocking(&self, run: Run, emptied: Option<Mono>) -> Pending<Popped> {
+        let (node, run) = (self.clone(), Run { is_blocking: true, ..run });
+        Box::pin(async move {
+            node.admit().map_err(Failure::not_applied)?;
+            let arrival = Arrival::from_client(node.0.env.now(), emptied);
+            node.task("blocking command", async move |node| {
+                transact::submit_guarded(node, run, arrival).await
+            })
+            .await
         })
     }
 
@@ -324,6 +332,7 @@ impl Node {
 
     async fn finish(&self) {
         self.finish_calls().await;
+        transact::finish_deliveries(self).await;
         transact::finish_locks(self).await;
         self.finish_calls().await;
         trees::checkpoint_all(self);

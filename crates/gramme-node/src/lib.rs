@@ -50,6 +50,6 @@ pub use memory::{Memory, MemoryLimits, Pressure};
 pub use observations::Observations;
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
-pub use shard::state::Guard;
 pub use shard::{Node, Options, Upkeep};
 pub use store::rows;
+pub use transact::{Delivery, Popped};

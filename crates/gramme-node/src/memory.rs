@@ -107,7 +107,7 @@ impl MemoryLimits {
     }
 
     /// The most memory that one collection may take. A full node must still be able to load it, to read or delete it.
-    pub fn collection_bytes(&self) -> u64 {
+    pub const fn collection_bytes(&self) -> u64 {
         self.limit_bytes / 6
     }
 

@@ -187,6 +187,14 @@ pub enum Probe {
     Budget(u64),
     /// The disk is full: this store refuses all writes except deletes until there is space again.
     DiskFull,
+    /// A peer that is short of space was asked to store a committed change in its reserve.
+    ReserveAsked,
+    /// Popped elements did not reach their client, and were put back.
+    PutBack,
+    /// Popped elements could not be put back, because their key now holds another type.
+    PutBackDropped,
+    /// This node took over the popped elements of a door that has died.
+    DeliveryTakenOver,
     DiskHasRoom,
     /// The stored bytes of a row cannot be read. Requests for the row fail until this node has repaired it from the other homes.
     Damaged,

@@ -26,6 +26,7 @@
 //! A replica never treats a read error as "not found".
 
 mod announcements;
+mod committed;
 mod deleted;
 mod due;
 mod ended;

@@ -51,8 +51,8 @@ use crate::peers::{Detector, Once, Pulse, Reach, Routes, SlowDisks};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
-    Audits, ClusterGossip, Eviction, Exchange, Expiring, FastPath, Fetches, FormerHome, Holes, LayoutSwitch,
-    Locks, RegionLinks, Repairs, RingChange, Rounds, Transfers,
+    Audits, Capacities, ClusterGossip, Deliveries, Eviction, Exchange, Expiring, FastPath, Fetches,
+    FormerHome, Holes, LayoutSwitch, Locks, RegionLinks, Repairs, RingChange, Rounds, Transfers,
 };
 use crate::signal::Signal;
 use crate::store::Store;
@@ -102,6 +102,8 @@ pub(crate) struct Inner {
     pub(crate) rounds: Rounds,
     pub(crate) expiring: Expiring,
     pub(crate) eviction: Eviction,
+    pub(crate) capacities: RefCell<Capacities>,
+    pub(crate) deliveries: Deliveries,
     pub(crate) reach: RefCell<Reach>,
     pub(crate) slow_disks: RefCell<SlowDisks>,
     pub(crate) transit: RefCell<Transit>,

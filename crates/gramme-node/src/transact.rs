@@ -7,12 +7,14 @@
 //!                  strings   GET and SET, which need a round only if their key is locked
 //!                  forward   passes a SET to its primary
 //!                  regions   sends a run to the region that runs its database's commands
+//!                  delivery  puts back the elements of blocking pops that miss their client
 //! as an executor   queue     gathers runs for the next round
 //!                  round     locks keys, runs commands, commits their changes
 //!                  committer waits for the changes, and resends them if a primary is lost
 //! as a primary     grant     grants locks, with the values under them
 //!                  read      reads these values, and checks them with other homes
 //!                  change_id gives the changes their ids
+//!                  refusals  finds out what storing a change would refuse
 //!                  apply     stores the changes of a commit
 //!                  fence     stores those whose locks are gone
 //!                  expire    sends the event `expired`
@@ -28,6 +30,7 @@ mod apply;
 mod avoided;
 mod change_id;
 mod committer;
+mod delivery;
 mod deposed;
 mod door;
 mod evict;
@@ -39,6 +42,7 @@ mod grant;
 mod kept;
 mod queue;
 mod read;
+mod refusals;
 pub(crate) mod regions;
 mod round;
 mod strings;
@@ -46,12 +50,15 @@ mod takeover;
 mod votes;
 mod watch;
 
+pub use delivery::{Delivery, Popped};
+pub(crate) use delivery::{finish_deliveries, pop_received, put_back_loop, submit_guarded};
 pub(crate) use deposed::{fence_reply, handle_deposed};
 pub(crate) use door::submit;
 pub(crate) use evict::evict;
 pub(crate) use expire::watch_expiry;
 pub(crate) use forward::set_for_peer;
 pub(crate) use read::latest;
+pub(crate) use refusals::report_capacity;
 pub(crate) use strings::{get, set};
 pub(crate) use watch::{
     connected, disconnected, finish_locks, give_up_on_down_peers, replied, report_slow_disk, requested,
@@ -90,6 +97,8 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
                 grant::grant(&node, from, lock, deadline).await
             });
         }
+        Transact::Capacity(capacity) => refusals::record_capacity(node, from, capacity),
+        Transact::Delivery(message) => delivery::receive(node, from, message),
         Transact::Release { owner } => node.0.locks.release(owner),
         Transact::Abandon { owner } => node.0.locks.abandon(owner),
         Transact::Commit(commit) => {

@@ -380,8 +380,11 @@ pub const COMMANDS: u64 = 1 << 6;
 pub const IDLE_CLOSE: u64 = 1 << 10;
 /// Feature bit: the node relays messages around a broken link, fences deposed primaries, and finishes the commits of a lost executor.
 pub const FAILOVER: u64 = 1 << 11;
+/// Feature bit: the node reports its capacity, stores committed changes in its reserve, and keeps copies of popped elements until their
+/// door has died.
+pub const SAFE_QUEUES: u64 = 1 << 12;
 pub const FEATURES: u64 =
-    EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | LIFETIMES | IDLE_CLOSE | FAILOVER;
+    EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | LIFETIMES | IDLE_CLOSE | FAILOVER | SAFE_QUEUES;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

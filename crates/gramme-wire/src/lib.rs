@@ -23,7 +23,8 @@ pub use message::{
     Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
 };
 pub use message::{
-    Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest,
+    SurveyReport,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

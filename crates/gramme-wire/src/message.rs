@@ -17,7 +17,8 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use region::{
-    Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest,
+    SurveyReport,
 };
 pub use relay::{Relay, Relayed};
 pub use replica::{
@@ -27,7 +28,8 @@ pub use replica::{
 pub use reply::PeerReply;
 pub use request::PeerRequest;
 
-use crate::hello::FAILOVER;
+use crate::hello::{FAILOVER, SAFE_QUEUES};
+use crate::transact::Transact;
 use gramme_core::PartitionId;
 use gramme_core::gossip::level::COUNTERS;
 
@@ -96,6 +98,12 @@ impl Body {
                     || put.expires_ms.is_some() =>
             {
                 COUNTERS
+            }
+            Body::Request(PeerRequest::MergeCommitted { .. }) => SAFE_QUEUES,
+            Body::Request(PeerRequest::Transact { message, .. })
+                if matches!(**message, Transact::Capacity(_) | Transact::Delivery(_)) =>
+            {
+                SAFE_QUEUES
             }
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => COUNTERS,
             Body::Reply(PeerReply::Fenced { .. }) => FAILOVER,

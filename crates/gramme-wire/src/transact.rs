@@ -10,10 +10,14 @@
 //! Each message is one-way, from shard to shard, and may be lost, duplicated or reordered. Shards of the same process use the same
 //! messages.
 
+mod capacity;
+mod delivery;
 mod proposal;
 mod receipt;
 mod run;
 
+pub use capacity::{Capacity, Shortage};
+pub use delivery::{ClaimReply, DeliveryMessage};
 pub use proposal::{Proposal, Vote, Voter};
 pub use receipt::Receipt;
 pub use run::{Command, End, Ran, Run, Taken, Watched};
@@ -66,6 +70,10 @@ pub enum Transact {
     /// The reply to `Commit`: for each changed key, whether W nodes have the change. With no keys, it says that the `batch` named in
     /// `Commit` is durable.
     Committed { owner: Owner, results: Vec<(Key, Result<Receipt, Box<Failure>>)> },
+    /// A node reports its space: when it connects, when the report changes, and periodically.
+    Capacity(Capacity),
+    /// A message about the elements of a blocking pop.
+    Delivery(DeliveryMessage),
     /// A home takes over as primary of some partitions, by starting new terms. It resends this message until every reachable member has
     /// replied for every partition.
     Recover(Recover),

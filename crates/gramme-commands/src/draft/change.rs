@@ -58,16 +58,6 @@ impl Change {
         }
     }
 
-    /// Whether the new value is larger than `before`.
-    pub(crate) fn grows(&self, before: Option<&Sibling>) -> bool {
-        let bytes = |sibling: &Sibling| match &sibling.content {
-            Content::Tombstone => None,
-            Content::Value(value) => Some(value.len() as u64),
-            Content::Elements(elements) => Some(elements.bytes()),
-        };
-        bytes(&self.sibling) > before.and_then(bytes)
-    }
-
     /// Returns the write that stores this change under the key's lock. `clock` covers what the commands have seen of the key.
     pub fn into_put(self, key: Key, request: RequestId, clock: Clock) -> Put {
         let Change { sibling, precondition, sum, edits, .. } = self;

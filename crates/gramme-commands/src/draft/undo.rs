@@ -43,6 +43,11 @@ impl Draft<'_> {
         keys.filter_map(|key| self.changes.get_key_value(key))
     }
 
+    /// Returns the pending change that a key had at the checkpoint, if it has changed since. Its list of edits may be missing.
+    pub(crate) fn change_at_checkpoint(&self, key: &Key) -> Option<&Change> {
+        self.checkpoints.last()?.before.get(key)?.change.as_ref()
+    }
+
     pub(crate) fn has_published_since_checkpoint(&self) -> bool {
         self.checkpoints.last().is_some_and(|checkpoint| self.messages.len() > checkpoint.messages)
     }

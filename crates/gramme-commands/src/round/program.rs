@@ -98,7 +98,9 @@ impl Step {
     fn parse(command: &Command) -> Result<Step, Reply> {
         let (words, bucket) = (&command.words, command.bucket());
         let not_for_rounds = || Reply::err("this is not a key command");
-        let entry = table::find(&words[0]).ok_or_else(not_for_rounds)?;
+        let Some(entry) = table::find(&words[0]) else {
+            return super::put_back::parse(command).map(Step::Keys).ok_or_else(not_for_rounds);
+        };
         if !entry.accepts_arity(words.len()) {
             return Err(wrong_arity(entry.name));
         }

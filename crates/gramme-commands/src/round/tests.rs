@@ -60,7 +60,15 @@ impl Executor {
         let programs: Vec<Program> = runs.into_iter().map(|run| Program::new(Arc::new(run))).collect();
         let lock = |(key, _): (&Key, Read)| {
             let grant = Ok(grant(self.values.get(key).cloned()));
-            (key.clone(), Locked { partition: Default::default(), primary: Address::default(), grant })
+            (
+                key.clone(),
+                Locked {
+                    partition: Default::default(),
+                    primary: Address::default(),
+                    grant,
+                    limits: StoreLimits::NONE,
+                },
+            )
         };
         let mut locks: Locks = programs.iter().flat_map(Program::keys).map(lock).collect();
         alter(&mut locks);

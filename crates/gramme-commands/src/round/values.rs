@@ -1,8 +1,9 @@
 //! The source of values for a round's commands: its locked keys, and lookups at the executor for all others.
 
-use super::Program;
+use super::{Program, StoreLimits};
 use crate::Source;
 use bytes::Bytes;
+use gramme_core::collection::Elements;
 use gramme_core::locks::Address;
 use gramme_core::{Key, PartitionId, Sibling};
 use gramme_wire::Failure;
@@ -20,6 +21,7 @@ pub struct Locked {
     pub primary: Address,
     /// The key's value, or why the primary could not read it.
     pub grant: Result<Grant, Box<Failure>>,
+    pub limits: StoreLimits,
 }
 
 /// What running commands may ask of the executor.
@@ -53,11 +55,16 @@ impl<'v> Values<'v> {
         Ok(Watched { key: key.clone(), has_value, tag: grant.tag })
     }
 
-    /// Returns the grant of a key that a command changes; `None` if the key has yet to be locked.
-    pub(super) fn grant_for_change(&self, key: &Key) -> Result<Option<&Grant>, Box<Failure>> {
+    /// Returns the lock of a key that a command changes; `None` if the key has yet to be locked.
+    pub(super) fn lock_for_change(&self, key: &Key) -> Result<Option<&Locked>, Box<Failure>> {
         let locked = self.locks.get(key);
         self.has_new_keys.set(self.has_new_keys.get() || locked.is_none());
-        locked.map(|locked| locked.grant.as_ref().map_err(Clone::clone)).transpose()
+        locked.map(|locked| locked.grant.as_ref().map(|_| locked).map_err(Clone::clone)).transpose()
+    }
+
+    /// Returns the value that a locked key had before the round.
+    pub(super) fn locked_value(&self, key: &Key) -> Option<&Sibling> {
+        self.locks.get(key)?.grant.as_ref().ok()?.value.as_ref()
     }
 
     pub(super) fn take_failure(&self) -> Option<Box<Failure>> {
@@ -86,6 +93,10 @@ impl Source for &Values<'_> {
             }),
         };
         value.map_err(|failure| self.failure.replace(Some(failure))).ok()
+    }
+
+    fn pending_entries_max(&self, key: &Key, stream: &Elements, name_bytes: usize) -> usize {
+        self.locks.get(key).map_or(usize::MAX, |locked| locked.limits.pending_entries_max(stream, name_bytes))
     }
 
     fn reads_later(&self) -> bool {

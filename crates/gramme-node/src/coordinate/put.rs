@@ -20,7 +20,7 @@ use crate::probe::Operation;
 use crate::replica::{Decided, HintGuard, Minted, Replica};
 use crate::request::{Get, Health};
 use crate::shard::Node;
-use crate::store::StoredRecord;
+use crate::store::{Standing, StoredRecord};
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::{
@@ -60,6 +60,11 @@ pub(crate) enum Origin {
 impl Origin {
     pub(super) fn decided(self) -> Option<Decided> {
         if let Origin::Round(decided) = self { Some(decided) } else { None }
+    }
+
+    pub(super) fn settings(self, node: &Node, put: &Put) -> BucketSettings {
+        let current = node.settings(put.key.bucket());
+        if self.decided().is_some() { Decided::settings(current) } else { current }
     }
 
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
@@ -123,14 +128,15 @@ pub(super) async fn begin(
     deadline: Mono,
 ) -> Result<Writing, Failure> {
     let refuse = Failure::not_applied;
-    let settings = node.settings(put.key.bucket());
+    let settings = origin.settings(node, put);
     origin.in_time(node, deadline).map_err(refuse)?;
-    let need = check(node, put, &settings).map_err(refuse)?;
     let is_from_client = origin.decided().is_none();
     if is_from_client {
+        let need = check(node, put, &settings).map_err(refuse)?;
         check_reachable(node, partition, need, put.pw.into()).map_err(refuse)?;
     }
-    let own = OwnCopy::open(node, partition, put).await.map_err(refuse)?;
+    let own =
+        OwnCopy::open(node, partition, put, Decided::standing(origin.decided())).await.map_err(refuse)?;
     let mut explain = Explain::new(node, put.explain);
     let found = match put.reads_first() && is_from_client {
         true => Some(read_and_check(node, &own, put, deadline, &mut explain).await?),
@@ -163,24 +169,31 @@ struct OwnCopy {
     hint_for: Vec<NodeId>,
     /// Keeps the hint store from being destroyed while the put is in progress.
     _kept: Option<HintGuard>,
+    standing: Standing,
 }
 
 impl OwnCopy {
-    async fn open(node: &Node, partition: PartitionId, put: &Put) -> Result<OwnCopy, Reason> {
+    async fn open(
+        node: &Node,
+        partition: PartitionId,
+        put: &Put,
+        standing: Standing,
+    ) -> Result<OwnCopy, Reason> {
         if let Some(replica) = node.home(partition) {
-            return Ok(OwnCopy { replica, hint_for: Vec::new(), _kept: None });
+            return Ok(OwnCopy { replica, hint_for: Vec::new(), _kept: None, standing });
         }
         let bytes = put.key.as_bytes().len() + put.op.value_len() + HINT_OVERHEAD_BYTES;
-        let keeping = node.0.hints.reserve(partition, bytes).await?;
+        let keeping = node.0.hints.reserve(partition, bytes, standing).await?;
         let hint_for = node.live().homes(partition);
         keeping.wanted_by(hint_for.iter().copied());
-        Ok(OwnCopy { replica: keeping.replica().clone(), hint_for, _kept: Some(keeping) })
+        Ok(OwnCopy { replica: keeping.replica().clone(), hint_for, _kept: Some(keeping), standing })
     }
 
     /// Merges the record that a read of the key has found into this replica.
     async fn merge(&self, node: &Node, put: &Put, found: &Record, deadline: Mono) -> Result<(), Failure> {
         let (found, stamp) = (StoredRecord::new(found), Frontier::none());
-        let merging = self.replica.merge(&put.key, found, &stamp, &self.hint_for, || Ok(()));
+        let merging =
+            self.replica.merge_as(self.standing, &put.key, found, &stamp, &self.hint_for, || Ok(()));
         let merged = within(node, deadline, merging).await.unwrap_or(Err(Reason::TooLate));
         merged.map(drop).map_err(Failure::not_applied)
     }

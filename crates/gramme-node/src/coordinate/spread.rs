@@ -7,6 +7,8 @@
 //!
 //! The callers decide how long to wait, and what to report to the client if too few nodes accept the record.
 
+mod reserve;
+
 use crate::coordinate::explain::Explain;
 use crate::coordinate::quorums::Quorums;
 use crate::coordinate::seats::{Need, Seats};
@@ -39,6 +41,9 @@ pub(super) struct Spread {
     /// Nodes that refused the record because they use other layouts. They are asked again.
     stale: Vec<NodeId>,
     retry_at: Mono,
+    /// The peers that refused the record for lack of space, and those that were then asked to use their reserve.
+    short_of_space: Vec<NodeId>,
+    asked_for_reserve: Vec<NodeId>,
     pub(super) quorum: Quorums,
     pub(super) seats: Seats,
     pub(super) gather: Gather,
@@ -76,6 +81,8 @@ impl Spread {
             stamp: Frontier::none(),
             stale: Vec::new(),
             retry_at: Mono::default(),
+            short_of_space: Vec::new(),
+            asked_for_reserve: Vec::new(),
             quorum,
             seats: Seats::default(),
             gather,
@@ -240,6 +247,7 @@ impl Spread {
         self.quorum.fail(from);
         self.own_failed |= from == self.node.id();
         if let PeerOutcome::Replied(PeerReply::Refused { failure }) = &reply {
+            self.note_refusal(from, &failure.reason);
             self.is_void |= failure.reason == Reason::Void;
             if matches!(failure.reason, Reason::OutOfMemory(_)) {
                 self.shortfall = failure.reason.clone();

@@ -62,6 +62,8 @@ impl Node {
         if self.sees_majority() {
             self.0.rejected.set(false);
         }
+        self.0.capacities.borrow_mut().newcomers.insert(peer);
+        transact::report_capacity(self);
         handoff::on_reconnect(self);
         if self.0.options.shard == 0 {
             bucket_gossip::send_digest(self, peer);
@@ -80,6 +82,7 @@ impl Node {
         coordinate::on_peer_lost(self, peer);
         self.0.routes.on_disconnect(peer);
         transact::disconnected(self, peer);
+        self.0.capacities.borrow_mut().forget(peer);
         exchange::disconnected(self, peer);
         self.0.cluster.agreeing.borrow_mut().remove(&peer);
     }
@@ -127,6 +130,7 @@ impl Node {
             transact::give_up_on_down_peers(&self);
             self.keep_time();
             transact::watch_expiry(&self);
+            transact::report_capacity(&self);
             evict::start_if_needed(&self);
             regions::start_if_needed(&self);
             install::report(&self);

@@ -12,7 +12,9 @@ use crate::transact::{self, regions as commands};
 use gramme_core::limits::{REGION_REQUEST_MS, SERVED_MAX};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::resp::Reply;
-use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
+use gramme_wire::{
+    Body, Failure, Handover, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest,
+};
 use std::time::Duration;
 
 /// Starts the background tasks once a layout names a region, or a region asks to be linked.
@@ -77,7 +79,9 @@ async fn serve(
     let RegionCall { from, to, reply_to, request } = call;
     let is_for_node = matches!(request, RegionRequest::Greet { .. } | RegionRequest::Settings { .. });
     let is_in_range = usize::from(partition.0) < node.live().partitions();
-    if to != node.region_id() || from == to || node.is_leaving() || is_for_node == is_in_range {
+    // A node that is stopping waits for such confirmations.
+    let is_closed = node.is_leaving() && !matches!(request, RegionRequest::Received { .. });
+    if to != node.region_id() || from == to || is_closed || is_for_node == is_in_range {
         return Err(Reason::Unsuitable);
     }
     match request {
@@ -112,7 +116,11 @@ async fn serve(
         RegionRequest::Read { key, min, needs_all_homes } => {
             requests::answer_read(node, key, min, needs_all_homes, deadline).await
         }
-        RegionRequest::Run { expires_ms, run, .. } => Ok(commands::serve_run(node, *run, expires_ms).await),
+        RegionRequest::Run { id, expires_ms, run, handover } => {
+            let confirmer = (handover == Handover::Confirmed).then_some((from, id));
+            Ok(commands::serve_run(node, *run, expires_ms, confirmer).await)
+        }
+        RegionRequest::Received { id } => Ok(transact::pop_received(node, id)),
         RegionRequest::Publish { messages } => Ok(commands::serve_publish(node, &messages)),
         RegionRequest::Ends => closing::ends_for_region(node, partition),
         RegionRequest::Survey { about, regions } => {

@@ -107,7 +107,10 @@ pub(crate) fn serve(
         {
             acknowledge_merge(node, partition, key, batch, buffered, respond);
         }
-        PeerRequest::Merge { .. } => {
+        PeerRequest::MergeCommitted { fence, .. } if is_fenced(node, from, fence) => {
+            respond(refused(Reason::StaleLayout))
+        }
+        PeerRequest::Merge { .. } | PeerRequest::MergeCommitted { .. } => {
             let respond = closing::send_closed_on_void(node, from, partition, respond);
             merge_here(node, from, partition, request, respond);
         }

@@ -13,6 +13,7 @@ use crate::probe::Probe;
 use crate::replica::{HintGuard, HintStore, Replica, Shared};
 use crate::request::HintsStatus;
 use crate::signal::Signal;
+use crate::store::Standing;
 use crate::store::rows::{self, KIND_HINT, KIND_HINTS_SINCE};
 use crate::store::{Pages, disk};
 use gramme_core::limits::{HINT_RANGES_MAX, HINT_STORE_BYTES_MAX, HINTS_ALARM_PERCENT};
@@ -77,12 +78,29 @@ impl HintStores {
 
     /// Reserves about `bytes` bytes for a hint in a partition's hint store. Creates the store if there is none. Waits
     /// while an earlier store of the partition is being removed.
-    pub(crate) async fn reserve(&self, partition: PartitionId, bytes: usize) -> Result<HintGuard, Reason> {
+    pub(crate) async fn reserve(
+        &self,
+        partition: PartitionId,
+        bytes: usize,
+        standing: Standing,
+    ) -> Result<HintGuard, Reason> {
         let store = self.changed.wait_for(|| self.open(partition).transpose()).await?;
-        self.check_capacity(&store, bytes as u64)?;
+        if standing == Standing::Requested {
+            self.check_capacity(&store, bytes as u64)?;
+        }
         let guard = HintGuard::new(store, bytes as u64);
         self.update_alarm();
         Ok(guard)
+    }
+
+    /// Returns an error if not even a small hint of this partition fits.
+    pub(crate) fn check_room(&self, partition: PartitionId) -> Result<(), Reason> {
+        let bytes = gramme_core::limits::HINT_OVERHEAD_BYTES as u64;
+        match self.get(partition) {
+            Some(store) => self.check_capacity(&store, bytes),
+            None if self.bytes() + bytes <= self.bytes_max => Ok(()),
+            None => Err(Reason::HintsFull),
+        }
     }
 
     /// Keeps a partition's hint store from being removed while a reader needs it. `None` if there is no store, or if it

@@ -8,7 +8,7 @@ use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica::{Replica, Role, check_clock, union_of_homes};
 use crate::store::large::changed_elements;
-use crate::store::{BatchId, StoredRecord, disk};
+use crate::store::{BatchId, Standing, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::{Admission, admit_while_filling, has_lost_data};
@@ -35,7 +35,20 @@ impl Replica {
         hint_for: &[NodeId],
         precheck: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Merged, Reason> {
-        self.check_capacity()?;
+        self.merge_as(Standing::Requested, key, incoming, sender_frontier, hint_for, precheck).await
+    }
+
+    /// Like [`Replica::merge`], for a record that may be exempt from the store's limits.
+    pub(crate) async fn merge_as(
+        &self,
+        standing: Standing,
+        key: &Key,
+        incoming: StoredRecord,
+        sender_frontier: &Frontier,
+        hint_for: &[NodeId],
+        precheck: impl FnOnce() -> Result<(), Reason>,
+    ) -> Result<Merged, Reason> {
+        self.check_capacity_for(standing)?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
@@ -72,7 +85,12 @@ impl Replica {
         check_clock(&joined)?;
         // Another node can take a hint instead, so the last of the memory is reserved for this node's own partitions.
         let refused_from = if self.role == Role::Home { Pressure::Critical } else { Pressure::Full };
-        self.store.check_merge(local.record(), &joined, refused_from).map_err(disk)?;
+        match standing {
+            Standing::Requested => {
+                self.store.check_merge(local.record(), &joined, refused_from).map_err(disk)?
+            }
+            Standing::Committed => self.store.check().map_err(disk)?,
+        }
         let homes = union_of_homes(&local.hint_for, hint_for);
         self.counter.set(collapsed.map_or(self.counter.get(), |dot| dot.n));
         let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(collapsed);

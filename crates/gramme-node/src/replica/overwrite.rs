@@ -89,6 +89,7 @@ impl Replica {
             dot: sibling.dot,
             batch,
             sent: Sent { after: old.map(|old| old.mark()), ..Sent::without_delta(record) },
+            standing: Decided::standing(decided),
             element_bytes: 0,
             context: Context::blind(),
             siblings: 1,

@@ -7,8 +7,9 @@ mod apply;
 
 use crate::probe::Probe;
 use crate::replica::announcements::Announcement;
+use crate::replica::committed::overwritten_by;
 use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
-use crate::store::{BatchId, StoredRecord, disk};
+use crate::store::{BatchId, Standing, StoredRecord, disk};
 use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -31,6 +32,7 @@ pub(crate) struct Minted {
     pub(crate) dot: Dot,
     pub(crate) batch: BatchId,
     pub(crate) sent: Sent,
+    pub(crate) standing: Standing,
     /// The approximate size of a large collection's elements.
     pub(crate) element_bytes: usize,
     /// The client's context after the write.
@@ -84,7 +86,8 @@ impl Replica {
         decided: Option<Decided>,
         precheck: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Minted, Reason> {
-        self.check_capacity()?;
+        let standing = Decided::standing(decided);
+        self.check_capacity_for(standing)?;
         let row = self.row(&put.key);
         let _lock = self.store.lock(&row).await;
         let stored = match self.store.latest(&row).await {
@@ -109,7 +112,7 @@ impl Replica {
         };
         if let Some(minted) = adopted {
             self.env.probe(Probe::RetryAdopted);
-            return Ok(minted);
+            return Ok(Minted { standing, ..minted });
         }
         if has_changed(put, local.record(), read_context.as_ref(), settings.mode, now_ms) {
             return Err(Reason::Unexpected);
@@ -139,6 +142,7 @@ impl Replica {
         let write = PendingWrite {
             put,
             stored: local.record(),
+            standing,
             settings,
             retention: Retention { runs, timed },
             change_dot: id.map(|id| id.dot),
@@ -147,7 +151,14 @@ impl Replica {
             sibling: self.sibling(put, settings, put.op.kept_stamp().unwrap_or(stamp)),
             saw: replaced_by(put, read_context, local.record(), settings.mode),
         };
-        let (sibling, saw) = write.apply()?;
+        let (sibling, saw) = match write.apply() {
+            Ok(applied) => applied,
+            Err(reason) => {
+                let later =
+                    decided.and_then(|_| overwritten_by(put, local.record(), &reason)).ok_or(reason)?;
+                return Ok(Minted { standing, ..self.as_stored(put, &row, &local, later) });
+            }
+        };
         let dot = sibling.dot;
         // The values that a delete overwrites must stay deleted after its tombstone is removed. So the delete treats
         // them as if the client had read them.
@@ -156,11 +167,13 @@ impl Replica {
             false => local.record().put_without_read(&saw, sibling),
         };
         record.collapse_retries();
-        check_siblings(local.record(), &record, settings)?;
+        if standing == Standing::Requested {
+            check_siblings(local.record(), &record, settings)?;
+        }
         let hint_for = union_of_homes(&local.hint_for, hint_for);
         let number = if matches!(put.op, Op::Add { .. }) { counter_at(&record, dot) } else { None };
         let events = self.events_of(put, [local.record(), &record], settings.mode, now_ms);
-        let minted = self.mint(row, &local, record, hint_for, dot, saw)?;
+        let minted = self.mint_as(standing, row, &local, record, hint_for, (dot, saw))?;
         Ok(Minted { number, announcement: self.announce(&put.key, events), ..minted })
     }
 
@@ -200,9 +213,24 @@ impl Replica {
         dot: Dot,
         saw: Context,
     ) -> Result<Minted, Reason> {
+        self.mint_as(Standing::Requested, row, local, record, hint_for, (dot, saw))
+    }
+
+    fn mint_as(
+        &self,
+        standing: Standing,
+        row: Bytes,
+        local: &StoredRecord,
+        record: Record,
+        hint_for: Vec<NodeId>,
+        (dot, saw): (Dot, Context),
+    ) -> Result<Minted, Reason> {
         let record = self.prune_clock(record, local.record());
         check_clock(&record)?;
-        self.store.check_change(local.record(), &record).map_err(disk)?;
+        match standing {
+            Standing::Requested => self.store.check_change(local.record(), &record).map_err(disk)?,
+            Standing::Committed => self.store.check().map_err(disk)?,
+        }
         if record.siblings().len() > SIBLINGS_SOFT_MAX {
             self.env.probe(Probe::SiblingsMany);
         }
@@ -221,6 +249,7 @@ impl Replica {
             dot,
             batch,
             sent,
+            standing,
             element_bytes,
             context,
             siblings,
@@ -263,6 +292,7 @@ impl Replica {
             dot,
             batch,
             sent,
+            standing: Standing::Requested,
             element_bytes: local.element_bytes(),
             context,
             siblings,

@@ -11,7 +11,7 @@ use crate::replica;
 use crate::shard::Node;
 use crate::shard::state::Source;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{StoredRecord, disk};
+use crate::store::{Standing, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::collection::Elements;
 use gramme_core::collection::fetch::{self, Fetch, Wanted};
@@ -30,6 +30,19 @@ pub(crate) async fn receive(
     encoded: &Bytes,
     changes: &[u8],
 ) -> Result<StoredRecord, Reason> {
+    receive_as(Standing::Requested, node, from, partition, key, encoded, changes).await
+}
+
+/// Like [`receive`], for a record that may be exempt from the store's limits.
+pub(super) async fn receive_as(
+    standing: Standing,
+    node: &Node,
+    from: impl Into<Source>,
+    partition: PartitionId,
+    key: &Key,
+    encoded: &Bytes,
+    changes: &[u8],
+) -> Result<StoredRecord, Reason> {
     let incoming = replica::receive(&node.0.env, encoded)?;
     if incoming.record().summaries().next().is_none() {
         return Ok(incoming);
@@ -38,7 +51,7 @@ pub(crate) async fn receive(
         rows::key_row(partition, if node.home(partition).is_some() { KIND_DATA } else { KIND_HINT }, key);
     let local = node.0.store.latest(&row).await.map_err(disk)?;
     let is_new = |dot| !node.0.store.cached(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
-    if incoming.record().summaries().any(|(dot, _)| is_new(dot)) {
+    if standing == Standing::Requested && incoming.record().summaries().any(|(dot, _)| is_new(dot)) {
         // Elements that the merge would refuse are not fetched.
         node.0.store.check_merge(local.record(), incoming.record(), Pressure::Critical).map_err(disk)?;
     }

@@ -6,7 +6,7 @@ use crate::replica::{Merged, Replica};
 use crate::shard::{Node, fetch, now_or_later};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{BatchId, StoredRecord, disk};
+use crate::store::{BatchId, Standing, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
 use gramme_core::collection::Changes;
@@ -115,13 +115,23 @@ async fn merge(
     request: PeerRequest,
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
+    let (request, standing) = match request {
+        PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes } => {
+            let (buffered, after) = (false, None);
+            (
+                PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes },
+                Standing::Committed,
+            )
+        }
+        request => (request, Standing::Requested),
+    };
     let PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, changes, .. } = request else {
         return respond(refused(Reason::Invalid("a merge was expected".to_string())));
     };
     if node.home(partition).is_none() && hint_for.is_none() {
         return respond(refused(Reason::Unsuitable));
     }
-    let incoming = match fetch::receive(node, from, partition, &key, &record, &changes).await {
+    let incoming = match fetch::receive_as(standing, node, from, partition, &key, &record, &changes).await {
         Ok(incoming) => incoming,
         Err(reason) => return respond(refused(reason)),
     };
@@ -131,9 +141,9 @@ async fn merge(
             // Layouts may have changed while the merge waited for the row's lock.
             let is_stale = || fence > 0 && fence < node.live().fence();
             let precheck = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
-            replica.merge(&key, incoming, &stamp, &[], precheck).await
+            replica.merge_as(standing, &key, incoming, &stamp, &[], precheck).await
         }
-        (None, Some(home)) => keep_hint(node, partition, &key, incoming, home).await,
+        (None, Some(home)) => keep_hint(node, partition, &key, incoming, home, standing).await,
         (None, None) => Err(Reason::Unsuitable),
     };
     match merged {
@@ -221,6 +231,7 @@ async fn keep_hint(
     key: &Key,
     incoming: StoredRecord,
     home: NodeId,
+    standing: Standing,
 ) -> Result<Merged, Reason> {
     let live = node.live();
     if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) {
@@ -228,9 +239,11 @@ async fn keep_hint(
     }
     let cached = node.0.store.cached(&rows::key_row(partition, KIND_HINT, key));
     let elements = incoming.element_bytes().saturating_sub(cached.map_or(0, |cached| cached.element_bytes()));
-    let guard =
-        node.0.hints.reserve(partition, key.as_bytes().len() + incoming.encoded.len() + elements).await?;
-    let merged = guard.replica().merge(key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
+    let bytes = key.as_bytes().len() + incoming.encoded.len() + elements;
+    // No node checks the limit on hints before the commit, so it holds here.
+    let guard = node.0.hints.reserve(partition, bytes, Standing::Requested).await?;
+    let merged =
+        guard.replica().merge_as(standing, key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
     guard.wanted_by([home]);
     node.0.env.probe(Probe::HintStored);
     Ok(merged)

@@ -133,6 +133,8 @@ impl Node {
             rounds,
             expiring: Default::default(),
             eviction: Default::default(),
+            capacities: Default::default(),
+            deliveries: Default::default(),
             reach,
             slow_disks: RefCell::default(),
             ask_clocks_at: Cell::default(),

@@ -2,7 +2,9 @@
 
 mod audits;
 mod buckets;
+mod capacities;
 mod cluster;
+mod deliveries;
 mod eviction;
 mod exchange;
 mod expiring;
@@ -22,7 +24,9 @@ mod votes;
 
 pub(crate) use audits::Audits;
 pub(crate) use buckets::{bucket_row, decode_bucket};
+pub(crate) use capacities::Capacities;
 pub(crate) use cluster::{ClusterGossip, row};
+pub(crate) use deliveries::{Deliveries, DoorId, OpenDelivery, RemoteCopy, WatchedDoor};
 pub(crate) use eviction::Eviction;
 pub(crate) use exchange::{Behind, Exchange, Purpose, Session};
 pub(crate) use expiring::Expiring;
@@ -35,6 +39,7 @@ pub(crate) use locks::{LocalLock, Locks, Tenure, Unconfirmed};
 pub(crate) use regions::{Missed, PartitionLink, PendingCall, Postponed, RegionLinks, Remote, Source};
 pub(crate) use repairs::Repairs;
 pub(crate) use ring_change::RingChange;
-pub use rounds::Guard;
-pub(crate) use rounds::{Accepted, ClaimState, Job, Mail, Mailbox, QueueName, Rounds, RunUpdate, Submitted};
+pub(crate) use rounds::{
+    Accepted, ClaimState, Guard, Job, Mail, Mailbox, QueueName, Rounds, RunUpdate, Submitted,
+};
 pub(crate) use transfers::Transfers;

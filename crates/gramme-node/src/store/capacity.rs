@@ -2,17 +2,27 @@
 //!
 //! The engine reports when only its reserve is left, and the environment when memory is full. From then on the store refuses every change
 //! that grows a record. Deletes, expiry and TTL changes continue, as do the few rows that a node writes about itself. So the users of a
-//! full cluster can still empty it.
+//! full cluster can still empty it. The changes of rounds are checked before their commit instead (`transact/refusals.rs`).
 
-use super::Store;
-use super::large::memory_of;
+use super::{Store, disk};
 use crate::memory::Pressure;
 use crate::probe::Probe;
+use gramme_commands::round::{collection_memory, collection_too_large};
 use gramme_core::Record;
 use gramme_core::collection::Elements;
 use gramme_core::limits::{SERVED_MAX, UNSYNCED_BYTES_MAX};
 use gramme_core::reclaim::is_dead;
 use gramme_storage::EngineError;
+use gramme_wire::Reason;
+use gramme_wire::transact::{Capacity, Shortage};
+
+/// Whether limits may still refuse a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Requested,
+    /// A round has checked the limits and committed the change. Refusing it now would tear a transaction.
+    Committed,
+}
 
 impl Store {
     /// Whether the disk has no space for more data.
@@ -36,17 +46,14 @@ impl Store {
     /// Returns an error if the store currently refuses a locally coordinated write that replaces `before` with `after`.
     pub(crate) fn check_change(&self, before: &Record, after: &Record) -> Result<(), EngineError> {
         self.check_merge(before, after, Pressure::Full)?;
-        let Some(bytes) = after.large_collections().map(|elements| memory_of(elements)).max() else {
+        let Some(bytes) = after.large_collections().map(|elements| collection_memory(elements)).max() else {
             return Ok(());
         };
         let bytes_max = self.env.memory().limits.collection_bytes();
         if bytes <= bytes_max || !grows(before, after) {
             return Ok(());
         }
-        Err(EngineError::OutOfMemory(format!(
-            "the collection would take more than {} MiB of memory, a sixth of the node's limit: remove some elements, or raise storage.memory_mb",
-            bytes_max >> 20
-        )))
+        Err(EngineError::OutOfMemory(collection_too_large(bytes_max)))
     }
 
     /// Returns an error if the store currently refuses to replace the record `before` with `after`. A record may grow only while the memory
@@ -66,16 +73,18 @@ impl Store {
         if self.is_under_pressure(level) { Err(EngineError::OutOfMemory(message.to_owned())) } else { Ok(()) }
     }
 
-    /// Returns an error if the store currently refuses all locally coordinated writes that need more space.
-    pub(crate) fn check_growth(&self) -> Result<(), EngineError> {
-        if self.is_full() {
-            return Err(EngineError::Full);
-        }
-        if self.is_under_pressure(Pressure::Full) {
-            Err(EngineError::OutOfMemory(MEMORY_FULL.to_owned()))
-        } else {
-            Ok(())
-        }
+    /// Returns the store's cap on collections, and what it is currently short of.
+    pub(crate) fn capacity(&self) -> Capacity {
+        let is_memory_full = self.is_under_pressure(Pressure::Full);
+        let memory = self.env.memory();
+        let shortage = match memory.pressure {
+            Pressure::Exhausted => Shortage::MemoryExhausted,
+            _ if self.is_full() => Shortage::DiskFull,
+            Pressure::Critical => Shortage::MemoryCritical,
+            _ if is_memory_full => Shortage::MemoryFull,
+            _ => Shortage::None,
+        };
+        Capacity { collection_bytes_max: memory.limits.collection_bytes(), shortage }
     }
 
     /// Returns an error if the largest of these collections does not fit in memory, even after evicting all others.
@@ -84,7 +93,7 @@ impl Store {
         summaries: impl Iterator<Item = &'a Elements>,
     ) -> Result<(), EngineError> {
         // The rows are still in memory while the collection is built from them.
-        let bytes = summaries.map(memory_of).max().unwrap_or(0) / 2 * 3;
+        let bytes = summaries.map(collection_memory).max().unwrap_or(0) / 2 * 3;
         if !self.env.memory().can_allocate(bytes) {
             self.state.borrow_mut().large.evict(0, self.env.now());
         }
@@ -113,6 +122,16 @@ impl Store {
     pub(crate) fn fill_percent(&self) -> u64 {
         let bytes = 100 * self.state.borrow().unsynced_bytes / UNSYNCED_BYTES_MAX;
         (100 * self.waiting.borrow().len() / SERVED_MAX).max(bytes) as u64
+    }
+}
+
+/// Returns the error for a change that a shortage rules out.
+pub(crate) fn shortage_reason(shortage: Shortage) -> Option<Reason> {
+    match shortage {
+        Shortage::None => None,
+        Shortage::MemoryFull | Shortage::MemoryCritical => Some(Reason::OutOfMemory(MEMORY_FULL.to_owned())),
+        Shortage::DiskFull => Some(disk(EngineError::Full)),
+        Shortage::MemoryExhausted => Some(Reason::OutOfMemory(MEMORY_EXHAUSTED.to_owned())),
     }
 }
 

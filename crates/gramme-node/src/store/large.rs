@@ -13,11 +13,11 @@ mod transient;
 pub(crate) use element_rows::{changed_elements, may_have_elements};
 
 use super::rows::{KIND_DATA, KIND_HINT};
-use super::stored_record::ELEMENT_BYTES;
 use super::{Store, StoredRecord};
 use crate::env::Mono;
 use crate::memory::Pressure;
 use bytes::Bytes;
+use gramme_commands::round::collection_memory;
 use gramme_core::Record;
 use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::collection::{Changes, Elements};
@@ -80,7 +80,7 @@ impl Large {
     }
 
     fn note(&mut self, row: &Bytes, stored: &Rc<StoredRecord>) -> Option<Rc<StoredRecord>> {
-        let bytes = stored.large_collections().map(|elements| memory_of(elements)).max();
+        let bytes = stored.large_collections().map(|elements| collection_memory(elements)).max();
         self.own.insert(row, stored.clone(), bytes.unwrap_or(0))
     }
 
@@ -114,11 +114,6 @@ impl Large {
         let borrowed = self.borrowed.get(row).filter(&matches).cloned();
         borrowed.or_else(|| own(row)).or_else(|| own(&hint_row(row)))
     }
-}
-
-/// About how many bytes of memory a collection takes.
-pub(super) fn memory_of(elements: &Elements) -> u64 {
-    elements.bytes() + elements.len() as u64 * ELEMENT_BYTES as u64
 }
 
 fn hint_row(row: &Bytes) -> Bytes {
@@ -168,7 +163,7 @@ impl Store {
         if is_own || large.borrowed.peek(row).is_some_and(|entry| entry.state == *elements) {
             return;
         }
-        if let Some(before) = large.borrowed.insert(row, elements.clone(), memory_of(elements)) {
+        if let Some(before) = large.borrowed.insert(row, elements.clone(), collection_memory(elements)) {
             large.borrowed.count_change(row, now);
             large.transient.keep(row, &before, now);
         }

@@ -96,7 +96,7 @@ impl StoredRecord {
         };
         let siblings = self.decoded.get().map_or(&[][..], |record| record.siblings());
         let elements: usize = siblings.iter().filter_map(elements_of).map(|elements| elements.len()).sum();
-        let lists = lists + elements * ELEMENT_BYTES;
+        let lists = lists + elements * gramme_core::limits::ELEMENT_MEMORY_BYTES;
         size_of::<StoredRecord>() + lists + self.encoded.len() + row.len() + OVERHEAD_BYTES
     }
 }
@@ -105,9 +105,6 @@ impl StoredRecord {
 pub(crate) fn element_bytes(record: &Record) -> usize {
     record.large_collections().map(|elements| elements.bytes() as usize).max().unwrap_or(0)
 }
-
-/// Memory per element of a decoded collection, including its entry in the scan index.
-pub(super) const ELEMENT_BYTES: usize = 265;
 
 /// Memory overhead per record: its entries in the cache's tables, buffer headers, and rounding by buffers and the allocator.
 const OVERHEAD_BYTES: usize = 320;

@@ -4,12 +4,12 @@
 //! may resend the run elsewhere, or report `not_applied`. A remote executor requests the claim with a proposal, which the door
 //! [finishes](super::finish) if it loses the executor.
 
-use super::{announce_work, finish, regions, send, send_to_partition};
+use super::{announce_work, delivery, finish, regions, send_to_partition};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::Node;
 use crate::shard::state::{Accepted, Guard, RunUpdate, Submitted};
-use gramme_commands::round::{Route, route};
+use gramme_commands::round::{Route, is_put_back, route};
 use gramme_core::limits::{
     COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
 };
@@ -55,7 +55,11 @@ pub(super) async fn submit_here(
     announce_work(node, work_ms).await;
     let (now, id) = (node.0.env.now(), node.0.rounds.next_number());
     let deadline = now + Duration::from_millis(allowed_ms(&route, work_ms));
-    if route.queue.is_none() && bytes <= RUN_RESENT_BYTES_MAX && node.0.rounds.contention.is_high(now) {
+    if route.queue.is_none()
+        && bytes <= RUN_RESENT_BYTES_MAX
+        && node.0.rounds.contention.is_high(now)
+        && !is_put_back(&run)
+    {
         route.queue = run.commands.first().and_then(|command| Key::new(command.bucket(), SHARED_QUEUE).ok());
     }
     let submitted = Submitted {
@@ -197,7 +201,7 @@ fn without_long_scripts(run: &Arc<Run>) -> Arc<Run> {
 /// Handles an executor's request for claims on this door's runs.
 pub(super) fn claim(node: &Node, from: Address, round: u64, claims: Vec<Claim>) {
     let tickets = claims.into_iter().map(|claim| (claim.ticket, grant_claim(node, from, claim))).collect();
-    send(node, from, Transact::Claimed { round, tickets });
+    delivery::reply_to_claim(node, from, Transact::Claimed { round, tickets });
 }
 
 /// Handles a request for claims that comes with a proposal. The door accepts the proposal if it can grant all of them.
@@ -221,7 +225,7 @@ pub(super) fn propose(node: &Node, from: Address, proposal: Arc<Proposal>, runs:
     } else {
         rounds.votes.borrow_mut().accept(owner, now);
     }
-    send(node, from, Transact::Claimed { round: owner.round, tickets });
+    delivery::reply_to_claim(node, from, Transact::Claimed { round: owner.round, tickets });
 }
 
 fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {

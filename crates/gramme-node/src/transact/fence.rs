@@ -4,6 +4,7 @@
 mod compare;
 
 use super::apply::{begin, decided};
+use super::refusals::is_merely_full;
 use super::takeover::{self, Role};
 use super::watch::TICK;
 use super::{change_id, kept};
@@ -129,7 +130,7 @@ async fn become_primary(
     deadline: Mono,
 ) -> Result<(), Reason> {
     while node.0.env.now() < deadline {
-        match takeover::resolve_role(node, partition, insist, true, node.is_fit()) {
+        match takeover::resolve_role(node, partition, insist, true, node.is_fit() || is_merely_full(node)) {
             Role::Primary => return Ok(()),
             Role::Moved(None) => return Err(Reason::Unsuitable),
             Role::Moved(Some(_)) => return Err(Reason::Locked),

@@ -6,13 +6,14 @@
 //! is needed only for keys that this check does not confirm.
 
 use super::change_id;
+use super::refusals::{Refusals, clock_refusal};
 use super::watch::TICK;
 use crate::coordinate;
 use crate::peers::REDIAL;
 use crate::request::Health;
 use crate::shard::Node;
+use crate::store::BatchId;
 use crate::store::rows::{self, KIND_DATA};
-use crate::store::{BatchId, disk};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
@@ -22,7 +23,7 @@ use gramme_core::collection::{Changes, elements_of};
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX, REQUEST_MS};
 use gramme_core::record::tag_of;
 use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record};
-use gramme_wire::transact::{Grant, Latest, Lock, Read, Refused, Wanted};
+use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
 use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,8 +36,6 @@ pub(super) struct QuorumCheck {
     missing: Vec<usize>,
     /// The dots of the homes' latest writes, each with the position of its key. Sorted by position.
     dots: Vec<(usize, Dot)>,
-    /// Why this node refuses writes that need more memory or disk space, if it does.
-    growth_refusal: Option<Reason>,
     /// Keeps a ring change from advancing while the read uses these layouts.
     _live: Rc<crate::live::Live>,
 }
@@ -96,8 +95,7 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         dots.extend(if let Latest::Write(dot) = latest { Some((*position, dot)) } else { None });
     }
     dots.sort_unstable();
-    let growth_refusal = lock.exclusive.then(|| node.0.store.check_growth().err().map(disk)).flatten();
-    QuorumCheck { missing, dots, growth_refusal, _live: live }
+    QuorumCheck { missing, dots, _live: live }
 }
 
 /// Returns R, and how many nodes to read. Before a write, the latter is at least a majority, or all reachable nodes if there are fewer.
@@ -156,16 +154,11 @@ pub(super) async fn read(
 ) -> Vec<(Key, ReadResult)> {
     let now_ms = node.reading_ms();
     let gives_ids = lock.exclusive && node.has_failover(lock.owner.executor.node);
-    let is_up = |member: &NodeId| node.health(*member) == Health::Up;
-    let has_n_up = lock.exclusive && {
-        let live = node.live();
-        live.members().iter().take(live.reads().n()).all(is_up)
-    };
+    let refusals = lock.exclusive.then(|| Refusals::new(node, lock));
     let finish = |at: usize, mut grant: Grant, batch| {
         let (partition, wanted) = &keys[at];
-        if lock.exclusive {
-            grant.refusal =
-                refusal(node, lock, *partition, &wanted.key, quorum_check, has_n_up).map(Box::new);
+        if let Some(refusals) = &refusals {
+            grant.refusal = refusals.for_key(*partition, &wanted.key, &grant).map(Box::new);
         }
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
@@ -284,27 +277,6 @@ async fn read_with_quorum(
     }
 }
 
-/// Returns the kinds of changes to a key that this node would refuse, so that the executor can fail those commands before it commits.
-fn refusal(
-    node: &Node,
-    lock: &Lock,
-    partition: PartitionId,
-    key: &Key,
-    quorum_check: &QuorumCheck,
-    has_n_up: bool,
-) -> Option<(Refused, Reason)> {
-    let w = lock.w.unwrap_or_else(|| node.settings(key.bucket()).w);
-    let surely_reaches_w = has_n_up && w.resolve(node.0.live.borrow().reads().n()).is_ok();
-    let reachable = if surely_reaches_w { Ok(()) } else { coordinate::can_reach_w(node, partition, w) };
-    if let Err(reason) = reachable.and_then(|()| node.0.store.check().map_err(disk)) {
-        return Some((Refused::All, reason));
-    }
-    let growth_refusal = quorum_check.growth_refusal.clone().map(|reason| (Refused::Growth, reason));
-    // A fallback accepts no increments, because its counter may be behind the homes'.
-    growth_refusal
-        .or_else(|| node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable)))
-}
-
 /// Makes a large collection's elements available to a remote executor. Returns their delta from the executor's cached state.
 fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &Grant) -> Bytes {
     let large = grant.value.as_ref().and_then(elements_of).filter(|elements| elements.is_large());
@@ -344,7 +316,7 @@ pub(super) fn grant_from_record(record: &Record, read: Read, now_ms: u64) -> Gra
         changes: Bytes::new(),
         tag,
         clock: Context::clock_of(record),
-        refusal: None,
+        refusal: clock_refusal(record),
         id: None,
     }
 }

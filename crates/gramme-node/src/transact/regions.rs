@@ -4,7 +4,8 @@
 //! Invariant: a run commits at most once. It is sent to a second node only if the first has certainly not applied it. It also expires soon,
 //! so that a run that was delayed on the way cannot overwrite what its client has written since.
 
-use super::door::{allowed_ms, submit_here};
+use super::delivery::{Delivery, hand_over, submit_guarded, take_from_region};
+use super::door::allowed_ms;
 use crate::env::Mono;
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
@@ -17,10 +18,8 @@ use gramme_core::limits::{COMMIT_WAIT_MS, REGION_TRANSIT_MS, elements_ms};
 use gramme_core::{Outcome, PartitionId, RegionId};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Ran, Run};
-use gramme_wire::{Failure, PeerReply, Reason, RegionReply, RegionRequest};
-use std::cell::Cell;
+use gramme_wire::{Failure, Handover, PeerReply, Reason, RegionReply, RegionRequest};
 use std::pin::pin;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Returns the region that runs a bucket's commands, unless that is this one.
@@ -69,9 +68,12 @@ pub(super) async fn forward(
         if !node.connected_regions().contains(&region) {
             break;
         }
-        failure = match ask(node, &remote, partition, run.clone(), (transit_ms, wait_ms)).await {
-            Ok(RegionReply::Ran { taken, ran }) => {
+        let id = node.0.env.random();
+        failure = match ask(node, &remote, partition, (id, run.clone()), (transit_ms, wait_ms)).await {
+            Ok(RegionReply::Ran { taken, ran, handover }) => {
                 guard.iter().for_each(|guard| guard(taken.clone()));
+                take_from_region(node, remote, partition, (handover == Handover::Confirmed).then_some(id))
+                    .await;
                 return Ok(ran);
             }
             Ok(_) => Failure::maybe_applied(Reason::Unavailable),
@@ -98,14 +100,15 @@ async fn ask(
     node: &Node,
     remote: &Remote,
     partition: PartitionId,
-    run: Run,
+    (id, run): (u64, Run),
     (transit_ms, wait_ms): (u64, u64),
 ) -> Result<RegionReply, Failure> {
     let (env, region) = (&node.0.env, remote.region);
     let after = |ms: u64| -> Mono { env.now() + Duration::from_millis(ms) };
     let (expiry, deadline) = (after(transit_ms), after(wait_ms));
     let expires_ms = (env.time_ms() + transit_ms).saturating_add_signed(node.contact(region).clock_ahead_ms);
-    let request = RegionRequest::Run { id: env.random(), expires_ms, run: Box::new(run) };
+    let handover = if run.is_blocking { Handover::Confirmed } else { Handover::Unconfirmed };
+    let request = RegionRequest::Run { id, expires_ms, run: Box::new(run), handover };
     let is_cut_off = async {
         env.sleep_until(expiry).await;
         let is_down = || (!node.connected_regions().contains(&region)).then_some(());
@@ -127,8 +130,13 @@ pub(crate) fn is_duplicate(node: &Node, id: u64, expires_ms: u64) -> bool {
     !runs.insert((expires_ms.min(u64::MAX - KEPT_MS), id))
 }
 
-/// Runs the commands of a door in another region.
-pub(crate) async fn serve_run(node: &Node, mut run: Run, expires_ms: u64) -> PeerReply {
+/// Runs the commands of a door in another region. `confirmer` names its region and the run, if the door confirms what it receives.
+pub(crate) async fn serve_run(
+    node: &Node,
+    mut run: Run,
+    expires_ms: u64,
+    confirmer: Option<(RegionId, u64)>,
+) -> PeerReply {
     let failed = |failure: Failure| PeerReply::Refused { failure: Box::new(failure) };
     if let Some(late_ms) = node.0.env.time_ms().checked_sub(expires_ms) {
         // By now, this may be a duplicate that `is_duplicate` has forgotten.
@@ -146,14 +154,22 @@ pub(crate) async fn serve_run(node: &Node, mut run: Run, expires_ms: u64) -> Pee
     }
     let n = node.layout().n();
     (run.r, run.w) = (run.r.map(|r| r.within(n)), run.w.map(|w| w.within(n)));
-    let popped = Rc::new(Cell::new(None));
-    let guard: Guard = Rc::new({
-        let popped = popped.clone();
-        move |taken| popped.set(taken)
-    });
     node.0.env.probe(Probe::RegionRan);
-    match submit_here(node, run, Arrival::from_here(node.0.env.now()), Some(guard)).await {
-        Ok(ran) => PeerReply::Region(Box::new(RegionReply::Ran { taken: popped.take(), ran })),
+    match submit_guarded(node, run, Arrival::from_here(node.0.env.now())).await {
+        Ok((ran, delivery)) => {
+            let taken = delivery.as_ref().map(Delivery::taken);
+            let handover = match (delivery, confirmer) {
+                (Some(delivery), Some((region, id))) => {
+                    hand_over(node, region, id, delivery);
+                    Handover::Confirmed
+                }
+                (delivery, _) => {
+                    delivery.into_iter().for_each(Delivery::end);
+                    Handover::Unconfirmed
+                }
+            };
+            PeerReply::Region(Box::new(RegionReply::Ran { taken, ran, handover }))
+        }
         Err(failure) => failed(failure),
     }
 }

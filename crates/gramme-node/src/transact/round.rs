@@ -195,6 +195,7 @@ impl Round {
         let expires = |at: u64| time.start < at && at <= time.end && self.placement == Placement::Shard;
         let values = locks.values().filter_map(|locked| locked.grant.as_ref().ok()?.value.as_ref());
         new.iter().all(is_as_guessed)
+            && !executed.unchecked.iter().any(|key| locks[key].may_refuse(&executed.changes[key]))
             && (time.is_empty() || !values.filter_map(|value| value.expires_ms()).any(expires))
     }
 

@@ -80,6 +80,12 @@ const FOUND_BY: &[(Bug, &str)] = &[
     ),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
+    (
+        Bug::WitnessIgnored,
+        "deliveries::a_keeper_takes_over_only_if_a_majority_answers_and_nobody_reaches_the_door",
+    ),
+    (Bug::ClaimedBeforeKept, "deliveries::a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door"),
+    (Bug::PeerCapacityIgnored, "refusals::every_limit_refuses_a_whole_transaction_before_its_commit"),
     (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
     (Bug::LockToOldNode, "rounds::a_node_of_an_older_release_gets_no_lock_request"),
     (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),

@@ -20,6 +20,7 @@ use gramme_node::request::{Call, Request, Response};
 use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, Upkeep};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
+use gramme_wire::transact::Transact;
 use gramme_wire::{
     Body, Compared, Digest, Done, Failure, Generation, Message, PeerReply, PeerRequest, Reconcile, TimeReport,
 };
@@ -242,7 +243,7 @@ impl Harness {
         }
     }
 
-    /// Takes the messages that the node has sent, without pings, gossip and digests.
+    /// Takes the messages that the node has sent, without pings, gossip, digests and reports of its capacity.
     pub fn take_sent(&self) -> Vec<Sent> {
         let mut sent = std::mem::take(&mut *self.world.sent.borrow_mut());
         sent.retain(|s| {
@@ -253,7 +254,7 @@ impl Harness {
                     | Body::Request(PeerRequest::Buckets { .. })
                     | Body::Request(PeerRequest::Reconcile(_))
                     | Body::Request(PeerRequest::Digests { .. })
-            )
+            ) && !matches!(&s.body, Body::Request(PeerRequest::Transact { message, .. }) if matches!(**message, Transact::Capacity(_)))
         });
         sent
     }

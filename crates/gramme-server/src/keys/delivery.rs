@@ -1,4 +1,4 @@
-//! At-least-once delivery for blocking pops, even if a node fails. See [`crate::peers::deliveries`].
+//! Puts back the elements of blocking pops that ran without locks, or at a node of an older release. See [`crate::peers::deliveries`].
 
 use super::call::ShardHandle;
 use super::client::KeyClient;

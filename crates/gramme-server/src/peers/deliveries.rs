@@ -1,11 +1,9 @@
-//! Protects the elements that a blocking pop such as BLPOP is delivering. If a node died after popping them but before its client had the
-//! reply, they would be lost. So the node first sends a copy to another node, which puts them back unless delivery is confirmed in time.
-//!
-//! If the client gets the elements but the confirmation is lost, they are delivered twice. No element is lost if one node fails.
+//! Protects the elements of blocking pops in the way of release 0.2.0: another node gets a copy, and puts the elements back unless delivery
+//! is confirmed in time. This serves peers of older releases, and commands that run without locks. All other pops use
+//! [`gramme_node::Delivery`].
 
 use super::Links;
 use crate::os::random;
-use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::{DELIVERIES_BYTES_MAX, DELIVERY_MS};
 use gramme_wire::pubsub::PubSub;
@@ -17,18 +15,6 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::sleep;
-
-fn bytes_of(taken: &Taken) -> usize {
-    taken.key.as_bytes().len()
-        + taken.elements.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
-}
-
-/// Copies the elements out of the buffer that they arrived in.
-fn detached(taken: Taken) -> Taken {
-    let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-    let elements = taken.elements.into_iter().map(|(name, value)| (copy(name), copy(value))).collect();
-    Taken { elements, ..taken }
-}
 
 /// A shard's own deliveries, and the copies that it keeps for other nodes.
 pub(super) struct Deliveries {
@@ -49,7 +35,13 @@ struct Kept {
 
 /// One of this node's deliveries. If it is dropped before [`Delivery::end`], the elements are put back.
 #[must_use]
-pub(crate) struct Delivery {
+pub(crate) enum Delivery {
+    Guarded(gramme_node::Delivery),
+    Legacy(TimedCopy),
+}
+
+/// A copy of popped elements at another node.
+pub(crate) struct TimedCopy {
     links: Rc<Links>,
     /// The node that keeps a copy of the elements.
     keeper: NodeId,
@@ -61,9 +53,14 @@ pub(crate) struct Delivery {
 impl Delivery {
     /// Confirms that the client has the elements, or that they are still in their collection.
     pub(crate) fn end(self) {
-        self.send(PubSub::Delivered { number: self.number });
+        match self {
+            Delivery::Guarded(delivery) => delivery.end(),
+            Delivery::Legacy(copy) => _ = copy.send(PubSub::Delivered { number: copy.number }),
+        }
     }
+}
 
+impl TimedCopy {
     fn send(&self, frame: PubSub) -> bool {
         match self.is_by_trunk {
             true => self.links.trunks.send_pubsub(self.keeper, frame),
@@ -91,17 +88,17 @@ impl Deliveries {
         let mut peers = if is_by_trunk { self.links.trunks.peers() } else { direct };
         let first = (number % peers.len().max(1) as u64) as usize;
         peers.rotate_left(first);
-        let to = |keeper| Delivery { links: self.links.clone(), keeper, is_by_trunk, number };
-        peers.into_iter().map(to).find(|delivery| delivery.send(frame.clone()))
+        let to = |keeper| TimedCopy { links: self.links.clone(), keeper, is_by_trunk, number };
+        peers.into_iter().map(to).find(|copy| copy.send(frame.clone())).map(Delivery::Legacy)
     }
 
     /// Keeps the elements of another node's delivery until it is confirmed or overdue.
     pub(super) fn keep(self: &Rc<Self>, from: NodeId, number: u64, taken: Taken) {
-        let bytes = bytes_of(&taken);
+        let bytes = taken.bytes();
         if self.kept_bytes.get() + bytes > DELIVERIES_BYTES_MAX {
             return;
         }
-        let (deliveries, taken) = (self.clone(), detached(taken));
+        let (deliveries, taken) = (self.clone(), taken.detached());
         let timer = spawn_local(async move {
             sleep(Duration::from_millis(DELIVERY_MS)).await;
             deliveries.forget(from, number);
@@ -132,6 +129,7 @@ mod tests {
     use super::*;
     use crate::runtime::inbox::Inbox;
     use crate::runtime::mailbox::Shards;
+    use bytes::Bytes;
     use gramme_core::Key;
     use gramme_core::collection::Kind;
     use tokio::task::LocalSet;

@@ -22,6 +22,7 @@ use gramme_node::{Accounts, CacheUsage, Event, Fact, Memory, Mono, Probe, Ring, 
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
 use gramme_wire::pubsub::Subject;
+use gramme_wire::transact::Taken;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -165,6 +166,11 @@ impl Runtime for TokioEnv {
         self.cluster.channels.receivers(subject, channel)
     }
 
+    fn copy_to_older_release(&self, taken: &Taken) -> Option<Box<dyn FnOnce()>> {
+        let delivery = self.relay.deliver(taken.clone())?;
+        Some(Box::new(|| delivery.end()))
+    }
+
     fn engine(&self) -> &dyn AnyEngine {
         &self.store
     }
@@ -219,6 +225,12 @@ impl Runtime for TokioEnv {
             ),
             Probe::LayoutContradicted(decree) => tracing::error!(
                 "two layouts are known for {decree}, which should be impossible: reads and writes continue, but no layout can be committed any more. Compare the nodes' histories with `gramme cluster history`, and do not stop or empty a node until you know which nodes follow which layout"
+            ),
+            Probe::PutBack => {
+                tracing::warn!("put back the elements of a blocking pop that may not have reached its client")
+            }
+            Probe::PutBackDropped => tracing::warn!(
+                "the elements of a failed blocking pop cannot be put back: their key has another type now"
             ),
             Probe::ClockRight => tracing::info!("this machine's clock agrees with most nodes' again"),
             _ => {}

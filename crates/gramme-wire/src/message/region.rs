@@ -100,6 +100,11 @@ pub enum RegionRequest {
         /// The receiver does not begin the run after this time on its cluster's clock, in milliseconds since 1970.
         expires_ms: u64,
         run: Box<Run>,
+        handover: Handover,
+    },
+    /// The door has the elements that the run with this id has popped, and protects them from now on. The reply is `Merge`.
+    Received {
+        id: u64,
     },
     /// An executor passes on the messages that a script or transaction has published, if its region runs the commands of all regions. The
     /// reply is `Merge`.
@@ -157,6 +162,7 @@ pub enum RegionReply {
         /// What a blocking command has popped.
         taken: Option<Taken>,
         ran: Ran,
+        handover: Handover,
     },
 }
 
@@ -211,4 +217,11 @@ pub struct SurveyReport {
     pub live: Option<Incarnation>,
     pub seen: Seen,
     pub ends: Closed,
+}
+
+/// Whether the door of a blocking pop sends [`RegionRequest::Received`]. The door offers it with its run, and the reply accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handover {
+    Unconfirmed,
+    Confirmed,
 }

@@ -52,6 +52,16 @@ pub enum PeerRequest {
         /// What the write has changed in a large collection ([`gramme_core::collection::Changes`]); may be empty.
         changes: Bytes,
     },
+    /// Like `Merge`, for a round's change that the receiver has refused for lack of space, although the write quorum needs it. The
+    /// receiver stores it in its reserve.
+    MergeCommitted {
+        key: Key,
+        record: Bytes,
+        hint_for: Option<NodeId>,
+        stamp: Frontier,
+        fence: u64,
+        changes: Bytes,
+    },
     /// A primary sends another home the records of several writes. The reply is `Merge` if the home has all of them. After any other
     /// outcome, the primary resends each record in a `Merge` of its own.
     MergeBatch { fence: u64, records: Vec<Replicated> },

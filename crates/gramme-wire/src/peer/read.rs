@@ -66,6 +66,11 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             after: read_mark(r)?,
             changes: if r.r.remaining() > 0 { r.bytes()? } else { Bytes::new() },
         },
+        MERGE_COMMITTED => {
+            let (key, record, hint_for) = Field::read(r)?;
+            let (stamp, fence, changes) = Field::read(r)?;
+            PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes }
+        }
         WATCH => PeerRequest::Watch { key: r.key()?, tag: r.r.u64()? },
         FORWARD => PeerRequest::Forward { put: Box::new(read_put(r)?) },
         LIST => PeerRequest::List {

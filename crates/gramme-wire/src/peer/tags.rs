@@ -50,6 +50,7 @@ pub(super) const EVICT: u8 = 77;
 pub(super) const EVICTED: u8 = 78;
 pub(super) const RELAY: u8 = 79;
 pub(super) const FENCED: u8 = 80;
+pub(super) const MERGE_COMMITTED: u8 = 87;
 pub(super) const REGION: u8 = 90;
 pub(super) const REGION_REPLY: u8 = 91;
 pub(super) const COPY: u8 = 40;

@@ -6,6 +6,7 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
+use crate::transact::{Capacity, ClaimReply, DeliveryMessage, Shortage};
 use crate::transact::{
     Change, ChangeId, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Proposal, Ran, Read,
     Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
@@ -19,6 +20,7 @@ structs! {
     Owner { age, executor, round, attempt }
     Term { number, node, layout }
     Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
+    Capacity { collection_bytes_max, shortage }
     Watched { key, has_value, tag }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
@@ -57,12 +59,25 @@ enums! {
         21 => Propose { proposal, runs },
         22 => Poll { poll, owner, wanted, is_door },
         23 => Voted { poll, vote, memory_ms },
+        25 => Capacity(capacity),
+        26 => Delivery(message),
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Vote { 0 => Commit, 1 => Abort, }
     Insist { 0 => No, 1 => IfFit, 2 => Always, }
     Read { 0 => Nothing, 1 => Presence, 2 => Value, }
     Refused { 0 => All, 1 => Growth, 2 => Additions, }
+    Shortage { 0 => None, 1 => MemoryFull, 2 => MemoryCritical, 3 => DiskFull, 4 => MemoryExhausted, }
+    DeliveryMessage {
+        1 => Keep { boot, copies, claimed },
+        2 => Acknowledged { boot, number },
+        3 => Discard { boot, number },
+        4 => Inquire { boot },
+        5 => Needed { boot, below, numbers },
+        6 => Restarted { boot },
+        7 => AskWitness { door },
+        8 => Witnessed { door, is_reachable },
+    }
     Latest { 0 => Nothing, 1 => Write(dot), 2 => Unknown, }
 }
 
@@ -131,6 +146,20 @@ impl Field for Change {
     fn read(r: &mut Source<'_>) -> Result<Change, WireError> {
         let (partition, put, primary) = Field::read(r)?;
         Ok(Change { partition, put, primary, id: read_id(r)?, is_kept: Field::read(r)? })
+    }
+}
+
+/// The tag of [`Transact::Delivery`].
+const DELIVERY: u8 = 26;
+
+impl Field for ClaimReply {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.0.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<ClaimReply, WireError> {
+        // Unlimited nesting could overflow the stack.
+        if r.r.skip_if(DELIVERY) { Err(WireError::Malformed) } else { Field::read(r).map(ClaimReply) }
     }
 }
 

@@ -39,6 +39,7 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Confirm { .. } => CONFIRM,
         PeerRequest::Notify { .. } => NOTIFY,
         PeerRequest::LastUsed { .. } => LAST_USED,
+        PeerRequest::MergeCommitted { .. } => MERGE_COMMITTED,
         PeerRequest::Evict { .. } => EVICT,
         PeerRequest::List { .. } => LIST,
         PeerRequest::Copy { .. } => COPY,
@@ -142,6 +143,14 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             if !changes.is_empty() {
                 w.bytes(changes);
             }
+        }
+        PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes } => {
+            key.write(w);
+            record.write(w);
+            hint_for.write(w);
+            stamp.write(w);
+            fence.write(w);
+            changes.write(w);
         }
         PeerRequest::Watch { key, tag } => {
             w.slice(key.as_bytes());

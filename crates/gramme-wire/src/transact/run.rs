@@ -95,6 +95,20 @@ pub struct Taken {
     pub elements: Vec<(Bytes, Bytes)>,
 }
 
+impl Taken {
+    pub fn bytes(&self) -> usize {
+        self.key.as_bytes().len()
+            + self.elements.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    }
+
+    /// Copies the elements out of the buffer that they arrived in.
+    pub fn detached(self) -> Taken {
+        let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
+        let elements = self.elements.into_iter().map(|(name, value)| (copy(name), copy(value))).collect();
+        Taken { elements, ..self }
+    }
+}
+
 impl Run {
     pub fn pipeline(commands: Vec<Command>) -> Run {
         Run {

@@ -10,6 +10,7 @@ mod handshake;
 mod messages;
 mod operations;
 mod pubsub;
+mod queues;
 mod regions;
 mod resp;
 mod rounds;

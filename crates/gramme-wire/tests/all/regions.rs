@@ -15,8 +15,8 @@ use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Taken};
 use gramme_wire::{
-    Body, Failure, Generation, Greeting, Message, NamedBucket, PartitionReport, PeerReply, PeerRequest,
-    Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport, peer,
+    Body, Failure, Generation, Greeting, Handover, Message, NamedBucket, PartitionReport, PeerReply,
+    PeerRequest, Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport, peer,
 };
 
 const DOT: Dot = Dot { incarnation: Incarnation(0xa1), n: 300 };
@@ -73,7 +73,15 @@ fn requests() -> Vec<(&'static str, Body)> {
         ("ends", RegionRequest::Ends),
         ("survey", RegionRequest::Survey { about: vec![DOT.incarnation], regions: regions.clone() }),
         ("freeze", RegionRequest::Freeze { incarnation: DOT.incarnation, set, regions }),
-        ("run", RegionRequest::Run { id: 400, expires_ms: 1_760_000_000_000, run }),
+        (
+            "run",
+            RegionRequest::Run {
+                id: 400,
+                expires_ms: 1_760_000_000_000,
+                run,
+                handover: Handover::Unconfirmed,
+            },
+        ),
         (
             "publish",
             RegionRequest::Publish { messages: vec![(Subject::ShardChannel, "news".into(), "text".into())] },
@@ -134,7 +142,7 @@ fn replies() -> Vec<(&'static str, Body)> {
         ("verified", RegionReply::Verified { lacking: vec![0, 200] }),
         ("ends_reply", RegionReply::Ends { ends: Closed::new() }),
         ("surveyed", RegionReply::Surveyed { reports: vec![surveyed] }),
-        ("ran", RegionReply::Ran { taken, ran }),
+        ("ran", RegionReply::Ran { taken, ran, handover: Handover::Unconfirmed }),
     ];
     let refused =
         PeerReply::Refused { failure: Failure::maybe_applied(Reason::Region("why".to_owned())).into() };

@@ -31,7 +31,7 @@ pub(crate) fn xreadgroup(args: &[Bytes]) -> Result<Action, Reply> {
             let (stream, mut group) = find(draft, at)?;
             let (entries, edits) = match after {
                 Some(after) => reader.history(draft, &stream, &group, after)?,
-                None => reader.new_entries(draft, &stream, &mut group)?,
+                None => reader.new_entries(draft, at, &stream, &mut group)?,
             };
             let is_active = after.is_none() && !entries.is_empty() && !no_ack;
             commit(draft, at, (&group, &reader.consumer), edits, is_active)?;
@@ -70,11 +70,16 @@ impl Reader {
     fn new_entries(
         &self,
         draft: &Draft<'_>,
+        at: usize,
         stream: &Stream,
         group: &mut Group,
     ) -> Result<(Vec<Reply>, Vec<Edit>), Reply> {
         let (mut ids, mut entries) = (Vec::new(), Vec::new());
-        for id in group.unread(&stream.0).take(self.count_max) {
+        // A full stream delivers as many entries as can be pending, so that a consumer without COUNT can drain it too.
+        let name_bytes = group.name.len() + self.consumer.len();
+        let room =
+            if self.no_ack { usize::MAX } else { draft.pending_entries_max(at, &stream.0, name_bytes) };
+        for id in group.unread(&stream.0).take(self.count_max.min(room.max(1))) {
             entries.extend(stream.gather(&draft.budget, id, 2 * group.name.len() + self.consumer.len())?);
             ids.push(id);
         }

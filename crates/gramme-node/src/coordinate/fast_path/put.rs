@@ -108,7 +108,7 @@ impl LocalPut {
         }
         let live = node.live();
         let homes = live.fast_path_homes(partition)?;
-        let settings = node.settings(put.key.bucket());
+        let settings = origin.settings(node, put);
         let need = check(node, put, &settings).ok()?.max(put.pw.into());
         let replica = node.home(partition)?;
         let asked = other_homes(node, homes, now)?;

@@ -9,6 +9,7 @@ use crate::peers::merge_reply;
 use crate::replica::Minted;
 use crate::shard::state::{FastRequest, Written};
 use crate::shard::{Node, local};
+use crate::store::Standing;
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
 
@@ -83,6 +84,9 @@ impl Writing {
     pub(super) async fn until_reached(&mut self) -> Result<Done, Failure> {
         loop {
             self.spread.fill_seats();
+            if self.minted.standing == Standing::Committed {
+                self.spread.ask_for_reserves();
+            }
             let own = self.spread.quorum.has_acked(self.spread.node.id());
             match self.spread.quorum.verdict() {
                 Verdict::Reached if own => return Ok(self.done()),

@@ -1,6 +1,7 @@
 //! Applies the operation of a put to the stored record: completes the new sibling, and decides what it replaces.
 //! [`lww`] has the rules.
 
+use crate::store::Standing;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{self, Edit, EditError, EditOp, Edits, Retention};
 use gramme_core::lww::{self, Operation};
@@ -11,6 +12,7 @@ use gramme_wire::{Op, Put, Reason};
 pub(super) struct PendingWrite<'w> {
     pub(super) put: &'w Put,
     pub(super) stored: &'w Record,
+    pub(super) standing: Standing,
     pub(super) settings: &'w BucketSettings,
     pub(super) retention: Retention<'w>,
     /// A new stamp, even if the sibling keeps an older one.
@@ -38,7 +40,7 @@ impl<'w> PendingWrite<'w> {
                 EditError::WrongKind => Reason::WrongType,
                 EditError::NoSum(no_sum) => Reason::NoSum(no_sum),
             })?;
-        if let Some(edits) = self.put.op.edits() {
+        if let Some(edits) = self.put.op.edits().filter(|_| self.standing == Standing::Requested) {
             check_size(edits, &sibling, self.settings)?;
         }
         Ok((sibling, saw))

@@ -67,7 +67,7 @@ pub(crate) type QueueName = (Option<Key>, Option<u8>, Option<u8>);
 
 /// A callback that guards the elements about to be popped for a blocked client, so that they can be restored. Each call supersedes the
 /// previous one.
-pub type Guard = Rc<dyn Fn(Option<Taken>)>;
+pub(crate) type Guard = Rc<dyn Fn(Option<Taken>)>;
 
 /// A run at its door.
 pub(crate) struct Submitted {

@@ -7,6 +7,7 @@ use crate::shard::fetch;
 use crate::shard::state::Mail;
 use crate::store::rows::{self, KIND_DATA};
 use crate::transact::read::latest_in;
+use crate::transact::refusals::store_limits;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
 use crate::transact::{deposed, send_to_partition, shard_of};
 use gramme_commands::round::Locked;
@@ -239,6 +240,8 @@ impl Round {
         if granted.is_too_large {
             return Err(Abort::TooLarge);
         }
+        let (own, now) = (self.node.0.store.capacity(), self.node.0.env.now());
+        let w = self.jobs.first().and_then(|job| job.program.run().w);
         for (key, mut grant) in granted.grants {
             let Some(request) = self.attempt.requests.remove(&key) else { continue };
             if let Ok(received) = &mut grant
@@ -254,7 +257,10 @@ impl Round {
             {
                 self.attempt.value_bytes += bytes.len();
             }
-            self.attempt.locks.insert(key, Locked { partition: request.partition, primary: from, grant });
+            let limits = store_limits(&self.node, (request.partition, &key), from.node, w, own, now);
+            self.attempt
+                .locks
+                .insert(key, Locked { partition: request.partition, primary: from, grant, limits });
         }
         let bytes_max = self.jobs.first().map_or(usize::MAX, |job| value_bytes_max(job.program.run()));
         if self.attempt.value_bytes > bytes_max && self.attempt.locks.len() > 1 {

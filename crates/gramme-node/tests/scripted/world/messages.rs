@@ -34,6 +34,7 @@ pub fn kind_of(body: &Body) -> &'static str {
         Body::Reply(PeerReply::Checked { .. }) => "check reply",
         Body::Request(PeerRequest::LastUsed { .. }) => "last used",
         Body::Reply(PeerReply::LastUsed { .. }) => "last used reply",
+        Body::Request(PeerRequest::MergeCommitted { .. }) => "committed merge",
         Body::Request(PeerRequest::Evict { .. }) => "evict",
         Body::Reply(PeerReply::Evicted) => "evicted reply",
         Body::Request(PeerRequest::Confirm { .. }) => "confirm",

@@ -231,8 +231,7 @@ async fn run_in_rounds(
         let mut commands = Vec::with_capacity(remaining.len());
         commands.extend(remaining.iter().filter_map(|(command, _)| command.for_round().cloned()));
         let replies =
-            match rounds::run(shard, first.scope, rounds::pipeline(shard, first.scope, commands), None).await
-            {
+            match rounds::run(shard, first.scope, rounds::pipeline(shard, first.scope, commands)).await {
                 Ok(ran) => ran.replies,
                 Err(failure) => {
                     let outcome = |command: &Command| {

@@ -210,7 +210,7 @@ impl Command {
                     explain: self.explain,
                     ..rounds::pipeline(shard, self.scope, vec![for_round.clone()])
                 };
-                let ran = Box::pin(rounds::run(shard, self.scope, run, None)).await?;
+                let ran = Box::pin(rounds::run(shard, self.scope, run)).await?;
                 client.add_steps(ran.steps);
                 rounds::only_reply(ran.replies)
             }

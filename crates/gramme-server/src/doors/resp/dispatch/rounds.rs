@@ -8,13 +8,10 @@ use crate::peers::Delivery;
 use bytes::Bytes;
 use gramme_commands::script::Text;
 use gramme_commands::table::Entry;
-use gramme_core::{Key, Outcome};
-use gramme_node::Guard;
+use gramme_core::Key;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Watched};
 use gramme_wire::{Failure, Reason};
-use std::cell::RefCell;
-use std::rc::Rc;
 
 /// Converts a command to the form that is sent to an executor. A script is always identified by its hash.
 pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: Scope) -> Command {
@@ -42,17 +39,12 @@ pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) 
 }
 
 /// Executes a run. For a pipeline, only the first few commands may have run; the caller then submits the rest.
-pub(crate) async fn run(
-    shard: &RespShard,
-    scope: Scope,
-    mut run: Run,
-    guard: Option<Guard>,
-) -> Result<Ran, Box<Failure>> {
+pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result<Ran, Box<Failure>> {
     if run.commands.iter().all(|command| command.script.is_none()) {
-        return submit(shard, run, guard).await;
+        return submit(shard, run).await;
     }
     loop {
-        let ran = submit(shard, run.clone(), None).await?;
+        let ran = submit(shard, run.clone()).await?;
         let End::NeedsQuery(position, query) = &ran.end else { return Ok(ran) };
         // The query must see the writes of the commands before its script. If there are any such commands, return their replies first; the
         // caller resubmits the rest.
@@ -65,8 +57,12 @@ pub(crate) async fn run(
     }
 }
 
-async fn submit(shard: &RespShard, run: Run, guard: Option<Guard>) -> Result<Ran, Box<Failure>> {
-    let mut ran = shard.node.submit(run, emptied::last(), guard).await?;
+async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
+    confirm(shard, shard.node.submit(run, emptied::last()).await?).await
+}
+
+/// Records a run's writes for WAIT, and waits for the regions that must have them.
+async fn confirm(shard: &RespShard, mut ran: Ran) -> Result<Ran, Box<Failure>> {
     shard.note_receipts(ran.receipts.drain(..));
     if !ran.unconfirmed.is_empty() {
         Box::pin(shard.replicate(std::mem::take(&mut ran.unconfirmed))).await?;
@@ -82,28 +78,19 @@ pub(super) fn only_reply(mut replies: Vec<Reply>) -> Result<Reply, Box<Failure>>
     }
 }
 
-/// Runs a blocking command. A second node keeps a copy of the popped elements until the client has received them.
+/// Runs a blocking command. The popped elements are put back unless their deliveries are ended.
 pub(super) async fn run_blocking(
     shard: &RespShard,
     scope: Scope,
     command: Command,
 ) -> (Reply, Vec<Delivery>) {
-    let delivery = Rc::new(RefCell::new(None::<Delivery>));
-    let (relay, guarded) = (shard.relay.clone(), delivery.clone());
-    let guard: Guard = Rc::new(move |taken| {
-        guarded.replace(taken.and_then(|taken| relay.deliver(taken))).into_iter().for_each(Delivery::end);
-    });
-    let blocking = Run { is_blocking: true, ..pipeline(shard, scope, vec![command]) };
-    let result = run(shard, scope, blocking, Some(guard)).await.and_then(|ran| only_reply(ran.replies));
-    let delivery = delivery.take();
-    match result {
-        Ok(reply) => (reply, delivery.into_iter().collect()),
-        Err(failure) => {
-            // If the elements may have been popped, the other node puts them back.
-            delivery.filter(|_| failure.outcome == Outcome::NotApplied).into_iter().for_each(Delivery::end);
-            (Reply::Failed(failure), Vec::new())
-        }
-    }
+    let attempt = async {
+        let blocking = pipeline(shard, scope, vec![command]);
+        let (ran, delivery) = shard.node.submit_blocking(blocking, emptied::last()).await?;
+        let reply = only_reply(confirm(shard, ran).await?.replies)?;
+        Ok((reply, delivery.into_iter().map(Delivery::Guarded).collect()))
+    };
+    attempt.await.unwrap_or_else(|failure| (Reply::Failed(failure), Vec::new()))
 }
 
 /// Returns the current state of these keys of the client's database, for WATCH.
@@ -117,6 +104,6 @@ pub(crate) async fn watch(
     }
     let words = ["WATCH".into()].into_iter().chain(keys.iter().map(|key| Bytes::copy_from_slice(key.key())));
     let command = Command::new(scope.database as u8, words.collect());
-    let reply = only_reply(run(shard, scope, pipeline(shard, scope, vec![command]), None).await?.replies)?;
+    let reply = only_reply(run(shard, scope, pipeline(shard, scope, vec![command])).await?.replies)?;
     Watched::from_reply(keys, &reply).ok_or_else(|| Box::new(Failure::not_applied(Reason::Unavailable)))
 }

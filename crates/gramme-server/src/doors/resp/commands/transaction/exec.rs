@@ -125,7 +125,7 @@ impl<'e> Exec<'e> {
         let replied_bytes = (self.replied - commands.len() * RESERVED_BYTES) as u64;
         let watched = if self.has_written { Vec::new() } else { self.watched.clone() };
         let run = Run { is_multi: true, watched, replied_bytes, ..rounds::pipeline(shard, scope, commands) };
-        let ran = rounds::run(shard, scope, run, None).await?;
+        let ran = rounds::run(shard, scope, run).await?;
         Ok((!ran.is_aborted()).then_some(ran.replies))
     }
 

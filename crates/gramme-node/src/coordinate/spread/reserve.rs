@@ -1,0 +1,43 @@
+//! Asks nodes that are short of space to store a committed change anyway. The change was admitted before its commit, so either they have
+//! only just filled up, or it drains a queue. They are asked only if the quorum needs them, which keeps their reserve from being used up.
+
+use super::Spread;
+use crate::probe::Probe;
+use crate::replica::Sent;
+use crate::request::Health;
+use gramme_core::{NodeId, Verdict};
+use gramme_wire::{PeerRequest, Reason};
+
+impl Spread {
+    pub(super) fn note_refusal(&mut self, from: NodeId, reason: &Reason) {
+        let lacks_space = matches!(reason, Reason::OutOfMemory(_) | Reason::Disk(_));
+        if lacks_space && from != self.node.id() && !self.asked_for_reserve.contains(&from) {
+            self.short_of_space.push(from);
+        }
+    }
+
+    pub(in crate::coordinate) fn ask_for_reserves(&mut self) {
+        while !self.short_of_space.is_empty() && !self.has_enough_candidates() {
+            let peer = self.short_of_space.remove(0);
+            let homes = self.live.homes(self.partition);
+            let missing = homes.iter().copied().find(|&home| !self.quorum.has_acked(home));
+            let hint_for = missing.filter(|_| !homes.contains(&peer));
+            let (key, stamp, fence) = (self.key.clone(), self.stamp.clone(), self.live.fence());
+            let Sent { record, changes, .. } = self.sent.clone();
+            self.node.0.env.probe(Probe::ReserveAsked);
+            self.asked_for_reserve.push(peer);
+            self.quorum.asked(peer);
+            self.gather
+                .ask(peer, PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes });
+        }
+    }
+
+    /// Whether the nodes that have the record, or are likely to take it, make a quorum.
+    fn has_enough_candidates(&self) -> bool {
+        let is_responsive = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
+        let may_ack =
+            |&&id: &&NodeId| self.quorum.has_acked(id) || self.quorum.is_pending(id) && is_responsive(id);
+        self.quorum.verdict() != Verdict::Impossible
+            && self.live.members().iter().filter(may_ack).count() >= self.quorum.need()
+    }
+}

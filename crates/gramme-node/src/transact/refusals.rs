@@ -1,0 +1,185 @@
+//! Finds out before a commit what storing its changes would refuse (`docs/storage.md#refused-writes`).
+//!
+//! Nodes report their capacity to each other. A primary names in each grant what it or the write quorum would refuse, and the executor
+//! adds the homes' caps on collections.
+//!
+//! Invariant: a grant is a promise. No limit that is checked here is checked again when the change is stored.
+
+use super::{send, send_local};
+use crate::coordinate;
+use crate::env::Mono;
+use crate::request::Health;
+use crate::shard::Node;
+use crate::store::{disk, shortage_reason};
+use gramme_commands::round::{StoreLimits, collection_memory, collection_too_large};
+use gramme_core::bucket::Level;
+use gramme_core::collection::elements_of;
+use gramme_core::limits::CLOCK_INTERVALS_MAX;
+use gramme_core::locks::Address;
+use gramme_core::{Key, NodeId, PartitionId, Record};
+use gramme_wire::Reason;
+use gramme_wire::transact::{Capacity, Grant, Lock, Refused, Shortage, Transact};
+
+/// The state of a primary that decides the refusals of all keys in one `Lock`.
+pub(super) struct Refusals<'n> {
+    node: &'n Node,
+    w: Option<Level>,
+    own: Capacity,
+    has_n_up: bool,
+    peers_may_be_short: bool,
+}
+
+impl<'n> Refusals<'n> {
+    pub(super) fn new(node: &'n Node, lock: &Lock) -> Refusals<'n> {
+        let live = node.live();
+        let has_n_up = live.members().iter().take(live.reads().n()).all(|&id| node.health(id) == Health::Up);
+        let peers_may_be_short = node.0.capacities.borrow().may_have_shortage(node.0.env.now());
+        Refusals { node, w: lock.w, own: node.0.store.capacity(), has_n_up, peers_may_be_short }
+    }
+
+    /// Returns the kinds of changes to a key that the executor must not commit.
+    pub(super) fn for_key(
+        &self,
+        partition: PartitionId,
+        key: &Key,
+        grant: &Grant,
+    ) -> Option<(Refused, Reason)> {
+        let node = self.node;
+        let w = self.w.unwrap_or_else(|| node.settings(key.bucket()).w);
+        if let Err(reason) = self.check_writeable(partition, key, grant, w) {
+            return Some((Refused::All, reason));
+        }
+        let of_quorum = if self.peers_may_be_short { quorum_shortage(node, w) } else { Shortage::None };
+        if let Some(reason) = shortage_reason(self.own.shortage.max(of_quorum)) {
+            return Some((Refused::Growth, reason));
+        }
+        // This bounds a collection even if the executor does not know this node's cap.
+        let collection = grant.value.as_ref().and_then(elements_of).filter(|elements| elements.is_large());
+        if collection.is_some_and(|elements| collection_memory(elements) > self.own.collection_bytes_max) {
+            return Some((
+                Refused::Growth,
+                Reason::OutOfMemory(collection_too_large(self.own.collection_bytes_max)),
+            ));
+        }
+        // A fallback accepts no increments, because its counter may be behind the homes'.
+        node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable))
+    }
+
+    fn check_writeable(
+        &self,
+        partition: PartitionId,
+        key: &Key,
+        grant: &Grant,
+        w: Level,
+    ) -> Result<(), Reason> {
+        let node = self.node;
+        let surely_reaches_w = self.has_n_up && w.resolve(node.0.live.borrow().reads().n()).is_ok();
+        if !surely_reaches_w {
+            coordinate::can_reach_w(node, partition, w)?;
+        }
+        node.0.store.check().map_err(disk)?;
+        if !node.0.store.has_capacity() {
+            return Err(Reason::Overloaded);
+        }
+        match (node.home(partition), grant.refusal.as_deref()) {
+            (None, _) => node.0.hints.check_room(partition),
+            (Some(home), Some((_, clock_is_full))) if !home.can_prune_clock(key) => {
+                Err(clock_is_full.clone())
+            }
+            (Some(_), _) => Ok(()),
+        }
+    }
+}
+
+/// Returns the refusal that a grant starts with: a record whose clock is full has no room for another dot.
+pub(super) fn clock_refusal(record: &Record) -> Option<Box<(Refused, Reason)>> {
+    (record.clock.intervals().len() >= CLOCK_INTERVALS_MAX).then(|| {
+        let message = format!("the key's clock has reached its limit of {CLOCK_INTERVALS_MAX} intervals");
+        Box::new((Refused::All, Reason::Invalid(message)))
+    })
+}
+
+/// Returns the limits that an executor applies to a key, whose lock `primary` has granted.
+pub(super) fn store_limits(
+    node: &Node,
+    (partition, key): (PartitionId, &Key),
+    primary: NodeId,
+    w: Option<Level>,
+    own: Capacity,
+    now: Mono,
+) -> StoreLimits {
+    let (capacities, live) = (node.0.capacities.borrow(), node.0.live.borrow());
+    let capacity = |id: NodeId| if id == node.id() { Some(own) } else { capacities.get(id, now) };
+    let of_quorum = match capacities.may_have_shortage(now) {
+        true => quorum_shortage(node, w.unwrap_or_else(|| node.settings(key.bucket()).w)),
+        false => Shortage::None,
+    };
+    // Any home may become the primary, and must then be able to load the collection.
+    let homes = live.reads().homes(partition).iter().filter_map(|&home| capacity(home));
+    let of_primary = capacity(primary);
+    let primary_cap = of_primary.unwrap_or(own).collection_bytes_max;
+    StoreLimits {
+        collection_bytes_max: homes.fold(primary_cap, |cap, home| cap.min(home.collection_bytes_max)),
+        shortage: of_primary.map(|capacity| capacity.shortage.max(of_quorum)),
+        is_at_fallback: !live.is_home(partition, primary),
+    }
+}
+
+/// Returns the worst shortage among the W reachable members that have the most room. Any of them can stand in for a home that is full.
+fn quorum_shortage(node: &Node, w: Level) -> Shortage {
+    let (capacities, now) = (node.0.capacities.borrow(), node.0.env.now());
+    let of_peer = |peer| capacities.get(peer, now).map_or(Shortage::None, |capacity| capacity.shortage);
+    let reachable = node.peers().filter(|&peer| node.health(peer) != Health::Down);
+    let mut shortages: Vec<Shortage> =
+        reachable.map(of_peer).chain([node.0.store.capacity().shortage]).collect();
+    shortages.sort_unstable();
+    shortages.into_iter().take(w.count(node.layout().n())).max().unwrap_or_default()
+}
+
+/// Sends this node's capacity to the peers that are due a report. Shard 0 does so for the whole node.
+pub(crate) fn report_capacity(node: &Node) {
+    let mut recipients = std::mem::take(&mut node.0.capacities.borrow_mut().newcomers);
+    if node.0.options.shard != 0 && recipients.is_empty() {
+        return;
+    }
+    let mut own = node.0.store.capacity();
+    // Eviction ends such a shortage sooner than the peers would learn of its end.
+    if own.shortage == Shortage::MemoryFull && node.is_eviction_behind() {
+        own.shortage = Shortage::None;
+    }
+    let mut capacities = node.0.capacities.borrow_mut();
+    if own == UNLIMITED && !capacities.has_reported() {
+        return;
+    }
+    if node.0.options.shard == 0 && capacities.take_due_report(own, node.0.env.now()) {
+        recipients.extend(node.peers());
+    }
+    drop(capacities);
+    for peer in recipients {
+        send(node, Address { node: peer, shard: 0 }, Transact::Capacity(own));
+    }
+}
+
+/// Handles a peer's report. Shard 0 passes it on to the others.
+pub(super) fn record_capacity(node: &Node, from: Address, capacity: Capacity) {
+    let now = node.0.env.now();
+    node.0.capacities.borrow_mut().record(from.node, capacity, now);
+    if node.0.options.shard == 0 {
+        (1..node.0.options.shards)
+            .for_each(|shard| send_local(node, shard, from, Transact::Capacity(capacity), now));
+    }
+}
+
+/// Whether this node stores a change that is already committed, although it is too full to be chosen for new ones.
+pub(super) fn is_merely_full(node: &Node) -> bool {
+    let store = &node.0.store;
+    store.capacity().shortage != Shortage::None
+        && store.check().is_ok()
+        && !store.is_stalled()
+        && !node.is_leaving()
+}
+
+const UNLIMITED: Capacity = Capacity {
+    collection_bytes_max: crate::Memory::UNLIMITED.limits.collection_bytes(),
+    shortage: Shortage::None,
+};

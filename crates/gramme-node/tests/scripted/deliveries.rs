@@ -1,0 +1,80 @@
+//! Tests who puts back the elements of a blocking pop, and when.
+
+use crate::refusals::{command, play_peers, transact};
+use crate::rounds::{exchange, find};
+use crate::world::*;
+use gramme_core::collection::Kind;
+use gramme_core::limits::DELIVERY_MS;
+use gramme_core::{Key, NodeId};
+use gramme_node::{Memory, Pressure, Probe};
+use gramme_wire::PeerReply;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{DeliveryMessage, Run, Taken, Transact};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+const BOOT: u64 = 5;
+
+/// Returns a node that keeps a job for a door, and that door.
+fn keeper() -> (Harness, NodeId) {
+    let harness = Harness::at_home();
+    let (door, key) = (harness.list[4], Key::new("default", b"jobs").unwrap());
+    let copies = vec![(1, Taken { key, kind: Kind::List, elements: vec![("1".into(), "job".into())] })];
+    exchange(&harness, door, DeliveryMessage::Keep { boot: BOOT, copies, claimed: None }.into());
+    (harness, door)
+}
+
+#[test]
+fn a_keeper_takes_over_only_if_a_majority_answers_and_nobody_reaches_the_door() {
+    for (reports, takeovers) in
+        [(&[][..], 0), (&[false], 0), (&[false, true, false], 0), (&[false, false], 1)]
+    {
+        let (harness, door) = keeper();
+        for _ in 0..2 * DELIVERY_MS / 100 {
+            harness.pass_ms(100);
+            for (&witness, &is_reachable) in harness.list[1..].iter().zip(reports) {
+                exchange(&harness, witness, DeliveryMessage::Witnessed { door, is_reachable }.into());
+            }
+        }
+        assert_eq!(harness.world.probed(Probe::DeliveryTakenOver), takeovers, "{reports:?}");
+    }
+}
+
+#[test]
+fn after_a_restart_of_the_door_a_keeper_puts_back_what_was_still_needed() {
+    for (below, numbers, jobs) in [(2, vec![], 0), (2, vec![1], 1), (1, vec![], 1)] {
+        let (harness, door) = keeper();
+        exchange(&harness, door, DeliveryMessage::Needed { boot: BOOT, below, numbers }.into());
+        let sent = exchange(&harness, door, DeliveryMessage::Restarted { boot: BOOT }.into());
+        play_peers(&harness, sent, &PeerReply::Merge);
+        assert_eq!(transact(&harness, &["LLEN jobs"]), Ok(Reply::Integer(jobs)));
+    }
+}
+
+#[test]
+fn a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door() {
+    let harness = Harness::at_home();
+    transact(&harness, &["RPUSH jobs a b"]).unwrap();
+    let popped = Rc::new(RefCell::new(None));
+    let (pop, result) =
+        (harness.node.submit_blocking(Run::pipeline(vec![command("BLPOP jobs 0")]), None), popped.clone());
+    harness.world.spawn_task(async move { _ = result.replace(Some(pop.await.unwrap())) });
+    let mut sent = play_peers(&harness, Vec::new(), &PeerReply::Merge);
+    assert!(popped.borrow().is_none(), "no keeper has replied");
+
+    sent.reverse();
+    let acknowledgement = find(&sent, |message| match message {
+        Transact::Delivery(DeliveryMessage::Keep { boot, copies, .. }) => {
+            Some(DeliveryMessage::Acknowledged { boot, number: copies[0].0 })
+        }
+        _ => None,
+    });
+    let (last_keeper, acknowledged) = acknowledgement.unwrap();
+    play_peers(&harness, exchange(&harness, last_keeper, acknowledged.into()), &PeerReply::Merge);
+    assert_eq!(transact(&harness, &["LLEN jobs"]), Ok(Reply::Integer(1)));
+
+    harness.world.memory.set(Memory { pressure: Pressure::Critical, ..Memory::UNLIMITED });
+    drop(popped.take().unwrap());
+    play_peers(&harness, Vec::new(), &PeerReply::Merge);
+    assert_eq!(transact(&harness, &["LRANGE jobs 0 -1"]), Ok(Reply::values(["a".into(), "b".into()])));
+}

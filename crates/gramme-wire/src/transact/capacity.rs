@@ -1,0 +1,22 @@
+//! What a node tells its peers about its space, so that they can refuse a change before they commit it (`docs/storage.md#refused-writes`).
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// The most memory that one collection may take at this node.
+    pub collection_bytes_max: u64,
+    pub shortage: Shortage,
+}
+
+/// What a node is short of, from the mildest. Each level refuses at least what the previous one does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shortage {
+    #[default]
+    None,
+    /// Refuses new data.
+    MemoryFull,
+    /// Also refuses moves between lists.
+    MemoryCritical,
+    DiskFull,
+    /// Accepts only changes that shrink a collection.
+    MemoryExhausted,
+}

@@ -1,0 +1,108 @@
+//! Tests the encoding of the messages about capacity, and about the elements of blocking pops.
+
+use crate::common::{framed, golden};
+use gramme_core::collection::Kind;
+use gramme_core::{Frontier, Key, NodeId, PartitionId, RegionId};
+use gramme_wire::frame::HEADER_BYTES;
+use gramme_wire::hello::SAFE_QUEUES;
+use gramme_wire::transact::{
+    Capacity, ClaimReply, DeliveryMessage, End, Ran, Run, Shortage, Taken, Transact,
+};
+use gramme_wire::{
+    Body, Handover, Message, PeerReply, PeerRequest, RegionCall, RegionReply, RegionRequest, peer,
+};
+
+fn message(body: impl Into<Body>) -> Message {
+    Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body: body.into() }
+}
+
+fn between_members() -> Vec<(&'static str, Message)> {
+    let (key, boot, door) = (Key::new("default", b"jobs").unwrap(), u64::MAX, NodeId(2));
+    let copies =
+        vec![(300, Taken { key: key.clone(), kind: Kind::List, elements: vec![("1".into(), "job".into())] })];
+    let capacity = |shortage| Transact::Capacity(Capacity { collection_bytes_max: 1 << 20, shortage });
+    let claimed = Transact::Claimed { round: 5, tickets: vec![(6, true)] };
+    let transacts = [
+        ("no_shortage", capacity(Shortage::None)),
+        ("memory_full", capacity(Shortage::MemoryFull)),
+        ("memory_critical", capacity(Shortage::MemoryCritical)),
+        ("disk_full", capacity(Shortage::DiskFull)),
+        ("memory_exhausted", capacity(Shortage::MemoryExhausted)),
+        ("keep", DeliveryMessage::Keep { boot, copies: copies.clone(), claimed: None }.into()),
+        (
+            "keep_claimed",
+            DeliveryMessage::Keep { boot, copies, claimed: Some(ClaimReply(Box::new(claimed))) }.into(),
+        ),
+        ("acknowledged", DeliveryMessage::Acknowledged { boot, number: 300 }.into()),
+        ("discard", DeliveryMessage::Discard { boot, number: 300 }.into()),
+        ("inquire", DeliveryMessage::Inquire { boot }.into()),
+        ("needed", DeliveryMessage::Needed { boot, below: 301, numbers: vec![4, 300] }.into()),
+        ("restarted", DeliveryMessage::Restarted { boot }.into()),
+        ("ask_witness", DeliveryMessage::AskWitness { door }.into()),
+        ("witnessed", DeliveryMessage::Witnessed { door, is_reachable: true }.into()),
+    ];
+    let (record, stamp, changes) = ("record".into(), Frontier::none(), "changes".into());
+    let merge = PeerRequest::MergeCommitted { key, record, hint_for: Some(door), stamp, fence: 3, changes };
+    let requests = transacts
+        .map(|(name, transact)| (name, PeerRequest::Transact { shard: 1, message: Box::new(transact) }));
+    requests
+        .into_iter()
+        .chain([("merge_committed", merge)])
+        .map(|(name, request)| (name, message(request)))
+        .collect()
+}
+
+fn between_regions(handover: Handover) -> [(&'static str, Message); 3] {
+    let call = |request| {
+        message(PeerRequest::Region(Box::new(RegionCall {
+            from: RegionId(1),
+            to: RegionId(2),
+            reply_to: "a:1".into(),
+            request,
+        })))
+    };
+    let run = Box::new(Run { level: 3, ..Run::pipeline(Vec::new()) });
+    let ran = RegionReply::Ran { taken: None, ran: Ran::new(Vec::new(), End::Complete), handover };
+    [
+        ("region_run", call(RegionRequest::Run { id: 400, expires_ms: 5, run, handover })),
+        ("region_ran", message(PeerReply::Region(Box::new(ran)))),
+        ("region_received", call(RegionRequest::Received { id: 400 })),
+    ]
+}
+
+#[test]
+fn every_message_about_queues_keeps_its_bytes() {
+    let messages: Vec<_> =
+        between_members().into_iter().chain(between_regions(Handover::Confirmed)).collect();
+    let current: Vec<_> =
+        messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
+    for ((name, bytes), (_, message)) in golden("queues.txt", &current).into_iter().zip(messages) {
+        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
+    }
+}
+
+#[test]
+fn a_message_about_queues_needs_its_feature_and_all_its_bytes() {
+    for (name, message) in between_members() {
+        assert_eq!(message.body.required_features() & SAFE_QUEUES, SAFE_QUEUES, "{name}");
+        let body = framed(&message).freeze().slice(HEADER_BYTES..);
+        assert!((0..body.len()).all(|length| peer::decode(body.slice(..length)).is_err()), "{name}");
+    }
+}
+
+#[test]
+fn a_confirmed_handover_only_appends_to_what_older_regions_read() {
+    for ((name, new), (_, old)) in
+        between_regions(Handover::Confirmed).iter().zip(between_regions(Handover::Unconfirmed))
+    {
+        assert!(framed(new)[HEADER_BYTES..].starts_with(&framed(&old)[HEADER_BYTES..]), "{name}");
+    }
+}
+
+#[test]
+fn nested_deliveries_are_refused() {
+    let claimed = Some(ClaimReply(Box::new(DeliveryMessage::Inquire { boot: 1 }.into())));
+    let keep = DeliveryMessage::Keep { boot: 1, copies: Vec::new(), claimed };
+    let nested = message(PeerRequest::Transact { shard: 0, message: Box::new(keep.into()) });
+    assert!(peer::decode(framed(&nested).freeze().slice(HEADER_BYTES..)).is_err());
+}
