@@ -12,6 +12,7 @@ pub mod expiry;
 pub mod fields;
 pub mod frozen;
 pub mod history;
+pub mod jobs;
 pub mod lists;
 pub mod no_loss;
 pub mod phantom;
@@ -31,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns all violations of all rules.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 20] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 21] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -52,6 +53,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         watches::check,
         redis::check,
         cache::check,
+        jobs::check,
     ];
     judge(evidence, &checks)
 }

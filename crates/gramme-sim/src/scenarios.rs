@@ -9,6 +9,7 @@ mod copies;
 pub mod expectations;
 pub mod faults;
 mod huge;
+mod jobs;
 mod large;
 mod load;
 mod redis;
@@ -134,7 +135,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 88] = [
+pub const ALL: [Scenario; 95] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -463,6 +464,13 @@ pub const ALL: [Scenario; 88] = [
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,
+    jobs::CAPS,
+    jobs::DEATH,
+    jobs::KEEPER,
+    jobs::LINK,
+    jobs::SLOW,
+    jobs::RESTART,
+    jobs::REGIONS,
     large::ZONE,
     large::CHURN,
     large::JOIN,

@@ -9,6 +9,7 @@ pub mod cache;
 pub mod client;
 pub mod counter;
 pub mod fields;
+pub mod jobs;
 pub mod last_reads;
 pub mod nemesis;
 pub mod options;

@@ -4,6 +4,7 @@
 
 use crate::check::evidence::describe;
 use crate::workload::cache::CacheHistory;
+use crate::workload::jobs::JobHistory;
 use crate::workload::queue::QueueOp;
 use crate::workload::redis::RedisHistory;
 use crate::workload::watcher::IdleWatch;
@@ -34,6 +35,7 @@ pub struct History {
     pub redis: Option<RedisHistory>,
     /// What the clients of caches did, if the run had any.
     pub cache: CacheHistory,
+    pub jobs: JobHistory,
     /// When the cluster had converged. Reads that begin later must not show older states.
     pub converged_at: u64,
 }
@@ -51,6 +53,7 @@ impl Default for History {
             idle_watches,
             redis: None,
             cache: CacheHistory::default(),
+            jobs: JobHistory::default(),
             converged_at: u64::MAX,
         }
     }

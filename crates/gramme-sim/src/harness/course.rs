@@ -491,6 +491,9 @@ impl<'a> Course<'a> {
             self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
         }
         self.redis.iter().flat_map(Phases::clients).for_each(|client| self.spawn_client(client));
+        workload::jobs::clients(self.plan.seed, &self.cluster, &self.history)
+            .into_iter()
+            .for_each(|clients| self.spawn_client(clients));
         let cache_clients = cache::clients(self.plan.seed, &self.plan.knobs, &self.cluster, &self.cache);
         cache_clients.into_iter().for_each(|client| self.spawn_client(client));
     }

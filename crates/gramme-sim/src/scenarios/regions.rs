@@ -254,7 +254,7 @@ const REDIS_FROM_MS: u64 = 8_000;
 
 /// Makes `count` linked regions of three or four nodes. A buffered write may be lost with its nodes, and a queue pops an element once in
 /// each region, so these runs have neither.
-fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
+pub(super) fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
     options.regions =
         Some(RegionOptions { count, are_linked: true, are_writes_confirmed: false, is_audit_daily: false });
     (options.hosts, options.spares) = (count * if count == 2 { rng.pick(&[3, 4]) } else { 3 }, 0);

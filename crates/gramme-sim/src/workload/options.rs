@@ -4,6 +4,7 @@
 
 use crate::workload::Mix;
 use crate::workload::cache::CacheOptions;
+use crate::workload::jobs::JobOptions;
 use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
 use crate::world::net::NetProfile;
@@ -118,6 +119,9 @@ pub struct RunOptions {
     /// The Redis clients, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis: Option<RedisOptions>,
+    /// The clients of job queues, which only scenarios have.
+    #[serde(default)]
+    pub jobs: Option<JobOptions>,
     /// The clients of caches, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheOptions>,
@@ -294,6 +298,7 @@ impl RunOptions {
             queue_is_stream: false,
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
             redis: None,
+            jobs: None,
             cache: None,
             newest_formats: false,
             regions: None,

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl Course<'_> {
     /// If there are Redis clients, has the first region run the commands of all. They then expect a single Redis server.
     pub(super) fn spawn_commands_in(&self) {
-        if self.plan.knobs.regions.is_none() || self.redis.is_none() {
+        if self.plan.knobs.regions.is_none() || self.redis.is_none() && self.plan.knobs.jobs.is_none() {
             return;
         }
         let settings =
