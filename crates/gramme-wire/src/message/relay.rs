@@ -13,6 +13,7 @@ pub struct Relay {
     pub content: Relayed,
 }
 
+#[allow(clippy::large_enum_variant, reason = "the whole envelope is boxed")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Relayed {
     /// Any message except another envelope.
