@@ -236,7 +236,12 @@ fn own_description(node: &Node) -> Bytes {
     };
     let mut description =
         Description::new((node.region_id(), decree), &node.layout(), head.regions().clone(), address);
-    description.levels = Some(upgrade::own_levels(node)).filter(|levels| levels.readable >= LIFETIMES_FROM);
+    let mut levels = upgrade::own_levels(node);
+    if head.version() > 1 {
+        // A member that started from a later layout takes it for the first, but all members must send the same description.
+        levels.founded = 0;
+    }
+    description.levels = Some(levels).filter(|levels| levels.readable >= LIFETIMES_FROM);
     description.encode()
 }
 
