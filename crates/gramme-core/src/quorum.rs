@@ -45,6 +45,8 @@ impl Quorum {
         if !self.has_acked(node) {
             self.acked.push((node, home));
         }
+        let entries = self.acked.iter().chain(&self.pending).filter(|entry| entry.0 == node);
+        assert!(entries.count() == 1, "a quorum counts each node once");
     }
 
     /// Records that a node has refused, failed or is unreachable. An earlier acknowledgement still counts.

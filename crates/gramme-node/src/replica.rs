@@ -243,6 +243,9 @@ impl Replica {
         after: &Record,
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<BatchId, EngineError> {
+        // The older siblings come from the disk, which may have lost their rows of the seen clock.
+        let dots = after.siblings().iter().map(|sibling| sibling.dot);
+        dots.filter(|&dot| before.record().sibling(dot).is_none()).for_each(|dot| self.assert_seen(dot));
         if self.role == Role::Home {
             let others = self.companion_rows(&row, before, after, &stored.encoded, changed)?;
             return self.store.append(row, stored, others);

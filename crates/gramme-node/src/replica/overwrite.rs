@@ -122,6 +122,7 @@ impl Replica {
             trees.changed(self.partition, key, old.map(footprint).unwrap_or_default(), footprint(new))
         });
         let others = seen.into_iter().chain(due).chain(checkpoint).map(|(row, value)| (row, Some(value)));
+        self.assert_seen(new.dot);
         let stored = Rc::new(StoredRecord::from_valid_bytes(encoded));
         self.store.append(row, stored, others).expect("the store was checked")
     }

@@ -225,6 +225,7 @@ impl Replica {
         hint_for: Vec<NodeId>,
         (dot, saw): (Dot, Context),
     ) -> Result<Minted, Reason> {
+        assert!(dot == self.next_dot(), "no other write has taken the dot {dot}");
         let record = self.prune_clock(record, local.record());
         check_clock(&record)?;
         match standing {

@@ -57,6 +57,17 @@ impl Replica {
         is_new
     }
 
+    /// Asserts that the seen clock has a dot that is being stored: otherwise no other home would ever pull that write. A home may have
+    /// [forgotten](forget_oldest_exceptions) the dot at once, if its incarnation has very many gaps.
+    pub(super) fn assert_seen(&self, dot: Dot) {
+        let may_be_shortened =
+            |row: &SeenRow| self.role == Role::Home && row.ranges().len() > SEEN_RANGES_MAX / 2;
+        let is_seen =
+            self.seen().row(dot.incarnation).is_some_and(|row| row.has(dot.n) || may_be_shortened(row));
+        // The number 0 names no event, and only a faulty peer can send it.
+        assert!(is_seen || dot.n == 0, "the stored dot {dot} is in the seen clock");
+    }
+
     /// The key of the row that stores one incarnation's part of the seen clock.
     pub(crate) fn seen_row_key(&self, incarnation: Incarnation) -> Bytes {
         rows::seen_row(self.partition, KIND_SEEN, incarnation)

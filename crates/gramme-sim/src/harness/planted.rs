@@ -59,6 +59,7 @@ pub const ALL: &[Planted] = &[
     of(Bug::FullIsDone, 1000),
     of(Bug::CommitErrorSwallowed, 1000),
     of(Bug::MendAlone, 3000),
+    of(Bug::StoredUnseen, 10),
     of(Bug::RepairStorm, 500),
     of(Bug::SessionJoinedEarly, 1500),
     within(Bug::HintReplacesHint, "D24", 200),

@@ -94,6 +94,7 @@ impl FastOp {
 impl Written {
     /// Builds the client's response. Call this only once.
     pub(crate) fn done(&mut self, coordinator: NodeId, acks: Acks) -> Done {
+        assert!(usize::from(acks.homes) >= self.need, "a write succeeds only once W distinct homes have it");
         self.minted.announcement = None;
         Done {
             dot: self.minted.dot,
