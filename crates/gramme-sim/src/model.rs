@@ -25,6 +25,7 @@ mod streams;
 mod world;
 
 pub use cli::{WalkArguments, run_cli};
+pub use regions::cases::returning_region_drops_overwritten_value;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -82,7 +82,7 @@ fn every_planted_fault_is_found_within_its_budget() {
     the_faults_that_no_walk_shows_fail_a_case_each();
 }
 
-/// In every walk, another rule masks these faults. The strict form of their rules rests on an argument, so each fault is tested with the
+/// In nearly every walk, another rule masks these faults. The strict form of their rules rests on an argument, so each fault is tested with the
 /// case from that argument. The tests of `gramme-core` and of the walk's world check the same cases without a fault.
 fn the_faults_that_no_walk_shows_fail_a_case_each() {
     let value_at = |incarnation: u64, n: u64| {
@@ -119,12 +119,13 @@ fn the_faults_that_no_walk_shows_fail_a_case_each() {
         let row = |n| SeenRow::from_ranges([(0, n)]);
         agreed(&[row(1), row(1)], &[row(2)]).is_none()
     };
-    let cases: [(Bug, &dyn Fn() -> bool); 5] = [
+    let cases: [(Bug, &dyn Fn() -> bool); 6] = [
         (Bug::StampPerDot, &stamp_per_dot),
         (Bug::StaleDotsKept, &stale_dots_kept),
         (Bug::CloseWithoutHints, &close_without_hints),
         (Bug::BaseBeforeSync, &gramme_sim::model::reports_only_what_is_durable),
         (Bug::HintClockKept, &gramme_sim::model::drops_its_hint_store_whole),
+        (Bug::PrunedBesideOldSibling, &gramme_sim::model::returning_region_drops_overwritten_value),
     ];
     for (bug, is_sound) in cases {
         assert!(is_sound(), "{bug:?} is not planted, and its case fails");

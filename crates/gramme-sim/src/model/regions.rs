@@ -10,6 +10,7 @@
 //! A coordinator syncs a write before it sends it, so all writes count as acknowledged, and crashes leave no holes. The simulator tests how
 //! holes are closed across regions.
 
+pub(super) mod cases;
 mod exchange;
 mod world;
 

@@ -86,6 +86,10 @@ impl<'a> World<'a> {
     pub(super) fn new(seed: u64, trace: Option<&'a mut Vec<String>>) -> World<'a> {
         let mut rng = Rng::stream(seed, "region walk", 0);
         let (regions, are_linked, may_park) = (rng.pick(&[2, 2, 3]), rng.chance(500), rng.chance(500));
+        World { may_park, trace, ..World::with_regions(rng, regions, are_linked) }
+    }
+
+    pub(super) fn with_regions(rng: Rng, regions: usize, are_linked: bool) -> World<'a> {
         let state = |own: usize, other: usize| {
             (are_linked || other == 0 || other == own).then_some(LinkState::Linked)
         };
@@ -101,7 +105,7 @@ impl<'a> World<'a> {
             rng,
             links,
             were_linked: are_linked,
-            may_park,
+            may_park: true,
             has_parked: false,
             wire: Vec::new(),
             writes: Vec::new(),
@@ -109,7 +113,7 @@ impl<'a> World<'a> {
             incarnations: (regions * HOMES) as u64,
             tally: Tally { runs: 1, ..Tally::default() },
             broken: None,
-            trace,
+            trace: None,
         }
     }
 
@@ -145,14 +149,20 @@ impl<'a> World<'a> {
     /// Lets a client write at one home: without a context, with an old one, or after a read at another home.
     pub(super) fn client(&mut self, at: usize, reader: usize) {
         let key = self.rng.index(KEYS);
-        let (key, context, past) = match self.rng.below(10) {
+        let read = match self.rng.below(10) {
             _ if self.writes.len() == WRITES_MAX => return,
             0 => (key, Context::blind(), Past::default()),
             1 if !self.contexts.is_empty() => self.contexts[self.rng.index(self.contexts.len())].clone(),
             2..=4 => self.read(key, reader),
             _ => self.read(key, at),
         };
-        let (is_delete, number) = (self.rng.chance(500), self.writes.len());
+        let is_delete = self.rng.chance(500);
+        self.write(at, read, is_delete);
+    }
+
+    /// Coordinates a write that replaces what its client has [read](World::read).
+    pub(super) fn write(&mut self, at: usize, (key, context, past): (usize, Context, Past), is_delete: bool) {
+        let number = self.writes.len();
         self.writes.push(Write { key, is_delete, past });
         (self.tally.writes, self.tally.deletes) =
             (self.tally.writes + 1, self.tally.deletes + u64::from(is_delete));
@@ -174,7 +184,7 @@ impl<'a> World<'a> {
     }
 
     /// Reads a key from a home and its neighbour. Returns the context, and the writes that the client has then seen.
-    fn read(&mut self, key: usize, at: usize) -> (usize, Context, Past) {
+    pub(super) fn read(&mut self, key: usize, at: usize) -> (usize, Context, Past) {
         let stores = [at, neighbour(at)].map(|home| &self.homes[home].durable);
         let record =
             fill(&stores.map(|store| Reply { record: &store.records[key], frontier: &store.frontier }), 0)
