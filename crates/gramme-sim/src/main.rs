@@ -62,7 +62,7 @@ enum Command {
     Scenario {
         /// A scenario's id, such as D5, a family such as `redis`, or `all` for all but the family `huge`; without one, the command lists them
         id: Option<String>,
-        /// How many seeds to run of each scenario
+        /// How many seeds to run of each scenario; more follow, up to 20, until its required events have occurred
         #[arg(long, default_value_t = 50)]
         seeds: u64,
         /// The first seed
@@ -436,10 +436,8 @@ fn run_scenarios(id: Option<&str>, seeds: Seeds) -> bool {
 fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
     let plan = |seed| scenario.plan(seed);
     let kind = Kind { plan: &plan, extra_check: scenario.extra_check };
-    let outcome = batch::run_kind(kind, seeds, || false, |_| {});
-    let unseen: Vec<&str> =
-        scenario.must_cover.iter().copied().filter(|event| !outcome.counts.contains_key(event)).collect();
-    let unseen = if outcome.runs < scenarios::BATCH { Vec::new() } else { unseen };
+    let outcome = batch::run_until_covered(kind, seeds, scenario.must_cover, scenarios::BATCH);
+    let unseen = outcome.unseen(scenario.must_cover);
     let (operations, succeeded) = outcome.operations;
     println!(
         "{:<10} {} runs, {} failed, {} prove too little, {:.1} % answered, converged in {} ms at most, {} events at most",

@@ -39,13 +39,13 @@ pub struct Scenario {
     pub shape: fn(&RunOptions, &mut Vec<Vec<Step>>),
     /// An additional checker for the runs of the scenario.
     pub extra_check: fn(&Evidence, &Facts) -> Vec<Violation>,
-    /// The events that must occur in any batch of [`BATCH`] or more runs. If one is missing, the batch proves nothing.
+    /// The events that must occur in every batch. If one is missing, the batch proves nothing.
     pub must_cover: &'static [&'static str],
     /// An event that the guarantees allow but that must be rare, and how often it may happen in a thousand runs.
     pub rare: Option<(&'static str, u64)>,
 }
 
-/// A batch of this many runs must cover the scenario's events.
+/// A smaller batch grows up to this many runs, until it has covered the scenario's events.
 pub const BATCH: u64 = 20;
 
 impl Scenario {

@@ -49,6 +49,15 @@ impl Outcome {
         coverage::missing(self.runs, &self.counts)
     }
 
+    /// Returns those of the events that no run has reached.
+    pub fn unseen(&self, events: &[&'static str]) -> Vec<&'static str> {
+        events
+            .iter()
+            .copied()
+            .filter(|event| self.counts.get(event).is_none_or(|&count| count == 0))
+            .collect()
+    }
+
     /// Whether more than one run in twenty is vacuous.
     pub fn is_vacuous(&self) -> bool {
         self.vacuous.len() as u64 * 20 > self.runs
@@ -124,6 +133,16 @@ pub fn run_kind(
     let mut outcome = outcome.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     outcome.failed.sort_by_key(|failed| failed.seed);
     outcome.vacuous.sort_by_key(|vacuous| vacuous.0);
+    outcome
+}
+
+/// Like [`run_kind`], but continues with the next seeds until all of `events` have occurred, or there have been `runs_max` runs.
+pub fn run_until_covered(kind: Kind<'_>, seeds: Seeds, events: &[&'static str], runs_max: u64) -> Outcome {
+    let mut outcome = run_kind(kind, seeds, || false, |_| {});
+    while outcome.runs < runs_max && !outcome.unseen(events).is_empty() {
+        let seed = seeds.first + outcome.runs;
+        outcome.add(seed, run_one_with(&(kind.plan)(seed), Trace::Off, kind.extra_check));
+    }
     outcome
 }
 
