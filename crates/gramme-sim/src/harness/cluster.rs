@@ -289,13 +289,12 @@ impl Cluster {
 
     fn fact(&self, host: usize) -> NodeFact {
         let member = member(host, &self.0.options);
-        let is_newest = self.0.options.newest_formats || self.0.options.cache.is_some();
         NodeFact {
             name: member.name,
             address: member.address,
             http: member.http,
             zone: member.zone,
-            features: if is_newest { features_of(LEVEL) | made_with(LEVEL) } else { 0 },
+            features: features_of(LEVEL) | made_with(self.0.options.first_level()),
             ..NodeFact::default()
         }
     }

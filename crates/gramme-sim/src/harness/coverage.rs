@@ -132,7 +132,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
 }
 
 /// The events that a batch of at least [`BATCH`] runs must cover.
-pub const MUST_BE_SEEN: [&str; 59] = [
+pub const MUST_BE_SEEN: [&str; 60] = [
     "get answered",
     "put answered",
     "list answered",
@@ -185,6 +185,7 @@ pub const MUST_BE_SEEN: [&str; 59] = [
     "watch timed out",
     "incarnation closed",
     "node fact taken",
+    "upgraded",
     "voted",
     "layout taken",
     "ring changed",

@@ -12,6 +12,7 @@ use crate::workload::options::RunOptions;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
+use gramme_core::gossip::level::LEVEL;
 use gramme_node::request::{Call, ChangeRequest, RegionChange, Request, Response};
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +76,8 @@ pub enum AdminCommand {
     Force,
     /// Aborts the change in progress.
     Abort,
+    /// Raises the cluster to the newest format level.
+    Upgrade,
 }
 
 impl AdminCommand {
@@ -102,6 +105,7 @@ impl AdminCommand {
             }
             AdminCommand::Unstage => return Some(Request::Unstage),
             AdminCommand::Abort => return Some(Request::Abort),
+            AdminCommand::Upgrade => return Some(Request::Upgrade),
             AdminCommand::Commit | AdminCommand::Force => return None,
         };
         Some(Request::Stage(wanted))
@@ -114,6 +118,7 @@ impl AdminCommand {
             AdminCommand::Force => "ring forced",
             AdminCommand::Abort => "ring aborted",
             AdminCommand::Unstage => "ring unstaged",
+            AdminCommand::Upgrade => "upgraded",
             _ => "ring staged",
         }
     }
@@ -174,7 +179,7 @@ async fn attempt(cluster: &Cluster, host: usize, command: AdminCommand) -> Comma
         },
     };
     match call(cluster, host, request).await {
-        Some(Response::Ring(_) | Response::Committed(_)) => CommandResult::Done,
+        Some(Response::Ring(_) | Response::Committed(_) | Response::Published) => CommandResult::Done,
         Some(Response::Declined(reason)) => CommandResult::Declined(reason),
         _ => CommandResult::NoResponse,
     }
@@ -200,6 +205,15 @@ pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
         at += generator.rng.between(200, 1_800);
     }
     generator.faults
+}
+
+/// Generates an upgrade for half of the runs that begin at an older format level.
+pub fn draw_upgrade(seed: u64, options: &RunOptions) -> Option<TimedFault> {
+    let mut rng = Rng::stream(seed, "upgrade", 0);
+    (options.first_level() < LEVEL && rng.chance(500)).then(|| TimedFault {
+        at_ms: rng.between(BEGIN_MS, options.length_ms),
+        fault: Fault::Order { host: rng.index(options.hosts), order: AdminCommand::Upgrade },
+    })
 }
 
 struct Generator<'a> {

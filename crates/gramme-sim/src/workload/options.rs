@@ -9,6 +9,7 @@ use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
 use crate::world::net::NetProfile;
 use crate::world::rng::Rng;
+use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::{AUDIT_MS, N_MAX, SCRUB_MS};
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +129,9 @@ pub struct RunOptions {
     /// Whether the cluster uses the newest format level, as a new one does. Runs with caches always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newest_formats: bool,
+    /// Otherwise, the level of the release that created the cluster. It stays at that level until an administrator upgrades it.
+    #[serde(default)]
+    pub older_level: u32,
     /// The regions, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<RegionOptions>,
@@ -300,7 +304,8 @@ impl RunOptions {
             redis: None,
             jobs: None,
             cache: None,
-            newest_formats: false,
+            newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
+            older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,
             regions: None,
         };
         options.draw_ring(seed, loses);
@@ -375,6 +380,11 @@ impl RunOptions {
         self.hosts + self.spares
     }
 
+    /// Returns the format level at which the cluster begins.
+    pub fn first_level(&self) -> u32 {
+        if self.newest_formats || self.cache.is_some() { LEVEL } else { self.older_level }
+    }
+
     pub fn region_count(&self) -> usize {
         self.regions.map_or(1, |regions| regions.count)
     }
@@ -412,6 +422,8 @@ fn never_buried() -> u64 {
     HOUR_MS
 }
 
+/// In how many runs per thousand the cluster begins at the newest format level.
+const NEWEST_FORMATS_PERMILLE: u32 = 700;
 /// In how many runs per thousand N is 4 to 7 instead of 3.
 const MANY_COPIES_PERMILLE: u32 = 150;
 /// In how many runs per thousand the ring changes.
