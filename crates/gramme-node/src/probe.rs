@@ -1,6 +1,7 @@
 //! Probes: events that a node reports about its own work. The server turns them into metrics. The simulator uses them as coverage: a run is
 //! valid only if certain events have occurred.
 
+use gramme_core::Dot;
 use gramme_core::paxos::Decree;
 use std::time::Duration;
 
@@ -118,7 +119,10 @@ pub enum Probe {
         whole: bool,
     },
     /// A home has removed a value that another region had deleted and forgotten.
-    RegionDeleteApplied,
+    RegionDeleteApplied {
+        /// The dot of the removal.
+        dot: Dot,
+    },
     /// A home has counted writes as seen that another region had overwritten before their push.
     RegionOverwrittenSeen,
     /// A pull has not counted another region's forgotten writes as seen, because a third region could not be verified.

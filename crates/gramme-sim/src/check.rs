@@ -1,6 +1,7 @@
 //! The checkers, one rule per file. Each reads only the *evidence*: the clients' history and the contents of the disks. The evidence may
 //! come from simulated nodes or from real processes.
 
+pub mod active_active;
 pub mod cache;
 pub mod client_view;
 pub mod conditions;
@@ -27,12 +28,13 @@ pub mod watches;
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::{History, PutOp};
+use crate::workload::redis::is_redis_key;
 use gramme_core::{Content, Dot, Key, Outcome, Record, RequestId, Sibling};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns all violations of all rules.
+/// Returns all violations of all rules. With regions, it is called once for each.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 21] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 22] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -54,39 +56,25 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         redis::check,
         cache::check,
         jobs::check,
+        active_active::check,
     ];
-    judge(evidence, &checks)
-}
-
-/// Returns the violations of the rules that also hold across regions. The others assume that quorums overlap.
-pub fn across_regions(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 12] = [
-        ring::check,
-        no_loss::check,
-        coverage::check,
-        resurrection::check,
-        sessions::check,
-        convergence::check,
-        siblings::check,
-        phantom::check,
-        frozen::check,
-        fields::check,
-        counter::check,
-        redis::check,
-    ];
-    judge(evidence, &checks)
-}
-
-fn judge(evidence: &Evidence, checks: &[fn(&Evidence) -> Vec<Violation>]) -> Vec<Violation> {
     let violations = checks.iter().flat_map(|check| check(evidence));
-    violations
-        .filter(|violation| !evidence.claims.silent_loss || HOLDS_ALWAYS.contains(&violation.rule))
-        .collect()
+    violations.filter(|violation| !follows_from_silent_loss(evidence, violation)).collect()
 }
 
-/// The rules that must hold even if one disk has lost rows without a trace.
-const HOLDS_ALWAYS: [&str; 6] =
-    [no_loss::RULE, convergence::RULE, phantom::RULE, frozen::RULE, lists::RULE, ring::RULE];
+/// A home that has lost a row without a trace still counts in quorums, so requests for that key may miss writes until it is repaired.
+fn follows_from_silent_loss(evidence: &Evidence, violation: &Violation) -> bool {
+    let has_vanished = match &violation.key {
+        Some(key) => evidence.may_have_vanished(key),
+        // The Redis checkers judge several keys together.
+        None => evidence.claims.disk_lied || evidence.vanished.iter().any(is_redis_key),
+    };
+    has_vanished && !HOLDS_ALWAYS.contains(&violation.rule)
+}
+
+/// The rules that hold even for a key whose row one disk has lost without a trace.
+const HOLDS_ALWAYS: [&str; 7] =
+    [no_loss::RULE, convergence::RULE, phantom::RULE, frozen::RULE, lists::RULE, ring::RULE, expiry::RULE];
 
 /// The evidence about each key's writes.
 struct Writes<'a> {

@@ -135,7 +135,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 95] = [
+pub const ALL: [Scenario; 99] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -433,6 +433,10 @@ pub const ALL: [Scenario; 95] = [
     regions::PARK_THREE,
     regions::SET_BACK,
     regions::LOST,
+    regions::LOST_ROWS,
+    regions::CACHE,
+    regions::REDIS,
+    regions::REDIS_FAULTS,
     regions::COMMANDS,
     regions::COMMANDS_FAULTS,
     ring::LOST_RETURNS,

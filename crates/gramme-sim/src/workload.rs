@@ -4,6 +4,7 @@
 //! before, as in applications; the others do not. There are three buckets: `carts` keeps siblings, `default` is last-write-wins, and `own`
 //! has settings that change during the run.
 
+pub mod active_active;
 pub mod admin;
 pub mod cache;
 pub mod client;

@@ -40,7 +40,7 @@ use crate::world::timer::Timers;
 use crate::world::traffic::Traffic;
 use crate::world::truth::{Component, FOREVER, GroundTruth};
 use bytes::{Bytes, BytesMut};
-use gramme_core::NodeId;
+use gramme_core::{Dot, NodeId};
 use gramme_node::{Event, Fact, Ring};
 use gramme_wire::{FrameReader, Message, peer};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -83,6 +83,8 @@ pub struct World {
     pub(crate) truth: RefCell<Option<GroundTruth>>,
     /// The channel and the text of each message that a script has published, with a space between them.
     pub(crate) published: RefCell<Vec<String>>,
+    /// The dots of the writes with which regions have applied forgotten deletes.
+    pub(crate) region_deletes: RefCell<Vec<Dot>>,
     /// The setting for keyspace notifications at all nodes.
     pub(crate) notifications: std::cell::Cell<gramme_core::notifications::Notifications>,
     fatal_error: RefCell<Option<FatalError>>,
@@ -163,6 +165,7 @@ impl World {
             traffic: RefCell::default(),
             truth: RefCell::default(),
             published: RefCell::default(),
+            region_deletes: RefCell::default(),
             notifications: Default::default(),
             fatal_error: RefCell::new(None),
             events: Cell::new(0),

@@ -14,7 +14,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let judge = |(key, (kind, accesses)): (&Key, &(Kind, Vec<Access>))| {
         let during = history.is_healthy.then(|| wrong_access(*kind, accesses)).flatten();
         let wrong = during.or_else(|| wrong_record(evidence, key, *kind, accesses))?;
-        Some(Violation::new(RULE, format!("{key:?} ({kind:?}) {wrong}: {accesses:?}")))
+        Some(Violation::for_key(RULE, key, format!("{key:?} ({kind:?}) {wrong}: {accesses:?}")))
     };
     history.keys.iter().filter_map(judge).collect()
 }

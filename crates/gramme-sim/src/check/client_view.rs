@@ -53,10 +53,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     violations
         .filter(|violation| evidence.claims.converged || violation.promise != Promise::Resurrected)
         .map(|violation| {
-            let key = keys.get(violation.key as usize);
-            Violation::new(
+            let key = keys[violation.key as usize];
+            Violation::for_key(
                 RULE,
-                format!("{:?}: {}: {}", key, violation.promise.as_str(), violation.description),
+                key,
+                format!("{key:?}: {}: {}", violation.promise.as_str(), violation.description),
             )
         })
         .collect()

@@ -1,5 +1,5 @@
 //! Checks conditional writes. Of the writes that expect the same tag (ETag) of a key, at most one succeeds. This always holds per
-//! coordinator, and it holds cluster-wide until the first fault. A write that expects a tag that the key never had is never applied.
+//! coordinator, and within a region until the first fault. A write that expects a tag that the key never had is never applied.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;
@@ -14,11 +14,14 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut winners: BTreeMap<(&Key, u64), Vec<&PutOp>> = BTreeMap::new();
     let mut found = Vec::new();
     let coordinator = |op: &PutOp| op.reported_dot().map(|dot| dot.incarnation);
-    let is_healthy = |op: &PutOp| op.returned.is_some_and(|at| at < evidence.claims.healthy_until);
+    let is_healthy = |op: &PutOp| {
+        evidence.is_local(op) && op.returned.is_some_and(|at| at < evidence.claims.healthy_until)
+    };
     for op in evidence.history.puts.iter().filter(|op| op.outcome == Outcome::Applied) {
         let Some(Expect::Tag(tag)) = op.expect else { continue };
+        let mut report = |text| found.push(Violation::for_key(RULE, &op.key, text));
         if tag == UNUSED_TAG {
-            found.push(format!("{} expected a tag that the key never had", op.name()));
+            report(format!("{} expected a tag that the key never had", op.name()));
         }
         let earlier = winners.entry((&op.key, tag)).or_default();
         let excludes = |other: &&&PutOp| {
@@ -26,9 +29,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 || coordinator(op).is_some() && coordinator(op) == coordinator(other)
         };
         if let Some(other) = earlier.iter().find(excludes) {
-            found.push(format!("{} and {} both expected the tag {tag:x}", other.name(), op.name()));
+            report(format!("{} and {} both expected the tag {tag:x}", other.name(), op.name()));
         }
         earlier.push(op);
     }
-    found.into_iter().map(|text| Violation::new(RULE, text)).collect()
+    found
 }

@@ -23,7 +23,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         }
     }
     // After a silent loss, the read itself may reveal the loss to a node, which then refuses the read and refills its data.
-    let unread = evidence.unread.iter().filter(|_| !evidence.claims.silent_loss);
+    let unread = evidence.unread.iter().filter(|(key, _)| !evidence.may_have_vanished(key));
     found.extend(
         unread.map(|(key, reason)| format!("with all faults healed {key:?} cannot be read: {reason}")),
     );

@@ -17,7 +17,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         let (times, (least, most)) = (sum / by % 4, range(outcome));
         let most = if evidence.claims.keeps_request_ids { most } else { most * attempts };
         let text = || format!("{by}, which was {outcome}, counts {times} times in {sum}");
-        (!(least..=most).contains(&times)).then(|| Violation::new(RULE, text()))
+        (!(least..=most).contains(&times)).then(|| Violation::for_key(RULE, &counter_key(), text()))
     };
     evidence.history.additions.iter().filter_map(violation).collect()
 }

@@ -54,7 +54,7 @@ fn resurrected(
                 sibling.request,
                 describe(record)
             );
-            return Some(Violation::new(RULE, text));
+            return Some(Violation::for_key(RULE, &op.key, text));
         }
     }
     None
@@ -69,7 +69,7 @@ fn check_put_context(op: &PutOp) -> Option<Violation> {
     (done.clock != expected).then(|| {
         let text =
             format!("the answer to {} has a context that differs from what its client has seen", op.name());
-        Violation::new(RULE, text)
+        Violation::for_key(RULE, &op.key, text)
     })
 }
 
@@ -82,7 +82,7 @@ fn check_get_contexts(evidence: &Evidence) -> impl Iterator<Item = Violation> + 
                 get.key,
                 get.returned / 1_000_000
             );
-            Violation::new(RULE, text)
+            Violation::for_key(RULE, &get.key, text)
         })
     })
 }

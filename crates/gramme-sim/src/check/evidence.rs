@@ -1,10 +1,10 @@
-//! The input of the checkers: the clients' history and the contents of the disks. The checkers use nothing that a node reports about
-//! itself.
+//! The input of the checkers: the clients' history and the contents of the disks. Apart from [`Evidence::region_deletes`], the
+//! checkers use nothing that a node reports about itself.
 //!
 //! This module is independent of the simulated world. A [`History`] and the rows of every store make up the [`Evidence`], whether the
 //! stores are simulated or belong to real processes. [`crate::check::all`] checks it.
 
-use crate::check::history::{GetOp, History};
+use crate::check::history::{GetOp, History, PutOp};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::change::{Chain, Link, Progress};
@@ -53,6 +53,12 @@ pub struct Evidence {
     /// For each buffered write, how many hosts may have acknowledged it and still not return it to a read. These are the hosts that stopped
     /// while the write may have been only in memory, and the hosts whose disk was slow or full for a while.
     pub forgotten_by: BTreeMap<RequestId, usize>,
+    /// The keys whose row has silently disappeared from a disk.
+    pub vanished: BTreeSet<Key>,
+    /// The nodes of other regions. The history includes their clients, but the dumps do not include their disks.
+    pub remote_nodes: BTreeSet<NodeId>,
+    /// The dots of the writes with which a region has removed values whose deletes another had forgotten.
+    pub region_deletes: Vec<Dot>,
 }
 
 /// The layouts of the run, and the nodes that it lost.
@@ -83,8 +89,8 @@ pub struct Claims {
     pub node_lost: bool,
     /// Whether acknowledged data may exist only in hint stores, because a disk was lost or no handoff took place.
     pub hints_count: bool,
-    /// Whether a disk may have lost rows silently. Gramme guarantees nothing in this case, so a missing record is not a violation.
-    pub silent_loss: bool,
+    /// Whether a disk has lied about its syncs, and so may have lost any of its rows.
+    pub disk_lied: bool,
     /// Whether the only copy of a row is damaged, so that no node knows its key. Until a client reads that key, a pull session that scans
     /// the whole partition cannot finish, nor can a ring change that waits for that session.
     pub has_unknown_damaged_key: bool,
@@ -92,8 +98,6 @@ pub struct Claims {
     pub reclaimed: bool,
     /// Whether nodes replaced expired values with tombstones during the run, so that some tombstones were not written by a client.
     pub buries: bool,
-    /// Whether a region has removed values whose deletes another had forgotten, which also leaves tombstones that no client wrote.
-    pub has_region_deletes: bool,
     /// Whether the run has regions. One of them may keep a tombstone that another has removed, until their next audit.
     pub has_regions: bool,
     /// Whether all clocks were right and the nodes had time to replace every expired value.
@@ -146,11 +150,17 @@ pub struct Violation {
     pub rule: &'static str,
     /// How the rule was broken, in one line.
     pub text: String,
+    /// The key concerned, if the checker names one.
+    pub key: Option<Key>,
 }
 
 impl Violation {
     pub fn new(rule: &'static str, text: String) -> Violation {
-        Violation { rule, text }
+        Violation { rule, text, key: None }
+    }
+
+    pub fn for_key(rule: &'static str, key: &Key, text: String) -> Violation {
+        Violation { rule, text, key: Some(key.clone()) }
     }
 }
 
@@ -175,7 +185,20 @@ impl Evidence {
             last_writer_wins: BTreeSet::new(),
             lost_in_memory: BTreeSet::new(),
             forgotten_by: BTreeMap::new(),
+            vanished: BTreeSet::new(),
+            remote_nodes: BTreeSet::new(),
+            region_deletes: Vec::new(),
         }
+    }
+
+    /// Whether a disk may have lost this key's row without a trace.
+    pub fn may_have_vanished(&self, key: &Key) -> bool {
+        self.claims.disk_lied || self.vanished.contains(key)
+    }
+
+    /// Whether all attempts at a write went to this region. Other writes arrive here only after their acknowledgement.
+    pub fn is_local(&self, op: &PutOp) -> bool {
+        op.attempts.iter().all(|attempt| !self.remote_nodes.contains(&attempt.node))
     }
 
     pub fn name(&self, node: NodeId) -> String {

@@ -69,7 +69,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 .push(format!("field {name:?} is {is_there}: its write was {set}, its removal {removed}"));
         }
     }
-    violations.into_iter().map(|text| Violation::new(RULE, text)).collect()
+    violations.into_iter().map(|text| Violation::for_key(RULE, &hash(), text)).collect()
 }
 
 /// The minimum and maximum number of times that a change with this outcome may be applied.

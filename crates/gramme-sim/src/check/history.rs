@@ -3,6 +3,7 @@
 //! The checkers read only this history and the contents of the disks.
 
 use crate::check::evidence::describe;
+use crate::workload::active_active::ActiveActiveHistory;
 use crate::workload::cache::CacheHistory;
 use crate::workload::jobs::JobHistory;
 use crate::workload::queue::QueueOp;
@@ -36,6 +37,8 @@ pub struct History {
     /// What the clients of caches did, if the run had any.
     pub cache: CacheHistory,
     pub jobs: JobHistory,
+    /// What the Redis clients of regions without `commands_in` did, if the run had any.
+    pub active_active: ActiveActiveHistory,
     /// When the cluster had converged. Reads that begin later must not show older states.
     pub converged_at: u64,
 }
@@ -54,6 +57,7 @@ impl Default for History {
             redis: None,
             cache: CacheHistory::default(),
             jobs: JobHistory::default(),
+            active_active: ActiveActiveHistory::default(),
             converged_at: u64::MAX,
         }
     }
@@ -327,7 +331,11 @@ impl History {
         let lists = self.lists.iter().filter(|op| op.entries.is_some()).count();
         let redis = || self.redis.iter().flat_map(RedisHistory::operations);
         let all = self.puts.len() + self.gets.len() + self.lists.len() + redis().count();
-        (all, puts + gets + lists + redis().filter(|operation| !operation.has_failed()).count())
+        let (commands, applied) = self.active_active.ratio();
+        (
+            all + commands,
+            applied + puts + gets + lists + redis().filter(|operation| !operation.has_failed()).count(),
+        )
     }
 }
 

@@ -55,7 +55,7 @@ fn check_key(record: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Ev
                 op.name(),
                 describe(record)
             );
-            violations.push(Violation::new(RULE, text));
+            violations.push(Violation::for_key(RULE, &op.key, text));
         }
     }
     violations

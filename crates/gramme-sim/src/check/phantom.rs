@@ -1,7 +1,7 @@
 //! Checks that a read never returns a write that no client made, an altered value, or a write that was refused.
 //!
 //! The exception is the tombstones with which nodes replace expired values. Each of them must have the timestamp of a value that was
-//! written to the same key with a TTL. A region that has missed a delete also writes tombstones of its own.
+//! written to the same key with a TTL. A region that has missed a delete also writes a tombstone for it.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;
@@ -11,7 +11,7 @@ use crate::workload::queue::queue_key;
 use crate::workload::redis::is_redis_key;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::record::Content;
-use gramme_core::{Key, Record, RequestId, Sibling, Stamp};
+use gramme_core::{Dot, Key, Record, RequestId, Sibling, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let known = KnownWrites {
         by_request: known,
         burials: Burials::new(evidence),
-        has_region_deletes: evidence.claims.has_region_deletes,
+        region_deletes: &evidence.region_deletes,
     };
     let mut violations = Vec::new();
     // The hash, the counter, the queue and the keys of Redis clients have checkers of their own.
@@ -48,7 +48,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 struct KnownWrites<'a> {
     by_request: BTreeMap<RequestId, &'a PutOp>,
     burials: Burials<'a>,
-    has_region_deletes: bool,
+    region_deletes: &'a [Dot],
 }
 
 /// The values that a node may have replaced with a tombstone: the writes with a TTL, by key, and all timestamps that were observed for each
@@ -99,7 +99,9 @@ fn judge(
     for sibling in record.siblings() {
         let wrong = match known.by_request.get(&sibling.request) {
             None if known.burials.contains(key, sibling) => None,
-            None if known.has_region_deletes && sibling.content == Content::Tombstone => None,
+            None if known.region_deletes.contains(&sibling.dot) && sibling.content == Content::Tombstone => {
+                None
+            }
             None => Some("a write that no client made".to_string()),
             Some(op) if op.key != *key => Some(format!("{}, which belongs to another key", op.name())),
             Some(op) if !op.may_exist() => Some(format!("{}, which was refused", op.name())),

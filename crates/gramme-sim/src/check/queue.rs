@@ -26,7 +26,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         violations.extend(rules.overtaken(item));
         violations.extend(rules.wrong_at_end(item, stored.as_deref()));
     }
-    violations.into_iter().map(|text| Violation::new(RULE, text)).collect()
+    violations.into_iter().map(|text| Violation::for_key(RULE, &queue_key(), text)).collect()
 }
 
 struct Rules<'e> {
@@ -105,8 +105,9 @@ impl Rules<'_> {
         item.outcome == Outcome::Applied && item.returned - item.invoked < SILENCE_NS
     }
 
+    /// Whether the key had a single first home. Each region has its own.
     fn is_healthy(&self, op: &QueueOp) -> bool {
-        op.returned < self.evidence.claims.healthy_until
+        !self.evidence.claims.has_regions && op.returned < self.evidence.claims.healthy_until
     }
 }
 

@@ -54,7 +54,7 @@ fn judge(
                 op.name(),
                 describe(record)
             );
-            return Some(Violation::new(RULE, text));
+            return Some(Violation::for_key(RULE, key, text));
         }
     }
     None

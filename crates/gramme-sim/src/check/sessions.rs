@@ -25,7 +25,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             get.returned / 1_000_000,
             describe(&found.record)
         );
-        Some(Violation::new(RULE, text))
+        Some(Violation::for_key(RULE, &get.key, text))
     });
     wrong.collect()
 }

@@ -18,7 +18,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         if let Some(twin) = record.siblings().iter().find(|s| !writes.insert((s.request, s.checksum))) {
             let text =
                 format!("{place} shows request {} of {key:?} twice: {}", twin.request, describe(record));
-            violations.push(Violation::new(RULE, text));
+            violations.push(Violation::for_key(RULE, key, text));
         }
     }
     violations

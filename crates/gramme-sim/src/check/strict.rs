@@ -21,7 +21,12 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut violations = Vec::new();
     for get in &evidence.history.gets {
         let Some(found) = &get.found else { continue };
-        for op in writes.for_key(&get.key) {
+        // The quorums of different regions never overlap.
+        let is_remote = |(node, ..)| evidence.remote_nodes.contains(&node);
+        if found.coordinator.map_or(evidence.claims.has_regions, is_remote) {
+            continue;
+        }
+        for op in writes.for_key(&get.key).iter().filter(|op| evidence.is_local(op)) {
             let (Some(_), Some(done), Some(returned)) = (op.reported_dot(), &op.done, op.returned) else {
                 continue;
             };
@@ -52,7 +57,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                     found.acks.homes,
                     describe(&found.record)
                 );
-                violations.push(Violation::new(RULE, text));
+                violations.push(Violation::for_key(RULE, &get.key, text));
             }
         }
     }

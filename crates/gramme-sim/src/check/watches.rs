@@ -15,9 +15,19 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             None => return None,
         };
         let (from, to) = (watch.invoked / 1_000_000, watch.returned / 1_000_000);
-        Some(Violation::new(RULE, format!("a watch of {:?} from {from} to {to} ms {what}", watch.key)))
+        Some(Violation::for_key(
+            RULE,
+            &watch.key,
+            format!("a watch of {:?} from {from} to {to} ms {what}", watch.key),
+        ))
     };
-    evidence.history.idle_watches.iter().filter_map(violation).collect()
+    evidence
+        .history
+        .idle_watches
+        .iter()
+        .filter(|watch| !evidence.remote_nodes.contains(&watch.node))
+        .filter_map(violation)
+        .collect()
 }
 
 /// Returns a write that began after the watch, and that every home had on disk while the watch was waiting.
@@ -30,7 +40,7 @@ fn missed_write<'e>(evidence: &'e Evidence, watch: &IdleWatch, waits_until: u64)
             .is_some_and(|done| usize::from(done.acks.homes) == evidence.layout.n() && !done.buffered)
     };
     let is_within = |op: &PutOp| watch.invoked < op.invoked && op.returned.is_some_and(|at| at < waits_until);
-    let mut puts = evidence.history.puts.iter();
+    let mut puts = evidence.history.puts.iter().filter(|op| evidence.is_local(op));
     puts.find(|op| has_same_homes && op.key == watch.key && is_within(op) && is_everywhere(op))
 }
 

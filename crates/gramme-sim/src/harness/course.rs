@@ -73,7 +73,7 @@ impl<'a> Course<'a> {
             .chain((plan.knobs.counter_clients > 0).then(counter_key))
             .chain((plan.knobs.queue_clients > 0).then(queue_key))
             .collect();
-        let cluster = Cluster::new(world.clone(), &plan.knobs);
+        let cluster = Cluster::new(world.clone(), &plan.cluster_options());
         let history = Rc::default();
         let (working, layouts) = (Rc::default(), RefCell::default());
         plan.knobs.cache.iter().for_each(|cache| cache.apply(&cluster));
@@ -159,6 +159,7 @@ impl<'a> Course<'a> {
             listed,
             keys_with_ttl: self.keys_with_ttl(&history, &dumps),
             lost_in_memory: self.lost_in_memory(&history),
+            vanished: self.vanished_keys(),
             forgotten_by: self.forgotten_by(&history),
             last_writer_wins: BTreeSet::from([LWW.to_string()]),
             ring: RingHistory {
@@ -176,7 +177,8 @@ impl<'a> Course<'a> {
         (0..self.plan.knobs.machines()).for_each(|host| self.cluster.start(host));
         self.advance(CONNECT_MS);
         self.spawn_settings();
-        self.spawn_commands_in();
+        self.spawn_region_settings();
+        self.spawn_active_active_clients();
         self.spawn_clients();
         for timed in &self.plan.faults {
             self.advance(timed.at_ms);
@@ -358,10 +360,9 @@ impl<'a> Course<'a> {
         let node_lost = !self.lost().is_empty();
         // `drained` is true in every run, because fallbacks hand off their hints with either kind of `Healer`.
         let any = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|timed| is(&timed.fault));
-        let silent_loss = any(|fault| matches!(fault, Fault::SilentLoss { .. } | Fault::Lies { .. }));
-        // If a disk loses a row after its Merkle tree was built, only the next scrub notices, a week later.
+        let disk_lied = any(|fault| matches!(fault, Fault::Lies { .. }));
         let rows_vanished = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
-        let unseen_loss = rows_vanished && self.plan.knobs.scrub_ms > CONVERGE_MS;
+        let silent_loss = disk_lied || rows_vanished;
         // With N < 3, no other node can supply a page that contains a damaged row. If no other home has the row at all, no node knows its
         // key. A pull session that scans the whole partition then cannot finish until a client has read that key.
         let has_unknown_damaged_key = self.has_unknown_damaged_key();
@@ -382,7 +383,6 @@ impl<'a> Course<'a> {
             time_known,
             buries,
             has_regions: self.plan.knobs.regions.is_some(),
-            has_region_deletes: self.counted("region delete applied") > 0,
             buried,
             steady_clocks,
             has_unknown_damaged_key,
@@ -391,7 +391,7 @@ impl<'a> Course<'a> {
         let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();
         let healthy_until = first_fault_ms.map_or(u64::MAX, |at_ms| at_ms * 1_000_000);
         let claims = Claims { healthy_until, keeps_request_ids: self.are_within(HOUR_MS / 6), ..claims };
-        let claims = Claims { disk_lost, node_lost, silent_loss, converged: true, drained: true, ..claims };
+        let claims = Claims { disk_lost, node_lost, disk_lied, converged: true, drained: true, ..claims };
         match self.plan.knobs.healer {
             // If a row disappears from a disk while it is cached, reads do not notice it.
             Healer::Reads => Claims {
@@ -407,14 +407,16 @@ impl<'a> Course<'a> {
                     && !disk_lost
                     && !silent_loss
                     && !any(|fault| matches!(fault, Fault::Rot { .. })),
-                converged: !unseen_loss && !has_unknown_damaged_key,
-                // If a disk may have lost a row and no node noticed it, homes may differ, and the run does not wait
-                // until every expired value is replaced.
-                buried: claims.buried && !unseen_loss,
+                converged: !has_unknown_damaged_key,
                 hints_count: disk_lost || pages_missing,
                 ..claims
             },
         }
+    }
+
+    fn vanished_keys(&self) -> BTreeSet<Key> {
+        let rows = |host| self.world.with_disk(host, |disk| disk.vanished.clone());
+        (0..self.plan.knobs.machines()).flat_map(rows).filter_map(|row| key_of_data(&row)).collect()
     }
 
     /// Whether a row is damaged on one host and missing on all others.

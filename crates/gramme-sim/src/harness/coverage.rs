@@ -25,7 +25,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::RegionPulled { whole: true } => "region pulled",
         Probe::RegionPulled { whole: false } => "region pull broken",
         Probe::RegionCheckPostponed => "region check postponed",
-        Probe::RegionDeleteApplied => "region delete applied",
+        Probe::RegionDeleteApplied { .. } => "region delete applied",
         Probe::RegionRepairSent => "region repair sent",
         Probe::RegionOverwrittenSeen => "region overwritten seen",
         Probe::RegionRead => "region read",

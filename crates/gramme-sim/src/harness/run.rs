@@ -58,6 +58,17 @@ impl Plan {
         Plan { seed, schedule: seed, knobs: options, faults, clients }
     }
 
+    /// Returns the options that the nodes run with. Only a scrub and then an audit find a row that has vanished, which normally takes up
+    /// to a week. If the plan has that fault, both come soon enough for the run to require the repair.
+    pub(crate) fn cluster_options(&self) -> RunOptions {
+        let mut options = self.knobs.clone();
+        if self.faults.iter().any(|timed| matches!(timed.fault, Fault::SilentLoss { .. })) {
+            options.scrub_ms = options.scrub_ms.min(SHORT_SCRUB_MS);
+            options.audit_ms = options.audit_ms.min(SHORT_SCRUB_MS);
+        }
+        options
+    }
+
     /// Whether at most one host ever had a wrong clock, and there are enough other hosts to outvote it.
     pub(crate) fn has_one_wrong_clock(&self) -> bool {
         let wrong_at_first = |host: &usize| {
@@ -237,3 +248,5 @@ pub const PER_SECOND_MAX: u64 = 1_000;
 const PER_REDIS_REQUEST_MAX: u64 = 300;
 /// In plans with more faults than this, fewer operations have to succeed.
 const HEAVY_FAULTS: usize = 12;
+/// The time between two scrubs in a run in which rows vanish.
+const SHORT_SCRUB_MS: u64 = 30_000;

@@ -58,7 +58,7 @@ pub(super) const FAULTS: Scenario = Scenario {
     })
 };
 
-fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bool) {
+pub(super) fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bool) {
     options.length_ms = BEGIN_MS + 5_000;
     let (scarce, room) =
         (rng.pick(&[Scarce::MemoryForValues, Scarce::MemoryForKeys, Scarce::Disk]), rng.between(80, 160));

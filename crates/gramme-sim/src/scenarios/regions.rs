@@ -8,7 +8,7 @@ use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis::{self, Fault};
 use crate::workload::options::{FaultClass, Healer, RegionOptions, RunOptions};
 use crate::workload::redis::RedisOptions;
-use crate::workload::{Action, Mix, Step};
+use crate::workload::{Action, Mix, Step, active_active};
 use crate::world::rng::Rng;
 use std::ops::Range;
 
@@ -37,7 +37,8 @@ pub(super) const SMALL: Scenario = Scenario {
         (options.n, options.r, options.w) = (options.n.min(2), options.r.min(2), options.w.min(2));
         (options.hosts, options.partitions, options.shards) = (2 * count, 2, 1);
         (options.clients, options.think_ms, options.mix) = (3, 250, rng.pick(&[Mix::Ordinary, Mix::Churn]));
-        (options.fields_clients, options.counter_clients, options.loses_node) = (0, 0, false);
+        (options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0);
+        options.loses_node = false;
         options.wall_offset_ms.truncate(options.hosts);
         options.drift_ppm.truncate(options.hosts);
     },
@@ -96,7 +97,8 @@ pub(super) const PARK: Scenario = Scenario {
     set: |options, rng| {
         set_regions(options, rng, 2);
         (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 60_000, 600);
-        (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
+        options.keys = 4;
+        add_crdt_clients(options, rng.pick(&[24_000, 24_000, 60_000]));
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 24_000)),
     must_cover: &["ring committed", "region delete applied"],
@@ -124,7 +126,13 @@ pub(super) const PARK_THREE: Scenario = Scenario {
     set: |options, rng| {
         set_regions(options, rng, 3);
         (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 105_000, 600);
-        (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
+        options.keys = 4;
+        // Their writes keep the third region behind the frontier of the second, so half of the runs do without.
+        if rng.chance(500) {
+            add_crdt_clients(options, 34_000);
+        } else {
+            (options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0);
+        }
     },
     // Only the first region writes near the cut, so the third has seen everything below the frontier of the second.
     shape: |options, clients| {
@@ -172,7 +180,8 @@ pub(super) const SET_BACK: Scenario = Scenario {
     set: |options, rng| {
         set_regions(options, rng, 2);
         (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 70_000, 400);
-        (options.fields_clients, options.counter_clients, options.keys) = (0, 0, 4);
+        options.keys = 4;
+        add_crdt_clients(options, 20_000);
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 20_000)),
     must_cover: &["region delete applied"],
@@ -191,7 +200,8 @@ pub(super) const SET_BACK: Scenario = Scenario {
 pub(super) const LOST: Scenario = Scenario {
     set: |options, rng| {
         set_regions(options, rng, 2);
-        (options.fields_clients, options.counter_clients, options.length_ms) = (0, 0, 12_000);
+        options.length_ms = 14_000;
+        add_crdt_clients(options, 14_000);
         (options.request_ms, options.attempt_ms, options.lost_return) = (1_000, 1_000, false);
         options.regions.iter_mut().for_each(|regions| regions.are_writes_confirmed = true);
     },
@@ -201,10 +211,65 @@ pub(super) const LOST: Scenario = Scenario {
     },
     must_cover: &["ring committed"],
     ..scenario("regions-lost", "a region is destroyed and removed, while clients write with regions=1", |s| {
-        let at = s.rng.between(8_000, 11_000);
+        let at = s.rng.between(10_000, 13_000);
         hosts_of(s, 1).into_iter().for_each(|host| s.at(at, Fault::Destroy { host }));
         s.change(at + 500, 0, &[AdminCommand::RemoveRegion { region: 1 }]);
     })
+};
+
+pub(super) const LOST_ROWS: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        (options.fields_clients, options.queue_clients, options.keys) = (0, 0, 4);
+        (options.classes, options.cache_bytes, options.think_ms) = (vec![FaultClass::SilentLoss], 0, 200);
+    },
+    shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 6_000)),
+    must_cover: &["lost in silence", "region repair sent"],
+    ..scenario(
+        "regions-lost-rows",
+        "a disk silently loses rows just before another region pulls from it",
+        |s| {
+            cut_region(s, 3_000..s.length_ms, 1);
+            let host = s.host();
+            (0..10).for_each(|_| s.at(s.length_ms - 100, Fault::SilentLoss { host }));
+        },
+    )
+};
+
+pub(super) const CACHE: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        // Without fallbacks, no hint can bring back a value that was evicted.
+        (options.hosts, options.net.straggler_permille, options.think_ms) = (6, 0, 300);
+        super::cache::add_caches(options, rng, false);
+    },
+    must_cover: &["evicted", "reclaimed", "region pulled"],
+    ..scenario("regions-cache", "two regions evict from the same caches, and their link fails", |s| {
+        let span = s.span(3_000, 6_000, 3_000);
+        cut_region(s, span, 1);
+    })
+};
+
+pub(super) const REDIS: Scenario = Scenario {
+    set: active_active_clients,
+    must_cover: &["drained another region's write", "written after expiry", "ttl changed", "region pulled"],
+    ..scenario("regions-redis", "each region runs Redis commands on the same keys, and the link fails", |s| {
+        let (span, region) = (s.span(active_active::BEGIN_MS, s.length_ms, 5_000), s.rng.index(2));
+        cut_region(s, span, region);
+    })
+};
+
+pub(super) const REDIS_FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        active_active_clients(options, rng);
+        options.classes = vec![FaultClass::Crash, FaultClass::Cut, FaultClass::Weather, FaultClass::Freeze];
+    },
+    must_cover: &["drained another region's write", "took over"],
+    ..scenario(
+        "regions-redis-faults",
+        "the same, while nodes crash, freeze and are cut off",
+        ordinary_faults_and_cut,
+    )
 };
 
 pub(super) const COMMANDS: Scenario = Scenario {
@@ -240,6 +305,21 @@ pub(super) const COMMANDS_FAULTS: Scenario = Scenario {
     )
 };
 
+fn active_active_clients(options: &mut RunOptions, rng: &mut Rng) {
+    let count = rng.pick(&[2, 2, 3]);
+    set_regions(options, rng, count);
+    (options.clients, options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0, 0);
+    (options.length_ms, options.partitions, options.watches) = (active_active::BEGIN_MS + 5_000, 4, false);
+    options.regions.iter_mut().for_each(|regions| regions.is_active_active = true);
+}
+
+/// Adds clients of counters and collections. Only the Redis clients delete whole keys, since their checker knows what parking may undo.
+fn add_crdt_clients(options: &mut RunOptions, until_ms: u64) {
+    (options.counter_clients, options.fields_cleared, options.queue_clients) = (2, false, 0);
+    let regions = options.regions.as_mut().expect("the scenario has regions");
+    (regions.is_active_active, regions.writes_until_ms) = (true, Some(until_ms));
+}
+
 fn redis_clients(options: &mut RunOptions, rng: &mut Rng) {
     super::redis::healthy(options, rng, 13_000, 0);
     (options.n, options.r, options.w) = (3, 0, 0);
@@ -252,15 +332,13 @@ fn redis_clients(options: &mut RunOptions, rng: &mut Rng) {
 /// By this time, all nodes know which region runs the commands.
 const REDIS_FROM_MS: u64 = 8_000;
 
-/// Makes `count` linked regions of three or four nodes. A buffered write may be lost with its nodes, and a queue pops an element once in
-/// each region, so these runs have neither.
+/// Makes `count` linked regions of three or four nodes. A buffered write may be lost with its nodes, so these runs have none.
 pub(super) fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
-    options.regions =
-        Some(RegionOptions { count, are_linked: true, are_writes_confirmed: false, is_audit_daily: false });
+    options.regions = Some(RegionOptions { count, are_linked: true, ..RegionOptions::default() });
     (options.hosts, options.spares) = (count * if count == 2 { rng.pick(&[3, 4]) } else { 3 }, 0);
     (options.newest_formats, options.healer, options.partitions) =
         (true, Healer::Exchange, options.partitions.min(8));
-    (options.buffered, options.queue_clients, options.n) = (false, 0, options.n.min(3));
+    (options.buffered, options.n) = (false, options.n.min(3));
     (options.r, options.w) = (options.r.min(3), options.w.min(3));
     options.length_ms += 3_000;
     options.wall_offset_ms.truncate(options.hosts);

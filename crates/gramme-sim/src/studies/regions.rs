@@ -176,8 +176,8 @@ fn region_options(regions: usize) -> RunOptions {
     options.regions = (regions > 1).then_some(RegionOptions {
         count: regions,
         are_linked: true,
-        are_writes_confirmed: false,
         is_audit_daily: true,
+        ..RegionOptions::default()
     });
     (options.cache_bytes, options.disk.has_index, options.disk.write_mb_per_s) = (64 << 20, true, 500);
     options

@@ -106,7 +106,7 @@ pub fn clients(
     let client = |number: usize| CacheClient {
         number,
         options: cache.clone(),
-        hosts: options.hosts,
+        hosts: (options.region_of(number)..options.hosts).step_by(options.region_count()).collect(),
         cluster: cluster.clone(),
         history: history.clone(),
         rng: Rng::stream(seed, "cache", number as u64),
@@ -118,7 +118,8 @@ pub fn clients(
 struct CacheClient {
     number: usize,
     options: CacheOptions,
-    hosts: usize,
+    /// The members of the client's region.
+    hosts: Vec<usize>,
     cluster: Cluster,
     history: Rc<RefCell<CacheHistory>>,
     rng: Rng,
@@ -128,7 +129,7 @@ struct CacheClient {
 impl CacheClient {
     async fn run(mut self) {
         let world = self.cluster.world().clone();
-        if self.number == 0 {
+        if self.number < self.cluster.options().region_count() {
             self.configure().await;
         }
         Sleep::until(world.clone(), BEGIN_MS * 1_000_000).await;
@@ -224,7 +225,7 @@ impl CacheClient {
 
     /// Sends a request to a random host.
     async fn call(&mut self, request: Request) -> Result<Response, Access> {
-        let (host, world) = (self.rng.index(self.hosts), self.cluster.world().clone());
+        let (host, world) = (self.rng.pick(&self.hosts), self.cluster.world().clone());
         let called = pin!(self.cluster.call(host, Call::new(REQUEST_MS, request), Box::new(|_, _| {})));
         match select(called, pin!(Sleep::span(world, TIMEOUT_MS * 1_000_000))).await {
             Either::Left((CallResult::Answered(Response::Failed(failure)), _)) => {

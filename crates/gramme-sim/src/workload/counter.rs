@@ -46,9 +46,9 @@ impl CounterClient {
     pub async fn run(mut self) {
         loop {
             // Pace the additions so that they are spread over the whole run.
-            let think_ns = self.rng.below(self.options.length_ms / ADDITIONS_MAX as u64) * 1_000_000;
+            let think_ns = self.rng.below(self.options.writes_until_ms() / ADDITIONS_MAX as u64) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), think_ns).await;
-            if self.cluster.world().now() > self.options.length_ms * 1_000_000 {
+            if self.cluster.world().now() > self.options.writes_until_ms() * 1_000_000 {
                 return;
             }
             if self.rng.chance(250) { self.add().await } else { self.persist().await }

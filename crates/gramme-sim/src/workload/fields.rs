@@ -65,7 +65,7 @@ impl FieldsClient {
         loop {
             let think_ns = self.rng.spread(2 * self.options.think_ms) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), think_ns).await;
-            if self.cluster.world().now() > self.options.length_ms * 1_000_000 {
+            if self.cluster.world().now() > self.options.writes_until_ms() * 1_000_000 {
                 return;
             }
             let host = self.rng.index(self.options.machines());

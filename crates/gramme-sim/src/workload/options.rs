@@ -138,7 +138,7 @@ pub struct RunOptions {
 }
 
 /// How the hosts of a run are divided into regions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionOptions {
     pub count: usize,
     /// Whether all regions are linked from the start. Otherwise the first knows of none, and the others ask it to link them.
@@ -148,6 +148,12 @@ pub struct RegionOptions {
     /// Whether the regions audit each other only once a day, as real ones do.
     #[serde(default)]
     pub is_audit_daily: bool,
+    /// Whether each region runs Redis commands on the same keys: see [`crate::workload::active_active`].
+    #[serde(default)]
+    pub is_active_active: bool,
+    /// When the clients of counters and collections stop, if they do before the faults end.
+    #[serde(default)]
+    pub writes_until_ms: Option<u64>,
 }
 
 /// How the homes of a key converge after the faults.
@@ -383,6 +389,11 @@ impl RunOptions {
     /// Returns the format level at which the cluster begins.
     pub fn first_level(&self) -> u32 {
         if self.newest_formats || self.cache.is_some() { LEVEL } else { self.older_level }
+    }
+
+    /// Returns when the clients of counters and collections stop, in milliseconds.
+    pub fn writes_until_ms(&self) -> u64 {
+        self.regions.and_then(|regions| regions.writes_until_ms).unwrap_or(self.length_ms)
     }
 
     pub fn region_count(&self) -> usize {

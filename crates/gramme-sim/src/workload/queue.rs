@@ -80,7 +80,9 @@ impl QueueClient {
 
     /// Pushes and pops until the workload ends.
     pub async fn run(mut self) {
-        while self.writes < WRITES_MAX && self.cluster.world().now() < self.options.length_ms * 1_000_000 {
+        while self.writes < WRITES_MAX
+            && self.cluster.world().now() < self.options.writes_until_ms() * 1_000_000
+        {
             let host = self.rng.index(self.options.machines());
             let get = Get { r: level(self.options.r), ..Get::new(queue_key()) };
             let response = response_to(&self.cluster, &self.options, host, Request::Get(get)).await;

@@ -3,10 +3,11 @@
 use crate::check::history::History;
 use crate::harness::cluster::{CallResult, Cluster};
 use crate::workload::options::RunOptions;
+use crate::world::node_id;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use futures_util::future::{Either, select};
-use gramme_core::Key;
+use gramme_core::{Key, NodeId};
 use gramme_node::request::{Call, Request, Response};
 use std::cell::RefCell;
 use std::pin::pin;
@@ -15,6 +16,8 @@ use std::rc::Rc;
 /// A watch that timed out without seeing the key's tag (its version) change.
 #[derive(Clone, Debug)]
 pub struct IdleWatch {
+    /// The node that the client asked.
+    pub node: NodeId,
     pub key: Key,
     pub invoked: u64,
     pub returned: u64,
@@ -53,6 +56,7 @@ impl Watcher {
             world.log.borrow_mut().count(if next == tag { "watch timed out" } else { "watch woken" });
             if next == tag {
                 self.history.borrow_mut().idle_watches.push(IdleWatch {
+                    node: node_id(host),
                     key,
                     invoked,
                     returned: world.now(),

@@ -98,6 +98,8 @@ pub struct Disk {
     rotten: BTreeSet<Bytes>,
     /// Rows whose keys are garbled in the log, so that the next start may lose them.
     garbled: BTreeSet<Bytes>,
+    /// Rows that were ever made to disappear silently.
+    pub vanished: BTreeSet<Bytes>,
     /// The undo log of a lying disk: each row that changed while the disk lied, with its previous value, oldest first.
     lied: Vec<(Bytes, Option<Bytes>)>,
     stats: Stats,
@@ -140,6 +142,7 @@ impl Disk {
             not_synced: None,
             rotten: BTreeSet::new(),
             garbled: BTreeSet::new(),
+            vanished: BTreeSet::new(),
             lied: Vec::new(),
             stats: Stats::default(),
             fault_counts: FaultCounts::new(),

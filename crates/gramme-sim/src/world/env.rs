@@ -174,6 +174,9 @@ impl Runtime for SimEnv {
         if probe == Probe::StoreBroken && self.is_alive() {
             self.world.hosts.borrow_mut()[self.host].broken = true;
         }
+        if let Probe::RegionDeleteApplied { dot } = probe {
+            self.world.region_deletes.borrow_mut().push(dot);
+        }
         self.world.note("probe", self.host as u64, event.len() as u64, || {
             format!("{}: {probe:?}", name(self.host))
         });

@@ -101,8 +101,8 @@ pub(super) async fn remove_deleted(
         let dots: Vec<Dot> = siblings.iter().map(|(_, dot)| *dot).collect();
         let request = node.0.env.new_request_id();
         node.admission().slice(Work::Exchange, ROW_COST_BYTES).await;
-        if replica.remove_deleted(&siblings[0].0, &dots, request).await? {
-            node.0.env.probe(Probe::RegionDeleteApplied);
+        if let Some(dot) = replica.remove_deleted(&siblings[0].0, &dots, request).await? {
+            node.0.env.probe(Probe::RegionDeleteApplied { dot });
         }
     }
     node.0.store.wait_all().await.map_err(disk)

@@ -40,7 +40,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::RegionPulled { whole: true } => "region_pull_whole",
         Probe::RegionPulled { whole: false } => "region_pull_broken",
         Probe::RegionOverwrittenSeen => "region_overwritten_seen",
-        Probe::RegionDeleteApplied => "region_delete_applied",
+        Probe::RegionDeleteApplied { .. } => "region_delete_applied",
         Probe::RegionCheckPostponed => "region_check_postponed",
         Probe::RegionRepairSent => "region_repair_sent",
         Probe::RegionRead => "region_read",

@@ -5,28 +5,38 @@ use super::Owner;
 use super::{CONVERGE_MS, Course, Facts, LATE_POLL_MS, POLL_MS, SOON_MS};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
 use crate::check::{self, convergence, no_loss, ring};
-use crate::workload::LWW;
+use crate::workload::{LWW, active_active};
 use crate::world::timer::Sleep;
 use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::region::LinkState;
-use gramme_core::{Dot, Incarnation, Key, Layout, Record, RegionId, Seen, Sibling};
+use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen, Sibling};
 use gramme_node::request::{Call, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Course<'_> {
-    /// If there are Redis clients, has the first region run the commands of all. They then expect a single Redis server.
-    pub(super) fn spawn_commands_in(&self) {
-        if self.plan.knobs.regions.is_none() || self.redis.is_none() && self.plan.knobs.jobs.is_none() {
+    /// Sets how the Redis database uses the regions. Ordinary Redis clients expect a single server, so the first region runs their commands.
+    pub(super) fn spawn_region_settings(&self) {
+        let Some(regions) = self.plan.knobs.regions else { return };
+        let settings = BucketSettings {
+            commands_in: (self.redis.is_some() || self.plan.knobs.jobs.is_some())
+                .then_some(RegionId(node_id(0).0)),
+            regions: (regions.is_active_active && regions.are_writes_confirmed).into(),
+            ..BucketSettings::default_for(LWW)
+        };
+        if !settings.uses_regions() {
             return;
         }
-        let settings =
-            BucketSettings { commands_in: Some(RegionId(node_id(0).0)), ..BucketSettings::default_for(LWW) };
         let (cluster, request) = (self.cluster.clone(), Request::SetBucket(LWW.to_string(), settings));
-        self.world.spawn(Owner::Harness, "commands_in", async move {
-            Sleep::until(cluster.world().clone(), COMMANDS_IN_MS * 1_000_000).await;
+        self.world.spawn(Owner::Harness, "region settings", async move {
+            Sleep::until(cluster.world().clone(), SETTINGS_MS * 1_000_000).await;
             cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
         });
+    }
+
+    pub(super) fn spawn_active_active_clients(&self) {
+        let clients = active_active::clients(self.plan, &self.cluster, &self.history);
+        clients.into_iter().for_each(|client| self.spawn_client(client));
     }
 
     /// Lets the healed regions converge, and checks them. Returns the evidence of the first region.
@@ -58,8 +68,9 @@ impl Course<'_> {
         let dumps: Vec<Vec<Dump>> = regions.iter().map(Course::dumps).collect();
         // The reads may repair a damaged row that has kept the regions from converging.
         let must_converge = self.claims().converged;
+        let damaged: BTreeSet<Key> = dumps.iter().flatten().flat_map(|dump| dump.damaged.clone()).collect();
         let unread: Vec<_> = regions.iter().map(Course::read_settled).collect();
-        let settings: Vec<_> = regions.iter().map(|region| region.asker().settings()).collect();
+        let mut settings: Vec<_> = regions.iter().map(|region| region.asker().settings()).collect();
         if settings
             .windows(2)
             .any(|pair| pair[0].values().map(|all| all.first()).ne(pair[1].values().map(|all| all.first())))
@@ -70,15 +81,26 @@ impl Course<'_> {
             ));
         }
         facts.counts = self.world.log.borrow().counts().clone();
+        for region in &regions {
+            facts.wrong_sizes.extend(region.wrong_sizes(&region.asker()));
+            active_active::read_all(&self.cluster, &region.asker().hosts, &self.history);
+        }
+        self.history.borrow_mut().cache = self.cache.take();
+        let listed: Vec<_> = regions.iter().map(|region| region.asker().list_all()).collect();
         let members = regions.iter().flat_map(|region| region.asker().hosts).collect();
         let redis = self.redis.as_ref().map(|redis| redis.finish(members));
         self.history.borrow_mut().redis = redis;
         let (mut last, mut by_region): (Option<Evidence>, _) = (None, Vec::new());
-        for ((region, dumps), unread) in regions.iter().zip(dumps).zip(unread).rev() {
+        for (((region, dumps), unread), listed) in regions.iter().zip(dumps).zip(unread).zip(listed).rev() {
             let history = last.take().map_or_else(|| self.history.take(), |evidence| evidence.history);
             let claims = Claims { converged: must_converge, ..region.region_claims() };
             let evidence = Evidence {
                 unread,
+                listed,
+                settings: settings.pop().unwrap_or_default(),
+                vanished: self.vanished_keys(),
+                remote_nodes: region.remote_nodes(),
+                region_deletes: self.world.region_deletes.borrow().clone(),
                 keys_with_ttl: self.keys_with_ttl(&history, &dumps),
                 last_writer_wins: BTreeSet::from([LWW.to_string()]),
                 ring: RingHistory {
@@ -89,11 +111,14 @@ impl Course<'_> {
                 },
                 ..Evidence::new(region.layout(), history, dumps, claims)
             };
-            by_region.push(check::across_regions(&evidence));
+            by_region.push(check::all(&evidence));
             last = Some(evidence);
         }
-        // If a row vanishes from the home that another region pulls from, that region lacks it until the next scrub and audit.
-        let counts = |violation: &&Violation| must_converge || !survives_somewhere(violation, &by_region);
+        // A damaged row whose key no node knows is repaired only once a client reads it.
+        let is_damaged = |key: &Key| !must_converge && damaged.contains(key);
+        let counts = |violation: &&Violation| {
+            !(violation.key.as_ref().is_some_and(is_damaged) && survives_somewhere(violation, &by_region))
+        };
         violations.extend(by_region.iter().flatten().filter(counts).cloned());
         facts.region_violations = Some(violations);
         (last.expect("the first region survives"), facts)
@@ -113,6 +138,11 @@ impl Course<'_> {
             redis: None,
             cache: self.cache.clone(),
         }
+    }
+
+    fn remote_nodes(&self) -> BTreeSet<NodeId> {
+        let options = &self.plan.knobs;
+        (0..options.machines()).filter(|&host| options.region_of(host) != self.region).map(node_id).collect()
     }
 
     /// Returns the regions that the first one has not removed.
@@ -203,8 +233,8 @@ fn stored_values(dumps: &[Dump], includes_expiring: bool) -> BTreeMap<Key, BTree
     values
 }
 
-/// When the first region is made to run all commands.
-const COMMANDS_IN_MS: u64 = 1_000;
+/// When the Redis database gets its settings.
+const SETTINGS_MS: u64 = 1_000;
 /// Enough time for the second home of a partition to pull in place of the first.
 const PULLS_DONE_MS: u64 = 90_000;
 const PUSHED: &str = "region push confirmed";

@@ -38,6 +38,7 @@ impl Disk {
         }
         let key = eligible[self.rng.index(eligible.len())].clone();
         if silently {
+            self.vanished.insert(key.clone());
             if !self.garble_key(&key) {
                 self.rows.remove(&key);
                 self.rewrite_log();
