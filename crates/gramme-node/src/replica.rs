@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! put            assigns a dot to a write that this replica coordinates, and stores it (`sent`: what the other homes get)
+//! snapshots      what rounds have read, so that they remove nothing else
 //! announcements  publishes the keyspace notifications of such a write
 //! merge          joins a record from another node
 //! overwrite      replaces a record without decoding it, for a blind SET or a record that is based on the local one
@@ -43,6 +44,7 @@ mod reclaim;
 mod refill;
 mod seen;
 mod sent;
+mod snapshots;
 mod timers;
 mod trees;
 mod unite;
@@ -56,6 +58,7 @@ pub(crate) use merge::{Merged, receive};
 pub(crate) use put::{Decided, Minted};
 pub(crate) use reclaim::EntryOutcome;
 pub(crate) use sent::Sent;
+pub(crate) use snapshots::SnapshotGuard;
 pub(crate) use trees::Trees;
 pub(crate) use watched::{AuditState, Footprint};
 
@@ -77,6 +80,7 @@ use gramme_wire::Reason;
 use members::Members;
 use reclaim::Reclaim;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Whether a replica holds a home's data or a fallback's hints.
@@ -118,6 +122,7 @@ pub(crate) struct Replica {
     timers: RefCell<Option<Box<timers::Timers>>>,
     lru: RefCell<Option<Box<Lru>>>,
     event_queues: Rc<announcements::EventQueues>,
+    snapshots: RefCell<BTreeMap<Key, Rc<StoredRecord>>>,
     copy: RefCell<HomeCopy>,
     verification: RefCell<Verification>,
     members: RefCell<Members>,
@@ -166,6 +171,7 @@ impl Replica {
             timers: RefCell::default(),
             lru: RefCell::default(),
             event_queues: Rc::default(),
+            snapshots: RefCell::default(),
             ended: ended[&partition].clone(),
             env,
             node,

@@ -139,9 +139,11 @@ impl Replica {
             Some(id) if is_fenced || !id.may_compact => id.may_compact.then_some(counter::RUNS_KEPT),
             _ => self.runs_kept(local.record()),
         };
+        let snapshot = decided.and_then(|_| self.snapshot_for(put, local.record()));
+        let base = snapshot.as_ref().unwrap_or(&local).record();
         let write = PendingWrite {
             put,
-            stored: local.record(),
+            stored: base,
             standing,
             settings,
             retention: Retention { runs, timed },
@@ -149,7 +151,7 @@ impl Replica {
             stamp,
             now_ms,
             sibling: self.sibling(put, settings, put.op.kept_stamp().unwrap_or(stamp)),
-            saw: replaced_by(put, read_context, local.record(), settings.mode),
+            saw: replaced_by(put, read_context, base, settings.mode),
         };
         let (sibling, saw) = match write.apply() {
             Ok(applied) => applied,

@@ -14,6 +14,9 @@ impl Replica {
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
         let local = self.drop_if_void(&row, local).await.map_err(|cause| self.refusal(cause))?;
+        if self.has_snapshot(key) {
+            return Err(Reason::Locked);
+        }
         let dot = self.next_dot();
         let Some(united) = collection::merge_siblings(local.record(), dot) else { return Ok(None) };
         // An import recognises its keys by the first half of the request id, so that half is kept.

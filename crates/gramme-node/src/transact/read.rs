@@ -12,8 +12,8 @@ use crate::coordinate;
 use crate::peers::REDIAL;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::store::BatchId;
 use crate::store::rows::{self, KIND_DATA};
+use crate::store::{BatchId, StoredRecord};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
@@ -174,7 +174,7 @@ pub(super) async fn read(
     node.0.env.with_one_clock_reading(|| {
         for at in positions {
             node.touch(keys[at].0, &keys[at].1.key);
-            match read_from_memory(node, at, &keys[at], quorum_check, now_ms) {
+            match read_from_memory(node, lock, at, &keys[at], quorum_check, now_ms) {
                 Some((grant, batch)) => results.push((keys[at].1.key.clone(), Ok(finish(at, grant, batch)))),
                 None => slow.push(at),
             }
@@ -182,6 +182,9 @@ pub(super) async fn read(
     });
     let read_slowly = async |at: usize| {
         let result = read_with_quorum(node, lock, at, &keys[at], quorum_check).await;
+        if let Ok((record, _)) = &result {
+            keep_snapshot(node, lock, &keys[at].1, record, || Rc::new(StoredRecord::new(record)));
+        }
         let Wanted { key, read, .. } = &keys[at].1;
         (
             key.clone(),
@@ -197,6 +200,7 @@ pub(super) async fn read(
 /// Builds the grant of a key whose record is in memory, if the other homes have confirmed that record.
 fn read_from_memory(
     node: &Node,
+    lock: &Lock,
     position: usize,
     (partition, wanted): &(PartitionId, Wanted),
     quorum_check: &QuorumCheck,
@@ -209,7 +213,26 @@ fn read_from_memory(
     }
     let (stored, batch) = node.0.store.cached_for_read(&home.row(&wanted.key))?;
     let record = stored.record();
+    keep_snapshot(node, lock, wanted, record, || stored.clone());
     quorum_check.confirms(position, record).then(|| (grant_from_record(record, wanted.read, now_ms), batch))
+}
+
+/// Has the home remember a counter or collection that a round may change, for as long as the round holds its locks.
+fn keep_snapshot(
+    node: &Node,
+    lock: &Lock,
+    wanted: &Wanted,
+    record: &Record,
+    stored: impl FnOnce() -> Rc<StoredRecord>,
+) {
+    if lock.exclusive
+        && wanted.read != Read::Nothing
+        && record.is_crdt()
+        && let Some(home) = node.home(wanted.partition)
+        && let Some(tenure) = node.0.locks.tenures.borrow_mut().get_mut(&lock.owner)
+    {
+        tenure.snapshots.push(home.keep_snapshot(&wanted.key, stored()));
+    }
 }
 
 impl QuorumCheck {

@@ -22,8 +22,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     for get in &evidence.history.gets {
         let Some(found) = &get.found else { continue };
         // The quorums of different regions never overlap.
-        let is_remote = |(node, ..)| evidence.remote_nodes.contains(&node);
-        if found.coordinator.map_or(evidence.claims.has_regions, is_remote) {
+        if found
+            .coordinator
+            .map_or(evidence.claims.has_regions, |(node, ..)| evidence.remote_nodes.contains(&node))
+        {
             continue;
         }
         for op in writes.for_key(&get.key).iter().filter(|op| evidence.is_local(op)) {

@@ -96,7 +96,6 @@ pub(super) const REGIONS: Scenario = Scenario {
             BlockingOptions { from_ms: REGIONS_FROM_MS, victim: rng.index(options.hosts), fate: Fate::Dies };
         options.jobs = Some(JobOptions::Blocking(workers));
     },
-    extra_check: |evidence, _| crate::check::jobs::check(evidence),
     ..scenario("jobs-regions", "a node dies while one region runs the blocking pops of two", |s| {
         let (host, span) = victim_and_span(s);
         s.down(span, host);

@@ -2,6 +2,7 @@
 
 use crate::env::Mono;
 use crate::live::Live;
+use crate::replica::SnapshotGuard;
 use crate::signal::Signal;
 use gramme_core::limits::SLOW_ROUND_MS;
 use gramme_core::locks::{LockTable, Owner};
@@ -44,6 +45,8 @@ pub(crate) struct Tenure {
     pub(crate) is_doubtful: bool,
     /// Has further references while changes of the owner are at the fence. The locks do not expire meanwhile.
     pins: Rc<()>,
+    /// What the owner has read of counters and collections.
+    pub(crate) snapshots: Vec<SnapshotGuard>,
     /// Delays any ring change, so that this node is still a home of the keys when the commit arrives.
     _live: Rc<Live>,
 }
@@ -195,6 +198,7 @@ impl Tenure {
             ends_at,
             is_doubtful: false,
             pins: Rc::default(),
+            snapshots: Vec::new(),
             _live: live,
         }
     }
