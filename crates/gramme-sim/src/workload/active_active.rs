@@ -277,19 +277,30 @@ async fn send(cluster: &Cluster, host: usize, lines: &[String]) -> Result<Vec<Re
         |line: &String| Command::new(0, line.split(' ').map(|word| Bytes::from(word.to_owned())).collect());
     let commands = lines.iter().map(parse).collect();
     let run = if lines.len() == 1 { Run::pipeline(commands) } else { Run::multi(commands, Vec::new()) };
-    let called =
-        pin!(cluster.call(host, Call::new(REQUEST_MS, Request::Run(Box::new(run))), Box::new(|_, _| {})));
     let timeout = pin!(Sleep::span(cluster.world().clone(), TIMEOUT_MS * 1_000_000));
-    let result = match select(called, timeout).await {
-        Either::Left((CallResult::Answered(Response::Ran(ran)), _)) => {
-            ran.replies.iter().filter_map(failure_outcome).max().map_or(Ok(ran.replies), Err)
-        }
-        Either::Left((CallResult::Answered(Response::Failed(failure)), _)) => Err(failure.outcome),
-        Either::Left((CallResult::Unreachable, _)) => Err(Outcome::NotApplied),
-        _ => Err(Outcome::MaybeApplied),
+    let result = match select(pin!(submit(cluster, host, run)), timeout).await {
+        Either::Left((result, _)) => result,
+        Either::Right(_) => Err(Outcome::MaybeApplied),
     };
     cluster.world().note("redis", host as u64, 0, || format!("at host {host}: {lines:?}: {result:?}"));
     result
+}
+
+/// Does what the Redis door does with a run: submits it, and waits for other regions if its database requires that.
+async fn submit(cluster: &Cluster, host: usize, run: Run) -> Result<Vec<Reply>, Outcome> {
+    let call = |request| cluster.call(host, Call::new(REQUEST_MS, request), Box::new(|_, _| {}));
+    let ran = match call(Request::Run(Box::new(run))).await {
+        CallResult::Answered(Response::Ran(ran)) => *ran,
+        CallResult::Answered(Response::Failed(failure)) => return Err(failure.outcome),
+        CallResult::Unreachable => return Err(Outcome::NotApplied),
+        _ => return Err(Outcome::MaybeApplied),
+    };
+    for (key, dot) in ran.unconfirmed {
+        if !matches!(call(Request::Replicate(key, dot)).await, CallResult::Answered(Response::Replicated)) {
+            return Err(Outcome::MaybeApplied);
+        }
+    }
+    ran.replies.iter().filter_map(failure_outcome).max().map_or(Ok(ran.replies), Err)
 }
 
 fn failure_outcome(reply: &Reply) -> Option<Outcome> {
