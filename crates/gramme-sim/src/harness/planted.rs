@@ -81,6 +81,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::MendedAlone, "regions-small", 10_000),
     within(Bug::HoleClosedAlone, "regions-cut", 100),
     within(Bug::RegionRepairSkipped, "regions-lost-rows", 20),
+    within(Bug::UnreadRemoved, "regions-redis", 50),
     within(Bug::PushEchoed, "regions-cut", 20),
     within(Bug::LeftDropped, "lone-left", 200),
     within(Bug::NoFence, "late-writer", 1000),

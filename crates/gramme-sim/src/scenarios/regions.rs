@@ -5,6 +5,7 @@ use super::faults::Script;
 use super::large::ordinary_faults;
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::workload::admin::AdminCommand;
+use crate::workload::cache::Scarce;
 use crate::workload::nemesis::{self, Fault};
 use crate::workload::options::{FaultClass, Healer, RegionOptions, RunOptions};
 use crate::workload::redis::RedisOptions;
@@ -242,6 +243,11 @@ pub(super) const CACHE: Scenario = Scenario {
         // Without fallbacks, no hint can bring back a value that was evicted.
         (options.hosts, options.net.straggler_permille, options.think_ms) = (6, 0, 300);
         super::cache::add_caches(options, rng, false);
+        // If tombstones are as large as their keys, they can exhaust the memory for good (`docs/regions.md#limits`).
+        let cache = options.cache.as_mut().expect("the scenario has caches");
+        if cache.scarce == Scarce::MemoryForKeys {
+            cache.scarce = Scarce::MemoryForValues;
+        }
     },
     must_cover: &["evicted", "reclaimed", "region pulled"],
     ..scenario("regions-cache", "two regions evict from the same caches, and their link fails", |s| {
@@ -311,6 +317,8 @@ fn active_active_clients(options: &mut RunOptions, rng: &mut Rng) {
     (options.clients, options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0, 0);
     (options.length_ms, options.partitions, options.watches) = (active_active::BEGIN_MS + 5_000, 4, false);
     options.regions.iter_mut().for_each(|regions| regions.is_active_active = true);
+    // On a slow network, more pushes arrive between a round's read and its commit.
+    options.net.base_us = rng.pick(&[options.net.base_us, 10_000]);
 }
 
 /// Adds clients of counters and collections. Only the Redis clients delete whole keys, since their checker knows what parking may undo.
