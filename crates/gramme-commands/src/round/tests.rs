@@ -5,6 +5,7 @@ use gramme_core::collection::{Edits, Kind};
 use gramme_core::limits::SHARD_VISITS_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{Clock, Dot, Incarnation, RequestId, Stamp};
+use gramme_wire::transact::Refused;
 use gramme_wire::transact::{Command, Read, Run, Watched};
 use gramme_wire::{Op, Put};
 use std::pin::pin;
