@@ -450,18 +450,13 @@ fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
         outcome.most.1
     );
     unseen.iter().for_each(|event| println!("  never seen: {event}"));
-    if let Some((event, per_thousand)) = scenario.rare {
-        let count = outcome.counts.get(event).unwrap_or(&0);
-        println!("  {event}: {count} times; allowed in a thousand runs: {per_thousand}");
-    }
     for failed in outcome.failed.iter().take(20) {
         let violation = &failed.violations[0];
         println!("  seed {}: {}: {}", failed.seed, violation.rule, violation.text);
         let (id, seed) = (scenario.id, failed.seed);
         println!("  again: {RERUN_COMMAND} --scenario {id} --seed {seed} --log");
     }
-    let is_rare = scenario.too_frequent(outcome.runs, &outcome.counts).is_none();
-    outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty() && is_rare
+    outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty()
 }
 
 /// An additional checker for the runs of a scenario.

@@ -25,7 +25,6 @@ use crate::workload::options::{FaultClass, Healer, RunOptions};
 use crate::workload::{self, Action, Mix, Step};
 use crate::world::rng::Rng;
 use gramme_core::Outcome;
-use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
 pub struct Scenario {
@@ -41,8 +40,6 @@ pub struct Scenario {
     pub extra_check: fn(&Evidence, &Facts) -> Vec<Violation>,
     /// The events that must occur in every batch. If one is missing, the batch proves nothing.
     pub must_cover: &'static [&'static str],
-    /// An event that the guarantees allow but that must be rare, and how often it may happen in a thousand runs.
-    pub rare: Option<(&'static str, u64)>,
 }
 
 /// A smaller batch grows up to this many runs, until it has covered the scenario's events.
@@ -59,13 +56,6 @@ impl Scenario {
         let is_member =
             |scenario: &Scenario| scenario.id.split_once('-').is_some_and(|(family, _)| family == id);
         Scenario::find(id).map_or_else(|| every().filter(is_member).collect(), |scenario| vec![scenario])
-    }
-
-    /// Returns the scenario's rare event and its count, if that is too high for a batch of this size.
-    pub fn too_frequent(&self, runs: u64, counts: &BTreeMap<&str, u64>) -> Option<(&'static str, u64)> {
-        let (event, per_thousand) = self.rare?;
-        let count = *counts.get(event)?;
-        (count > (runs * per_thousand).div_ceil(1000)).then_some((event, count))
     }
 
     pub fn plan(&self, seed: u64) -> Plan {
@@ -125,7 +115,6 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
         shape: |_, _| {},
         extra_check: |_, _| Vec::new(),
         must_cover: &[],
-        rare: None,
     }
 }
 

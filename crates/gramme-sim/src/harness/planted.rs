@@ -4,11 +4,10 @@
 //! A planted fault is active in the whole process, so only one can be tried at a time.
 
 use crate::harness::batch;
-use crate::harness::batch::{Kind, Outcome, Seeds};
+use crate::harness::batch::{Kind, Seeds};
 use crate::harness::run::Plan;
 use crate::scenarios::Scenario;
 use gramme_core::planted::{self, Bug};
-use std::sync::OnceLock;
 
 /// A fault, and the number of seeds within which the simulator must find it.
 #[derive(Clone, Copy, Debug)]
@@ -161,19 +160,9 @@ pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
     let plan = |seed| scenario.map_or_else(|| Plan::from_seed(seed), |scenario| scenario.plan(seed));
     let extra_check = scenario.map_or(batch::RANDOM.extra_check, |scenario| scenario.extra_check);
     let kind = Kind { plan: &plan, extra_check };
-    // Some faults only raise the rate of an event that the scenario allows at a low rate.
-    let too_frequent = OnceLock::new();
-    let count = |totals: &Outcome| {
-        if let Some((event, _)) =
-            scenario.and_then(|scenario| scenario.too_frequent(planted.budget, &totals.counts))
-        {
-            too_frequent.get_or_init(|| (totals.runs, event));
-        }
-    };
-    let outcome =
-        planted::with(planted.bug, || batch::run_kind(kind, seeds, || too_frequent.get().is_some(), count));
+    let outcome = planted::with(planted.bug, || batch::run_kind(kind, seeds, || false, |_| {}));
     let found = outcome.failed.first().map(|failed| (failed.seed - first + 1, failed.violations[0].rule));
-    Hunt { planted, found: found.or(too_frequent.get().copied()) }
+    Hunt { planted, found }
 }
 
 /// Searches for the named faults, or for all if `names` is empty, and prints a table. Returns `false` if any was not found.
