@@ -208,6 +208,11 @@ fn unsettled_lifetime(aligned: &Aligned<'_>, frontier: &Frontier) -> Option<Life
     Some(lifetime)
 }
 
+/// Whether a sibling includes the write that was [applied as](Write::apply_as) this dot.
+pub fn includes(sibling: &Sibling, change_dot: Dot) -> bool {
+    counter::includes(sibling, change_dot) || collection::includes(sibling, change_dot)
+}
+
 /// Whether a record has metadata of formats 4. All nodes can then read these formats, and further writes must use them too.
 pub fn has_timed_formats(record: &Record) -> bool {
     lifetime::is_stored_in(record) || collection::has_removed_totals(record)

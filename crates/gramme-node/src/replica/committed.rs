@@ -4,7 +4,7 @@ use crate::replica::{Decided, Replica};
 use crate::store::{Standing, disk};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::limits::CLOCK_INTERVALS_MAX;
-use gramme_core::{Dot, Key, Record, counter};
+use gramme_core::{Dot, Key, Record, counter, lww};
 use gramme_wire::{Op, Put, Reason};
 
 impl Decided {
@@ -47,4 +47,11 @@ pub(super) fn overwritten_by(put: &Put, record: &Record, reason: &Reason) -> Opt
         reason => *reason == Reason::WrongType,
     };
     (has_other_type && !put.context.as_ref()?.clock.covers(last.dot)).then_some(last.dot)
+}
+
+/// Whether another primary's copy of a change has been merged since its round read the key. This node then has yet to learn that it is
+/// deposed.
+pub(super) fn has_arrived(put: &Put, decided: Decided, record: &Record) -> bool {
+    let (Some(id), Some(read)) = (decided.id, &put.context) else { return false };
+    record.siblings().iter().any(|sibling| !read.clock.covers(sibling.dot) && lww::includes(sibling, id.dot))
 }

@@ -7,7 +7,7 @@ mod apply;
 
 use crate::probe::Probe;
 use crate::replica::announcements::Announcement;
-use crate::replica::committed::overwritten_by;
+use crate::replica::committed::{has_arrived, overwritten_by};
 use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
 use crate::store::{BatchId, Standing, StoredRecord, disk};
 use apply::PendingWrite;
@@ -104,7 +104,7 @@ impl Replica {
         let now_ms = decided.map_or_else(|| self.env.time_ms(), |decided| decided.now_ms);
         let adopted = match decided {
             None => self.adopt(put, &row, &local, now_ms),
-            Some(decided) => decided.is_stored.then(|| {
+            Some(decided) => (decided.is_stored || has_arrived(put, decided, local.record())).then(|| {
                 // A later write may have replaced this one. In that case it is enough for a home to have the later write.
                 let sibling = local.record().sibling_of(put.request).or(local.record().last_written());
                 self.as_stored(put, &row, &local, sibling.map(|sibling| sibling.dot).unwrap_or_default())

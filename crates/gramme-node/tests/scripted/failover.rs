@@ -2,14 +2,15 @@
 
 use crate::rounds::{commit, exchange, find, granted_in, request_lock, round, run, wall_ms, wanted};
 use crate::world::*;
+use gramme_core::codec::encode_record;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
-use gramme_core::{NodeId, Outcome, Stamp};
+use gramme_core::{Context, NodeId, Outcome, Record, Stamp, lww};
 use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Claim, End, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter};
-use gramme_wire::{Body, PeerReply, PeerRequest, Relay, Relayed};
+use gramme_wire::{Body, Op, PeerReply, PeerRequest, Relay, Relayed};
 use std::sync::Arc;
 
 fn with_failover(harness: Harness) -> Harness {
@@ -195,4 +196,33 @@ fn an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal() {
         &exchange(&harness, witness, Transact::Voted { poll, vote: Vote::Abort, memory_ms: 60_000 }),
         has_ended
     ));
+}
+
+#[test]
+fn an_increment_counts_once_if_another_primarys_copy_overtakes_its_commit() {
+    let harness = with_failover(Harness::at_home());
+    let (successor, stamp) = (harness.list[1], Stamp::from_ms(wall_ms(&harness)));
+    let owner = Owner { executor: Address { node: successor, shard: 0 }, ..round(&harness) };
+    let sent = request_lock(&harness, owner, wanted(Read::Value, Latest::Nothing), Stamp(0));
+    let id = granted_in(&sent).unwrap().grants.remove(0).1.unwrap().id;
+
+    let (stored, sibling) = (&Record::new(), foreign(7, 1, "").siblings()[0].clone());
+    let write = lww::Write {
+        stored,
+        retention: Default::default(),
+        now_ms: stamp.ms(),
+        stamp,
+        sibling,
+        saw: Context::blind(),
+    };
+    let increment = lww::Operation::Add { by: 1, name: None, expiry: 0, sets_ttl: false };
+    let (copy, _) = write.apply_as(increment, Some(id.unwrap().dot)).unwrap();
+    harness.receive(successor, 1, 500_000, merge("k", encode_record(&Record::with_only(copy))));
+
+    let Transact::Commit(mut commit) = commit(&harness, harness.list[0], stamp) else { unreachable!() };
+    let change = Arc::make_mut(&mut commit.changes[0]);
+    (commit.owner, change.id, change.put.op, change.put.context) =
+        (owner, id, Op::add(1), Some(Context::blind()));
+    let sent = exchange(&harness, successor, Transact::Commit(commit));
+    assert_eq!(values_of(&record_in(sent.iter().find(|one| kind_of(&one.body) == "merge").unwrap())), ["1"]);
 }

@@ -1,7 +1,7 @@
 //! Compares a key's record with the state on which a round has built its change.
 
-use gramme_core::collection::{self, EditOp, Kind};
-use gramme_core::{Clock, Dot, Record, RequestId, Sibling, Stamp, counter};
+use gramme_core::collection::{EditOp, Kind};
+use gramme_core::{Clock, Dot, Record, RequestId, Sibling, Stamp, lww};
 use gramme_wire::Op;
 use gramme_wire::transact::Change;
 
@@ -48,7 +48,7 @@ pub(super) fn compare(
     let is_overwritten = record.spent().iter().any(|spent| spent.request == put.request)
         || put.request.is_blind_set() && record.last_written().is_some_and(hides_change)
         || record.siblings().iter().any(|sibling| {
-            sibling.request != put.request && change.id.is_some_and(|id| includes(sibling, id.dot))
+            sibling.request != put.request && change.id.is_some_and(|id| lww::includes(sibling, id.dot))
         });
     let is_unseen = |sibling: &Sibling| sibling.request != put.request && !seen.covers(sibling.dot);
     let mut last_read = read.intervals().iter().map(|interval| Dot::new(interval.incarnation, interval.hi));
@@ -58,10 +58,6 @@ pub(super) fn compare(
         is_outdated: !is_overwritten && record.siblings().iter().any(is_unseen),
         seen,
     }
-}
-
-fn includes(sibling: &Sibling, change: Dot) -> bool {
-    counter::includes(sibling, change) || collection::includes(sibling, change)
 }
 
 /// Whether an operation undoes no write that its round has missed, so that it can still be applied after such a write.
