@@ -117,6 +117,7 @@ impl Transact {
             Transact::Granted(granted) => {
                 granted.grants.iter().flat_map(|(_, grant)| grant).any(|grant| grant.id.is_some())
             }
+            Transact::Lock(lock) => !lock.returned_doors.is_empty(),
             Transact::Commit(commit) => commit.changes.iter().any(|change| change.id.is_some()),
             Transact::Deposed { .. }
             | Transact::Resigned { .. }
@@ -154,6 +155,8 @@ pub struct Lock {
     /// The limit on the total size of the values.
     pub bytes_max: u64,
     pub keys: Vec<Wanted>,
+    /// The round's doors that the executor has only just regained. The primary may still count them as lost.
+    pub returned_doors: Vec<NodeId>,
 }
 
 /// Whether the receiver should take over as primary even though it can reach an earlier home.

@@ -23,8 +23,8 @@ pub(crate) struct Reach {
     busy_until: Mono,
     /// Until when the network counts as lossy, because a link has stalled and recovered.
     lossy_until: Mono,
-    /// Until when some node may still be catching up after its return.
-    catching_up_until: Mono,
+    /// When each peer last became reachable.
+    returned_at: BTreeMap<NodeId, Mono>,
     /// The end of the grace period after startup, in which peers may still be connecting.
     grace_until: Mono,
 }
@@ -116,13 +116,18 @@ impl Reach {
         self.settles_at.remove(&peer);
     }
 
-    pub(crate) fn note_return(&mut self, now: Mono) {
-        self.catching_up_until = now + CATCH_UP;
+    pub(crate) fn note_return(&mut self, peer: NodeId, now: Mono) {
+        self.returned_at.insert(peer, now);
+    }
+
+    /// Whether a peer has returned so recently that other nodes may not have noticed.
+    pub(crate) fn has_just_returned(&self, peer: NodeId, now: Mono) -> bool {
+        self.returned_at.get(&peer).is_some_and(|&at| now.since(at) < DISCOVERY)
     }
 
     /// Whether this node or a peer has returned so recently that it may still lack writes.
     pub(crate) fn has_recent_return(&self, now: Mono) -> bool {
-        now < self.catching_up_until
+        self.returned_at.values().any(|&at| now.since(at) < CATCH_UP)
     }
 
     /// Records that a peer's process has exited. Returns `false` if that was already known.
@@ -166,6 +171,7 @@ const SEARCH_AFTER: Duration = Duration::from_millis(SILENCE_MS / 3);
 const HEARSAY: Duration = Duration::from_millis(SILENCE_MS / 3 - 20);
 /// On a lossy network, all links of a node can wait for TCP's retransmission timers at once. This allows for three timeouts in a row.
 const LOSSY_SILENCE: Duration = Duration::from_millis(1500);
+const DISCOVERY: Duration = Duration::from_secs(3);
 const CATCH_UP: Duration = Duration::from_secs(600);
 const LOSSY_FOR: Duration = Duration::from_secs(10);
 

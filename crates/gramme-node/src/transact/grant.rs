@@ -8,7 +8,7 @@ use crate::coordinate::within;
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::shard::state::Tenure;
-use gramme_core::limits::{BLOCKED_MS, COMMIT_WAIT_MS, GRANTED_BYTES};
+use gramme_core::limits::{BLOCKED_MS, COMMIT_WAIT_MS, GRANTED_BYTES, SILENCE_MS};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Content, Key, NodeId, PartitionId};
 use gramme_wire::transact::{Granted, Lock, Transact, Wanted};
@@ -22,6 +22,9 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
     for (shard, others) in split_by_shard(node, &mut keys, |(partition, _)| *partition) {
         let keys = others.into_iter().map(|(_, wanted)| wanted).collect();
         send_local(node, shard, executor, Transact::Lock(Lock { keys, ..lock.clone() }), deadline);
+    }
+    if !lock.returned_doors.is_empty() {
+        await_doors(node, &lock).await;
     }
     loop {
         if !become_primary(node, &lock, &mut keys, deadline).await
@@ -40,6 +43,19 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
                 .filter(|_| holds_locks)
                 .for_each(|granted| _ = send(node, executor, Transact::Granted(granted)));
         }
+    }
+}
+
+/// Waits briefly until this node reaches the round's doors too. They may come from the other side of a network partition, and their return
+/// starts a term that includes that side's writes.
+async fn await_doors(node: &Node, lock: &Lock) {
+    let (env, end) = (&node.0.env, node.0.env.now() + Duration::from_millis(SILENCE_MS));
+    while let Some(&door) = lock.returned_doors.iter().find(|&&door| !node.reaches(door))
+        && env.now() < end
+    {
+        node.ping_own_shard(door);
+        node.search_through(lock.owner.executor.node, door, false);
+        env.sleep_until(env.now() + TICK).await;
     }
 }
 

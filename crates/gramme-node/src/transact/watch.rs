@@ -181,7 +181,7 @@ pub(crate) fn stopped(node: &Node, peer: NodeId) {
 
 pub(crate) fn connected(node: &Node, peer: NodeId) {
     node.0.reach.borrow_mut().connected(peer);
-    node.0.reach.borrow_mut().note_return(node.0.env.now());
+    node.0.reach.borrow_mut().note_return(peer, node.0.env.now());
     takeover::resign_on_return(node, peer);
 }
 
@@ -196,7 +196,7 @@ pub(crate) fn requested(node: &Node, peer: NodeId) {
 pub(crate) fn replied(node: &Node, peer: NodeId) {
     let has_returned = node.0.reach.borrow_mut().replied(peer);
     if has_returned {
-        node.0.reach.borrow_mut().note_return(node.0.env.now());
+        node.0.reach.borrow_mut().note_return(peer, node.0.env.now());
         takeover::resign_on_return(node, peer);
     }
 }

@@ -71,6 +71,7 @@ pub(crate) fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, c
         r: None,
         w: None,
         bytes_max: 1 << 20,
+        returned_doors: Vec::new(),
         keys,
     };
     let request = PeerRequest::Transact { shard: 0, message: Box::new(Transact::Lock(lock)) };

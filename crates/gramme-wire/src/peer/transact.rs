@@ -24,7 +24,6 @@ structs! {
     Watched { key, has_value, tag }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
-    Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys }
     Wanted { partition, key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
     ChangeId { dot, base, may_compact }
@@ -114,6 +113,28 @@ fn write_id(w: &mut FrameWriter<'_>, id: Option<ChangeId>) {
 fn read_id(r: &mut Source<'_>) -> Result<Option<ChangeId>, WireError> {
     let id = r.r.skip_if(CHANGE_ID).then(|| ChangeId::read(r)).transpose()?;
     if id.is_some_and(|id| id.dot.n == 0) { Err(WireError::Malformed) } else { Ok(id) }
+}
+
+/// The byte that introduces [`Lock::returned_doors`], which is omitted if it is empty. It precedes a flag.
+const RETURNED_DOORS: u8 = 128;
+
+impl Field for Lock {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.owner.write(w);
+        if !self.returned_doors.is_empty() {
+            w.u8(RETURNED_DOORS);
+            self.returned_doors.write(w);
+        }
+        ((self.exclusive, self.is_slow, self.insist), (self.r, self.w, self.bytes_max)).write(w);
+        self.keys.write(w);
+    }
+
+    fn read(source: &mut Source<'_>) -> Result<Lock, WireError> {
+        let owner = Field::read(source)?;
+        let returned_doors = if source.r.skip_if(RETURNED_DOORS) { Field::read(source)? } else { Vec::new() };
+        let ((exclusive, is_slow, insist), (r, w, bytes_max), keys) = Field::read(source)?;
+        Ok(Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys, returned_doors })
+    }
 }
 
 impl Field for Grant {

@@ -140,6 +140,7 @@ impl Round {
                 w: run.w,
                 bytes_max,
                 keys,
+                returned_doors: self.returned_doors(to.node, now),
             };
             if !send_to_partition(&node, to.node, partition, Transact::Lock(lock), deadline) {
                 // The next tick sends them elsewhere.
@@ -150,6 +151,19 @@ impl Round {
                 }
             }
         }
+    }
+
+    /// Returns the doors that a primary may still count as lost, although this node has regained them.
+    fn returned_doors(&self, primary: NodeId, now: Mono) -> Vec<NodeId> {
+        let (node, reach) = (&self.node, self.node.0.reach.borrow());
+        let doors = self.jobs.iter().map(|job| job.door.node);
+        let is_new = |&door: &NodeId| {
+            reach.has_just_returned(door, now) && node.reaches(door) && node.has_failover(primary)
+        };
+        let mut returned: Vec<NodeId> = doors.filter(is_new).collect();
+        returned.sort_unstable();
+        returned.dedup();
+        returned
     }
 
     fn handle_moved(&mut self, from: NodeId, keys: &[Key], to: Option<NodeId>) {

@@ -190,6 +190,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         w: None,
         bytes_max: 1000,
         keys,
+        returned_doors: Vec::new(),
     };
     let (r, w) = (Some(Level::Quorum), Some(Level::All));
     let exclusive = Lock { exclusive: true, insist: Insist::IfFit, r, w, ..shared.clone() };

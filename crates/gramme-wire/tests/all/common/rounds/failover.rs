@@ -43,6 +43,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
             PeerRequest::Relay(Box::new(Relay { from: NodeId(1), shard: 2, to: NodeId(3), content })).into(),
         )
     };
+    let Transact::Lock(lock) = about_locks().remove(0).1 else { unreachable!() };
     let all = [
         ("relay_message", relay(Relayed::Message(with_head(PeerRequest::Ping.into())))),
         ("relay_probe", relay(Relayed::Probe { is_suspicious: true })),
@@ -63,6 +64,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         ("voted", message(Transact::Voted { poll: 9, vote: Vote::Abort, memory_ms: 5000 })),
         ("granted_with_id", message(Transact::Granted(granted))),
         ("commit_with_id", message(Transact::Commit(commit))),
+        ("lock_with_doors", message(Transact::Lock(Lock { returned_doors: vec![NodeId(4)], ..lock }))),
     ];
     all.map(|(name, message)| (name.to_owned(), message)).into()
 }
