@@ -6,7 +6,7 @@ use crate::Change;
 use gramme_core::Sibling;
 use gramme_core::collection::groups::Group;
 use gramme_core::collection::{Elements, Kind, elements_of, entries};
-use gramme_core::limits::ELEMENT_MEMORY_BYTES;
+use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, ELEMENT_MEMORY_BYTES};
 use gramme_core::record::Content;
 use gramme_wire::Reason;
 use gramme_wire::transact::{Refused, Shortage};
@@ -29,8 +29,11 @@ impl StoreLimits {
     /// Returns how many more pending entries fit into a stream, if their group's and consumer's names take `name_bytes`.
     pub(super) fn pending_entries_max(&self, stream: &Elements, name_bytes: usize) -> usize {
         let room = self.room_for_groups(stream, self.collection_bytes_max / PENDING_SHARE).unwrap_or(0);
+        // A small collection has no cap.
+        let while_small =
+            COLLECTION_ROW_BYTES_MAX.saturating_sub(stream.bytes()) / (PENDING_BYTES + name_bytes as u64);
         // The consumer may be new too.
-        (room / (GROUP_ELEMENT_BYTES + name_bytes as u64)).saturating_sub(1) as usize
+        (room / (GROUP_ELEMENT_BYTES + name_bytes as u64)).max(while_small).saturating_sub(1) as usize
     }
 
     /// Returns the memory that a stream's groups may still take, or `None` if they take too much. They may exceed the cap by `reserve`,
@@ -154,7 +157,8 @@ pub fn collection_too_large(bytes_max: u64) -> String {
 }
 
 /// An upper bound on the memory of a consumer or a pending entry, without the names of its group and consumer.
-const GROUP_ELEMENT_BYTES: u64 = ELEMENT_MEMORY_BYTES as u64 + 96;
+const GROUP_ELEMENT_BYTES: u64 = ELEMENT_MEMORY_BYTES as u64 + PENDING_BYTES;
+const PENDING_BYTES: u64 = 96;
 /// A stream may exceed its cap by a fifth for pending entries, and by a quarter for all elements of its groups.
 const PENDING_SHARE: u64 = 5;
 const GROUPS_SHARE: u64 = 4;
