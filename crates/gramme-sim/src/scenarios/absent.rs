@@ -47,6 +47,7 @@ pub(super) const DOWN: Scenario = Scenario {
 pub(super) const STALE: Scenario = Scenario {
     set: |options, rng| {
         sparse(options, rng);
+        options.length_ms = 9_000;
         (options.n, options.partitions, options.keys, options.mix) = (1, 16, 16, Mix::Blind);
         (options.buffered, options.conditions, options.clients, options.think_ms) = (false, false, 8, 20);
         (options.disk.sync_us, options.hot_percent, options.cache_bytes) = (2_000, 0, 1 << 20);
@@ -61,7 +62,7 @@ pub(super) const STALE: Scenario = Scenario {
     },
     must_cover: &["ring committed", "old layout retired", "read fenced"],
     ..scenario("absent-stale", "a skipped member serves reads before it has stored the new layout", |s| {
-        let (bystander, back) = (bystanders(&s.options)[0], s.rng.between(2_600, 4_000));
+        let (bystander, back) = (bystanders(&s.options)[0], s.rng.between(4_000, 7_000));
         s.cut_off(BEGIN_MS..back, &[bystander], false);
         s.at(2_400, Fault::SlowDisk { host: OLD, factor: 50 });
         s.change(2_500, 1 + bystander % (HOSTS - 1), &[REPLACE]);
