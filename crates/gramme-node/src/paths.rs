@@ -119,6 +119,12 @@ impl Path {
         }
     }
 
+    /// Records the reply to a request from `asked_at`. Earlier messages have arrived too, and dropping them early keeps their buffers in
+    /// the CPU's cache.
+    pub(crate) fn acknowledged(&mut self, asked_at: Mono) {
+        self.retained.drop_before(asked_at);
+    }
+
     /// Switches to a relay, or with `None` to the direct link. Returns the messages to retransmit.
     pub(crate) fn switch(&mut self, relay: Option<NodeId>, now: Mono) -> Vec<Message> {
         let has_failed = self.is_searching || relay.is_some();
@@ -163,6 +169,6 @@ pub(crate) fn envelope(partition: PartitionId, relay: Relay, now: Mono) -> Messa
 }
 
 const RETENTION: Duration = Duration::from_secs(2);
-/// A reply vouches only for the messages that were sent at least this long before it arrived.
+/// A reply whose request is unknown vouches only for the messages that were sent at least this long before it arrived.
 const REPLY_LAG: Duration = Duration::from_millis(50);
 const HOLD_DOWN: Duration = Duration::from_millis(250);

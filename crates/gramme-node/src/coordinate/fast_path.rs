@@ -195,6 +195,7 @@ pub(crate) fn on_reply(
         };
         let mut detector = node.0.detector.borrow_mut();
         detector.replied(from, kind, now, now.since(open.began));
+        node.0.env.paths().to(from).acknowledged(open.began);
         if is_peer_failure(&reply) {
             detector.failed(from);
         }

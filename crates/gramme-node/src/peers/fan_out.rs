@@ -203,6 +203,7 @@ impl Routes {
         };
         // Ignores a duplicate reply.
         let Some((asked_at, kind)) = asked_at else { return };
+        self.env.paths().to(from).acknowledged(asked_at);
         {
             let mut detector = self.detector.borrow_mut();
             detector.replied(from, kind, now, now.since(asked_at));
