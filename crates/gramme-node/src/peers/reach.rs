@@ -25,6 +25,8 @@ pub(crate) struct Reach {
     lossy_until: Mono,
     /// When each peer last became reachable.
     returned_at: BTreeMap<NodeId, Mono>,
+    /// When each peer was last lost.
+    lost_at: BTreeMap<NodeId, Mono>,
     /// The end of the grace period after startup, in which peers may still be connecting.
     grace_until: Mono,
 }
@@ -102,11 +104,13 @@ impl Reach {
     pub(crate) fn went_silent(&mut self, peer: NodeId, now: Mono) {
         self.probed.remove(&peer);
         self.silent.insert(peer);
+        self.lost_at.insert(peer, now);
         self.settles_at.insert(peer, now + RESEND);
     }
 
     pub(crate) fn disconnected(&mut self, peer: NodeId, now: Mono) {
         self.replied(peer);
+        self.lost_at.insert(peer, now);
         self.settles_at.insert(peer, now + REDIAL + RESEND);
     }
 
@@ -147,6 +151,11 @@ impl Reach {
     /// Whether there has been enough time to resend what a lost peer left unfinished, or for a new peer to connect.
     pub(crate) fn has_settled(&self, peer: NodeId, now: Mono) -> bool {
         now >= *self.settles_at.get(&peer).unwrap_or(&self.grace_until)
+    }
+
+    /// Whether a peer was lost so recently that its changes may still be on their way to the next primaries, even if it is back.
+    pub(crate) fn was_just_lost(&self, peer: NodeId, now: Mono) -> bool {
+        self.lost_at.get(&peer).is_some_and(|&at| now.since(at) < REDIAL + 2 * RESEND)
     }
 
     /// Suspends the counting of silence until `until`, because a large command is keeping nodes busy.

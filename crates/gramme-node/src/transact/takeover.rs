@@ -193,6 +193,10 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
         );
     }
     let (locks, was_left_out) = (&node.0.locks, recover.lost.contains(&node.id()));
+    // New rounds at the candidate must not overtake the changes that it has left unfinished.
+    if !was_left_out && node.0.reach.borrow().was_just_lost(from.node, node.0.env.now()) {
+        return;
+    }
     let (mut replies, mut owners) = (Vec::new(), BTreeSet::<Owner>::new());
     let agrees_on_lost =
         !recover.waits_for_lost || recover.lost.iter().filter(|&&lost| !has_lost(node, lost)).count() == 0;

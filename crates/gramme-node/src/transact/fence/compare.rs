@@ -65,8 +65,13 @@ pub(super) fn commutes(op: &Op) -> bool {
     match op {
         Op::Add { sets_ttl, .. } => !sets_ttl,
         Op::Edit { edits, sets_ttl: false } if !edits.clears => {
-            // The names of a list's items are unique.
-            edits.kind == Kind::List || edits.list.iter().all(|edit| matches!(edit.to, EditOp::Sum(_)))
+            edits.list.iter().all(|edit| match edit.to {
+                // The names of a list's items are unique.
+                _ if edits.kind == Kind::List => true,
+                EditOp::Sum(_) => true,
+                EditOp::Value(_) => edits.kind == Kind::Set,
+                EditOp::Remove => false,
+            })
         }
         _ => false,
     }
