@@ -62,7 +62,7 @@ impl<'n> Refusals<'n> {
             ));
         }
         // A fallback accepts no increments, because its counter may be behind the homes'.
-        node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable))
+        node.home(partition).is_none().then(|| (Refused::Additions, why_no_home(node, partition)))
     }
 
     fn check_writeable(
@@ -97,6 +97,15 @@ pub(super) fn clock_refusal(record: &Record) -> Option<Box<(Refused, Reason)>> {
         let message = format!("the key's clock has reached its limit of {CLOCK_INTERVALS_MAX} intervals");
         Box::new((Refused::All, Reason::Invalid(message)))
     })
+}
+
+/// Returns why a fallback is a partition's primary: a reachable home is full, or else none is available.
+fn why_no_home(node: &Node, partition: PartitionId) -> Reason {
+    let (capacities, now) = (node.0.capacities.borrow(), node.0.env.now());
+    let mut reachable = node.co_homes(partition).into_iter().filter(|&home| node.reaches(home));
+    reachable
+        .find_map(|home| shortage_reason(capacities.get(home, now)?.shortage))
+        .unwrap_or(Reason::Unavailable)
 }
 
 /// Returns the limits that an executor applies to a key, whose lock `primary` has granted.
