@@ -241,7 +241,9 @@ fn needs_primary(request: &PeerRequest) -> bool {
 /// Whether a duplicate of this request must be ignored.
 fn needs_dedup(request: &PeerRequest) -> bool {
     match request {
-        PeerRequest::Transact { message, .. } => matches!(**message, Transact::Commit(_)),
+        PeerRequest::Transact { message, .. } => {
+            matches!(**message, Transact::Commit(_) | Transact::Run { .. })
+        }
         _ => matches!(request, PeerRequest::Forward { .. } | PeerRequest::Set { .. }),
     }
 }

@@ -70,6 +70,7 @@ pub(super) async fn submit_here(
         arrival,
         claim: None,
         accepted: None,
+        failed_tickets: Vec::new(),
         guard,
         update: None,
         waker: None,
@@ -238,7 +239,10 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
     let Some(submitted) = runs.get_mut(&id) else { return false };
     let has_ended =
         matches!(submitted.update, Some(RunUpdate::Ran(_) | RunUpdate::Lost | RunUpdate::TimedOut));
-    if has_ended || submitted.claim.is_some_and(|claim| claim != (executor, ticket)) {
+    if has_ended
+        || submitted.failed_tickets.contains(&(executor, ticket))
+        || submitted.claim.is_some_and(|claim| claim != (executor, ticket))
+    {
         return false;
     }
     if is_stale && submitted.claim.is_none() {
@@ -254,6 +258,7 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
 pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
     let mut runs = node.0.rounds.submitted.borrow_mut();
     let Some(submitted) = runs.get_mut(&id) else { return };
+    submitted.failed_tickets.extend(result.is_err().then_some((from, ticket)));
     if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {
         return;
     }

@@ -32,6 +32,10 @@ pub(super) fn enqueue(
     let name = (queue, run.r.map(Level::to_byte), run.w.map(Level::to_byte));
     let program = Program::parse(run, &mut node.0.rounds.scripts.borrow_mut());
     let Some(program) = program else { return reply(Ok(Ran::new(Vec::new(), End::NeedsScripts))) };
+    // A door resends a run that waits long. It would deny the second copy's claim, and so abort the whole proposal.
+    if door.node != node.id() && !node.0.rounds.remote_jobs.borrow_mut().insert((door, id)) {
+        return;
+    }
     node.enter();
     let job = Job { door, id, ticket, program, deadline, claim: ClaimState::None, taken: None };
     let mut queues = node.0.rounds.queues.borrow_mut();
@@ -79,6 +83,7 @@ pub(super) fn leave(node: &Node, name: QueueName) {
 /// Ends a job, and sends its result to the door.
 pub(super) fn finish_job(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
     let Job { door, id, ticket, claim, .. } = job;
+    node.0.rounds.remote_jobs.borrow_mut().remove(&(door, id));
     let outcome = match &result {
         Ok(_) if claim != ClaimState::None => Outcome::MaybeApplied,
         Ok(_) => Outcome::NotApplied,

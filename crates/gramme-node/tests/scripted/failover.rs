@@ -10,7 +10,7 @@ use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Claim, End, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter};
-use gramme_wire::{Body, Op, PeerReply, PeerRequest, Relay, Relayed};
+use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Reason, Relay, Relayed};
 use std::sync::Arc;
 
 fn with_failover(harness: Harness) -> Harness {
@@ -225,4 +225,60 @@ fn an_increment_counts_once_if_another_primarys_copy_overtakes_its_commit() {
         (owner, id, Op::add(1), Some(Context::blind()));
     let sent = exchange(&harness, successor, Transact::Commit(commit));
     assert_eq!(values_of(&record_in(sent.iter().find(|one| kind_of(&one.body) == "merge").unwrap())), ["1"]);
+}
+
+#[test]
+fn the_refusal_of_one_ticket_frees_no_other_claim_and_bars_its_own() {
+    let harness = with_failover(Harness::at_fallback());
+    let _reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
+    let (executor, id) =
+        find(
+            &harness.take_sent(),
+            |message| if let Transact::Run { id, .. } = message { Some(id) } else { None },
+        )
+        .unwrap();
+    let refuse = |ticket| {
+        let result = Err(Box::new(Failure::not_applied(Reason::Locked)));
+        exchange(&harness, executor, Transact::Ran { id, ticket, result })
+    };
+    let is_granted = |ticket| {
+        let sent = exchange(
+            &harness,
+            executor,
+            Transact::Claim { round: 1, claims: vec![Claim { id, ticket, taken: None }] },
+        );
+        has_sent(&sent, |message| *message == Transact::Claimed { round: 1, tickets: vec![(ticket, true)] })
+    };
+    refuse(1);
+    assert!(!is_granted(1) && is_granted(2));
+    refuse(3);
+    assert!(!is_granted(4));
+}
+
+#[test]
+fn a_run_that_is_resent_while_it_waits_runs_once() {
+    let harness = with_failover(Harness::at_home());
+    let (door, request) =
+        (harness.list[3], Transact::Run { id: 1, queue: None, run: Arc::new(run(&["SET", "k", "v"])) });
+    for correlation in [1, 2] {
+        harness.receive(
+            door,
+            correlation,
+            5_000_000,
+            PeerRequest::Transact { shard: 0, message: Box::new(request.clone()) },
+        );
+    }
+    harness.pass_ms(1);
+    let mut sent = crate::rounds::accept_term(&harness, Stamp(0));
+    harness.pass_ms(1);
+    sent.extend(harness.take_sent());
+    let consent = |message| match message {
+        Transact::Propose { proposal, runs } => Some(Transact::Claimed {
+            round: proposal.commit.owner.round,
+            tickets: vec![(runs[0].0.ticket, true)],
+        }),
+        _ => None,
+    };
+    let sent = exchange(&harness, door, find(&sent, consent).unwrap().1);
+    assert!(sent.iter().any(|one| kind_of(&one.body) == "merge") && find(&sent, consent).is_none());
 }

@@ -78,6 +78,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
         Bug::WithdrawnAlone,
         "failover::an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal",
     ),
+    (Bug::RefusalOfAnother, "failover::the_refusal_of_one_ticket_frees_no_other_claim_and_bars_its_own"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
     (

@@ -29,6 +29,8 @@ pub(crate) struct Rounds {
     pub(crate) submitted: RefCell<BTreeMap<u64, Submitted>>,
     /// The jobs that wait for a round. A queue exists while one of its rounds has yet to commit.
     pub(crate) queues: RefCell<BTreeMap<QueueName, VecDeque<Job>>>,
+    /// The door and run id of each remote job that has not ended.
+    pub(crate) remote_jobs: RefCell<BTreeSet<(Address, u64)>>,
     /// The rounds that have not ended, by number.
     pub(crate) mailboxes: RefCell<BTreeMap<u64, Rc<Mailbox>>>,
     /// Possibly unfinished commits of other nodes, by executor and round, with their arrival times.
@@ -81,6 +83,8 @@ pub(crate) struct Submitted {
     /// The executor that holds the claim, and the ticket that it assigned to the run.
     pub(crate) claim: Option<(Address, u64)>,
     pub(crate) accepted: Option<Accepted>,
+    /// The tickets that their executors have given up. Such a ticket's request for the claim may still arrive.
+    pub(crate) failed_tickets: Vec<(Address, u64)>,
     pub(crate) guard: Option<Guard>,
     pub(crate) update: Option<RunUpdate>,
     pub(crate) waker: Option<Waker>,
@@ -154,6 +158,7 @@ impl Rounds {
             queues,
             mailboxes,
             kept,
+            remote_jobs: RefCell::default(),
             fences: Rc::default(),
             votes: RefCell::new(Votes::new(now)),
             finishing: RefCell::default(),
