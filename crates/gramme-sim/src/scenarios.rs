@@ -124,7 +124,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 99] = [
+pub const ALL: [Scenario; 100] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -452,6 +452,7 @@ pub const ALL: [Scenario; 99] = [
     redis::everyday::STALLS_MANY,
     redis::everyday::DISK,
     redis::everyday::DEATH,
+    redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,
     cache::HEALTHY,

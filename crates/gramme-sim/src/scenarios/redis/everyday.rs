@@ -122,6 +122,20 @@ pub(crate) const DEATH: Scenario = Scenario {
     })
 };
 
+/// The node still gets commits, so it stores changes that the next primary stores too.
+pub(crate) const MUTE: Scenario = Scenario {
+    set: |options, rng| {
+        (KILL.set)(options, rng);
+        redis(options).set_mixes(&[Mix::Counter, rng.pick(&[Mix::Transfers, Mix::Queue])]);
+        avoid_hosts(options, rng, 1);
+    },
+    must_cover: &["change sent again", "proposal finished", "deposed"],
+    ..scenario("redis-mute", "one node can only receive, in the middle of Redis transactions", |s| {
+        let (host, at) = (redis(&mut s.options).avoided_hosts[0], within_burst(s));
+        s.cut(at..at + 1_000, |from, _| from == host);
+    })
+};
+
 pub(crate) const PAUSE: Scenario = Scenario {
     set: |options, rng| {
         let (hosts, pause_ms) = (rng.pick(&[3, 3, 5]), rng.pick(&[300, 300, 400, 500, 1_000, 2_000, 9_900]));
