@@ -103,14 +103,21 @@ fn sources(directory: &Path) -> String {
 fn each_guarantee_names_a_test_that_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let page = std::fs::read_to_string(root.join("docs/guarantees.md")).unwrap();
+    let scenarios: String =
+        sources(&root.join("crates/gramme-sim/src/scenarios")).split_whitespace().collect();
     let sources = sources(&root.join("crates"));
     let rows = page.lines().skip_while(|line| !line.starts_with("## "));
-    let rows = rows.filter(|line| line.starts_with("| ") && !line.ends_with("| test |"));
+    let is_header = |line: &str| line.ends_with("| test |") || line.ends_with("| scenario |");
+    let rows = rows.filter(|line| line.starts_with("| ") && !is_header(line));
     let mut count = 0;
     for row in rows {
         let tests = row.trim_end_matches(" |").rsplit(" | ").next().unwrap();
         for test in tests.split(", ").map(|name| name.trim_matches('`')) {
-            assert!(sources.contains(&format!("#[test]\nfn {test}() {{")), "there is no test {test}: {row}");
+            let is_test = sources.contains(&format!("#[test]\nfn {test}() {{"));
+            assert!(
+                is_test || scenarios.contains(&format!("scenario(\"{test}\",")),
+                "there is no test {test}: {row}"
+            );
             count += 1;
         }
     }
