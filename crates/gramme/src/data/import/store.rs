@@ -179,7 +179,8 @@ impl Backoff {
     /// Waits before the next attempt. Returns false if no attempts are left.
     pub(super) async fn pause(&mut self) -> bool {
         let Some(pause) = self.0.next() else { return false };
-        sleep(*pause).await;
+        // Without jitter, rows that timed out together would overload a slow cluster again with every retry.
+        sleep(pause.mul_f64(1.0 + fastrand::f64())).await;
         true
     }
 }
@@ -187,6 +188,6 @@ impl Backoff {
 /// A collection counts as this multiple of its size against the in-flight limit. A collection of 1 MiB keeps nodes so busy that concurrent
 /// rows would time out, so it is stored alone.
 const COLLECTION_WEIGHT: usize = 64;
-/// The delay before each retry.
+/// The shortest delay before each retry.
 const RETRY_DELAYS: [Duration; 4] =
     [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
