@@ -31,8 +31,7 @@ pub enum Access {
 pub enum ReadMode {
     /// Nothing: the command writes regardless of the current values.
     Nothing,
-    /// Only whether the keys exist. Without locks, the command first runs as if they did not, which saves a read.
-    AssumeAbsent,
+    /// Only whether the keys exist.
     Presence,
     Values,
     /// Whichever keys the command asks for while it runs, including undeclared ones. Scripts work this way.

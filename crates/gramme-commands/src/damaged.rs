@@ -27,7 +27,7 @@ fn is_valid(args: &[Bytes]) -> bool {
     for mut values in [TestSource::new(), numbers] {
         let mut draft = draft(&mut values, NOW_MS);
         draft.run(&command, 0);
-        for change in draft.into_changes().unwrap_or_default().into_values() {
+        for change in draft.into_changes().into_values() {
             let expires = change.sibling.expires_ms();
             assert!(expires.is_none_or(|at| at < u64::MAX / 2), "a time that fits everywhere");
         }

@@ -14,29 +14,22 @@ use crate::{KeyCommand, ReadMode, script};
 use budget::Pending;
 pub use budget::{Budget, Exceeded};
 use bytes::Bytes;
-pub use change::{Change, Expires, Precondition, Sum, new_sibling};
+pub use change::{Change, Expires, Replaces, Sum, new_sibling};
 use gramme_core::Key;
 use gramme_core::collection::Elements;
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::record::Sibling;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
-pub(crate) use members::ReadSet;
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use undo::Checkpoint;
 
 /// Where a draft loads values from. It loads each key once.
 pub trait Source {
-    /// Returns a key's value, or `Some(None)` if it has none. `None` means that the key has not been read yet. The commands then still run
-    /// to the end, but must rerun once the key has been read.
+    /// Returns a key's value, or `Some(None)` if it has none. `None` means that the key cannot be read.
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>>;
-
-    /// Whether a key for which `load` returned `None` will be read later. If not, it is unreadable, and a script aborts immediately.
-    fn reads_later(&self) -> bool {
-        true
-    }
 
     /// Returns how many more pending entries fit into the memory of a stream, if their group's and consumer's names take `name_bytes`.
     fn pending_entries_max(&self, _key: &Key, _stream: &Elements, _name_bytes: usize) -> usize {
@@ -65,8 +58,6 @@ pub struct Draft<'s> {
     source: &'s mut dyn Source,
     /// The keys' values before the commands.
     loaded: BTreeMap<Key, Option<Sibling>>,
-    /// The keys that the source has not read yet.
-    unread: BTreeSet<Key>,
     changes: BTreeMap<Key, Change>,
     /// The messages that scripts have published.
     messages: Vec<Published>,
@@ -87,10 +78,6 @@ pub struct Draft<'s> {
     /// The keys of the running command, and whether it reads them.
     keys: Rc<[Option<Key>]>,
     reads_keys: bool,
-    /// Whether the running command was called by a script. Its arguments may then depend on any earlier reply.
-    is_script: bool,
-    /// How many commands have run.
-    ran: usize,
     random: Cell<u64>,
     interrupt: Option<Interrupt>,
     now_ms: u64,
@@ -102,7 +89,6 @@ impl<'s> Draft<'s> {
         Draft {
             source,
             loaded: BTreeMap::new(),
-            unread: BTreeSet::new(),
             changes: BTreeMap::new(),
             messages: Vec::new(),
             events: events::Events::default(),
@@ -117,8 +103,6 @@ impl<'s> Draft<'s> {
             level: COUNTERS_FROM,
             keys: Rc::default(),
             reads_keys: false,
-            is_script: false,
-            ran: 0,
             random: Cell::new(0),
             interrupt: None,
             now_ms,
@@ -129,7 +113,6 @@ impl<'s> Draft<'s> {
     /// random choices.
     pub fn run(&mut self, command: &KeyCommand, seed: u64) -> Reply {
         (self.keys, self.reads_keys) = (command.keys.clone(), command.read_mode() != ReadMode::Nothing);
-        self.ran += 1;
         self.random.set(seed);
         if self.reads_keys {
             command.keys().for_each(|key| _ = self.load(key));
@@ -140,14 +123,13 @@ impl<'s> Draft<'s> {
     /// Runs a command that a script calls. Returns `None` if the source lacks one of its keys.
     pub(crate) fn run_in_script(&mut self, command: &KeyCommand) -> Option<Reply> {
         let reads_keys = command.read_mode() != ReadMode::Nothing;
-        if reads_keys && command.keys().filter(|key| !self.require(key)).count() > 0 {
+        if reads_keys && command.keys().filter(|key| !self.load(key)).count() > 0 {
             return None;
         }
         let outer = (std::mem::replace(&mut self.keys, command.keys.clone()), self.reads_keys);
-        (self.reads_keys, self.is_script) = (reads_keys, true);
+        self.reads_keys = reads_keys;
         let reply = command.run(self);
         (self.keys, self.reads_keys) = outer;
-        self.is_script = false;
         Some(reply)
     }
 
@@ -157,19 +139,6 @@ impl<'s> Draft<'s> {
             return true;
         }
         self.source.load(key).map(|value| self.loaded.insert(key.clone(), value)).is_some()
-    }
-
-    /// Like [`Draft::load`], but the commands must run again if the source lacks the key.
-    fn require(&mut self, key: &Key) -> bool {
-        let is_known = self.load(key);
-        if !is_known {
-            self.unread.insert(key.clone());
-        }
-        is_known
-    }
-
-    pub(crate) fn reads_later(&self) -> bool {
-        self.source.reads_later()
     }
 
     /// See [`Source::pending_entries_max`].
@@ -202,7 +171,7 @@ impl<'s> Draft<'s> {
         self.messages.len()
     }
 
-    /// Returns the changes and the published messages of commands that ran under locks.
+    /// Returns the changes and the published messages.
     pub(crate) fn finish(self) -> (BTreeMap<Key, Change>, Vec<Published>) {
         (self.changes, self.messages)
     }
@@ -235,19 +204,13 @@ impl<'s> Draft<'s> {
         self.now_ms
     }
 
-    /// Returns what the commands have changed, or which keys must be read before they run again.
-    pub fn into_changes(mut self) -> Result<BTreeMap<Key, Change>, Vec<Key>> {
-        // If several commands ran, their replies may depend on any element, so the whole collection must be unchanged.
-        for change in self
-            .changes
-            .values_mut()
-            .filter(|change| matches!(change.precondition, Precondition::Elements(_)))
-        {
-            if self.ran > 1 {
-                change.precondition = Precondition::Unchanged;
-            }
-        }
-        if self.unread.is_empty() { Ok(self.changes) } else { Err(self.unread.into_iter().collect()) }
+    pub fn into_changes(self) -> BTreeMap<Key, Change> {
+        self.changes
+    }
+
+    /// Makes the next commands load these keys again, so that only their own reads decide what their changes replace.
+    pub(crate) fn forget_reads(&mut self, is_forgotten: impl Fn(&Key) -> bool) {
+        self.loaded.retain(|key, _| !is_forgotten(key));
     }
 }
 

@@ -30,9 +30,8 @@ mod types;
 
 pub use action::{Access, Action, KeyCommand, ReadMode, WRONG_TYPE, get_reply};
 pub use current::{Current, Expiry};
-pub(crate) use draft::ReadSet;
 pub use draft::{
-    Budget, Change, Draft, Exceeded, Expires, Interrupt, Precondition, Source, Sum, command_seed, new_sibling,
+    Budget, Change, Draft, Exceeded, Expires, Interrupt, Replaces, Source, Sum, command_seed, new_sibling,
 };
 pub use types::generic::type_name;
 pub use types::sort::prefixes as sort_prefixes;

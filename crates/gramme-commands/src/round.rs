@@ -1,4 +1,4 @@
-//! Runs the commands of a round on the values that its executor has locked (`docs/commands.md#rounds`).
+//! Runs the commands of a round on the values that its executor has locked (`docs/rounds.md#rounds`).
 //!
 //! All runs of a round share one draft, so a hundred INCRs become one addition. A key that is not locked yet is looked up through
 //! [`Outside`], where the executor guesses its value or waits for its lock. Nothing here has side effects, so the executor may discard the
@@ -7,6 +7,7 @@
 mod limits;
 mod program;
 mod put_back;
+mod siblings;
 mod strings;
 mod values;
 
@@ -15,10 +16,12 @@ pub use program::{Program, Route, route};
 pub use put_back::{is_put_back, put_back_run};
 pub use values::{Locked, Locks, Outside};
 
-use crate::{Budget, Change, Draft, Exceeded, Interrupt, Precondition, command_seed, new_sibling, script};
+use crate::errors::NEEDS_FORMAT_2;
+use crate::{Budget, Change, Draft, Exceeded, Interrupt, Replaces, command_seed, new_sibling, script};
 use bytes::Bytes;
-use gramme_core::bucket::BucketSettings;
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::collection::{self, EditOp, elements_of};
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
 use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
@@ -48,6 +51,13 @@ pub struct Conditions {
     pub notifications: Flags,
 }
 
+impl Conditions {
+    fn settings_for(&self, key: &Key) -> &BucketSettings {
+        let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
+        &self.settings[&(database.expect("commands use only keys of databases") as u8)]
+    }
+}
+
 /// The result of running all programs once.
 #[derive(Default)]
 pub struct Executed {
@@ -69,7 +79,7 @@ pub struct Executed {
 #[allow(clippy::large_enum_variant, reason = "nearly every program finishes")]
 pub enum Outcome {
     Finished(Finished),
-    /// The program did not run, because the round had reached its limit on replies and writes.
+    /// The program must run in another round, usually because this one has reached its limit on replies and writes.
     Deferred,
     /// The program needs more time than the conditions allow. It has changed nothing.
     Slow,
@@ -125,7 +135,11 @@ async fn execute_on_draft(
     }
     let Round { mut draft, transaction_keys, .. } = round;
     let (flags, mut events) = (conditions.notifications, draft.take_events());
-    let (changes, mut messages) = draft.finish();
+    let (mut changes, mut messages) = draft.finish();
+    if conditions.has_siblings() {
+        let with_siblings = changes.iter_mut().filter(|(key, _)| conditions.keeps_siblings(key));
+        with_siblings.for_each(|(_, change)| siblings::make_plain(change));
+    }
     for (key, events) in events.extract_if(.., |key, _| !changes.contains_key(key)) {
         let notifications = events.into_iter().flat_map(|event| flags.messages(&key, event));
         messages.extend(notifications.map(|(channel, message)| (Subject::Channel, channel, message)));
@@ -157,6 +171,8 @@ struct Round<'r, 'v, P> {
 enum Stop {
     Failed(Box<Failure>),
     Ended(End),
+    /// The commands must run in a later round.
+    Deferred,
     Slow,
 }
 
@@ -168,19 +184,13 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let (mut failure, messages) = (None, self.draft.message_count());
         let (units, length) = if run.is_multi { (1, count) } else { (count, 1) };
         for position in 0..units {
-            if self.output_bytes > ROUND_OUTPUT_BYTES {
-                ran.end = End::Paused;
-                if position == 0 {
-                    return Outcome::Deferred;
-                }
-                break;
-            }
             match self.run_atomically(program, position..position + length, &mut ran.replies).await {
                 Ok(has_written) => writers.extend(has_written.then_some(position)),
                 Err(Stop::Failed(error)) if run.is_multi => failure = Some(error),
                 Err(Stop::Failed(error)) => ran.replies.push(Reply::Failed(error)),
                 Err(Stop::Slow) if position == 0 => return Outcome::Slow,
-                Err(Stop::Slow) => ran.end = End::Paused,
+                Err(Stop::Deferred) if position == 0 => return Outcome::Deferred,
+                Err(Stop::Slow | Stop::Deferred) => ran.end = End::Paused,
                 Err(Stop::Ended(end)) => ran.end = end,
             }
             if ran.end != End::Complete {
@@ -208,9 +218,21 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         positions: Range<usize>,
         replies: &mut Vec<Reply>,
     ) -> Result<bool, Stop> {
+        if self.output_bytes > ROUND_OUTPUT_BYTES {
+            return Err(Stop::Deferred);
+        }
         let (run, replied) = (program.run(), replies.len());
         let budget = Budget::new(run.buffer_bytes_max as usize, run.replied_bytes as usize);
         self.draft.begin_with_budget(budget.with_visits_max(self.conditions.visits_max));
+        if self.conditions.has_siblings() {
+            self.draft.forget_reads(|key| self.conditions.keeps_siblings(key));
+            // A client that watches a key has read it.
+            let watched = run.watched.iter().map(|watched| &watched.key);
+            let declared: BTreeSet<&Key> =
+                program.steps[positions.clone()].iter().flat_map(Step::keys).collect();
+            watched.filter(|key| declared.contains(key)).for_each(|key| _ = self.draft.load(key));
+            self.values.take_failure();
+        }
         let mut result = self.check_watched(program);
         for position in positions.clone() {
             if result.is_err() {
@@ -290,8 +312,15 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     fn check_changes(&self, program: &Program) -> Result<(), Stop> {
         let refuse = |reason| Stop::Failed(Box::new(Failure::not_applied(reason)));
         let transition = |key, change| {
+            if self.conditions.keeps_siblings(key) && siblings::adds_sibling(change) {
+                return Transition { before: None, change, adds_sibling: true };
+            }
             let before = self.draft.change_at_checkpoint(key).map(|earlier| &earlier.sibling);
-            Transition { before: before.or_else(|| self.values.locked_value(key)), change }
+            Transition {
+                before: before.or_else(|| self.values.locked_value(key)),
+                change,
+                adds_sibling: false,
+            }
         };
         let effect = LazyCell::new(|| {
             let changes = self.draft.changed_since_checkpoint();
@@ -302,14 +331,21 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         });
         let puts_back = is_put_back(program.run());
         for (key, change) in self.draft.changed_since_checkpoint() {
-            let settings = &self.conditions.settings[&program.database_of(key)];
+            let settings = self.conditions.settings_for(key);
+            if program.run().level < COUNTERS_FROM && change.requires_format_2() {
+                return Err(refuse(Reason::Invalid(NEEDS_FORMAT_2.to_owned())));
+            }
+            if settings.mode == Mode::Siblings {
+                // A round writes each key once, so the earlier write would not become a sibling.
+                if self.draft.change_at_checkpoint(key).is_some() {
+                    return Err(Stop::Deferred);
+                }
+                siblings::check(change).map_err(refuse)?;
+            }
             if !puts_back {
                 change.check_size(settings.value_bytes_max).map_err(refuse)?;
             }
-            if settings.require_context
-                && change.precondition == Precondition::Anything
-                && change.edits.is_none()
-            {
+            if settings.require_context && change.replaces == Replaces::Anything && change.edits.is_none() {
                 return Err(refuse(Reason::ContextRequired));
             }
             let locked = self.values.lock_for_change(key).map_err(Stop::Failed)?;

@@ -289,7 +289,7 @@ impl BucketSettings {
         }
         if self.commands_in.is_some() && self.mode != Mode::Lww {
             return Err(
-                "commands_in needs mode lww, since commands take no locks in a bucket with siblings: set mode=lww too".into()
+                "commands_in needs mode lww, since GET and SET take no locks in a bucket with siblings: set mode=lww too".into()
             );
         }
         Ok(())

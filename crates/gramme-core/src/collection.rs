@@ -254,7 +254,7 @@ pub fn write(
 /// Fills in the history of the tombstone that replaces an expired value. Another home may have extended the TTL, so it removes a
 /// collection's elements only in formats 4, where that can be undone. The elements that an expired string
 /// had replaced always stay replaced.
-pub(crate) fn bury(record: &Record, tombstone: &mut Sibling, timed: Option<Horizon<'_>>) {
+pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, timed: Option<Horizon<'_>>) {
     let merged = Merged::from_record(record, 0);
     if merged.is_string || timed.is_some() {
         History { writes: merged.history.writes, ..History::default() }.store_in(tombstone);

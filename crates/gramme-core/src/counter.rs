@@ -367,7 +367,7 @@ pub fn write(
 
 /// Adds the record's runs to the tombstone that replaces an expired value. Another home may have extended the TTL, so it replaces the
 /// increments only if that can be undone.
-pub(crate) fn bury(record: &Record, tombstone: &mut Sibling, can_undo: bool) {
+pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, can_undo: bool) {
     let mut runs = Runs { all: Counter::from_record(record, 0).runs.all, ..Runs::default() };
     if can_undo {
         runs.mark_replaced();

@@ -329,15 +329,6 @@ impl Name {
             Name::Region(_) => REGION,
         }
     }
-
-    /// Returns the features that a node needs to read an entry under this name.
-    pub fn required_features(&self) -> u64 {
-        match self {
-            Name::Layout(..) | Name::Staged(_) | Name::Node(_) | Name::Progress(_) => 0,
-            Name::Level(_) | Name::User(_) => level::USERS,
-            Name::Notifications | Name::Region(_) => level::GROUPS,
-        }
-    }
 }
 
 /// Returns how many bytes an entry takes on the wire or on disk.

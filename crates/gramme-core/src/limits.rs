@@ -3,11 +3,17 @@
 //!
 //! Most comments name only the quantity that is limited: "Bytes of a value" means the maximum size of a value in bytes.
 
+mod redis;
 mod regions;
+mod ring;
 mod rounds;
+mod upkeep;
 
+pub use redis::*;
 pub use regions::*;
+pub use ring::*;
 pub use rounds::*;
+pub use upkeep::*;
 
 /// Bytes of a key, without the name of its bucket.
 pub const KEY_BYTES_MAX: usize = 1024;
@@ -66,7 +72,7 @@ pub const COLLECTIONS_IN_USE_TIMES: u64 = 4;
 /// A collection counts as in use for at least this many milliseconds after a request.
 pub const COLLECTION_IDLE_MS: u64 = 60_000;
 /// The interval at which a home checks for large collections with siblings, and merges them.
-pub const UNITE_MS: u64 = 2000;
+pub const MERGE_SIBLINGS_MS: u64 = 2000;
 /// Maximum-size collections that one record may hold as siblings: one for each side of a network partition.
 pub const COLLECTION_SIBLINGS_MAX: usize = 3;
 /// Bytes of a content type.
@@ -132,195 +138,6 @@ pub const PEER_QUEUE_MESSAGES_MAX: usize = 16 << 10;
 
 /// Lines of a request's trace (`Gramme-Explain`) that a peer includes in its reply.
 pub const EXPLAIN_LINES_MAX: usize = 1024;
-
-/// Arguments of one Redis command: as many as Redis takes.
-pub const RESP_ARGS_MAX: usize = 1 << 20;
-/// Bytes of one argument of a Redis command. This is slightly above the value limit, so that a slightly oversized value gets a specific
-/// error about its size.
-pub const RESP_BULK_BYTES_MAX: usize = VALUE_BYTES_MAX + (64 << 10);
-/// Bytes of one inline Redis command, and of any line that announces a count or a length.
-pub const RESP_INLINE_BYTES_MAX: usize = 64 << 10;
-/// Bytes of one whole Redis command.
-pub const RESP_COMMAND_BYTES_MAX: usize = 64 << 20;
-const _: () = assert!(
-    RESP_COMMAND_BYTES_MAX > RESP_BULK_BYTES_MAX + (1 << 20),
-    "a command with the largest value must fit, or SET would be refused by length"
-);
-/// Bytes of a client's commands that are buffered until it reads earlier replies. Beyond this limit, the node stops reading from it.
-pub const PIPELINE_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
-/// Bytes of unread replies at which a Redis client's further commands are paused.
-pub const UNREAD_PAUSE_BYTES: usize = 4 << 20;
-/// Bytes of unread replies for one Redis client. A node disconnects a client with more.
-pub const UNREAD_CLIENT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
-const _: () = assert!(
-    UNREAD_CLIENT_BYTES_MAX > RESP_COMMAND_BYTES_MAX + UNREAD_PAUSE_BYTES,
-    "the largest reply must fit alongside the unread ones"
-);
-/// Bytes of unread replies for all Redis clients together. Beyond this limit, a node disconnects the client with the most.
-pub const UNREAD_BYTES_MAX: usize = 256 << 20;
-/// Concurrent commands that build a reply with more than [`UNREAD_PAUSE_BYTES`] of values; further ones wait. Each reserves memory for the
-/// largest possible reply out of the budget for unread replies.
-pub const GATHERING_MAX: usize = 2;
-const _: () = assert!(
-    GATHERING_MAX * RESP_COMMAND_BYTES_MAX <= UNREAD_BYTES_MAX / 2,
-    "memory must remain for unread replies"
-);
-/// Bytes of input that a node drains before it closes a Redis connection, so that the client can still read the error. Clients may be
-/// sending values of up to 512 MiB, which Redis accepts.
-pub const DROPPED_BYTES_MAX: usize = 1 << 30;
-/// Bytes of the pattern of KEYS, SCAN and other commands. A key has up to 1024 bytes, and each may need a character class.
-pub const PATTERN_BYTES_MAX: usize = 64 << 10;
-/// The time slice of a command that visits many keys, after which it yields to other clients, in microseconds.
-pub const SCAN_SLICE_US: u64 = 1000;
-/// Commands that one client may queue between MULTI and EXEC.
-pub const TRANSACTION_COMMANDS_MAX: usize = 256 << 10;
-/// Bytes of all arguments of the commands that a client queues between MULTI and EXEC.
-pub const TRANSACTION_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
-/// Keys that one client may watch.
-pub const WATCHED_KEYS_MAX: usize = 1024;
-/// Bytes of the reply to one Redis command or transaction. The largest hash fits.
-pub const REPLY_BYTES_MAX: usize = 96 << 20;
-/// The overhead that is counted for each element of a reply.
-pub const REPLY_ELEMENT_BYTES: usize = 24;
-const _: () = assert!(
-    REPLY_BYTES_MAX + UNREAD_PAUSE_BYTES < UNREAD_CLIENT_BYTES_MAX,
-    "a client must be able to read the largest reply"
-);
-/// Elements of a result that is not part of one collection: a union, a SORT with GET, or random members that may repeat.
-pub const RESULT_ELEMENTS_MAX: usize = 2 * COLLECTION_ELEMENTS_MAX;
-/// Elements that one Redis command may visit. Its shard serves no other client meanwhile.
-pub const COMMAND_VISITS_MAX: usize = 8 * COLLECTION_ELEMENTS_MAX;
-/// A command that compares or copies elements is also charged for their size: one extra visit for this many bytes.
-pub const VISIT_BYTES: usize = 256;
-/// Bytes and elements that one Redis command or transaction may write.
-pub const DRAFT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
-pub const DRAFT_ELEMENTS_MAX: usize = 4 * COLLECTION_ELEMENTS_MAX;
-/// CPU time for one execution of a script, in milliseconds, unless `server.script_ms` allows less.
-pub const SCRIPT_MS: u64 = 5000;
-/// The script time limit while some nodes do not support rounds. In such a cluster, a script blocks its shard.
-pub const LEGACY_SCRIPT_MS: u64 = 20;
-/// Bytes of a script's Lua heap. The same limit applies separately to the script's reply, to its writes, and to the arguments and the reply
-/// of each command that it calls.
-pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
-/// Distinct calls of commands like SCAN and PUBSUB in one script. Each such call causes the script to be rerun.
-pub const SCRIPT_QUERIES_MAX: usize = 256;
-/// DBSIZE and INFO count keys exactly up to this number, and estimate beyond it.
-pub const DBSIZE_COUNTED_MAX: u64 = 10_000;
-/// Elements that one command of a script may visit in a cluster without rounds. This is more than a command can visit within
-/// [`LEGACY_SCRIPT_MS`].
-pub const LEGACY_SCRIPT_VISITS_MAX: usize = 1 << 18;
-/// Bytes of messages queued for one subscriber. A node disconnects a subscriber with more, as Redis does.
-pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
-/// Bytes of messages queued for all subscribers of a node together. A message queued for several counts once. Beyond this limit, the node
-/// disconnects the subscriber with the most.
-pub const SUBSCRIBERS_BYTES_MAX: usize = 256 << 20;
-/// Bytes of the name of a channel, or of a pattern of channels, to which a client subscribes.
-pub const CHANNEL_BYTES_MAX: usize = 1024;
-/// Distinct master names that Sentinel clients may look up at one node. The node publishes each event under every such name.
-pub const SENTINEL_NAMES_MAX: usize = 256;
-/// Bytes of a Sentinel master name.
-pub const SENTINEL_NAME_BYTES_MAX: usize = 256;
-/// Bytes that the subscriptions of all clients of a node take. The node refuses further ones.
-pub const SUBSCRIPTIONS_BYTES_MAX: usize = 128 << 20;
-/// A node drops pub/sub messages to a peer once this many bytes are queued for it. The rest of the queue is reserved for writes.
-pub const PUBSUB_QUEUE_BYTES_MAX: usize = PEER_QUEUE_BYTES_MAX / 4;
-/// The same limit as above, counted in frames instead of bytes.
-pub const PUBSUB_QUEUE_FRAMES_MAX: usize = PEER_QUEUE_MESSAGES_MAX / 2;
-/// How long PUBLISH waits for other nodes to report their numbers of receivers, in milliseconds.
-pub const PUBSUB_REPLY_MS: u64 = 100;
-/// How long a node must be unreachable before another puts back the elements that it popped for blocked clients, in milliseconds.
-pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
-/// Bytes of popped but undelivered elements of which a shard keeps a backup copy for other nodes. Beyond this limit, it keeps no further
-/// copies.
-pub const DELIVERIES_BYTES_MAX: usize = 64 << 20;
-/// The lease of a watch that a node holds on a key for blocked clients, in milliseconds. The node then renews it.
-pub const WATCH_MS: u64 = 5000;
-/// How long a read over HTTP may wait for a change of its key, in seconds.
-pub const READ_WAIT_S_MAX: u64 = 60;
-/// Databases that SELECT chooses from, as many as Redis has by default.
-pub const DATABASES: usize = 16;
-/// How many of the latest slow commands SLOWLOG remembers.
-pub const SLOW_COMMANDS_MAX: usize = 128;
-/// A Redis command that takes at least this long counts as slow, in milliseconds.
-pub const SLOW_COMMAND_MS: u64 = 100;
-
-/// Partitions of a ring: a power of two. With more, the cursors of SCAN would not fit the numbers of JavaScript.
-pub const PARTITIONS_MAX: usize = 8192;
-/// Partitions of a new ring if the administrator names no number.
-pub const PARTITIONS_DEFAULT: usize = 256;
-/// Members of a cluster (the paper, 6.6: a couple of hundred, full membership everywhere).
-pub const MEMBERS_MAX: usize = 1024;
-/// Bytes of an encoded layout. Each slot takes at most two bytes, and each member a few hundred.
-pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
-/// Layouts that a node remembers: the latest ones, as the history of the ring.
-pub const CHAIN_MAX: usize = 256;
-/// Staged ring changes, including withdrawn and completed ones: three per member, plus headroom.
-pub const STAGED_MAX: usize = 4 * MEMBERS_MAX;
-/// Bytes of a staged change's name.
-pub const STAGED_KEY_BYTES_MAX: usize = 64;
-/// Bytes of a staged change.
-pub const STAGED_BYTES_MAX: usize = 1024;
-/// Bytes of a node's facts: the information that it gossips about itself.
-pub const FACT_BYTES_MAX: usize = 1536;
-/// Bytes of the entries in one message of gossip. A single entry may be larger.
-pub const GOSSIP_BYTES_MAX: usize = 256 << 10;
-/// Gossip entries that a node can hold. They cover layouts, staged changes, format levels, users, the keyspace notification setting,
-/// other regions, and two entries (facts and progress) for each current, former or prospective member.
-pub const GOSSIP_ENTRIES_MAX: usize =
-    CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + LEVELS_MAX as usize + 2 * USERS_MAX + 1 + DESCRIPTIONS_MAX;
-/// The highest format level that gossip can carry.
-pub const LEVELS_MAX: u32 = 255;
-/// Users of a cluster, including removed ones. Nodes remember the names of removed users, so that a node that was offline does not bring
-/// them back.
-pub const USERS_MAX: usize = 2048;
-/// Bytes of a user's name.
-pub const USER_NAME_BYTES_MAX: usize = 64;
-/// Tokens of a user.
-pub const USER_TOKENS_MAX: usize = 8;
-/// Grants of a user.
-pub const USER_GRANTS_MAX: usize = 64;
-/// Bytes of a user's tokens and grants.
-pub const USER_BYTES_MAX: usize = 8 << 10;
-/// Bytes of gossip entries that have arrived and wait until earlier ones are durable. A node drops entries beyond this
-/// limit, and gets them again in a later exchange.
-pub const GOSSIP_WAITING_BYTES_MAX: usize = 4 * LAYOUT_BYTES_MAX;
-/// How far the timestamp of a node's facts may be ahead of a peer's system clock before the peer refuses them. The timestamp only orders
-/// facts from the same node, so a clock that is off by a time zone is harmless. But a timestamp that is years ahead would outrank that
-/// node's later updates.
-pub const FACT_AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// The timeout for an attempt to commit a layout, in milliseconds. Until then the node retries silent members.
-pub const COMMIT_MS: u64 = 8000;
-/// The interval at which a commit of a layout retries silent members, in milliseconds.
-pub const COMMIT_RETRY_MS: u64 = 1000;
-/// How long a node may take to store a staged change of the ring durably, in milliseconds.
-pub const STAGE_MS: u64 = 5000;
-/// Nodes drop the gossip entries about a removed node once its removal is more than this many layout versions old.
-pub const REMOVED_KNOWN_VERSIONS: u64 = 32;
-/// How many peers a node notifies immediately of new gossip.
-pub const GOSSIP_PUSHES: usize = 3;
-/// Replicas of a partition.
-pub const N_MAX: usize = 7;
-/// Removed nodes that a layout remembers, so that none of them joins again with its old data: enough to remove one node
-/// a day for 22 years. The layout takes 8 bytes for each.
-pub const REMOVED_MAX: usize = 8 << 10;
-const _: () = assert!(
-    LAYOUT_BYTES_MAX > 2 * N_MAX * PARTITIONS_MAX + 8 * REMOVED_MAX + 256 * MEMBERS_MAX,
-    "the largest ring must fit a layout, with a good 256 bytes for each member"
-);
-/// Bytes of a staged member's name, of its zone, or of one of its addresses.
-pub const MEMBER_TEXT_BYTES_MAX: usize = 240;
-const _: () = assert!(
-    STAGED_BYTES_MAX > 4 * (MEMBER_TEXT_BYTES_MAX + 2) + 32,
-    "a join must fit what gossip carries of a staged change"
-);
-const _: () = assert!(
-    FACT_BYTES_MAX > 5 * (MEMBER_TEXT_BYTES_MAX + 2) + 32,
-    "what a member says of itself must fit what gossip carries of a node"
-);
-/// Buckets with settings of their own.
-pub const BUCKETS_MAX: usize = 1024;
-/// Buckets whose sizes are counted. With more buckets that have keys, no sizes are reported.
-pub const SIZED_BUCKETS_MAX: usize = 4096;
 
 /// Bytes of one row of a file that is imported; larger than any value.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
@@ -463,126 +280,6 @@ pub const UNSYNCED_BYTES_MAX: usize = 128 << 20;
 /// If the engine's queue is full, a shard resubmits its batch after this time.
 pub const BATCH_RETRY_MS: u64 = 5;
 
-/// The fixed cost, in bytes, that merging one record charges to the background budget: small records saturate a CPU long before a disk or
-/// network. At the initial budget of [`BACKGROUND_BYTES_START`], a shard merges 13,000 small records a second, which takes half a core.
-pub const RECORD_COST_BYTES: u64 = 1 << 10;
-/// The fixed cost of reading or removing one row, in bytes.
-pub const ROW_COST_BYTES: u64 = 1 << 10;
-/// A shard's minimum budget for background work, in bytes per second, however busy it is.
-pub const BACKGROUND_BYTES_MIN: u64 = 2 << 20;
-/// A shard's initial budget for background work, in bytes per second.
-pub const BACKGROUND_BYTES_START: u64 = 16 << 20;
-/// A shard's maximum budget for background work, in bytes per second, even if it is otherwise idle.
-pub const BACKGROUND_BYTES_MAX: u64 = 256 << 20;
-/// Background tasks of one shard that wait for their share of the budget. Each asks for one slice of bytes at a time.
-pub const SLICES_WAITING_MAX: usize = 4096;
-/// How long a shard gathers buffered writes, in milliseconds, before it commits them. A power failure of all homes
-/// within this time loses them.
-pub const BUFFERED_MS: u64 = 5;
-/// While at least [`GATHER_FROM`] requests wait for the disk, a shard begins a commit at most this often, in milliseconds. One sync then
-/// serves more requests, which saves CPU time.
-pub const GATHER_MS: u64 = 1;
-/// See [`GATHER_MS`]. With fewer requests, waiting for more would only make each slower.
-pub const GATHER_FROM: usize = 10;
-/// If the disk is full, a shard resubmits its batch after this time.
-pub const FULL_RETRY_MS: u64 = 200;
-/// Damaged rows that one shard queues for mending. Further ones are mended when they are next requested.
-pub const DAMAGED_ROWS_MAX: usize = 4096;
-/// The interval between checks for partitions that have damaged rows with unknown keys, with up to 25 % jitter.
-pub const UNKNOWN_KEYS_MS: u64 = 20_000;
-/// If a partition still has damaged rows with unknown keys after this time, the node compares its keys with those of the other homes again.
-pub const UNKNOWN_KEYS_RETRY_MS: u64 = 30 * 60 * 1000;
-/// The time between two attempts to mend one damaged row.
-pub const MEND_RETRY_MS: u64 = 500;
-/// The interval at which a home finds out what all homes have seen, and reclaims tombstones, with up to 25 % jitter.
-pub const RECLAIM_MS: u64 = 2000;
-/// In a partition without tombstones, a home runs only one in this many reclaim passes.
-pub const RECLAIM_QUIET_ROUNDS: u32 = 32;
-/// A home first checks a tombstone this long after the delete. It is unlikely that all homes have seen it sooner.
-pub const RECLAIM_DELAY_MS: u64 = 4000;
-/// [`RECLAIM_MS`] at a node that evicts, and so needs the memory of its tombstones.
-pub const RECLAIM_URGENT_MS: u64 = 200;
-/// [`RECLAIM_DELAY_MS`] in a cluster that has a cache.
-pub const RECLAIM_URGENT_DELAY_MS: u64 = 1000;
-/// How many keys of a partition a home asks the primary to evict at once.
-pub const EVICTED_TOGETHER_MAX: usize = 64;
-/// How long a write waits for eviction to catch up.
-pub const EVICTION_WAIT_MS: u64 = 500;
-/// After this time a home rechecks all records that it could not reclaim, even if the frontier has not advanced.
-pub const RECLAIM_AGAIN_MS: u64 = 60 * 1000;
-/// When a home changes a record, it prunes old dots from the record's clock if the clock has more intervals than this.
-pub const CLOCK_INTERVALS_KEPT: usize = 4;
-/// Bytes that a home reads at a time while reclaiming.
-pub const RECLAIM_SLICE_BYTES: u64 = 256 << 10;
-/// The interval at which a home checks dead incarnations for holes (gaps in their sequence numbers), with up to 25 % jitter. It acts on a
-/// hole only if the hole is unchanged at the next check.
-pub const CLOSING_MS: u64 = 4000;
-/// Dead incarnations in one survey, the request that asks other nodes which writes of those incarnations they have seen.
-pub const SURVEY_MAX: usize = 256;
-/// The timeout for a survey, in milliseconds.
-pub const SURVEY_MS: u64 = 3000;
-/// The interval between comparisons of seen clocks with every peer, with up to 25 % jitter.
-pub const EXCHANGE_MS: u64 = 2500;
-/// At startup, a home detects data loss by asking the other homes what it had previously reported as seen. After this timeout it stops
-/// waiting for those that have not replied.
-pub const CHECK_MS: u64 = 2000;
-/// The interval at which a home persists what the other homes have reported.
-pub const REMEMBER_MS: u64 = 10_000;
-/// Records in one page of a pull session. The limit is low because a shard does little else while it builds or merges a page.
-pub const PULL_PAGE_RECORDS_MAX: usize = 128;
-/// Bytes after which a page of a pull session ends. The page includes the record that reaches the limit.
-pub const PULL_PAGE_BYTES_MAX: usize = 256 << 10;
-/// Bytes that the sender may scan to fill one page. The scan resumes with the next page.
-pub const PULL_SCAN_BYTES_MAX: usize = 1 << 20;
-/// How long a home waits for one page of a pull session that it has asked for.
-pub const PULL_PAGE_MS: u64 = 5000;
-/// How long the sender keeps an idle pull session open, waiting for the next page request.
-pub const PULL_LEASE_MS: u64 = 3 * PULL_PAGE_MS;
-/// Pull sessions that one shard serves at a time. It refuses further ones.
-pub const PULLS_SERVED_MAX: usize = 32;
-/// Pull sessions in which one shard fetches data at a time.
-pub const PULLS_RUNNING_MAX: usize = 4;
-/// Entries in a shard's index of recent writes, from dot to key. If a pulling peer lacks only writes in this index, the shard reads just
-/// those keys instead of scanning the whole partition.
-pub const RECENT_DOTS_MAX: usize = 32 << 10;
-/// If a pulling peer lacks more writes than this, the shard scans the whole partition, even if its index of recent writes has all their
-/// keys.
-pub const PULL_KEYS_MAX: usize = 4096;
-
-/// Read repairs in flight per shard. It skips further ones, and the next read of the key finds the difference again.
-pub const READ_REPAIRS_MAX: usize = 256;
-/// Bytes of read repairs in flight per shard. A single one may be larger.
-pub const READ_REPAIRS_BYTES_MAX: usize = 32 << 20;
-/// After replying to a read that found nothing, a shard also queries the remaining homes, for at most this many reads per second.
-pub const FOLLOW_UP_READS_PER_S: u64 = 1000;
-/// The default interval between audits, which compare a partition's Merkle tree with that of another home.
-pub const AUDIT_MS: u64 = 5 * 60 * 1000;
-/// The time between the two comparisons of an audit. A write that was still on its way to one home at the first
-/// comparison has usually arrived by the second.
-pub const AUDIT_PAUSE_MS: u64 = 1500;
-/// Differing leaves whose keys one audit of a partition compares. The next audit continues with the rest.
-pub const AUDIT_LEAVES_MAX: usize = 1024;
-/// Merkle tree nodes in one request.
-pub const TREE_NODES_MAX: usize = 64;
-/// Keys in one reply that lists the keys of leaves.
-pub const TREE_KEYS_MAX: usize = 1024;
-/// Rows that a node reads at once to build a Merkle tree or to list its leaves.
-pub const TREE_PAGE_ROWS: usize = 128;
-/// Bytes after which a page of rows read for a Merkle tree ends. The page includes the row that reaches the limit.
-pub const TREE_PAGE_BYTES: usize = 1 << 20;
-/// Bytes of one shard's Merkle trees. The tree of an empty partition takes none, and that of a partition with up to 16,384 keys takes 4
-/// KiB: one MiB for 256 partitions.
-pub const TREE_SHARD_BYTES_MAX: usize = 64 << 20;
-/// The interval at which a shard checkpoints the Merkle trees of partitions that have not changed since the previous pass.
-pub const TREE_CHECKPOINT_MS: u64 = 60 * 1000;
-/// The time in which a node rereads all its home partitions once, unless settings say otherwise: a week.
-pub const SCRUB_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// The minimum delay between a value's expiry and its removal. If a home must replace the value with a tombstone instead, it usually does
-/// so within six times this delay.
-pub const EXPIRY_AFTER_MS: u64 = 60 * 1000;
-/// If an expired value still cannot be reclaimed after this long, because a home is down, it is replaced with a tombstone, which is
-/// smaller.
-pub const EXPIRY_HELD_BACK_MS: u64 = 10 * 60 * 1000;
 /// Bytes of a certificate or key file that is configured under `[tls]`.
 pub const TLS_FILE_BYTES_MAX: u64 = 1 << 20;
 /// How long after startup a node in a new cluster waits for members that it has never heard from, before it proceeds without them.

@@ -1,4 +1,4 @@
-//! The lock table of a primary: two-phase locking with wound-wait (`docs/commands.md#locks`).
+//! The lock table of a primary: two-phase locking with wound-wait (`docs/rounds.md#locks`).
 //!
 //! Waiters are served oldest first. An owner that waits for a younger one *wounds* it: the younger owner is asked to release its locks. The
 //! oldest owner is never wounded, and every owner eventually becomes the oldest, so there is neither deadlock nor starvation. The table

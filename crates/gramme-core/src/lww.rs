@@ -219,19 +219,23 @@ pub fn has_timed_formats(record: &Record) -> bool {
 }
 
 /// Completes the tombstone that replaces a record's expired values. Unlike a DEL, it yields to a concurrent extension of the TTL.
-pub fn bury(record: &Record, tombstone: &mut Sibling, frontier: &Frontier) {
+pub fn tombstone_expired(record: &Record, tombstone: &mut Sibling, frontier: &Frontier) {
     let aligned = Aligned::new(record);
     let is_timed = lifetime::is_stored_in(record)
         && (record.siblings().len() == 1 || lifetime::merged_expiry(record).is_some());
     let (lifetime, record) = (unsettled_lifetime(&aligned, frontier).filter(|_| is_timed), &*aligned.record);
     if counter::has_runs(record) {
-        counter::bury(record, tombstone, is_timed);
+        counter::tombstone_expired(record, tombstone, is_timed);
     }
     if collection::has_history(record) {
-        collection::bury(record, tombstone, is_timed.then_some(Horizon { frontier, dot: tombstone.dot }));
+        collection::tombstone_expired(
+            record,
+            tombstone,
+            is_timed.then_some(Horizon { frontier, dot: tombstone.dot }),
+        );
     }
     if hyperloglog::has_additions(record) {
-        hyperloglog::bury(record, tombstone);
+        hyperloglog::tombstone_expired(record, tombstone);
     }
     if let Some(lifetime) = lifetime {
         Lifetime { expired: Some(Expired::new(record, &lifetime)), ..lifetime }.store_in(tombstone);

@@ -117,7 +117,7 @@ pub enum Admission<'a> {
 }
 
 /// Decides which part of an incoming state this replica merges: whatever is new or repairs the replica's record, but nothing late.
-/// `frontier` is the receiver's frontier, and `stamp` is the sender's.
+/// `frontier` is the receiver's frontier, and `sender_frontier` is the sender's.
 ///
 /// Late siblings are left out, and their dots are removed from the incoming clock. If all siblings are late, the whole state is ignored,
 /// with one exception: its clock may reveal that a sibling was overwritten, either a local one or one that may still arrive. The replica
@@ -129,7 +129,7 @@ pub fn admit<'a>(
     local: &Record,
     incoming: &'a Record,
     frontier: &Frontier,
-    stamp: &Frontier,
+    sender_frontier: &Frontier,
     past_ms: u64,
 ) -> Admission<'a> {
     if frontier.is_none() {
@@ -141,7 +141,7 @@ pub fn admit<'a>(
     if is_gone {
         return Admission::Stale;
     }
-    let is_trusted = stamp.reaches(frontier);
+    let is_trusted = sender_frontier.reaches(frontier);
     let is_late = |dot: Dot| {
         local.sibling(dot).is_none() && !local.clock.covers(dot) && frontier.covers(dot) && !is_trusted
     };
@@ -185,15 +185,15 @@ pub fn admit_while_filling<'a>(
     incoming: &'a Record,
     frontier: &Frontier,
     filling: &[Frontier],
-    stamp: &Frontier,
+    sender_frontier: &Frontier,
     past_ms: u64,
 ) -> Admission<'a> {
-    let mut admitted = match admit(local, incoming, frontier, stamp, past_ms) {
+    let mut admitted = match admit(local, incoming, frontier, sender_frontier, past_ms) {
         Admission::Join(admitted) => admitted,
         Admission::Stale => return Admission::Stale,
     };
-    for source in filling.iter().filter(|source| !stamp.reaches(source)) {
-        let reduced = match admit(local, &admitted, source, stamp, past_ms) {
+    for source in filling.iter().filter(|source| !sender_frontier.reaches(source)) {
+        let reduced = match admit(local, &admitted, source, sender_frontier, past_ms) {
             Admission::Join(Cow::Borrowed(_)) => None,
             Admission::Join(Cow::Owned(reduced)) => Some(reduced),
             Admission::Stale => return Admission::Stale,

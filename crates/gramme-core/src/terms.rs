@@ -1,4 +1,4 @@
-//! Decides which node is the primary of a partition (`docs/commands.md#primaries`).
+//! Decides which node is the primary of a partition (`docs/rounds.md#primaries`).
 //!
 //! A node becomes the primary by starting a term that every reachable member accepts. It needs no majority, so each side of a network
 //! partition has its own primary. Terms are kept only in memory.

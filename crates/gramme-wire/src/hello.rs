@@ -365,26 +365,14 @@ impl Role {
     }
 }
 
-/// An ALPN protocol name that asks a node for its certificate from the cluster's own certificate authority, even if it has a second
-/// certificate for clients. It is offered by nodes, and by clients that trust only that authority.
-pub const OWN_AUTHORITY: &[u8] = b"gramme-own-authority";
-
-/// Feature bit: the node understands [`crate::Op::SetTtl`], as all releases since 5feb7bb do. Nodes refuse peers without it.
-pub const EXTENDS: u64 = 1;
-/// Feature bit: the node understands frames of the kind [`Kind::PubSub`]. Other nodes would skip them.
-pub const PUBSUB: u64 = 1 << 3;
-/// Feature bit: the node runs Redis commands in rounds ([`crate::transact`]).
-pub const COMMANDS: u64 = 1 << 6;
-/// Feature bit: when its peer shuts down one direction of a connection, the node still sends what it has queued. So the peer can close an
-/// idle connection without losing a message.
-pub const IDLE_CLOSE: u64 = 1 << 10;
+/// The feature bits of release 0.2.0. Nodes refuse peers that lack any of them.
+pub const REQUIRED: u64 = 1 | USERS | 1 << 3 | COUNTERS | 1 << 6 | GROUPS | 1 << 10;
 /// Feature bit: the node relays messages around a broken link, fences deposed primaries, and finishes the commits of a lost executor.
 pub const FAILOVER: u64 = 1 << 11;
 /// Feature bit: the node reports its capacity, stores committed changes in its reserve, and keeps copies of popped elements until their
 /// door has died.
 pub const SAFE_QUEUES: u64 = 1 << 12;
-pub const FEATURES: u64 =
-    EXTENDS | USERS | PUBSUB | COUNTERS | COMMANDS | GROUPS | LIFETIMES | IDLE_CLOSE | FAILOVER | SAFE_QUEUES;
+pub const FEATURES: u64 = REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

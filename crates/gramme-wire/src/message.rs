@@ -31,7 +31,6 @@ pub use request::PeerRequest;
 use crate::hello::{FAILOVER, SAFE_QUEUES};
 use crate::transact::Transact;
 use gramme_core::PartitionId;
-use gramme_core::gossip::level::COUNTERS;
 
 /// One message between two nodes, sent as one frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,40 +85,17 @@ impl From<PeerReply> for Body {
 }
 
 impl Body {
-    /// Returns the features that a peer needs in order to read the message correctly; see [`crate::hello::FEATURES`].
+    /// Returns the features beyond [`crate::hello::REQUIRED`] that a peer needs in order to read the message correctly.
     pub fn required_features(&self) -> u64 {
         match self {
-            Body::Request(PeerRequest::Reconcile(Reconcile::Entries(difference))) => {
-                difference.send.iter().fold(0, |features, (name, _)| features | name.required_features())
-            }
-            Body::Request(PeerRequest::Forward { put })
-                if matches!(put.op, Op::Add { .. })
-                    || put.op.is_for_collection()
-                    || put.expires_ms.is_some() =>
-            {
-                COUNTERS
-            }
             Body::Request(PeerRequest::MergeCommitted { .. }) => SAFE_QUEUES,
             Body::Request(PeerRequest::Transact { message, .. })
                 if matches!(**message, Transact::Capacity(_) | Transact::Delivery(_)) =>
             {
                 SAFE_QUEUES
             }
-            Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => COUNTERS,
             Body::Reply(PeerReply::Fenced { .. }) => FAILOVER,
             Body::Request(PeerRequest::Transact { message, .. }) if message.needs_failover() => FAILOVER,
-            Body::Request(PeerRequest::Fetch { .. } | PeerRequest::Watch { .. }) => COUNTERS,
-            Body::Request(
-                PeerRequest::Transact { .. }
-                | PeerRequest::MergeBatch { .. }
-                | PeerRequest::Check { .. }
-                | PeerRequest::ReadPrimary { .. }
-                | PeerRequest::Set { .. }
-                | PeerRequest::Confirm { .. }
-                | PeerRequest::Notify { .. }
-                | PeerRequest::LastUsed { .. }
-                | PeerRequest::Evict { .. },
-            ) => crate::hello::COMMANDS,
             Body::Request(PeerRequest::Relay(relay)) => match &relay.content {
                 Relayed::Message(message) => FAILOVER | message.body.required_features(),
                 _ => FAILOVER,

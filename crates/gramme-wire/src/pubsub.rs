@@ -1,10 +1,7 @@
 //! Messages that nodes exchange on behalf of Redis clients: pub/sub, delivery of blocking pops, and the script cache. Byte table:
 //! `docs/format/wire.md`.
-//!
-//! They have their own frame kind, which older releases skip.
 
 use crate::frame::{Kind, WireError};
-use crate::hello::{COMMANDS, PUBSUB};
 use crate::outgoing::{FrameWriter, Outgoing};
 use bytes::Bytes;
 use gramme_core::codec::Reader;
@@ -60,21 +57,6 @@ pub enum PubSub {
 }
 
 impl PubSub {
-    /// Returns the features that a peer needs to read the frame.
-    pub fn required_features(&self) -> u64 {
-        match self {
-            PubSub::LoadScript { .. }
-            | PubSub::FlushScripts { .. }
-            | PubSub::FindScripts { .. }
-            | PubSub::Scripts { .. }
-            | PubSub::CompareScripts { .. }
-            | PubSub::WatchInterests { .. }
-            | PubSub::Interests { .. }
-            | PubSub::InterestsApplied { .. } => PUBSUB | COMMANDS,
-            _ => PUBSUB,
-        }
-    }
-
     /// Appends the message as one frame, sharing large values. `Err(TooLarge)` appends nothing.
     pub fn queue(&self, out: &mut Outgoing) -> Result<(), WireError> {
         out.put_frame(Kind::PubSub, |w| self.write(w))

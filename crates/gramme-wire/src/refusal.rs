@@ -4,7 +4,7 @@
 //! A refusal includes its message text, so that an older node that does not know the reason can still log what to do.
 
 use crate::frame::Kind;
-use crate::hello::{EXTENDS, append};
+use crate::hello::{REQUIRED, append};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::{ClusterId, NodeId};
@@ -131,9 +131,9 @@ impl fmt::Display for Refusal {
                 f,
                 "the refusing node speaks peer protocols {min} to {max}, the other none of them: upgrade the older node"
             ),
-            Refusal::Features(bits) if bits & EXTENDS != 0 => write!(
+            Refusal::Features(bits) if bits & REQUIRED != 0 => write!(
                 f,
-                "one node runs a release before 5feb7bb, and the other works only with 5feb7bb and newer ones: upgrade the older node to 5feb7bb first, see docs/upgrade.md"
+                "one node runs a release before 0.2.0, which the other cannot work with: upgrade all nodes to 0.2.0 first, see docs/upgrade.md"
             ),
             Refusal::Features(bits) => {
                 write!(

@@ -1,4 +1,4 @@
-//! The messages by which nodes run Redis commands in rounds (`docs/commands.md`). Byte tables: `docs/format/wire.md#rounds`.
+//! The messages by which nodes run Redis commands in rounds (`docs/rounds.md`). Byte tables: `docs/format/wire.md#rounds`.
 //!
 //! ```text
 //! door ── Run ──▶ executor ── Lock ───▶ primaries ── Check ──▶ other homes
@@ -39,6 +39,7 @@ pub enum Transact {
         /// The name of the queue to wait in; `None` for the queue of the door's own shard.
         queue: Option<Key>,
         run: Arc<Run>,
+        door_copy: DoorCopy,
     },
     /// An executor asks a door for permission to commit some of its runs.
     Claim { round: u64, claims: Vec<Claim> },
@@ -117,6 +118,7 @@ impl Transact {
             Transact::Granted(granted) => {
                 granted.grants.iter().flat_map(|(_, grant)| grant).any(|grant| grant.id.is_some())
             }
+            Transact::Run { door_copy, .. } => *door_copy != DoorCopy::UNKNOWN,
             Transact::Lock(lock) => !lock.returned_doors.is_empty(),
             Transact::Commit(commit) => commit.changes.iter().any(|change| change.id.is_some()),
             Transact::Deposed { .. }
@@ -129,6 +131,14 @@ impl Transact {
             _ => false,
         }
     }
+}
+
+/// The latest write of the key that names a run's queue, if the door is another home of that key. This saves the primary a `Check`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DoorCopy(pub Latest);
+
+impl DoorCopy {
+    pub const UNKNOWN: DoorCopy = DoorCopy(Latest::Unknown);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -176,7 +186,8 @@ pub struct Wanted {
     pub read: Read,
     /// If the executor has a copy of the key's large collection: that copy's checksum.
     pub base: Option<u64>,
-    /// The key's latest write at the executor's node, if that node is a home. This saves the primary a `Check`.
+    /// The key's latest write at the executor's node, if that node is a home. This saves the primary a `Check`. If the executor is the
+    /// primary, it is the round's [`DoorCopy`] instead.
     pub latest: Latest,
 }
 
@@ -221,7 +232,7 @@ pub struct Grant {
 }
 
 /// Makes a change idempotent: every primary that stores it on the same base produces the same increments and elements, so two copies merge
-/// into one (`docs/commands.md#resent-changes`).
+/// into one (`docs/rounds.md#resent-changes`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeId {
     /// The dot under which a counter or collection records the change. Records never have it in their clocks.
@@ -237,6 +248,7 @@ pub enum Refused {
     All,
     /// Changes that need more memory or disk space.
     Growth,
+    /// Increments, or new siblings if the reason is [`Reason::TooManySiblings`].
     Additions,
 }
 

@@ -11,9 +11,7 @@ use gramme_wire::{Op, Put, Reason};
 pub struct Change {
     /// Only the content, TTL, content type and metadata matter. The TTL counts from the stamp.
     pub sibling: Sibling,
-    /// Whether the bucket's default TTL applies.
-    pub uses_bucket_ttl: bool,
-    pub precondition: Precondition,
+    pub replaces: Replaces,
     /// Set if the commands only add to a counter, and perhaps change its TTL.
     pub sum: Option<Sum>,
     /// Set if the commands have changed elements of a collection.
@@ -60,16 +58,16 @@ impl Change {
 
     /// Returns the write that stores this change under the key's lock. `clock` covers what the commands have seen of the key.
     pub fn into_put(self, key: Key, request: RequestId, clock: Clock) -> Put {
-        let Change { sibling, precondition, sum, edits, .. } = self;
+        let Change { sibling, replaces, sum, edits, .. } = self;
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
-        let op = match (edits, &sibling.content, sum, precondition) {
+        let op = match (edits, &sibling.content, sum, replaces) {
             (Some((edits, expires)), ..) => Op::Edit { edits, sets_ttl: expires == Expires::Changed },
             (None, Content::Tombstone, ..) => Op::Delete { collection: None },
             (None, _, Some(Sum { by, expires }), _) => {
                 Op::Add { by, named: false, sets_ttl: expires, expected_sum: counter::parse_integer(&value) }
             }
-            (None, _, None, Precondition::TtlOnly(stamp)) => Op::SetTtl { stamp, value },
-            (None, _, None, Precondition::Registers) => Op::AddRegisters(value),
+            (None, _, None, Replaces::TtlOnly(stamp)) => Op::SetTtl { stamp, value },
+            (None, _, None, Replaces::Registers) => Op::AddRegisters(value),
             (None, content, None, _) => Op::from(content.clone()),
         };
         Put {
@@ -77,39 +75,29 @@ impl Change {
             expires_ms: sibling.expires_ms().filter(|_| op.kept_stamp().is_none()),
             content_type: sibling.content_type,
             meta: sibling.meta.into_iter().filter(|(name, _)| !name.starts_with(b"\0")).collect(),
-            context: Some(Context { clock, ..Context::blind() }),
+            context: (replaces != Replaces::Nothing).then(|| Context { clock, ..Context::blind() }),
             ..Put::with_op(key, op, request)
         }
     }
 
     /// Whether this writes a counter or a collection, which older releases cannot read.
-    pub fn requires_format_2(&self) -> bool {
+    pub(crate) fn requires_format_2(&self) -> bool {
         self.sum.is_some() || self.edits.is_some()
-    }
-
-    /// Returns whether the key loses its value or some of its elements.
-    pub fn removes_data(&self) -> bool {
-        let is_gone = |edit: &Edit| edit.to == EditOp::Remove;
-        self.sibling.content == Content::Tombstone
-            || self.edits.as_ref().is_some_and(|(edits, _)| edits.list.iter().any(is_gone))
     }
 }
 
-/// What a change replaces. Without locks, this is the precondition of the write.
+/// What a change replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Precondition {
+pub enum Replaces {
+    /// No value: the change adds a sibling.
+    Nothing,
     /// Any value.
     Anything,
     /// The value that was read. Concurrent writes survive.
     ReadValue,
-    /// The value that was read, provided that the key has not changed since. Otherwise the commands rerun.
-    Unchanged,
-    /// The elements that the change names, provided that they have not changed since. If an index is given, the first of them must also
-    /// still be at that index. Otherwise the commands rerun.
-    Elements(Option<i64>),
     /// Changes only the TTL of the value with this stamp. The stamp stays the same, so a concurrent write is newer, and wins.
     TtlOnly(Stamp),
-    /// Like `Unchanged`, but for a HyperLogLog whose new value includes all registers that were read, so that it can merge with concurrent
+    /// Like `ReadValue`, but for a HyperLogLog whose new value includes all registers that were read, so that it can merge with concurrent
     /// additions.
     Registers,
 }

@@ -1,8 +1,8 @@
-//! Tests the preconditions of a draft's changes, and what commands see of earlier ones.
+//! Tests what a draft's changes replace, and what commands see of earlier ones.
 
 use super::*;
 use crate::{Access, Action, Expiry};
-use gramme_core::collection::{Edit, EditOp, Elements, Kind};
+use gramme_core::collection::{Edit, EditOp, Kind};
 use gramme_core::record::Content;
 use gramme_core::{Dot, Incarnation, Stamp};
 
@@ -10,7 +10,7 @@ pub(crate) type TestSource = BTreeMap<Key, Option<Sibling>>;
 
 impl Source for TestSource {
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>> {
-        self.get(key).cloned()
+        Some(self.get(key).cloned().flatten())
     }
 }
 
@@ -48,15 +48,15 @@ fn with_content(content: Content) -> TestSource {
     TestSource::from([(key("a"), Some(Sibling { dot, ..new_sibling(content, 1000, 0) }))])
 }
 
-/// The precondition of the change to `a` after these commands.
-fn precondition_after(source: &TestSource, commands: &[Step]) -> Option<Precondition> {
+/// What the change to `a` replaces after these commands.
+fn replaced_by(source: &TestSource, commands: &[Step]) -> Option<Replaces> {
     let keys = [Some(key("a")), Some(key("b"))];
     let commands: Vec<KeyCommand> =
         commands.iter().map(|(read_mode, body)| command(*read_mode, keys.clone(), *body)).collect();
     let mut source = source.clone();
     let mut draft = draft(&mut source, 2000);
     commands.iter().for_each(|command| _ = draft.run(command, 0));
-    draft.into_changes().unwrap().get(&key("a")).map(|change| change.precondition)
+    draft.into_changes().get(&key("a")).map(|change| change.replaces)
 }
 
 #[test]
@@ -66,22 +66,16 @@ fn a_change_replaces_what_its_command_relied_on() {
     let edit: Step = (ReadMode::Values, |draft| draft.edit(0, Bytes::new()));
     let expire: Step = (ReadMode::Values, |draft| draft.expire(0, Expiry::At(9000)));
     let delete: Step = (ReadMode::Presence, |draft| _ = draft.delete(0));
-    let take: Step = (ReadMode::Values, |draft| draft.take(0));
-    assert_eq!(precondition_after(&nothing, &[set]), Some(Precondition::Anything));
+    assert_eq!(replaced_by(&nothing, &[set]), Some(Replaces::Anything));
     assert_eq!(
-        precondition_after(&nothing, &[set, edit, expire, delete]),
-        Some(Precondition::Anything),
+        replaced_by(&nothing, &[set, edit, expire, delete]),
+        Some(Replaces::Anything),
         "only its own value"
     );
-    assert_eq!(precondition_after(&read, &[edit]), Some(Precondition::Unchanged));
-    assert_eq!(precondition_after(&read, &[take]), Some(Precondition::Unchanged));
-    assert_eq!(precondition_after(&read, &[expire]), Some(Precondition::TtlOnly(Stamp::from_ms(1000))));
-    assert_eq!(
-        precondition_after(&read, &[expire, set]),
-        Some(Precondition::Unchanged),
-        "a new value has a new stamp"
-    );
-    assert_eq!(precondition_after(&nothing, &[delete]), None, "there is nothing to delete");
+    assert_eq!(replaced_by(&read, &[edit]), Some(Replaces::ReadValue));
+    assert_eq!(replaced_by(&read, &[expire]), Some(Replaces::TtlOnly(Stamp::from_ms(1000))));
+    assert_eq!(replaced_by(&read, &[expire, set]), Some(Replaces::ReadValue), "a new value has a new stamp");
+    assert_eq!(replaced_by(&nothing, &[delete]), None, "there is nothing to delete");
 }
 
 /// Regression test: inside MULTI, DEL deleted what other clients had set since the key was read.
@@ -89,8 +83,8 @@ fn a_change_replaces_what_its_command_relied_on() {
 fn a_deletion_leaves_what_is_set_meanwhile_alone_and_in_transactions() {
     let delete: Step = (ReadMode::Presence, |draft| _ = draft.delete(0));
     let expire: Step = (ReadMode::Values, |draft| draft.expire(0, Expiry::At(9000)));
-    assert_eq!(precondition_after(&with_string(), &[delete]), Some(Precondition::ReadValue));
-    assert_eq!(precondition_after(&with_string(), &[expire, delete]), Some(Precondition::ReadValue));
+    assert_eq!(replaced_by(&with_string(), &[delete]), Some(Replaces::ReadValue));
+    assert_eq!(replaced_by(&with_string(), &[expire, delete]), Some(Replaces::ReadValue));
 }
 
 /// Regression test: a read may happen some milliseconds after the commands start, and GET then still found the value.
@@ -107,68 +101,12 @@ fn a_key_that_expires_now_is_gone_for_the_next_command() {
     }
 }
 
-/// A source in which the key `a` has a list of two items.
-fn list() -> TestSource {
-    let mut elements = Elements::new(Kind::List);
-    for name in [&b"1"[..], b"2"] {
-        let edit = Edit { name: Bytes::from_static(name), to: EditOp::Value(Bytes::new()) };
-        elements.edit(&edit, Dot::new(Incarnation(1), 1), Stamp::from_ms(1000), None).unwrap();
-    }
-    with_content(Content::Elements(elements.into()))
-}
-
-const PUSH: Step =
-    (ReadMode::Values, |draft| edit(draft, b"3", EditOp::Value(Bytes::new()), ReadSet::Nothing));
-const POP: Step = (ReadMode::Values, |draft| edit(draft, b"1", EditOp::Remove, ReadSet::Index(0)));
-
-fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: EditOp, read_set: ReadSet) {
-    let edit = Edit { name: Bytes::from_static(name), to };
-    draft.edit_members(0, Kind::List, vec![edit], read_set).unwrap();
-}
-
-/// Regression test: after a push in the same transaction, a pop returned an item that another client had popped meanwhile.
-#[test]
-fn who_takes_an_item_relies_on_the_list_whatever_the_transaction_did_before() {
-    let expire: Step = (ReadMode::Values, |draft| draft.expire(0, Expiry::At(9000)));
-    let delete: Step = (ReadMode::Presence, |draft| _ = draft.delete(0));
-    for (commands, expected) in [
-        (&[PUSH][..], Precondition::Anything),
-        (&[POP], Precondition::Elements(Some(0))),
-        (&[POP, (ReadMode::Values, |_| {})], Precondition::Unchanged),
-        (&[PUSH, POP], Precondition::Unchanged),
-        (&[expire, POP], Precondition::Unchanged),
-        (&[expire, PUSH], Precondition::Anything),
-        (&[delete], Precondition::ReadValue),
-        (&[(ReadMode::Values, |_| {}), delete], Precondition::Unchanged),
-    ] {
-        assert_eq!(precondition_after(&list(), commands), Some(expected));
-    }
-}
-
-#[test]
-fn an_item_leaves_its_list_after_it_has_come_to_another() {
-    for (step, expected) in [(PUSH, false), (POP, true)] {
-        let command = command(step.0, [Some(key("a")), None], step.1);
-        let mut source = list();
-        let mut draft = draft(&mut source, 2000);
-        draft.run(&command, 0);
-        assert_eq!(draft.into_changes().unwrap()[&key("a")].removes_data(), expected);
-    }
-}
-
 /// Regression test: a transaction with thousands of changes to one collection stalled its node for seconds.
 #[test]
 fn each_change_of_a_collection_costs_the_same() {
     let add: Step = (ReadMode::Values, |draft| {
         let name = draft.members(0, Kind::Set).unwrap().len().to_string().into();
-        draft
-            .edit_members(
-                0,
-                Kind::Set,
-                vec![Edit { name, to: EditOp::Value(Bytes::new()) }],
-                ReadSet::Nothing,
-            )
-            .unwrap();
+        draft.edit_members(0, Kind::Set, vec![Edit { name, to: EditOp::Value(Bytes::new()) }]).unwrap();
         draft.expire(0, Expiry::At(9000));
     });
     let delete: Step = (ReadMode::Presence, |draft| _ = draft.delete(0));

@@ -1,6 +1,6 @@
 //! Reads and changes the running command's keys, which it addresses by position.
 
-use super::{Change, Draft, Expires, Precondition, Sum, new_sibling};
+use super::{Change, Draft, Expires, Replaces, Sum, new_sibling};
 use crate::{Current, Expiry};
 use bytes::Bytes;
 use gramme_core::Key;
@@ -22,11 +22,10 @@ impl Draft<'_> {
         &mut self,
         at: usize,
         sibling: Sibling,
-        uses_bucket_ttl: bool,
-        precondition: Precondition,
+        replaces: Replaces,
         edits: (Edits, Expires),
     ) {
-        self.change(at, Change { sibling, uses_bucket_ttl, precondition, sum: None, edits: Some(edits) });
+        self.change(at, Change { sibling, replaces, sum: None, edits: Some(edits) });
     }
 
     /// Returns how many keys the command has.
@@ -39,10 +38,10 @@ impl Draft<'_> {
         self.value_of(self.keys[at].as_ref())
     }
 
-    /// Returns the value of another key in the same bucket. If the source lacks it, the commands must rerun.
+    /// Returns the value of another key in the same bucket.
     pub(crate) fn other(&mut self, name: &[u8]) -> Current<'_> {
         let key = self.keys[0].as_ref().and_then(|known| Key::new(known.bucket(), name).ok());
-        key.iter().for_each(|key| _ = self.require(key));
+        key.iter().for_each(|key| _ = self.load(key));
         self.value_of(key.as_ref())
     }
 
@@ -64,16 +63,7 @@ impl Draft<'_> {
     pub(crate) fn set(&mut self, at: usize, value: Bytes, expiry: Expiry) {
         let (content, ttl_ms) = (expiry.content(value, self.now_ms), expiry.ttl_ms(self.now_ms));
         let sibling = new_sibling(content, self.now_ms, ttl_ms.unwrap_or(self.ttl_ms));
-        self.change(
-            at,
-            Change {
-                sibling,
-                uses_bucket_ttl: ttl_ms.is_none(),
-                precondition: self.precondition(at),
-                sum: None,
-                edits: None,
-            },
-        );
+        self.change(at, Change { sibling, replaces: self.replaces(at), sum: None, edits: None });
     }
 
     /// Replaces the value of a key, and keeps its expiry, content type and metadata.
@@ -93,7 +83,7 @@ impl Draft<'_> {
         let number = before.checked_add(by).ok_or(IncrementError::Overflow)?;
         let sum = match self.changed(at) {
             None => Some(Sum { by, expires: false }),
-            Some(Change { precondition: Precondition::TtlOnly(_), sibling, .. }) => {
+            Some(Change { replaces: Replaces::TtlOnly(_), sibling, .. }) => {
                 (sibling.content != Content::Tombstone).then_some(Sum { by, expires: true })
             }
             // A sum that needs more than 64 bits is written as a new value.
@@ -120,24 +110,14 @@ impl Draft<'_> {
         let Sibling { content_type, meta, .. } = existing.clone();
         let new = new_sibling(content, self.now_ms, ttl_ms);
         let sibling = Sibling { content_type, meta, ..new };
-        self.change(
-            at,
-            Change {
-                sibling,
-                uses_bucket_ttl: false,
-                precondition: self.precondition(at),
-                sum: None,
-                edits: None,
-            },
-        );
+        self.change(at, Change { sibling, replaces: self.replaces(at), sum: None, edits: None });
     }
 
     /// Changes a key's TTL.
     pub(crate) fn expire(&mut self, at: usize, expiry: Expiry) {
         let Some(existing) = self.current(at).sibling().cloned() else { return };
         let before = self.take_change(at);
-        let precondition =
-            before.as_ref().map_or(Precondition::TtlOnly(existing.stamp), |change| change.precondition);
+        let replaces = before.as_ref().map_or(Replaces::TtlOnly(existing.stamp), |change| change.replaces);
         let sibling = match expiry.at(self.now_ms) {
             Some(at) if at <= self.now_ms => new_sibling(Content::Tombstone, 0, 0),
             Some(at) => Sibling { ttl_ms: at.saturating_sub(existing.stamp.ms()).max(1), ..existing },
@@ -147,45 +127,26 @@ impl Draft<'_> {
         let (sum, edits) = before.map_or((None, None), |change| (change.sum, change.edits));
         let sum = sum.map(|sum| Sum { expires: true, ..sum });
         let edits = edits.map(|(edits, _)| (edits, Expires::Changed));
-        self.change(at, Change { sibling, uses_bucket_ttl: false, precondition, sum, edits });
+        self.change(at, Change { sibling, replaces, sum, edits });
     }
 
     /// Deletes a key, and returns whether it existed. Concurrent writes survive.
     pub(crate) fn delete(&mut self, at: usize) -> bool {
         let exists = self.exists(at);
         if exists {
-            // Deleting a collection also removes concurrent additions. If an earlier command may have read the collection, it must
-            // therefore be unchanged.
-            let is_read = self.current(at).kind().is_some() && (self.ran > 1 || self.is_script);
-            let precondition = match self.changed(at).map(|change| change.precondition) {
-                None | Some(Precondition::TtlOnly(_)) if is_read => Precondition::Unchanged,
-                None | Some(Precondition::TtlOnly(_)) => Precondition::ReadValue,
-                Some(precondition) => precondition,
-            };
-            self.remove(at, precondition);
+            let (sibling, replaces) = (new_sibling(Content::Tombstone, 0, 0), self.replaces(at));
+            self.change(at, Change { sibling, replaces, sum: None, edits: None });
         }
         exists
     }
 
-    /// Deletes a key whose value the command has used. If another client changes it concurrently, the command reruns.
-    pub(crate) fn take(&mut self, at: usize) {
-        if self.exists(at) {
-            self.remove(at, self.precondition(at));
-        }
-    }
-
-    fn remove(&mut self, at: usize, precondition: Precondition) {
-        let sibling = new_sibling(Content::Tombstone, 0, 0);
-        self.change(at, Change { sibling, uses_bucket_ttl: false, precondition, sum: None, edits: None });
-    }
-
-    /// Returns the precondition for a new value that depends on everything that the commands have read.
-    pub(super) fn precondition(&self, at: usize) -> Precondition {
+    /// Returns what a new value replaces, which depends on whether the commands have read the old one.
+    pub(super) fn replaces(&self, at: usize) -> Replaces {
         let is_read = || self.keys[at].as_ref().is_some_and(|key| self.loaded.contains_key(key));
-        match self.changed(at).map(|change| change.precondition) {
-            Some(Precondition::Anything) => Precondition::Anything,
-            None if !self.reads_keys && !is_read() => Precondition::Anything,
-            _ => Precondition::Unchanged,
+        match self.changed(at).map(|change| change.replaces) {
+            Some(Replaces::Anything) => Replaces::Anything,
+            None if !self.reads_keys && !is_read() => Replaces::Anything,
+            _ => Replaces::ReadValue,
         }
     }
 

@@ -49,6 +49,7 @@ impl StoreLimits {
 pub(super) struct Transition<'t> {
     pub(super) before: Option<&'t Sibling>,
     pub(super) change: &'t Change,
+    pub(super) adds_sibling: bool,
 }
 
 impl Transition<'_> {
@@ -109,6 +110,7 @@ impl Locked {
                     !self.fits_despite_shortage(transition, effect)
                         || is_addition && self.limits.is_at_fallback
                 }
+                Refused::Additions if matches!(reason, Reason::TooManySiblings(_)) => transition.adds_sibling,
                 Refused::Additions => is_addition,
             }
         {

@@ -6,7 +6,6 @@ use crate::table::{self, Entry};
 use crate::{KeyCommand, ReadMode, word};
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Read, Run};
 use std::sync::Arc;
@@ -83,12 +82,6 @@ impl Program {
         self.commands().any(KeyCommand::may_use_any_key)
     }
 
-    /// Returns the database number of a key that one of the commands uses.
-    pub(super) fn database_of(&self, key: &Key) -> u8 {
-        let number = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
-        number.expect("commands use only keys of databases") as u8
-    }
-
     fn commands(&self) -> impl Iterator<Item = &KeyCommand> {
         self.steps.iter().filter_map(|step| if let Step::Keys(command) = step { Some(command) } else { None })
     }
@@ -131,7 +124,7 @@ impl Step {
         let Step::Keys(command) = self else { return Read::Presence };
         match command.read_mode() {
             ReadMode::Nothing => Read::Nothing,
-            ReadMode::AssumeAbsent | ReadMode::Presence => Read::Presence,
+            ReadMode::Presence => Read::Presence,
             ReadMode::Values | ReadMode::Anything => Read::Value,
         }
     }
@@ -153,7 +146,7 @@ pub struct Route {
     pub has_scripts: bool,
 }
 
-/// Chooses the queue of a run (`docs/commands.md#where-a-command-runs`). Runs that are likely to use the same keys go to the same queue, so
+/// Chooses the queue of a run (`docs/rounds.md#where-a-command-runs`). Runs that are likely to use the same keys go to the same queue, so
 /// that they can share rounds. The choice affects only speed.
 pub fn route(run: &Run) -> Route {
     let (mut writes, mut has_scripts, mut is_independent) = (false, false, true);

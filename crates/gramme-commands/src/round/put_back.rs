@@ -1,8 +1,8 @@
 //! The internal command that returns popped elements to their old positions. It is not in the command table, so neither clients nor
 //! scripts can call it, and it runs at the node that submits it.
 
+use crate::KeyCommand;
 use crate::types::collections::{change, error_reply};
-use crate::{KeyCommand, ReadSet};
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
@@ -41,7 +41,7 @@ pub(super) fn parse(command: &Command) -> Option<KeyCommand> {
             name: name.clone(),
             to: EditOp::Value(current.get(name).unwrap_or_else(|| value.clone())),
         });
-        draft.edit_members(0, kind, edits.collect(), ReadSet::Named).map_err(error_reply)?;
+        draft.edit_members(0, kind, edits.collect()).map_err(error_reply)?;
         Ok(Reply::Integer(missing as i64))
     });
     Some(KeyCommand::new(Rc::from([Some(key)]), action))

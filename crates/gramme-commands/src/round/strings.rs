@@ -2,7 +2,7 @@
 
 use super::program::Step;
 use super::{Conditions, Executed, Finished, Locks, Outcome, Program};
-use crate::{Action, Change, Current, Precondition, get_reply, new_sibling};
+use crate::{Action, Change, Current, Replaces, get_reply, new_sibling};
 use bytes::Bytes;
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
 use gramme_core::{Content, Key};
@@ -13,14 +13,15 @@ use std::collections::BTreeMap;
 /// The last SET of a key.
 struct LastSet<'p> {
     value: &'p Bytes,
-    /// `None` if the bucket's default applies.
-    ttl_ms: Option<u64>,
-    bucket_ttl_ms: u64,
+    ttl_ms: u64,
 }
 
 /// Returns `None` if any command is of another kind, or would be refused.
 pub(super) fn execute(programs: &[&Program], locks: &Locks, conditions: &Conditions) -> Option<Executed> {
-    if conditions.notifications.is_on() || !programs.iter().all(|program| has_only_strings(program)) {
+    if conditions.notifications.is_on()
+        || conditions.has_siblings()
+        || !programs.iter().all(|program| has_only_strings(program))
+    {
         return None;
     }
     let (now_ms, mut output_bytes) = (conditions.now_ms, 0);
@@ -43,7 +44,7 @@ pub(super) fn execute(programs: &[&Program], locks: &Locks, conditions: &Conditi
                     }
                     written.insert(
                         key,
-                        LastSet { value, ttl_ms: expiry.ttl_ms(now_ms), bucket_ttl_ms: settings.ttl_ms },
+                        LastSet { value, ttl_ms: expiry.ttl_ms(now_ms).unwrap_or(settings.ttl_ms) },
                     );
                     writers.push(position);
                     output_bytes += value.len();
@@ -93,11 +94,9 @@ fn as_string_command(step: &Step) -> Option<(&Key, &Action)> {
 impl LastSet<'_> {
     /// The change is blind even if a GET came first, since the SET does not depend on it.
     fn into_change(self, now_ms: u64) -> Change {
-        let ttl_ms = self.ttl_ms.unwrap_or(self.bucket_ttl_ms);
         Change {
-            sibling: new_sibling(Content::Value(self.value.clone()), now_ms, ttl_ms),
-            uses_bucket_ttl: self.ttl_ms.is_none(),
-            precondition: Precondition::Anything,
+            sibling: new_sibling(Content::Value(self.value.clone()), now_ms, self.ttl_ms),
+            replaces: Replaces::Anything,
             sum: None,
             edits: None,
         }

@@ -1,5 +1,7 @@
 //! Tests the results of a round: the replies of its runs, and one write per key.
 
+mod siblings;
+
 use super::*;
 use gramme_core::collection::{Edits, Kind};
 use gramme_core::limits::SHARD_VISITS_MAX;

@@ -85,6 +85,7 @@ impl Source for &Values<'_> {
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>> {
         let value = match self.locks.get(key) {
             Some(locked) => locked.grant.as_ref().map(|grant| grant.value.clone()).map_err(Clone::clone),
+            None if let Some(guess) = self.looked_up.borrow().get(key) => Ok(guess.value.clone()),
             None => self.outside.borrow_mut().look_up(key).map(|grant| {
                 self.has_new_keys.set(true);
                 let value = grant.value.clone();
@@ -97,10 +98,6 @@ impl Source for &Values<'_> {
 
     fn pending_entries_max(&self, key: &Key, stream: &Elements, name_bytes: usize) -> usize {
         self.locks.get(key).map_or(usize::MAX, |locked| locked.limits.pending_entries_max(stream, name_bytes))
-    }
-
-    fn reads_later(&self) -> bool {
-        false
     }
 
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> Option<u64> {

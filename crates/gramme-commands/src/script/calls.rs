@@ -136,8 +136,7 @@ impl<'r> Calls<'r> {
         }
         let inner = draft.budget.for_script_call(draft.script_limits.visits_max);
         let outer = std::mem::replace(&mut draft.budget, inner);
-        // If a key has not been read yet, the reply does not matter: the script will run again.
-        let reply = draft.run_in_script(command).or_else(|| draft.reads_later().then_some(Reply::Null));
+        let reply = draft.run_in_script(command);
         match std::mem::replace(&mut draft.budget, outer).exceeded() {
             Some(limit) => {
                 if let Exceeded::Visits(_) = limit {

@@ -104,7 +104,7 @@ pub(crate) fn bitop(args: &[Bytes]) -> Result<Action, Reply> {
         let result = operator.apply(&sources);
         let len = result.len();
         if len == 0 {
-            draft.take(0);
+            draft.delete(0);
         } else {
             draft.set(0, result.into(), Expiry::ByBucket);
         }

@@ -7,7 +7,7 @@ use crate::Access;
 use crate::action::{Action, WRONG_TYPE};
 use crate::numbers::integer;
 use crate::word;
-use crate::{Draft, ReadMode, ReadSet};
+use crate::{Draft, ReadMode};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditError, EditOp, Elements, Kind};
 use gramme_core::limits::VISIT_BYTES;
@@ -42,7 +42,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Resu
     if list.is_empty() {
         return Ok(Reply::Integer(0));
     }
-    draft.edit_members(0, kind, list, ReadSet::Nothing).map_err(error_reply)?;
+    draft.edit_members(0, kind, list).map_err(error_reply)?;
     let left = draft.members(0, kind).map_err(error_reply)?;
     Ok(Reply::Integer((before.len() - left.len()) as i64))
 }

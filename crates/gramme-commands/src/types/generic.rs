@@ -107,7 +107,7 @@ pub(crate) fn renamenx(_: &[Bytes]) -> Result<Action, Reply> {
 fn rename_in(draft: &mut Draft<'_>) {
     if !draft.is_same(0, 1) {
         draft.copy(0, 1);
-        draft.take(0);
+        draft.delete(0);
     }
 }
 

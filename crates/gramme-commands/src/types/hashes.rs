@@ -1,11 +1,11 @@
 //! Hash commands. Concurrent changes to different fields are all kept.
 
 use super::collections::{self, change, error_reply, parse_random_args, remove, sample, scan};
+use crate::Draft;
 use crate::action::Action;
 use crate::decimal::{Decimal, INFINITE};
 use crate::errors::wrong_arity;
 use crate::numbers::integer;
-use crate::{Draft, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_wire::resp::Reply;
@@ -47,7 +47,7 @@ pub(crate) fn hset(args: &[Bytes]) -> Result<Action, Reply> {
     let list = pairs("hset", &args[2..])?;
     Ok(change(move |draft| {
         let before = fields(draft)?.len();
-        draft.edit_members(0, Kind::Hash, list.clone(), ReadSet::Nothing).map_err(error_reply)?;
+        draft.edit_members(0, Kind::Hash, list.clone()).map_err(error_reply)?;
         Ok(Reply::Integer((fields(draft)?.len() - before) as i64))
     }))
 }
@@ -56,7 +56,7 @@ pub(crate) fn hset(args: &[Bytes]) -> Result<Action, Reply> {
 pub(crate) fn hmset(args: &[Bytes]) -> Result<Action, Reply> {
     let list = pairs("hmset", &args[2..])?;
     Ok(change(move |draft| {
-        draft.edit_members(0, Kind::Hash, list.clone(), ReadSet::Nothing).map_err(error_reply)?;
+        draft.edit_members(0, Kind::Hash, list.clone()).map_err(error_reply)?;
         Ok(Reply::Ok)
     }))
 }
@@ -67,7 +67,7 @@ pub(crate) fn hsetnx(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let is_free = !fields(draft)?.contains(&list[0].name);
         if is_free {
-            draft.edit_members(0, Kind::Hash, list.clone(), ReadSet::Named).map_err(error_reply)?;
+            draft.edit_members(0, Kind::Hash, list.clone()).map_err(error_reply)?;
         }
         Ok(Reply::Integer(is_free.into()))
     }))
@@ -110,7 +110,7 @@ pub(crate) fn hincrbyfloat(args: &[Bytes]) -> Result<Action, Reply> {
 
 fn set_one(draft: &mut Draft<'_>, field: &Bytes, to: EditOp) -> Result<(), Reply> {
     let list = vec![Edit { name: field.clone(), to }];
-    draft.edit_members(0, Kind::Hash, list, ReadSet::Named).map_err(error_reply)
+    draft.edit_members(0, Kind::Hash, list).map_err(error_reply)
 }
 
 /// `HGET key field`.

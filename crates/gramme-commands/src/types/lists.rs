@@ -3,10 +3,10 @@
 mod pop;
 
 use super::collections::{self, change, error_reply, parse_count};
+use crate::Draft;
 use crate::action::Action;
 use crate::numbers::integer;
 use crate::word;
-use crate::{Draft, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use gramme_wire::resp::Reply;
@@ -31,11 +31,6 @@ impl End {
             _ => Err(Reply::err("syntax error")),
         }
     }
-
-    /// Returns the read set of a command that pops from this end.
-    fn read_set(self) -> ReadSet {
-        ReadSet::Index(if self == End::Left { 0 } else { -1 })
-    }
 }
 
 fn read_list(run: impl Fn(&Elements) -> Result<Reply, Reply> + 'static) -> Action {
@@ -48,12 +43,8 @@ fn list(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
     draft.members(at, Kind::List).map_err(error_reply)
 }
 
-fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, read_set: ReadSet) -> Result<(), Reply> {
-    if edits.is_empty() {
-        Ok(())
-    } else {
-        draft.edit_members(at, Kind::List, edits, read_set).map_err(error_reply)
-    }
+fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>) -> Result<(), Reply> {
+    if edits.is_empty() { Ok(()) } else { draft.edit_members(at, Kind::List, edits).map_err(error_reply) }
 }
 
 fn removal(name: Bytes) -> Edit {
@@ -85,8 +76,7 @@ fn push(args: &[Bytes], end: End, needs_list: bool) -> Action {
         if needs_list && before.is_empty() {
             return Ok(Reply::Integer(0));
         }
-        let read_set = if needs_list { ReadSet::All } else { ReadSet::Nothing };
-        edit(draft, 0, push_edits(&before, end, &values, draft.random()), read_set)?;
+        edit(draft, 0, push_edits(&before, end, &values, draft.random()))?;
         Ok(Reply::Integer((before.len() + values.len()) as i64))
     })
 }
@@ -226,7 +216,7 @@ pub(crate) fn lset(args: &[Bytes]) -> Result<Action, Reply> {
         let index = index.clone()?;
         let found = resolve_index(&list, index).and_then(|at| list.at(at));
         let (name, _) = found.ok_or_else(|| Reply::err("index out of range"))?;
-        edit(draft, 0, vec![Edit { name, to: EditOp::Value(value.clone()) }], ReadSet::Index(index))?;
+        edit(draft, 0, vec![Edit { name, to: EditOp::Value(value.clone()) }])?;
         Ok(Reply::Ok)
     }))
 }
@@ -253,7 +243,7 @@ pub(crate) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
             (Some((last, _)), None) => items::after(Some(&last), draft.random()),
             (None, first) => items::before(first.as_ref().map(|(name, _)| &name[..]), draft.random()),
         };
-        edit(draft, 0, vec![Edit { name, to: EditOp::Value(value.clone()) }], ReadSet::All)?;
+        edit(draft, 0, vec![Edit { name, to: EditOp::Value(value.clone()) }])?;
         Ok(Reply::Integer(list.len() as i64 + 1))
     }))
 }
@@ -269,7 +259,7 @@ pub(crate) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
         let visited = |(_, name, _)| draft.budget.visit(1).map(|()| removal(name));
         let edits: Vec<Edit> = equal.map(visited).collect::<Result<_, _>>()?;
         let removed = edits.len();
-        edit(draft, 0, edits, ReadSet::Named.if_found(removed, count))?;
+        edit(draft, 0, edits)?;
         Ok(Reply::Integer(removed as i64))
     }))
 }
@@ -285,7 +275,7 @@ pub(crate) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
             list.iter_from(from).take(count).map(|(name, _)| removal(name.clone()))
         };
         let edits = names(0, stays.start).chain(names(stays.end, list.len() - stays.end)).collect();
-        edit(draft, 0, edits, ReadSet::All)?;
+        edit(draft, 0, edits)?;
         Ok(Reply::Ok)
     }))
 }

@@ -6,7 +6,7 @@ use super::collections::{
 };
 use crate::action::Action;
 use crate::numbers::integer;
-use crate::{Budget, Draft, ReadSet};
+use crate::{Budget, Draft};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_wire::resp::Reply;
@@ -31,9 +31,7 @@ pub(crate) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let before = members(draft, 0)?.len();
         // An existing member is added again, so that it survives a concurrent removal.
-        draft
-            .edit_members(0, Kind::Set, added(names.iter().cloned()), ReadSet::Nothing)
-            .map_err(error_reply)?;
+        draft.edit_members(0, Kind::Set, added(names.iter().cloned())).map_err(error_reply)?;
         Ok(Reply::Integer((members(draft, 0)?.len() - before) as i64))
     }))
 }
@@ -93,8 +91,7 @@ pub(crate) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
         let list =
             taken.iter().map(|name| Edit { name: name.clone(), to: EditOp::Remove }).collect::<Vec<_>>();
         if !list.is_empty() {
-            let read_set = ReadSet::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
-            draft.edit_members(0, Kind::Set, list, read_set).map_err(error_reply)?;
+            draft.edit_members(0, Kind::Set, list).map_err(error_reply)?;
         }
         Ok(if count.is_some() { set_reply(taken) } else { one_or_all(taken, false) })
     }))
@@ -160,7 +157,7 @@ fn store(join: Join) -> Action {
         let count = result.len() as i64;
         draft.delete(0);
         if count > 0 {
-            draft.edit_members(0, Kind::Set, added(result.into_iter()), ReadSet::All).map_err(error_reply)?;
+            draft.edit_members(0, Kind::Set, added(result.into_iter())).map_err(error_reply)?;
         }
         Ok(Reply::Integer(count))
     })
@@ -187,11 +184,9 @@ pub(crate) fn smove(args: &[Bytes]) -> Result<Action, Reply> {
         let exists = members(draft, 0)?.contains(&name);
         members(draft, 1)?;
         if exists && !draft.is_same(0, 1) {
-            draft
-                .edit_members(1, Kind::Set, added([name.clone()].into_iter()), ReadSet::Nothing)
-                .map_err(error_reply)?;
+            draft.edit_members(1, Kind::Set, added([name.clone()].into_iter())).map_err(error_reply)?;
             let gone = vec![Edit { name: name.clone(), to: EditOp::Remove }];
-            draft.edit_members(0, Kind::Set, gone, ReadSet::Named).map_err(error_reply)?;
+            draft.edit_members(0, Kind::Set, gone).map_err(error_reply)?;
         }
         Ok(Reply::Integer(exists.into()))
     }))

@@ -7,7 +7,7 @@ use crate::Access;
 use crate::action::{Action, WRONG_TYPE};
 use crate::numbers::{double, integer};
 use crate::word;
-use crate::{Draft, ReadMode, ReadSet};
+use crate::{Draft, ReadMode};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind, elements_of};
 use gramme_core::limits::VISIT_BYTES;
@@ -30,7 +30,7 @@ pub(crate) fn sort(args: &[Bytes]) -> Result<Action, Reply> {
         draft.delete(1);
         if count > 0 {
             let edits = push_edits(&Elements::new(Kind::List), End::Right, &items, draft.random());
-            draft.edit_members(1, Kind::List, edits, ReadSet::All).map_err(error_reply)?;
+            draft.edit_members(1, Kind::List, edits).map_err(error_reply)?;
         }
         Ok(Reply::Integer(count))
     };

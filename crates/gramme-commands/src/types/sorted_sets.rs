@@ -6,11 +6,11 @@ pub(crate) mod unions;
 use super::collections::{
     change, error_reply, parse_count, parse_mpop_args, parse_random_args, read_only, remove, sample, scan,
 };
+use crate::Draft;
 use crate::action::Action;
 use crate::errors::wrong_arity;
 use crate::numbers::double;
 use crate::word;
-use crate::{Draft, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_core::notifications::Event;
@@ -129,17 +129,8 @@ impl ZaddArgs {
             changed.insert(name, score);
             last = Some(score);
         }
-        let read_set = match self.increments
-            || self.only_new
-            || self.only_existing
-            || self.only_higher
-            || self.only_lower
-        {
-            true => ReadSet::Named.if_found(edits.len(), self.list.len()),
-            false => ReadSet::Nothing,
-        };
         if !edits.is_empty() {
-            draft.edit_members(0, Kind::Sorted, edits, read_set).map_err(error_reply)?;
+            draft.edit_members(0, Kind::Sorted, edits).map_err(error_reply)?;
         }
         if new + others > 0 {
             draft.raise(0, if self.increments { Event::Zincr } else { Event::Zadd });
@@ -295,17 +286,17 @@ pub(crate) fn pop(
     let place = |taken| if highest { members.len() - 1 - taken } else { taken };
     let ranked = |taken| members.ranked(place(taken)).map(|(score, name)| (name.clone(), score));
     let taken: Vec<Member> = (0..count.min(members.len())).filter_map(ranked).collect();
-    take(draft, at, &taken, ReadSet::Index(if highest { -1 } else { 0 }).if_found(taken.len(), count))?;
+    take(draft, at, &taken)?;
     Ok(taken)
 }
 
 /// Removes members that the command has found.
-fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], read_set: ReadSet) -> Result<(), Reply> {
+fn take(draft: &mut Draft<'_>, at: usize, found: &[Member]) -> Result<(), Reply> {
     if found.is_empty() {
         return Ok(());
     }
     let gone = found.iter().map(|(name, _)| Edit { name: name.clone(), to: EditOp::Remove }).collect();
-    draft.edit_members(at, Kind::Sorted, gone, read_set).map_err(error_reply)
+    draft.edit_members(at, Kind::Sorted, gone).map_err(error_reply)
 }
 
 /// A double represents every integer up to this exactly.

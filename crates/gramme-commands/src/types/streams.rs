@@ -19,7 +19,7 @@ use crate::action::Action;
 use crate::errors::wrong_arity;
 use crate::numbers::integer;
 use crate::word;
-use crate::{Budget, Draft, ReadSet};
+use crate::{Budget, Draft};
 use bytes::Bytes;
 use gramme_core::collection::entries::{self, Header, Id};
 use gramme_core::collection::groups::exist_in;
@@ -40,7 +40,7 @@ fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>) -> Result<(), Reply>
     if edits.is_empty() {
         return Ok(());
     }
-    draft.edit_members(at, Kind::Stream, edits, ReadSet::All).map_err(error_reply)
+    draft.edit_members(at, Kind::Stream, edits).map_err(error_reply)
 }
 
 fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {

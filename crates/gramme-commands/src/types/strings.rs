@@ -88,7 +88,7 @@ fn set_new(value: Bytes, expiry: Expiry, (done, refused): (Reply, Reply)) -> Act
         draft.set(0, value.clone(), expiry);
         done.clone()
     };
-    Action::Run { read_mode: ReadMode::AssumeAbsent, access: Access::Write, run: Box::new(run) }
+    Action::Run { read_mode: ReadMode::Presence, access: Access::Write, run: Box::new(run) }
 }
 
 /// `SETNX key value`.
@@ -157,7 +157,7 @@ pub(crate) fn getset(args: &[Bytes]) -> Result<Action, Reply> {
 pub(crate) fn getdel(_: &[Bytes]) -> Result<Action, Reply> {
     let run = |draft: &mut Draft<'_>| {
         let reply = value_reply(draft.current(0));
-        draft.take(0);
+        draft.delete(0);
         reply
     };
     Ok(Action::Run { read_mode: ReadMode::Values, access: Access::Delete, run: Box::new(run) })

@@ -141,7 +141,7 @@ pub fn write(record: &Record, seen: &Clock, sibling: &mut Sibling, sets_ttl: boo
 
 /// Adds the history to the tombstone for an expired HyperLogLog. Unlike a DEL, this tombstone does not count as a replacement, because
 /// another home may have extended the TTL.
-pub fn bury(record: &Record, tombstone: &mut Sibling) {
+pub fn tombstone_expired(record: &Record, tombstone: &mut Sibling) {
     Merged::new(record.siblings().iter()).history.store_in(tombstone);
 }
 

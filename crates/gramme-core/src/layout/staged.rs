@@ -7,16 +7,20 @@
 //!
 //! This module does not decide where replicas go; [`plan`](mod@super::plan) does. Staging changes no layout: only a commit does.
 
-use super::{BadLayout, Layout, Member, check, read_member, write_member};
-use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
+mod codec;
+mod refusal;
+
+use super::{BadLayout, Layout, Member, check};
+use crate::codec::Writer;
 use crate::hlc::Stamp;
 use crate::id::NodeId;
 use crate::limits::{MEMBER_TEXT_BYTES_MAX, N_MAX, STAGED_MAX};
-use crate::region::{BadRegion, LinkState, Region, Regions, read_region, write_region};
+use crate::region::{BadRegion, LinkState, Region, Regions};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
+use codec::write_change;
+pub use refusal::BadChange;
 
 /// A change that an administrator wants for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,108 +91,6 @@ pub struct StagedChange {
 pub struct Staged {
     entries: BTreeMap<(NodeId, Aspect), StagedChange>,
 }
-
-/// Why a change cannot be staged, or why staged changes cannot be planned.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BadChange {
-    /// The node is neither a member nor staged to join.
-    Unknown(NodeId),
-    /// The node was removed, and a removed node never comes back.
-    Removed(NodeId),
-    /// The node is a member already.
-    AlreadyMember {
-        node: NodeId,
-        name: String,
-    },
-    /// The node would replace itself.
-    ReplacesItself(NodeId),
-    /// Fewer than N members would be left.
-    TooFew {
-        /// How many would be left.
-        members: usize,
-        /// The replication factor.
-        n: usize,
-    },
-    Region(BadRegion),
-    /// N would grow beyond the number of members.
-    TooManyCopies {
-        members: usize,
-        n: usize,
-    },
-    /// Two staged changes bring in the same new member: a join and a replacement, or two replacements.
-    JoinsTwice {
-        name: String,
-    },
-    /// The weight is 0.
-    NoWeight(NodeId),
-    /// A name or an address is empty, or a text is longer than [`MEMBER_TEXT_BYTES_MAX`].
-    Text(&'static str),
-    /// The joining member's id differs from that of the node for which the join is staged.
-    OtherId(NodeId),
-    /// The staging node's system clock is behind: a change with a later stamp is already staged for the same node and aspect.
-    Late(NodeId),
-    /// [`STAGED_MAX`] changes are already staged.
-    Full,
-    /// The members cannot form a layout for another reason.
-    Layout(BadLayout),
-}
-
-impl fmt::Display for BadChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BadChange::Unknown(node) => {
-                write!(f, "node {node} is not a member of this cluster, and is not staged to join")
-            }
-            BadChange::Removed(node) => write!(
-                f,
-                "node {node} was removed from this cluster and cannot come back: give it an empty data directory and a new node.id, and start it with --join again"
-            ),
-            BadChange::AlreadyMember { node, name } => {
-                write!(f, "node {node} is already a member of this cluster, as {name}")
-            }
-            BadChange::ReplacesItself(node) => {
-                write!(f, "node {node} cannot replace itself: name the new node by its own id")
-            }
-            BadChange::TooFew { members, n } => write!(
-                f,
-                "this would leave {members} members, but each partition needs {n} copies on distinct members: stage a join first, or replace the node"
-            ),
-            BadChange::Region(bad) => write!(f, "{bad}"),
-            BadChange::TooManyCopies { members, n } => write!(
-                f,
-                "{n} copies need {n} members, but there would be only {members}: stage more joins first"
-            ),
-            BadChange::JoinsTwice { name } => write!(
-                f,
-                "{name} is already staged to join, or to replace another node: clear the staged changes, and stage it again"
-            ),
-            BadChange::NoWeight(node) => {
-                write!(f, "the weight of node {node} cannot be 0: use 1 or more, or stage its leave")
-            }
-            BadChange::Text(field) => {
-                write!(
-                    f,
-                    "the {field} of the new member is not valid: use 1 to {MEMBER_TEXT_BYTES_MAX} bytes"
-                )
-            }
-            BadChange::OtherId(node) => write!(f, "a join of node {node} must name that node's own id"),
-            BadChange::Late(CLUSTER) => write!(
-                f,
-                "a later change of N is already staged: this node's clock is behind, correct it and try again"
-            ),
-            BadChange::Late(node) => write!(
-                f,
-                "a later change of node {node} is already staged: this node's clock is behind, correct it and try again"
-            ),
-            BadChange::Full => {
-                write!(f, "{STAGED_MAX} changes are staged, which is the maximum: commit or clear them first")
-            }
-            BadChange::Layout(bad) => write!(f, "{bad}"),
-        }
-    }
-}
-
-impl core::error::Error for BadChange {}
 
 /// The members of the next layout, and which new member replaces which old one.
 #[derive(Debug)]
@@ -365,57 +267,6 @@ impl Staged {
         self.entries.insert((node, aspect), entry);
         Ok(())
     }
-
-    /// Returns the encoding that is used on disk and in gossip; byte table: `docs/format/staged.md`.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut w = Writer::new();
-        w.u8(STAGED_FORMAT);
-        w.varint(self.entries.len() as u64);
-        for ((node, aspect), entry) in &self.entries {
-            w.u64(node.0);
-            w.u64(entry.stamp.0);
-            w.u64(entry.author.0);
-            match &entry.change {
-                Some(change) => write_change(&mut w, change),
-                None => w.u8(match aspect {
-                    Aspect::Membership => NO_MEMBERSHIP,
-                    Aspect::Weight => NO_WEIGHT,
-                    Aspect::Zone => NO_ZONE,
-                    Aspect::Copies => NO_COPIES,
-                    Aspect::Region => NO_REGION,
-                }),
-            }
-        }
-        seal(&mut w, 0);
-        w.into_vec()
-    }
-
-    /// Decodes the output of [`Staged::encode`].
-    pub fn decode(bytes: &[u8]) -> Result<Staged, BadBytes> {
-        let mut r = unseal(bytes, STAGED_FORMAT)?;
-        let count = r.count(STAGED_MAX)?;
-        let mut staged = Staged::new();
-        for _ in 0..count {
-            let node = NodeId(r.u64()?);
-            let (stamp, author) = (Stamp(r.u64()?), NodeId(r.u64()?));
-            let (aspect, change) = read_change(&mut r)?;
-            let has_wrong_id = match &change {
-                Some(Change::Join(new)) => new.id != node,
-                Some(Change::Replace(new) | Change::ReplaceLost(new)) => new.id == node,
-                Some(Change::Copies(_)) => node != CLUSTER,
-                Some(Change::Region { region, .. }) => region.id.0 != node.0,
-                _ => false,
-            };
-            if has_wrong_id
-                || staged.entries.last_key_value().is_some_and(|(last, _)| *last >= (node, aspect))
-            {
-                return Err(BadBytes::Malformed);
-            }
-            staged.entries.insert((node, aspect), StagedChange { change, stamp, author });
-        }
-        r.end()?;
-        Ok(staged)
-    }
 }
 
 /// Whether the layout has carried out the change, or never can because the node was removed.
@@ -500,71 +351,3 @@ fn rank(entry: &StagedChange) -> (Stamp, NodeId, Vec<u8>) {
     }
     (entry.stamp, entry.author, w.into_vec())
 }
-
-fn write_change(w: &mut Writer, change: &Change) {
-    let mut with = |tag: u8, member: &Member| {
-        w.u8(tag);
-        write_member(w, member);
-    };
-    match change {
-        Change::Join(member) => with(JOIN, member),
-        Change::Replace(member) => with(REPLACE, member),
-        Change::ReplaceLost(member) => with(REPLACE_LOST, member),
-        Change::Leave => w.u8(LEAVE),
-        Change::Lost => w.u8(LOST),
-        Change::Weight(weight) => {
-            w.u8(WEIGHT);
-            w.varint(u64::from(*weight));
-        }
-        Change::Zone(zone) => {
-            w.u8(ZONE);
-            w.slice(zone.as_bytes());
-        }
-        Change::Copies(n) => {
-            w.u8(COPIES);
-            w.varint(*n as u64);
-        }
-        Change::Region { own_name, region } => {
-            w.u8(REGION);
-            w.slice(own_name.as_bytes());
-            write_region(w, region);
-        }
-    }
-}
-
-fn read_change(r: &mut Reader<'_>) -> Result<(Aspect, Option<Change>), BadBytes> {
-    let change = match r.u8()? {
-        JOIN => Change::Join(read_member(r)?),
-        LEAVE => Change::Leave,
-        LOST => Change::Lost,
-        REPLACE => Change::Replace(read_member(r)?),
-        REPLACE_LOST => Change::ReplaceLost(read_member(r)?),
-        WEIGHT => Change::Weight(r.count(u32::MAX as usize)? as u32),
-        ZONE => Change::Zone(r.text()?.to_string()),
-        COPIES => Change::Copies(r.count(N_MAX)?),
-        REGION => Change::Region { own_name: r.text()?.to_string(), region: read_region(r)? },
-        NO_REGION => return Ok((Aspect::Region, None)),
-        NO_COPIES => return Ok((Aspect::Copies, None)),
-        NO_MEMBERSHIP => return Ok((Aspect::Membership, None)),
-        NO_WEIGHT => return Ok((Aspect::Weight, None)),
-        NO_ZONE => return Ok((Aspect::Zone, None)),
-        _ => return Err(BadBytes::Malformed),
-    };
-    Ok((change.aspect(), Some(change)))
-}
-
-const STAGED_FORMAT: u8 = 1;
-const JOIN: u8 = 1;
-const LEAVE: u8 = 2;
-const REPLACE: u8 = 3;
-const WEIGHT: u8 = 4;
-const ZONE: u8 = 5;
-const LOST: u8 = 6;
-const REPLACE_LOST: u8 = 7;
-const COPIES: u8 = 8;
-const REGION: u8 = 9;
-const NO_MEMBERSHIP: u8 = 0x11;
-const NO_WEIGHT: u8 = 0x14;
-const NO_ZONE: u8 = 0x15;
-const NO_COPIES: u8 = 0x18;
-const NO_REGION: u8 = 0x19;

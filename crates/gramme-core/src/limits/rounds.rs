@@ -1,4 +1,4 @@
-//! The limits and timeouts of rounds, in which Redis commands run (`docs/commands.md`).
+//! The limits and timeouts of rounds, in which Redis commands run (`docs/rounds.md`).
 
 /// A node continues without a peer that has not replied to pings for this many milliseconds.
 pub const SILENCE_MS: u64 = 300;

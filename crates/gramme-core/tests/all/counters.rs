@@ -256,7 +256,7 @@ fn additions_that_a_set_replaced_stay_replaced_after_it_has_expired() {
     one.expire(60_000);
     let (expired, stamp) = one.record.expired(60_000).expect("it has expired");
     let mut tombstone = Sibling { stamp, ..with_content(dot(1, 9), 9, Content::Tombstone) };
-    lww::bury(&one.record, &mut tombstone, &Frontier::none());
+    lww::tombstone_expired(&one.record, &mut tombstone, &Frontier::none());
     one.record = one.record.put(&expired, tombstone);
     assert_eq!(sync(&mut one, &mut other), None);
 }

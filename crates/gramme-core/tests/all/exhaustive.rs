@@ -87,8 +87,8 @@ impl State {
         match event {
             Event::Write { at, reads, delete } => next.write(at, reads, delete),
             Event::Arrive(which) => {
-                let (to, record, stamp) = self.sent[which].clone();
-                next.merge(to, &record, &stamp);
+                let (to, record, sender_frontier) = self.sent[which].clone();
+                next.merge(to, &record, &sender_frontier);
             }
             Event::Pull { to, from } => next.pull(to, from),
             Event::Report { from } => next.nodes[1 - from].reported = Some(self.nodes[from].seen.bases()),
@@ -131,13 +131,14 @@ impl State {
         let after = node.record.put(&context, sibling);
         node.record = strip_clock(after, &node.record, &node.frontier, 0);
         node.seen.add(dot);
-        let (record, stamp) = (node.record.clone(), node.frontier.clone());
-        self.sent.extend((0..3).filter(|&to| to != at).map(|to| (to, record.clone(), stamp.clone())));
+        let (record, sender_frontier) = (node.record.clone(), node.frontier.clone());
+        self.sent
+            .extend((0..3).filter(|&to| to != at).map(|to| (to, record.clone(), sender_frontier.clone())));
     }
 
-    fn merge(&mut self, at: usize, record: &Record, stamp: &Frontier) {
+    fn merge(&mut self, at: usize, record: &Record, sender_frontier: &Frontier) {
         let node = &mut self.nodes[at];
-        if let Admission::Join(admitted) = admit(&node.record, record, &node.frontier, stamp, 0) {
+        if let Admission::Join(admitted) = admit(&node.record, record, &node.frontier, sender_frontier, 0) {
             node.record = strip_clock(node.record.join(&admitted), &node.record, &node.frontier, 0);
             record.siblings().iter().for_each(|sibling| {
                 node.seen.add(sibling.dot);

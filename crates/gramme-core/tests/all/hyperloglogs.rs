@@ -70,10 +70,10 @@ impl Home {
         self.store(sibling);
     }
 
-    fn bury(&mut self, now_ms: u64) {
+    fn tombstone_expired(&mut self, now_ms: u64) {
         let (_, stamp) = self.record.expired(now_ms).expect("an expired value");
         let mut tombstone = self.sibling(Content::Tombstone, stamp, None);
-        siblings::bury(&self.record, &mut tombstone);
+        siblings::tombstone_expired(&self.record, &mut tombstone);
         self.store(tombstone);
     }
 
@@ -179,7 +179,7 @@ fn expiry_on_one_side_takes_nothing_from_the_side_that_has_extended_the_key() {
     a.add(20, 1);
     a.expire(25, None);
     b.add(30, 2);
-    b.bury(200);
+    b.tombstone_expired(200);
     assert_eq!(a.with(&b).elements(300), [0, 1]);
     b.add(250, 3);
     assert_eq!(a.with(&b).elements(300), [0, 1, 3]);

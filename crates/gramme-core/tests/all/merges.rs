@@ -37,11 +37,11 @@ fn nothing_is_written_in_formats_4_before_the_upgrade() {
             site.write(20, item);
             site.set_ttl(30, Some(100));
         }
-        sites[1].bury(100);
+        sites[1].tombstone_expired(100);
         sites[2].delete(40);
         let mut all = merged(&sites);
         assert!(!lww::has_timed_formats(&all.record), "{kind:?}");
-        all.unite();
+        all.merge_siblings();
         assert!(!lww::has_timed_formats(&all.record), "{kind:?}");
     }
     let [mut site, ..] = Site::sharing(Type::Totals(Kind::Hash), |site| site.frontier = None);

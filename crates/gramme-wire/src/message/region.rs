@@ -47,8 +47,8 @@ pub enum RegionRequest {
     /// A coordinator sends its recent writes. The receiver replicates them within its region.
     Push {
         records: Vec<Pulled>,
-        /// For a repair by an audit, what the sender had seen; otherwise empty. See `stamp` in [`super::PeerRequest::Merge`].
-        stamp: Frontier,
+        /// For a repair by an audit, what the sender had seen; otherwise empty. See `sender_frontier` in [`super::PeerRequest::Merge`].
+        sender_frontier: Frontier,
         overwritten: Vec<Overwritten>,
     },
     /// A home starts a pull session. The reply is `Pull`, as within a cluster.

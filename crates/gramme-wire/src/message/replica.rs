@@ -89,13 +89,13 @@ pub struct PullPage {
     pub next: Option<Key>,
     /// Only on the first page: what the sender had durably seen when the session started. The requester adds this to its own seen clock
     /// only after it has merged every page.
-    pub sigma: Option<Box<Seen>>,
+    pub sender_seen: Option<Box<Seen>>,
     /// The sender's reclaim frontier when the session began.
     pub frontier: Frontier,
     /// The generation of the sender's copy.
     pub generation: Generation,
     /// How many unreadable records the sender has skipped. If there are any, the requester may be missing writes, so it does not add
-    /// `sigma` to its seen clock.
+    /// `sender_seen` to its seen clock.
     pub unreadable: u32,
 }
 
@@ -129,7 +129,7 @@ pub struct Replicated {
     pub partition: PartitionId,
     pub key: Key,
     pub record: Bytes,
-    pub stamp: Frontier,
+    pub sender_frontier: Frontier,
     pub buffered: bool,
     pub after: Option<Mark>,
 }

@@ -41,7 +41,7 @@ pub enum PeerRequest {
         hint_for: Option<NodeId>,
         /// The sender's reclaim frontier at the time of sending. The receiver uses it to distinguish a late copy from a repair. Fallbacks,
         /// backups and incomplete homes send an empty one, and so does a put whose record has no sibling below the frontier.
-        stamp: Frontier,
+        sender_frontier: Frontier,
         /// Whether the receiver may reply as soon as it has the record in memory, before the sync (section 6.1 of the paper).
         buffered: bool,
         /// The number of the newest layout that the sender writes to. A replica that has adopted a later layout refuses the record. 0 if
@@ -58,7 +58,7 @@ pub enum PeerRequest {
         key: Key,
         record: Bytes,
         hint_for: Option<NodeId>,
-        stamp: Frontier,
+        sender_frontier: Frontier,
         fence: u64,
         changes: Bytes,
     },
@@ -225,8 +225,13 @@ impl PeerRequest {
     }
 
     /// Builds a `Merge` that assumes nothing about the replica's record, and must be on disk before the reply.
-    pub fn merge(key: Key, record: Bytes, hint_for: Option<NodeId>, stamp: Frontier) -> PeerRequest {
+    pub fn merge(
+        key: Key,
+        record: Bytes,
+        hint_for: Option<NodeId>,
+        sender_frontier: Frontier,
+    ) -> PeerRequest {
         let (buffered, fence, after, changes) = (false, 0, None, Bytes::new());
-        PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes }
+        PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, after, changes }
     }
 }

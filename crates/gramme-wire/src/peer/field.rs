@@ -117,7 +117,7 @@ structs! {
     Dot { incarnation, n }
     Receipt { partition, incarnation, first, last, copies, durable }
     Entry { stamp, tie, bytes }
-    Replicated { partition, key, record, stamp, buffered, after }
+    Replicated { partition, key, record, sender_frontier, buffered, after }
 }
 
 /// Writes a sibling, with a summary in place of a large collection.

@@ -60,7 +60,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             key: r.key()?,
             record: r.bytes()?,
             hint_for: if r.flag()? { Some(NodeId(r.r.u64()?)) } else { None },
-            stamp: r.frontier()?,
+            sender_frontier: r.frontier()?,
             buffered: r.flag()?,
             fence: read_fence(r)?,
             after: read_mark(r)?,
@@ -68,8 +68,8 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         },
         MERGE_COMMITTED => {
             let (key, record, hint_for) = Field::read(r)?;
-            let (stamp, fence, changes) = Field::read(r)?;
-            PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes }
+            let (sender_frontier, fence, changes) = Field::read(r)?;
+            PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes }
         }
         WATCH => PeerRequest::Watch { key: r.key()?, tag: r.r.u64()? },
         FORWARD => PeerRequest::Forward { put: Box::new(read_put(r)?) },
@@ -245,13 +245,13 @@ fn read_pull_reply(r: &mut Source<'_>) -> Result<PeerReply, WireError> {
     let unreadable = r.r.u32()?;
     let next = if r.flag()? { Some(r.key()?) } else { None };
     let frontier = r.frontier()?;
-    let sigma = if r.flag()? { Some(Box::new(r.seen()?)) } else { None };
+    let sender_seen = if r.flag()? { Some(Box::new(r.seen()?)) } else { None };
     let count = r.r.count(PULL_PAGE_RECORDS_MAX)?;
     let mut pulled = Vec::with_capacity(count);
     for _ in 0..count {
         pulled.push(Pulled { key: r.key()?, record: r.bytes()? });
     }
-    Ok(PeerReply::Pull(PullPage { session, pulled, next, sigma, frontier, generation, unreadable }))
+    Ok(PeerReply::Pull(PullPage { session, pulled, next, sender_seen, frontier, generation, unreadable }))
 }
 
 fn read_numbers(r: &mut Source<'_>, max: usize) -> Result<Vec<u32>, BadBytes> {

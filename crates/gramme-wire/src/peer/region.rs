@@ -30,7 +30,7 @@ enums! {
         1 => Greet { known, description },
         2 => Settings { buckets, users },
         3 => Compare { digests },
-        4 => Push { records, stamp, overwritten },
+        4 => Push { records, sender_frontier, overwritten },
         5 => Pull { seen },
         6 => PullMore { session, after },
         7 => Fetch { key, state, wanted },

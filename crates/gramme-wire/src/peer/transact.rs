@@ -8,8 +8,8 @@ use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{Capacity, ClaimReply, DeliveryMessage, Shortage};
 use crate::transact::{
-    Change, ChangeId, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Proposal, Ran, Read,
-    Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
+    Change, ChangeId, Claim, Command, Commit, DoorCopy, End, Grant, Granted, Insist, Latest, Lock, Proposal,
+    Ran, Read, Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
@@ -35,7 +35,7 @@ structs! {
 
 enums! {
     Transact {
-        1 => Run { id, queue, run },
+        1 => Run { id, queue, run, door_copy },
         2 => Claim { round, claims },
         3 => Claimed { round, tickets },
         4 => Ran { id, ticket, result },
@@ -100,6 +100,21 @@ impl Field for Ran {
         let unconfirmed = if r.r.skip_if(UNCONFIRMED) { Field::read(r)? } else { Vec::new() };
         let (end, steps, receipts) = Field::read(r)?;
         Ok(Ran { replies, end, steps, receipts, unconfirmed })
+    }
+}
+
+/// The byte that introduces a [`DoorCopy`], which ends its message and is omitted if it is unknown.
+const DOOR_COPY: u8 = 128;
+
+impl Field for DoorCopy {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        if *self != DoorCopy::UNKNOWN {
+            (DOOR_COPY, self.0).write(w);
+        }
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<DoorCopy, WireError> {
+        if r.r.skip_if(DOOR_COPY) { Field::read(r).map(DoorCopy) } else { Ok(DoorCopy::UNKNOWN) }
     }
 }
 

@@ -125,14 +125,14 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.u8(range.is_missing.into());
             }
         }
-        PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes } => {
+        PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, after, changes } => {
             w.slice(key.as_bytes());
             w.bytes(record);
             w.u8(hint_for.is_some().into());
             if let Some(home) = hint_for {
                 w.u64(home.0);
             }
-            put_frontier(w, stamp);
+            put_frontier(w, sender_frontier);
             w.u8((*buffered).into());
             let after = after.as_ref().or((!changes.is_empty()).then_some(&NO_MARK));
             match after {
@@ -144,11 +144,11 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.bytes(changes);
             }
         }
-        PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes } => {
+        PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes } => {
             key.write(w);
             record.write(w);
             hint_for.write(w);
-            stamp.write(w);
+            sender_frontier.write(w);
             fence.write(w);
             changes.write(w);
         }
@@ -313,15 +313,23 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             w.varint(compared.len() as u64);
             compared.iter().for_each(|compared| write_compared(w, compared));
         }
-        PeerReply::Pull(PullPage { session, pulled, next, sigma, frontier, generation, unreadable }) => {
+        PeerReply::Pull(PullPage {
+            session,
+            pulled,
+            next,
+            sender_seen,
+            frontier,
+            generation,
+            unreadable,
+        }) => {
             w.u64(*session);
             write_generation(w, *generation);
             w.u32(*unreadable);
             write_optional_bytes(w, next.as_ref().map(Key::joined).as_ref());
             put_frontier(w, frontier);
-            w.u8(sigma.is_some().into());
-            if let Some(sigma) = sigma {
-                w.core(|w| write_seen(w, sigma));
+            w.u8(sender_seen.is_some().into());
+            if let Some(sender_seen) = sender_seen {
+                w.core(|w| write_seen(w, sender_seen));
             }
             w.varint(pulled.len() as u64);
             for item in pulled {

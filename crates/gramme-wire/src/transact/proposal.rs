@@ -1,4 +1,4 @@
-//! What an executor shows its doors before it commits (`docs/commands.md#exactly-once`).
+//! What an executor shows its doors before it commits (`docs/rounds.md#exactly-once`).
 
 use super::Commit;
 use gramme_core::locks::Address;

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use gramme_core::context::Secret;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use gramme_wire::hello::{
-    Dialer, EXTENDS, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, Negotiated, accept, check_hello,
+    Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, Negotiated, REQUIRED, accept, check_hello,
 };
 use gramme_wire::{Frame, FrameReader, Kind, Refusal, WireError};
 use proptest::prelude::*;
@@ -131,7 +131,8 @@ fn refusals() -> Vec<Refusal> {
 
 #[test]
 fn a_stranger_is_told_why_it_is_refused() {
-    let mine = Hello { critical: EXTENDS, ..hello(1) };
+    let hello = |node| Hello { features: REQUIRED, ..hello(node) };
+    let mine = Hello { critical: REQUIRED, ..hello(1) };
     let cases: Vec<(&str, Hello, Refusal, &str)> = vec![
         (
             "of another cluster",
@@ -165,15 +166,15 @@ fn a_stranger_is_told_why_it_is_refused() {
         ),
         (
             "in need of what we lack",
-            Hello { features: 0b111, critical: 0b100, ..hello(2) },
+            Hello { features: REQUIRED | 0b100, critical: 0b100, ..hello(2) },
             Refusal::Features(0b100),
             "one node lacks features 0x4 that the other cannot do without: upgrade the older node",
         ),
         (
-            "of release 83b03a0",
-            Hello { features: 0, ..hello(2) },
-            Refusal::Features(EXTENDS),
-            "one node runs a release before 5feb7bb, and the other works only with 5feb7bb and newer ones: upgrade the older node to 5feb7bb first, see docs/upgrade.md",
+            "of release 5ab0ddf3",
+            Hello { features: 0b1_1011, ..hello(2) },
+            Refusal::Features(0b100_1100_0000),
+            "one node runs a release before 0.2.0, which the other cannot work with: upgrade all nodes to 0.2.0 first, see docs/upgrade.md",
         ),
     ];
     for (who, theirs, refusal, message) in cases {

@@ -41,8 +41,9 @@ fn between_members() -> Vec<(&'static str, Message)> {
         ("ask_witness", DeliveryMessage::AskWitness { door }.into()),
         ("witnessed", DeliveryMessage::Witnessed { door, is_reachable: true }.into()),
     ];
-    let (record, stamp, changes) = ("record".into(), Frontier::none(), "changes".into());
-    let merge = PeerRequest::MergeCommitted { key, record, hint_for: Some(door), stamp, fence: 3, changes };
+    let (record, sender_frontier, changes) = ("record".into(), Frontier::none(), "changes".into());
+    let merge =
+        PeerRequest::MergeCommitted { key, record, hint_for: Some(door), sender_frontier, fence: 3, changes };
     let requests = transacts
         .map(|(name, transact)| (name, PeerRequest::Transact { shard: 1, message: Box::new(transact) }));
     requests

@@ -61,7 +61,7 @@ fn requests() -> Vec<(&'static str, Body)> {
             "push",
             RegionRequest::Push {
                 records: vec![Pulled { key: key(), record: "record".into() }],
-                stamp: up_to(5),
+                sender_frontier: up_to(5),
                 overwritten: vec![overwritten.clone()],
             },
         ),

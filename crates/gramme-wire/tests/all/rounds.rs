@@ -5,9 +5,9 @@ use bytes::{Buf, Bytes};
 use gramme_core::NodeId;
 use gramme_core::limits::DATABASES;
 use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::hello::{COMMANDS, FAILOVER, FEATURES};
+use gramme_wire::hello::FAILOVER;
 use gramme_wire::resp::{Reply, RequestResult};
-use gramme_wire::transact::{Command, Run, Transact};
+use gramme_wire::transact::{Command, DoorCopy, Run, Transact};
 use gramme_wire::{Body, Message, Op, Outgoing, PeerReply, PeerRequest, Relay, Relayed, WireError, peer};
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -22,15 +22,6 @@ fn every_message_of_rounds_keeps_its_bytes() {
     let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
     for ((name, bytes), (_, message)) in golden("rounds.txt", &current).into_iter().zip(&messages) {
         assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)).as_ref(), Ok(message), "{name}");
-    }
-}
-
-#[test]
-fn requests_of_rounds_go_only_to_peers_with_the_feature() {
-    assert_eq!(FEATURES & COMMANDS, 64);
-    for (name, message) in one_of_each_for_rounds() {
-        let expected = if matches!(message.body, Body::Request(_)) { COMMANDS } else { 0 };
-        assert_eq!(message.body.required_features(), expected, "{name}");
     }
 }
 
@@ -92,7 +83,12 @@ fn a_reply_has_at_most_128_levels() {
 #[test]
 fn a_command_needs_a_name_and_a_database_that_exists() {
     for command in [Command::new(0, Vec::new()), Command::new(DATABASES as u8, vec!["GET".into()])] {
-        let run = Transact::Run { id: 1, queue: None, run: Arc::new(Run::pipeline(vec![command])) };
+        let run = Transact::Run {
+            id: 1,
+            queue: None,
+            run: Arc::new(Run::pipeline(vec![command])),
+            door_copy: DoorCopy::UNKNOWN,
+        };
         let request = PeerRequest::Transact { shard: 0, message: Box::new(run) };
         let message = Message { body: request.into(), ..ran(Vec::new()) };
         assert_eq!(peer::decode(body(&message)), Err(WireError::Malformed));

@@ -1,7 +1,7 @@
 //! The replies, bytes and digests are those of redis-server 7.2.
 
 use crate::types::transcript::{call, expect, with_draft};
-use crate::{Draft, Precondition};
+use crate::{Draft, Replaces};
 use gramme_core::Key;
 use gramme_wire::resp::Reply;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -101,8 +101,7 @@ fn only_a_key_that_nothing_has_replaced_merges_with_concurrent_additions() {
     let merges = |lines: &[&str]| {
         with_draft(|draft| {
             lines.iter().for_each(|line| _ = call(draft, line.split(' ')));
-            draft.change_of(&Key::new("default", b"k").unwrap()).unwrap().precondition
-                == Precondition::Registers
+            draft.change_of(&Key::new("default", b"k").unwrap()).unwrap().replaces == Replaces::Registers
         })
     };
     assert!(merges(&["PFADD k a", "EXPIRE k 10", "PFMERGE k other"]));

@@ -1,10 +1,10 @@
 //! Commands that pop or move items from the ends of lists. The blocking commands call the same functions.
 
 use super::{End, edit, iter_from_end, list, push_edits, removal};
+use crate::Draft;
 use crate::action::Action;
 use crate::errors::wrong_arity;
 use crate::types::collections::{change, parse_count, parse_mpop_args};
-use crate::{Draft, ReadSet};
 use bytes::Bytes;
 use gramme_wire::resp::Reply;
 use std::ops::Range;
@@ -51,12 +51,7 @@ pub(crate) fn pop_first(
             draft.budget.visit(count.min(list.len()))?;
             let (names, items): (Vec<Bytes>, Vec<Bytes>) =
                 iter_from_end(&list, end).take(count).map(|(_, name, item)| (name, item)).unzip();
-            edit(
-                draft,
-                at,
-                names.into_iter().map(removal).collect(),
-                end.read_set().if_found(items.len(), count),
-            )?;
+            edit(draft, at, names.into_iter().map(removal).collect())?;
             return Ok(Some((at, items)));
         }
     }
@@ -94,10 +89,10 @@ pub(crate) fn move_one(draft: &mut Draft<'_>, end: End, to: End) -> Result<Optio
     let Some((_, name, item)) = iter_from_end(&source, end).next() else { return Ok(None) };
     let push = push_edits(&*list(draft, 1)?, to, std::slice::from_ref(&item), draft.random());
     if draft.is_same(0, 1) {
-        edit(draft, 0, [push, vec![removal(name)]].concat(), ReadSet::All)?;
+        edit(draft, 0, [push, vec![removal(name)]].concat())?;
     } else {
-        edit(draft, 1, push, ReadSet::Nothing)?;
-        edit(draft, 0, vec![removal(name)], end.read_set())?;
+        edit(draft, 1, push)?;
+        edit(draft, 0, vec![removal(name)])?;
     }
     Ok(Some(item))
 }

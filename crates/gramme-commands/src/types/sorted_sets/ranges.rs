@@ -1,11 +1,11 @@
 //! Sorted set commands on a range of members: by rank, by score or lexicographically.
 
 use super::{Member, members, members_reply, read_only, set_to, take};
+use crate::Budget;
 use crate::action::Action;
 use crate::numbers::integer;
 use crate::types::collections::{change, error_reply};
 use crate::word;
-use crate::{Budget, ReadSet};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 use gramme_wire::resp::Reply;
@@ -207,7 +207,7 @@ pub(super) fn store(draft: &mut crate::Draft<'_>, found: Vec<Member>) -> Result<
     draft.delete(0);
     if count > 0 {
         let edits = found.into_iter().map(set_to).collect();
-        draft.edit_members(0, Kind::Sorted, edits, ReadSet::All).map_err(error_reply)?;
+        draft.edit_members(0, Kind::Sorted, edits).map_err(error_reply)?;
     }
     Ok(Reply::Integer(count))
 }
@@ -234,7 +234,7 @@ fn remove(args: &[Bytes], by: By) -> Result<Action, Reply> {
     let range = Range::new(by, &args[2], &args[3])?;
     Ok(change(move |draft| {
         let found = range.find(&draft.budget, &*members(draft, 0)?)?;
-        take(draft, 0, &found, ReadSet::All)?;
+        take(draft, 0, &found)?;
         Ok(Reply::Integer(found.len() as i64))
     }))
 }

@@ -162,18 +162,18 @@ impl Site {
     }
 
     /// Replaces what has expired with a tombstone, as homes do in the background.
-    pub(super) fn bury(&mut self, now_ms: u64) {
+    pub(super) fn tombstone_expired(&mut self, now_ms: u64) {
         let Some((saw, stamp)) = self.record.expired(now_ms) else { return };
         let mut tombstone = self.sibling(Content::Tombstone, stamp, None);
-        lww::bury(&self.record, &mut tombstone, &self.frontier.clone().unwrap_or_default());
+        lww::tombstone_expired(&self.record, &mut tombstone, &self.frontier.clone().unwrap_or_default());
         self.record = self.record.put(&saw, tombstone);
     }
 
     /// Merges the siblings of a collection, as homes do in the background.
-    pub(super) fn unite(&mut self) {
+    pub(super) fn merge_siblings(&mut self) {
         self.n += 1;
-        if let Some(united) = collection::merge_siblings(&self.record, dot(self.incarnation, self.n)) {
-            self.record = self.record.put(&Context::from_record(&self.record, None), united);
+        if let Some(merged) = collection::merge_siblings(&self.record, dot(self.incarnation, self.n)) {
+            self.record = self.record.put(&Context::from_record(&self.record, None), merged);
         }
     }
 
@@ -212,7 +212,7 @@ pub(super) fn merged(sites: &[Site]) -> Site {
 /// Gives every site all writes, and a frontier that covers them.
 pub(super) fn settle(sites: &mut [Site]) {
     sites[0] = merged(sites);
-    sites[0].unite();
+    sites[0].merge_siblings();
     let record = sites[0].record.clone();
     let frontier = Frontier::from_bases(record.clock.intervals().iter().map(|own| (own.incarnation, own.hi)));
     sites.iter_mut().for_each(|site| (site.record, site.frontier) = (record.clone(), Some(frontier.clone())));

@@ -16,7 +16,7 @@ enum Step {
     /// Replaces the whole collection, as RENAME or ZUNIONSTORE do.
     Clear,
     Receive(usize),
-    Unite,
+    MergeSiblings,
     Settle,
 }
 
@@ -25,7 +25,7 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (-999..999_i64, prop_oneof![Just(1), Just(20)]).prop_map(|(by, times)| Step::Add(by, times)),
         3 => prop_oneof![Just(Step::Remove), Just(Step::Delete), Just(Step::Clear)],
         6 => (0..3_usize).prop_map(Step::Receive),
-        1 => Just(Step::Unite),
+        1 => Just(Step::MergeSiblings),
         2 => Just(Step::Settle),
     ]
 }
@@ -69,7 +69,7 @@ proptest! {
                     sites[at] = merged(&[sites[at].clone(), sites[from].clone()]);
                     seen[at] = &seen[at] | &seen[from];
                 }
-                Step::Unite => sites[at].unite(),
+                Step::MergeSiblings => sites[at].merge_siblings(),
                 Step::Settle => {
                     settle(&mut sites);
                     seen.fill(live.clone());
@@ -107,7 +107,7 @@ fn a_busy_total_that_has_expired_does_not_return() {
         let [mut eu, mut us, _] =
             Site::sharing(Type::Totals(Kind::Hash), |site| (0..20).for_each(|_| add(site, 0..1, 50)));
         us.set_ttl(20, Some(100));
-        us.bury(if buries { 100 } else { 99 });
+        us.tombstone_expired(if buries { 100 } else { 99 });
         (0..20).for_each(|_| eu.edit(200, false, [("0".to_string(), EditOp::Sum(1))]));
         assert_eq!(total(&merged(&[us, eu]), 0), Some(20));
     }

@@ -69,8 +69,8 @@ fn run(kind: Type, steps: &[(usize, Step)], check: impl Fn(&Site, &Log, u64)) {
             Step::Receive(from) => sites[at] = merged(&[sites[at].clone(), sites[from].clone()]),
             Step::CleanUp => {
                 let before = (site.items(now_ms), site.expires_ms(now_ms));
-                site.bury(now_ms);
-                site.unite();
+                site.tombstone_expired(now_ms);
+                site.merge_siblings();
                 assert_eq!((site.items(now_ms), site.expires_ms(now_ms)), before, "{kind:?}");
             }
             Step::Settle => settle(&mut sites),
@@ -82,7 +82,7 @@ fn run(kind: Type, steps: &[(usize, Step)], check: impl Fn(&Site, &Log, u64)) {
 /// What a site does with a key that has expired there.
 fn after_expiry(site: &mut Site, now_ms: u64, buries: bool, item: Option<u8>) {
     if buries {
-        site.bury(now_ms);
+        site.tombstone_expired(now_ms);
     }
     item.into_iter().for_each(|item| site.write(now_ms + 1, item));
 }

@@ -65,11 +65,11 @@ fn body() -> impl Strategy<Value = Body> {
             |(complete, record, frontier)| Body::Reply(PeerReply::Read { complete, record, frontier })
         ),
         (key(), value(), option::of(node()), frontier(), any::<bool>(), any::<u64>(), option::of(mark()))
-            .prop_map(|(key, record, hint_for, stamp, buffered, fence, after)| Body::Request(
+            .prop_map(|(key, record, hint_for, sender_frontier, buffered, fence, after)| Body::Request(
                 PeerRequest::Merge {
                     key,
                     hint_for,
-                    stamp,
+                    sender_frontier,
                     buffered,
                     fence,
                     after,
@@ -190,14 +190,14 @@ fn exchange() -> impl Strategy<Value = Body> {
         (any::<u64>(), key())
             .prop_map(|(session, after)| Body::Request(PeerRequest::PullMore { session, after })),
         (page, frontier(), generation(), any::<u32>()).prop_map(
-            |((session, pulled, next, sigma), frontier, generation, unreadable)| {
+            |((session, pulled, next, sender_seen), frontier, generation, unreadable)| {
                 let pulled = pulled.into_iter().map(|(key, record)| Pulled { key, record }).collect();
-                let sigma = sigma.map(Box::new);
+                let sender_seen = sender_seen.map(Box::new);
                 Body::Reply(PeerReply::Pull(PullPage {
                     session,
                     pulled,
                     next,
-                    sigma,
+                    sender_seen,
                     frontier,
                     generation,
                     unreadable,

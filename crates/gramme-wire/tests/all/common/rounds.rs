@@ -21,8 +21,8 @@ use gramme_core::{
 use gramme_wire::Replicated;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Receipt, Recover,
-    Refused, Run, Taken, Transact, Wanted, Watched,
+    Change, Claim, Command, Commit, DoorCopy, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Receipt,
+    Recover, Refused, Run, Taken, Transact, Wanted, Watched,
 };
 use gramme_wire::{Body, Failure, Message, Op, PeerReply, PeerRequest, Put, Reason};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(crate) fn one_of_each_for_rounds() -> Vec<(String, Message)> {
         partition: PartitionId(9),
         key: key(name),
         record: "record".into(),
-        stamp: Frontier::from_bases([(DOT.incarnation, 5)]),
+        sender_frontier: Frontier::from_bases([(DOT.incarnation, 5)]),
         buffered: false,
         after,
     };
@@ -128,8 +128,19 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
         ..Ran::new(vec![Reply::Ok], End::Complete)
     };
     vec![
-        ("run_multi", Transact::Run { id: 5, queue: Some(key("jobs:")), run: Arc::new(multi) }),
-        ("run_blocking", Transact::Run { id: 5, queue: None, run: Arc::new(blocking) }),
+        (
+            "run_multi",
+            Transact::Run {
+                id: 5,
+                queue: Some(key("jobs:")),
+                run: Arc::new(multi),
+                door_copy: DoorCopy::UNKNOWN,
+            },
+        ),
+        (
+            "run_blocking",
+            Transact::Run { id: 5, queue: None, run: Arc::new(blocking), door_copy: DoorCopy::UNKNOWN },
+        ),
         ("claim", Transact::Claim { round: 300, claims }),
         ("claimed", Transact::Claimed { round: 300, tickets: vec![(6, true), (8, false)] }),
         ("ran_each_reply", ended(one_of_each_reply(), End::Complete)),

@@ -44,6 +44,8 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         )
     };
     let Transact::Lock(lock) = about_locks().remove(0).1 else { unreachable!() };
+    let run = Arc::new(Run::pipeline(vec![Command::new(0, vec!["INCR".into(), "a".into()])]));
+    let door_copy = DoorCopy(Latest::Write(DOT));
     let all = [
         ("relay_message", relay(Relayed::Message(with_head(PeerRequest::Ping.into())))),
         ("relay_probe", relay(Relayed::Probe { is_suspicious: true })),
@@ -65,6 +67,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         ("granted_with_id", message(Transact::Granted(granted))),
         ("commit_with_id", message(Transact::Commit(commit))),
         ("lock_with_doors", message(Transact::Lock(Lock { returned_doors: vec![NodeId(4)], ..lock }))),
+        ("run_with_door_copy", message(Transact::Run { id: 5, queue: Some(key("a")), run, door_copy })),
     ];
     all.map(|(name, message)| (name.to_owned(), message)).into()
 }
