@@ -33,9 +33,10 @@ pub(crate) use fast_path::{
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use primary::{
-    PendingWrite, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
+    PendingWrite, begin_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
+    tombstone_expired_as_primary,
 };
-pub(crate) use put::{Origin, Remainder, bury, put_here, unite};
+pub(crate) use put::{Origin, Remainder, merge_siblings, put_here, tombstone_expired};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};
 

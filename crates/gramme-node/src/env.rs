@@ -152,8 +152,6 @@ pub struct Ring {
     pub unheard: BTreeSet<NodeId>,
     /// The connected peers that have not heard of the `unheard` members either; empty if there are none.
     pub agreeing: BTreeSet<NodeId>,
-    /// The peers whose last reported release does not support rounds. While there are any, Redis commands run without locks.
-    pub without_rounds: BTreeSet<NodeId>,
 }
 
 /// The cluster's users and format level.

@@ -22,7 +22,7 @@ use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::heal::regions::requests;
 use crate::heal::trees::{self, repair};
-use crate::heal::{closing, exchange, handoff, mend, reclaim, unite};
+use crate::heal::{closing, exchange, handoff, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
@@ -34,7 +34,6 @@ use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Done, Failure, PeerReply, Put, Reason};
 use std::pin::Pin;
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
@@ -72,13 +71,13 @@ impl Node {
         self.0.env.spawn("handoff", handoff::run_loop(self.clone()));
         self.0.env.spawn("layouts", install::run_loop(self.clone()));
         self.0.env.spawn("hand over", leave::run_loop(self.clone()));
-        self.0.env.spawn("mend", mend::run_loop(self.clone()));
-        self.0.env.spawn("name what is damaged", mend::locate::run_loop(self.clone()));
+        self.0.env.spawn("repair rows", repair_row::run_loop(self.clone()));
+        self.0.env.spawn("name what is damaged", repair_row::locate::run_loop(self.clone()));
         if self.0.options.exchange {
             self.0.env.spawn("exchange", exchange::run_loop(self.clone()));
         }
         self.0.env.spawn("reclaim", reclaim::run_loop(self.clone()));
-        self.0.env.spawn("unite", unite::run_loop(self.clone()));
+        self.0.env.spawn("merge siblings", merge_siblings::run_loop(self.clone()));
         self.0.env.spawn("closing", closing::run_loop(self.clone()));
         if self.0.options.shard == 0 {
             self.0.env.spawn("cluster gossip", cluster_gossip::run_loop(self.clone()));
@@ -109,7 +108,7 @@ impl Node {
         if call.request.accesses_data() {
             self.admit().map_err(Failure::not_applied)?;
         }
-        let deadline = self.0.env.now() + Duration::from_millis(call.timeout_ms);
+        let deadline = self.0.env.now() + self.timeouts().scale_request(call.timeout_ms);
         let is_write = matches!(call.request, Request::Put(_) | Request::SetString(_) | Request::Restore(_));
         if is_write && self.is_eviction_behind() {
             Box::pin(self.wait_for_eviction(deadline)).await;

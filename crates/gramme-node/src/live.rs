@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The live layouts of a shard, with the members and the lost nodes that follow from them.
 #[derive(Clone, Debug)]
-pub(crate) struct Live {
+pub(crate) struct LiveLayouts {
     /// In order of decree; never empty.
     layouts: Vec<(Decree, Arc<Layout>)>,
     /// The index of the layout that reads use.
@@ -36,13 +36,13 @@ pub(crate) struct Live {
 /// The fallbacks of each partition, computed when a request first needs them.
 type FallbackCache = OnceLock<Box<[OnceLock<Box<[NodeId]>>]>>;
 
-impl Live {
-    /// Returns a `Live` with this layout alone.
-    pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> Live {
+impl LiveLayouts {
+    /// Returns a `LiveLayouts` with this layout alone.
+    pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> LiveLayouts {
         let members: BTreeSet<NodeId> = layout.members().iter().map(|member| member.id).collect();
         let (lost, participants) = (BTreeSet::new(), members.clone());
         let (layouts, fenced_out, fallbacks) = (vec![(decree, layout)], BTreeSet::new(), OnceLock::new());
-        Live { layouts, reads: 0, lost, adopted: decree, participants, members, fenced_out, fallbacks }
+        LiveLayouts { layouts, reads: 0, lost, adopted: decree, participants, members, fenced_out, fallbacks }
     }
 
     /// Returns the live layouts of a chain, or `None` if `reads` is not among them. `reads` is the layout that reads use, `adopted` the
@@ -53,7 +53,7 @@ impl Live {
         reads: Decree,
         adopted: Decree,
         leaving: impl IntoIterator<Item = NodeId>,
-    ) -> Option<Live> {
+    ) -> Option<LiveLayouts> {
         let layouts: Vec<(Decree, Arc<Layout>)> =
             live.iter().filter_map(|&decree| Some((decree, chain.layout(decree)?.clone()))).collect();
         let reads = layouts.iter().position(|(decree, _)| *decree == reads)?;
@@ -61,7 +61,8 @@ impl Live {
         let members: BTreeSet<NodeId> = members.collect();
         let participants = leaving.into_iter().collect();
         let (lost, fenced_out, fallbacks) = (chain.lost_nodes(), BTreeSet::new(), OnceLock::new());
-        let mut live = Live { layouts, reads, lost, adopted, participants, members, fenced_out, fallbacks };
+        let mut live =
+            LiveLayouts { layouts, reads, lost, adopted, participants, members, fenced_out, fallbacks };
         let by_newest = live.newest().lost().clone();
         live.lost.extend(by_newest);
         let active: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
@@ -70,8 +71,8 @@ impl Live {
     }
 
     /// Makes the shard refuse reads from these members.
-    pub(crate) fn fence_out(self, fenced_out: BTreeSet<NodeId>) -> Live {
-        Live { fenced_out, ..self }
+    pub(crate) fn fence_out(self, fenced_out: BTreeSet<NodeId>) -> LiveLayouts {
+        LiveLayouts { fenced_out, ..self }
     }
 
     /// Whether a peer may still use a layout that other nodes no longer write to ([`gramme_core::change::skip`]).
@@ -80,7 +81,7 @@ impl Live {
     }
 
     /// Whether a read that used these layouts has asked the same homes as one that uses `other`.
-    pub(crate) fn reads_same_homes(&self, other: &Live, partition: PartitionId) -> bool {
+    pub(crate) fn reads_same_homes(&self, other: &LiveLayouts, partition: PartitionId) -> bool {
         self.reads().homes(partition) == other.reads().homes(partition)
     }
 
@@ -109,9 +110,10 @@ impl Live {
     }
 
     /// Whether this equals `other`.
-    pub(crate) fn is_same(&self, other: &Live) -> bool {
-        let decrees = |live: &Live| live.layouts.iter().map(|(decree, _)| *decree).collect::<Vec<_>>();
-        let rest = |live: &Live| (live.reads, live.adopted, live.lost.clone(), live.participants.clone());
+    pub(crate) fn is_same(&self, other: &LiveLayouts) -> bool {
+        let decrees = |live: &LiveLayouts| live.layouts.iter().map(|(decree, _)| *decree).collect::<Vec<_>>();
+        let rest =
+            |live: &LiveLayouts| (live.reads, live.adopted, live.lost.clone(), live.participants.clone());
         decrees(self) == decrees(other) && rest(self) == rest(other) && self.fenced_out == other.fenced_out
     }
 
@@ -182,7 +184,7 @@ impl Live {
 
     /// Whether a node has continuously been a home of a partition since the live layouts were `before`. That is true if it is a home in a
     /// layout that is live in both `before` and `self`.
-    pub(crate) fn is_home_since(&self, before: &Live, partition: PartitionId, node: NodeId) -> bool {
+    pub(crate) fn is_home_since(&self, before: &LiveLayouts, partition: PartitionId, node: NodeId) -> bool {
         let is_in_both = |decree: Decree| before.layouts().any(|(other, _)| other == decree);
         self.layouts().any(|(decree, layout)| is_in_both(decree) && layout.is_home(partition, node))
     }
@@ -254,7 +256,7 @@ pub(crate) fn fence_of(decree: Decree) -> u64 {
 pub struct NewLayouts {
     /// A number that grows with each set of layouts that shard 0 sends, within one process.
     pub(crate) epoch: u64,
-    pub(crate) live: Live,
+    pub(crate) live: LiveLayouts,
 }
 
 impl PartialEq for NewLayouts {

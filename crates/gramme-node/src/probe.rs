@@ -157,7 +157,7 @@ pub enum Probe {
     /// A value that failed its checksum here was replaced with an intact copy of the same write.
     Healed,
     /// A home has replaced an expired value by a tombstone.
-    Buried,
+    ExpiredTombstoned,
     /// A primary has evicted a key.
     Evicted,
     /// A home has kept a key that it was about to evict, because another home had seen it used.
@@ -206,7 +206,7 @@ pub enum Probe {
     /// the first such row since the start. The next write of its key replaces the row.
     OnlyCopyDamaged,
     /// A damaged row was repaired from the other homes or, if there are none, overwritten by a client.
-    Mended,
+    RowRepaired,
     /// This node has fetched elements of a large collection from a peer, because it lacked the version on which a record was based. `whole`
     /// is false if some elements did not arrive.
     FetchEnded {

@@ -38,6 +38,7 @@ mod load;
 mod lru;
 mod members;
 mod merge;
+mod merge_siblings;
 mod overwrite;
 mod put;
 mod reclaim;
@@ -47,7 +48,6 @@ mod sent;
 mod snapshots;
 mod timers;
 mod trees;
-mod unite;
 mod watched;
 
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
@@ -64,7 +64,7 @@ pub(crate) use watched::{AuditState, Footprint};
 
 use crate::data_state::{DataState, HomeCopy, Verification};
 use crate::env::Env;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::probe::Probe;
 use crate::replica::hint_store::HintUsage;
 use crate::store::large::changed_elements;
@@ -183,7 +183,7 @@ impl Replica {
     }
 
     /// Notes what a home needs to know about the layouts.
-    pub(crate) fn follow_layouts(&self, live: &Live) {
+    pub(crate) fn follow_layouts(&self, live: &LiveLayouts) {
         self.alone.set(live.reads().homes(self.partition) == [self.node]);
         self.has_regions.set(!live.newest().regions().is_empty());
     }
@@ -322,7 +322,7 @@ impl Replica {
     }
 
     /// Treats an unreadable record that has no other copy as empty, so that a client's write can replace it. The replica takes a new
-    /// incarnation, for the same reason as in [`Replica::mend`]. That incarnation is stored in the same batch as the client's write, or in
+    /// incarnation, for the same reason as in [`Replica::repair_row`]. That incarnation is stored in the same batch as the client's write, or in
     /// an earlier one.
     async fn discard_damaged(&self, row: &Bytes) -> Result<Rc<StoredRecord>, Reason> {
         let elements = self.store.element_removals(row).await.map_err(disk)?;
@@ -330,8 +330,8 @@ impl Replica {
         let tree = self.trees.get().map(|trees| trees.forget(self.partition));
         let tree = tree.into_iter().map(|(row, value)| (row, Some(value)));
         self.store.change_raw(elements.into_iter().chain(tree)).map_err(disk)?;
-        self.store.mended(row);
-        self.env.probe(Probe::Mended);
+        self.store.repaired(row);
+        self.env.probe(Probe::RowRepaired);
         Ok(Rc::new(StoredRecord::default()))
     }
 

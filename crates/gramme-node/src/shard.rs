@@ -46,7 +46,7 @@ use crate::admission::Admission;
 use crate::by_partition::ByPartition;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::peers::{Detector, Once, Pulse, Reach, Routes, SlowDisks};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
@@ -56,6 +56,7 @@ use crate::shard::state::{
 };
 use crate::signal::Signal;
 use crate::store::Store;
+use crate::timeouts::Timeouts;
 use crate::transit::Transit;
 use gramme_core::bucket::Buckets;
 use gramme_core::{Hlc, NodeId, PartitionId};
@@ -83,7 +84,7 @@ pub(crate) struct Inner {
     pub(crate) verify: RefCell<Option<Verify>>,
     pub(crate) hlc: Rc<RefCell<Hlc>>,
     /// The layouts that this shard uses.
-    pub(crate) live: RefCell<Rc<Live>>,
+    pub(crate) live: RefCell<Rc<LiveLayouts>>,
     pub(crate) homes: RefCell<ByPartition<Rc<Replica>>>,
     /// The partitions that this node still keeps although it is no longer a home of them.
     pub(crate) former_homes: RefCell<BTreeMap<PartitionId, Rc<FormerHome>>>,
@@ -142,6 +143,10 @@ pub(crate) struct Inner {
 }
 
 impl Node {
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.0.options.timeouts
+    }
+
     pub(crate) fn own_partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         self.0.options.own_partitions()
     }

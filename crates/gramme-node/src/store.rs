@@ -115,7 +115,7 @@ struct State {
     full: bool,
     /// Whether the disk was full at the last check.
     was_full: bool,
-    /// Rows of homes whose stored bytes could not be read, until they are mended.
+    /// Rows of homes whose stored bytes could not be read, until they are repaired.
     damaged: BTreeSet<Bytes>,
     /// Home partitions with a damaged page, whose missing keys are unknown. A partition leaves this set once all its rows can be read.
     damaged_partitions: BTreeSet<PartitionId>,

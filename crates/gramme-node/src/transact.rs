@@ -1,5 +1,5 @@
 //! Runs Redis commands so that the cluster behaves like a single Redis server. Commands are batched into rounds, which use in-memory
-//! two-phase locking (`docs/commands.md`).
+//! two-phase locking (`docs/rounds.md`).
 //!
 //! ```text
 //! as a door        door      sends a run to its executor, and grants one claim on it at a time
@@ -68,7 +68,7 @@ pub(crate) use watch::{
 use crate::env::{Envelope, Fact, Mono};
 use crate::shard::state::Mail;
 use crate::shard::{Node, now_or_later};
-use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS, REQUEST_MS_MAX};
+use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::PeerRequest;
@@ -81,7 +81,9 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
     node.0.rounds.keep_ticking();
     match message {
         _ if names_unknown_partition(node, &message) => {}
-        Transact::Run { id, queue, run } => queue::enqueue(node, from, id, queue, run, deadline),
+        Transact::Run { id, queue, run, door_copy } => {
+            queue::enqueue(node, from, id, queue, run, door_copy, deadline)
+        }
         Transact::Claim { round, claims } => door::claim(node, from, round, claims),
         Transact::Propose { proposal, runs } => door::propose(node, from, proposal, runs),
         Transact::Poll { poll, owner, wanted, is_door } => {
@@ -177,7 +179,7 @@ fn send(node: &Node, to: Address, message: Transact) -> bool {
         to.node,
         PartitionId(to.shard.into()),
         message,
-        node.0.env.now() + Duration::from_millis(REQUEST_MS),
+        node.0.env.now() + node.timeouts().request(),
     )
 }
 

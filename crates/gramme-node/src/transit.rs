@@ -50,7 +50,28 @@ struct Link {
     exchanged: (Mono, u64),
 }
 
+impl Link {
+    /// Returns for how long this node's clock must have stopped, if a message can have this offset.
+    fn pause_ns(&self, offset_ns: i128) -> Option<i128> {
+        let (before, excess) = self.measured.unwrap_or((self.first, 0));
+        Some(before - offset_ns).filter(|&pause_ns| pause_ns >= i128::from(FREEZE_MS * 1_000_000) + excess)
+    }
+}
+
 impl Transit {
+    /// Like [`Transit::heard`], for a relayed message. That may come from an earlier process of the peer, whose clock was further on. So
+    /// it proves no pause: a real one shows in the relay's envelope.
+    pub(crate) fn heard_relayed(&mut self, from: NodeId, sent_ns: u64, now: Mono) {
+        match self.links.get_mut(&from) {
+            Some(link) if link.pause_ns(offset(sent_ns, now)).is_some() => link.sent_ns = 0,
+            link => {
+                // The delays that were measured on the direct link still apply, so messages that were stuck there count as late.
+                let connection = link.map_or(NO_CONNECTION, |link| link.connection);
+                self.heard(from, connection, sent_ns, now);
+            }
+        }
+    }
+
     /// Records a message's send time. If it shows that this node's clock has stopped, returns the length of the pause in nanoseconds, or 0
     /// for a possible pause of unknown length.
     pub(crate) fn heard(&mut self, from: NodeId, connection: u64, sent_ns: u64, now: Mono) -> Option<u64> {
@@ -76,11 +97,7 @@ impl Transit {
         link.min_offset = offset_ns.min(link.min_offset + drift);
         link.heard_at = link.heard_at.max(now);
         link.sent_ns = sent_ns;
-        let (before, excess) = link.measured.unwrap_or((link.first, 0));
-        let pause_ns = before - offset_ns;
-        if pause_ns < i128::from(FREEZE_MS * 1_000_000) + excess {
-            return None;
-        }
+        let pause_ns = link.pause_ns(offset_ns)?;
         if link.measured.is_none() {
             link.first = offset_ns;
             return Some(0);
@@ -144,11 +161,6 @@ impl Transit {
         link.map_or(Mono(0), |link| link.exchanged.0)
     }
 
-    /// The number of the connection on which a peer was last heard.
-    pub(crate) fn connection(&self, peer: NodeId) -> Option<u64> {
-        self.links.get(&peer).map(|link| link.connection)
-    }
-
     /// Discards the measurements of a peer that may have restarted.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.links.remove(&peer);
@@ -179,6 +191,8 @@ fn offset(sent_ns: u64, now: Mono) -> i128 {
     i128::from(now.0) - i128::from(sent_ns)
 }
 
+/// The connection number of a peer that is heard only through a relay.
+const NO_CONNECTION: u64 = u64::MAX;
 /// The maximum drift between two working clocks is 1 / `DRIFT`. The minimum offset may grow at that rate even without replies.
 const DRIFT: u64 = 5_000;
 /// A drift that must be measured before it grows enough to look like a pause.

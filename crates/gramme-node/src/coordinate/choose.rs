@@ -21,8 +21,7 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
     let me = node.id();
     let live = node.live();
     let read_homes = live.reads().homes(partition);
-    let mut all: Vec<(u8, (u64, NodeId))> =
-        Vec::with_capacity(live.members().len().min(N_MAX + FALLBACKS_UP_MAX));
+    let mut all: Vec<Candidate> = Vec::with_capacity(live.members().len().min(N_MAX + FALLBACKS_UP_MAX));
     for &home in read_homes {
         let (class, cost) = match home == me {
             // This node's replica is incomplete. Its record is merged into the result, but does not count towards R, so it is asked late.
@@ -31,40 +30,48 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
             false if detector.is_silent(home) => (HOME_SILENT, 0),
             false => (home_class(detector.health(home, now)), detector.cost(home, now)),
         };
-        all.push((class, (cost, home)));
+        all.push(Candidate { class, cost, id: home });
     }
     // Homes in the next layout come before the other fallbacks, since they have more of the partition's data.
     let next_homes = live.homes(partition).into_iter().filter(|home| !read_homes.contains(home));
     let mut up = 0;
     for (rank, fallback) in next_homes.chain(live.fallbacks(partition).iter().copied()).enumerate() {
         let health = if fallback == me { Health::Up } else { detector.health(fallback, now) };
-        all.push((fallback_class(health), (rank as u64, fallback)));
+        all.push(Candidate { class: fallback_class(health), cost: rank as u64, id: fallback });
         up += usize::from(health == Health::Up);
         if up == FALLBACKS_UP_MAX {
             break;
         }
     }
-    all.sort_by_key(|&(class, _)| class);
+    all.sort_by_key(|member| member.class);
     let mut order = VecDeque::with_capacity(all.len());
-    for members in all.chunk_by_mut(|one, next| one.0 == next.0) {
-        if matches!(members[0].0, HOME_UP | HOME_SLOW) {
+    for members in all.chunk_by_mut(|one, next| one.class == next.class) {
+        if matches!(members[0].class, HOME_UP | HOME_SLOW) {
             by_two_choices(members, me, &mut order, || node.0.env.random());
         } else {
             members.sort_unstable();
-            order.extend(members.iter().map(|(_, (_, id))| *id));
+            order.extend(members.iter().map(|member| member.id));
         }
     }
     order
 }
 
+/// A node that a read may ask. Lower classes are asked first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    class: u8,
+    cost: u64,
+    id: NodeId,
+}
+
 /// Appends the members to `order`: first this node, if it is among them, and then repeatedly the cheaper of two random ones.
 fn by_two_choices(
-    members: &mut [(u8, (u64, NodeId))],
+    members: &mut [Candidate],
     me: NodeId,
     order: &mut VecDeque<NodeId>,
     mut random: impl FnMut() -> u64,
 ) {
-    let mut own = members.iter().position(|member| member.1.1 == me);
+    let mut own = members.iter().position(|member| member.id == me);
     for remaining in (1..=members.len()).rev() {
         let at = match own.take() {
             Some(own) => own,
@@ -72,15 +79,15 @@ fn by_two_choices(
             None => cheaper_of_two(&members[..remaining], random()),
         };
         members.swap(at, remaining - 1);
-        order.push_back(members[remaining - 1].1.1);
+        order.push_back(members[remaining - 1].id);
     }
 }
 
 /// Returns the index of the cheaper of two members chosen by `random`. On a tie it is the first of the two, which is random.
-fn cheaper_of_two(members: &[(u8, (u64, NodeId))], random: u64) -> usize {
+fn cheaper_of_two(members: &[Candidate], random: u64) -> usize {
     let one = random as usize % members.len();
     let other = (one + 1 + (random >> 32) as usize % (members.len() - 1)) % members.len();
-    if members[other].1.0 < members[one].1.0 { other } else { one }
+    if members[other].cost < members[one].cost { other } else { one }
 }
 
 fn home_class(health: Health) -> u8 {
@@ -113,7 +120,8 @@ mod tests {
 
     fn first_of(members: &[(u64, NodeId)], random: u64) -> NodeId {
         let mut order = VecDeque::new();
-        let mut members: Vec<_> = members.iter().map(|member| (HOME_UP, *member)).collect();
+        let mut members: Vec<_> =
+            members.iter().map(|&(cost, id)| Candidate { class: HOME_UP, cost, id }).collect();
         by_two_choices(&mut members, NodeId(1), &mut order, || random);
         assert_eq!(order.len(), members.len());
         order[0]

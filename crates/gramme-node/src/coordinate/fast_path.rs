@@ -41,7 +41,7 @@ use std::time::Duration;
 
 /// A request that has left the fast path, with its unexpected and outstanding replies.
 pub(super) struct Handover {
-    pub(super) open: FastRequest,
+    pub(super) request: FastRequest,
     pub(super) gather: Gather,
 }
 
@@ -60,15 +60,15 @@ impl Client<'_> {
     ) -> Result<T, Box<Handover>> {
         let requests = &self.node.0.fast_path;
         poll_fn(|cx| {
-            let poll = |open: &mut FastRequest| match open.stage {
-                Stage::Waiting if open.has_quorum() => {
-                    open.stage = Stage::Responded;
-                    let homes = 1 + open.asked.iter().flatten().filter(|asked| asked.has_record).count();
-                    Poll::Ready(Some(on_quorum(open, Acks { homes: homes as u8, fallbacks: 0 })))
+            let poll = |request: &mut FastRequest| match request.stage {
+                Stage::Waiting if request.has_quorum() => {
+                    request.stage = Stage::Responded;
+                    let homes = 1 + request.asked.iter().flatten().filter(|asked| asked.has_record).count();
+                    Poll::Ready(Some(on_quorum(request, Acks { homes: homes as u8, fallbacks: 0 })))
                 }
                 Stage::General(_) => Poll::Ready(None),
                 _ => {
-                    open.client = Some(cx.waker().clone());
+                    request.client = Some(cx.waker().clone());
                     Poll::Pending
                 }
             };
@@ -84,17 +84,17 @@ impl Client<'_> {
 impl Drop for Client<'_> {
     fn drop(&mut self) {
         let node = self.node;
-        let hang_up = |open: &mut FastRequest| {
-            if let Stage::Waiting = open.stage {
-                open.stage = Stage::Responded;
-                if let FastOp::Get(_) = open.op {
+        let hang_up = |request: &mut FastRequest| {
+            if let Stage::Waiting = request.stage {
+                request.stage = Stage::Responded;
+                if let FastOp::Get(_) = request.op {
                     let (now, mut detector) = (node.0.env.now(), node.0.detector.borrow_mut());
-                    open.awaited().for_each(|peer| {
-                        detector.unanswered(peer, RequestKind::Read, now, now.since(open.began))
+                    request.awaited().for_each(|peer| {
+                        detector.unanswered(peer, RequestKind::Read, now, now.since(request.began))
                     });
                 }
             }
-            matches!(open.stage, Stage::General(_))
+            matches!(request.stage, Stage::General(_))
         };
         if node.0.fast_path.with(self.number, hang_up) == Some(true) {
             finish(node, into_handover(node.0.fast_path.take(self.number)));
@@ -103,16 +103,16 @@ impl Drop for Client<'_> {
 }
 
 fn into_handover(taken: Option<FastRequest>) -> Option<Handover> {
-    let mut open = taken?;
-    match std::mem::replace(&mut open.stage, Stage::Responded) {
-        Stage::General(gather) => Some(Handover { open, gather }),
+    let mut request = taken?;
+    match std::mem::replace(&mut request.stage, Stage::Responded) {
+        Stage::General(gather) => Some(Handover { request, gather }),
         _ => None,
     }
 }
 
 /// Finishes a put in the background, once its client has its reply or has gone.
 fn finish(node: &Node, handover: Option<Handover>) {
-    if let Some(handover) = handover.filter(|handover| matches!(handover.open.op, FastOp::Put(_))) {
+    if let Some(handover) = handover.filter(|handover| matches!(handover.request.op, FastOp::Put(_))) {
         node.spawn("late answers of a put", async move |node| {
             crate::coordinate::put::finish(&node, handover).await
         });
@@ -180,12 +180,13 @@ pub(crate) fn on_reply(
     reply: PeerReply,
     now: Mono,
 ) -> Option<PeerReply> {
-    let take = |open: &mut FastRequest| {
-        if !matches!(open.stage, Stage::Waiting | Stage::Responded) {
+    let take = |request: &mut FastRequest| {
+        if !matches!(request.stage, Stage::Waiting | Stage::Responded) {
             return None;
         }
-        let asked = open.asked.iter_mut().flatten().find(|asked| asked.peer == from && !asked.has_record)?;
-        let (kind, is_expected) = match (&open.op, &reply) {
+        let asked =
+            request.asked.iter_mut().flatten().find(|asked| asked.peer == from && !asked.has_record)?;
+        let (kind, is_expected) = match (&request.op, &reply) {
             (FastOp::Put(_), received) => (RequestKind::Merge, *received == PeerReply::Merge),
             (FastOp::Get(_), PeerReply::Same) => (RequestKind::Read, true),
             (FastOp::Get(own), PeerReply::Read { complete: true, record: Some(record), .. }) => {
@@ -194,16 +195,16 @@ pub(crate) fn on_reply(
             (FastOp::Get(_), _) => (RequestKind::Read, false),
         };
         let mut detector = node.0.detector.borrow_mut();
-        detector.replied(from, kind, now, now.since(open.began));
-        node.0.env.paths().to(from).acknowledged(open.began);
+        detector.replied(from, kind, now, now.since(request.began));
+        node.0.env.paths().to(from).acknowledged(request.began);
         if is_peer_failure(&reply) {
             detector.failed(from);
         }
         if is_expected {
             asked.has_record = true;
-            open.missing = open.missing.saturating_sub(1);
+            request.missing = request.missing.saturating_sub(1);
         }
-        Some((is_expected, open.waker_if_ready()))
+        Some((is_expected, request.waker_if_ready()))
     };
     match node.0.fast_path.with(number, take).flatten() {
         None => return Some(reply),
@@ -223,30 +224,30 @@ fn on_own_durable(node: &Node, number: u64, result: Result<(), EngineError>) {
     if result.is_err() {
         return leave(node, number, &[]);
     }
-    let client = node.0.fast_path.with(number, |open| {
-        open.is_local_done = true;
-        open.waker_if_ready()
+    let client = node.0.fast_path.with(number, |request| {
+        request.is_local_done = true;
+        request.waker_if_ready()
     });
     client.flatten().into_iter().for_each(Waker::wake);
 }
 
 /// Moves a request to the general path, along with any unexpected replies.
 fn leave(node: &Node, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
-    let client = node.0.fast_path.with(number, |open| {
-        if let Stage::General(_) = open.stage {
+    let client = node.0.fast_path.with(number, |request| {
+        if let Stage::General(_) = request.stage {
             return None;
         }
-        let (kind, end) = match &open.op {
-            FastOp::Get(_) => (RequestKind::Read, open.deadline),
-            FastOp::Put(_) => (RequestKind::Merge, open.deadline + FILL_SEATS),
+        let (kind, end) = match &request.op {
+            FastOp::Get(_) => (RequestKind::Read, request.deadline),
+            FastOp::Put(_) => (RequestKind::Merge, request.deadline + FILL_SEATS),
         };
-        let gather = node.0.routes.take_over(number, open.partition, end);
-        for peer in open.awaited() {
+        let gather = node.0.routes.take_over(number, request.partition, end);
+        for peer in request.awaited() {
             let reply = unexpected.iter().find(|(from, _)| *from == peer).map(|(_, reply)| reply.clone());
-            gather.add_asked(peer, kind, open.began, reply);
+            gather.add_asked(peer, kind, request.began, reply);
         }
-        let before = std::mem::replace(&mut open.stage, Stage::General(gather));
-        Some(matches!(before, Stage::Waiting).then(|| open.client.take()))
+        let before = std::mem::replace(&mut request.stage, Stage::General(gather));
+        Some(matches!(before, Stage::Waiting).then(|| request.client.take()))
     });
     match client.flatten() {
         Some(Some(client)) => client.into_iter().for_each(Waker::wake),
@@ -257,7 +258,7 @@ fn leave(node: &Node, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
 
 /// Moves all requests that wait for a peer to the general path. Called when the last connection to it has closed.
 pub(crate) fn on_peer_lost(node: &Node, peer: NodeId) {
-    let waits = |open: &FastRequest| open.awaited().any(|awaited| awaited == peer);
+    let waits = |request: &FastRequest| request.awaited().any(|awaited| awaited == peer);
     node.0.fast_path.find(Mono(u64::MAX), waits).into_iter().for_each(|number| leave(node, number, &[]));
 }
 
@@ -271,7 +272,7 @@ pub(crate) async fn timeout_loop(node: Node) {
         let late = {
             let detector = node.0.detector.borrow();
             let may_hedge = node.0.hedges.get() < HEDGE_BURST;
-            requests.find(now - TIMEOUT_MIN, |open| is_late(open, &detector, may_hedge, now))
+            requests.find(now - TIMEOUT_MIN, |request| is_late(request, &detector, may_hedge, now))
         };
         if !late.is_empty() {
             node.detect_silence();
@@ -280,19 +281,19 @@ pub(crate) async fn timeout_loop(node: Node) {
     }
 }
 
-fn is_late(open: &FastRequest, detector: &Detector, may_hedge: bool, now: Mono) -> bool {
-    let waited = now.since(open.began);
+fn is_late(request: &FastRequest, detector: &Detector, may_hedge: bool, now: Mono) -> bool {
+    let waited = now.since(request.began);
     let is_slow = |peer| waited >= detector.fallback_after(peer) || detector.is_silent(peer);
-    match (&open.stage, &open.op) {
-        (Stage::Waiting, _) if now >= open.deadline => true,
+    match (&request.stage, &request.op) {
+        (Stage::Waiting, _) if now >= request.deadline => true,
         (Stage::Waiting, FastOp::Get(_)) => {
             waited >= OVERDUE
-                || open
+                || request
                     .awaited()
                     .any(|peer| is_slow(peer) || may_hedge && waited >= detector.hedge_after(peer))
         }
         (Stage::Waiting, FastOp::Put(_)) => {
-            open.awaited().any(is_slow) || !open.is_local_done && waited >= OVERDUE
+            request.awaited().any(is_slow) || !request.is_local_done && waited >= OVERDUE
         }
         (Stage::Responded, _) => waited >= OVERDUE,
         (Stage::General(_), _) => false,

@@ -17,7 +17,7 @@ use crate::probe::Probe;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::store::disk;
-use gramme_core::limits::{FALLBACK_AFTER_MS_MAX, REQUEST_MS};
+use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{NodeId, Outcome, PartitionId};
 use gramme_wire::{Done, Failure, PeerReply, PeerRequest, Put, Reason};
 use std::time::Duration;
@@ -76,11 +76,11 @@ pub(crate) async fn put_or_forward(
         // The last candidate may take until the deadline.
         let is_last = asked + 1 == ATTEMPTS_MAX || !put.op.is_repeatable();
         let now = node.0.env.now();
-        let work = work_time(&put, deadline.since(now));
+        let work = work_time(node, &put, deadline.since(now));
         let attempt_deadline = if is_last {
             deadline
         } else {
-            now + work.min(deadline.since(now) / 2).max(FIRST_ATTEMPT_TIMEOUT)
+            now + work.min(deadline.since(now) / 2).max(node.timeouts().scale(FIRST_ATTEMPT_TIMEOUT))
         };
         match attempt(node, partition, candidate, &put, work, attempt_deadline.min(deadline)).await {
             Attempt::Replied(Err(failure)) if should_try_next(&failure) => {
@@ -123,10 +123,10 @@ pub(crate) async fn put_or_forward(
 /// Returns how long a coordinator may be too busy with a put's elements to reply. The put must not go to a second coordinator in that time,
 /// or the collection would get each element twice. A put that clears a collection does not state the collection's size, so the estimate
 /// comes from the extra time that its client has allowed.
-fn work_time(put: &Put, remaining: Duration) -> Duration {
+fn work_time(node: &Node, put: &Put, remaining: Duration) -> Duration {
     let clears = put.op.clears_collection();
     let allowed =
-        if clears { remaining.saturating_sub(Duration::from_millis(REQUEST_MS)) / 2 } else { Duration::ZERO };
+        if clears { remaining.saturating_sub(node.timeouts().request()) / 2 } else { Duration::ZERO };
     Duration::from_millis(put.work_ms()).max(allowed)
 }
 

@@ -18,7 +18,7 @@ use crate::coordinate::fast_path::Handover;
 use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
@@ -62,21 +62,21 @@ pub(super) async fn resume(
     primary: Option<NodeId>,
     handover: Handover,
 ) -> Result<Got, Failure> {
-    let Handover { open, gather } = handover;
-    let mut reading = Reading::new(node, open.partition, get, gather)?;
-    (reading.live, reading.primary) = (open.live, primary.map(Primary::Awaited));
-    if let FastOp::Get(own) = open.op {
+    let Handover { request, gather } = handover;
+    let mut reading = Reading::new(node, request.partition, get, gather)?;
+    (reading.live, reading.primary) = (request.live, primary.map(Primary::Awaited));
+    if let FastOp::Get(own) = request.op {
         reading.have = own.encoded.clone();
     }
     // This node itself comes first.
     reading.ask_next();
-    open.asked.into_iter().flatten().for_each(|asked| reading.was_asked(asked, open.began));
-    reading.finish(open.began).await
+    request.asked.into_iter().flatten().for_each(|asked| reading.was_asked(asked, request.began));
+    reading.finish(request.began).await
 }
 
 struct Reading {
     node: Node,
-    live: Rc<Live>,
+    live: Rc<LiveLayouts>,
     get: Get,
     partition: PartitionId,
     primary: Option<Primary>,

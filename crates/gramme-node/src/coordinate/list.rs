@@ -4,7 +4,7 @@
 use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Operation;
 use crate::request::{ListPage, Listed};
@@ -80,7 +80,7 @@ pub(super) async fn gather_page(
 
 async fn ask_homes(
     node: &Node,
-    (live, partition): (&Live, PartitionId),
+    (live, partition): (&LiveLayouts, PartitionId),
     request: &PeerRequest,
     need: Level,
     deadline: Mono,
@@ -131,7 +131,7 @@ async fn ask_homes(
     }
 }
 
-fn best_homes(node: &Node, live: &Live, partition: PartitionId) -> VecDeque<NodeId> {
+fn best_homes(node: &Node, live: &LiveLayouts, partition: PartitionId) -> VecDeque<NodeId> {
     let mut homes = live.reads().homes(partition).to_vec();
     homes.sort_by_key(|&home| (node.health(home), node.is_silent(home), home != node.id()));
     homes.into()

@@ -3,13 +3,13 @@
 //! accept even its older requests, so the member itself must discard those reads.
 
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::shard::Node;
 use gramme_core::PartitionId;
 use std::time::Duration;
 
 /// Whether the result of a read that began with `live` must not be used. `is_refused` says whether a home has refused it as stale.
-pub(super) fn is_outdated(node: &Node, live: &Live, partition: PartitionId, is_refused: bool) -> bool {
+pub(super) fn is_outdated(node: &Node, live: &LiveLayouts, partition: PartitionId, is_refused: bool) -> bool {
     is_refused || !live.reads_same_homes(&node.0.live.borrow(), partition)
 }
 

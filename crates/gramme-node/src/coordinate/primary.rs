@@ -72,7 +72,7 @@ pub(crate) async fn begin_as_primary<'n>(
 
 /// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. Returns `None` if no value has
 /// expired.
-pub(crate) async fn bury_as_primary<'n>(
+pub(crate) async fn tombstone_expired_as_primary<'n>(
     node: &'n Node,
     key: &Key,
     now_ms: u64,

@@ -21,7 +21,7 @@ use crate::replica::{Decided, HintGuard, Minted, Replica};
 use crate::request::{Get, Health};
 use crate::shard::Node;
 use crate::store::{Standing, StoredRecord};
-use gramme_core::bucket::{BucketSettings, Level, Mode};
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::{
     Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, collection,
@@ -64,7 +64,7 @@ impl Origin {
 
     pub(super) fn settings(self, node: &Node, put: &Put) -> BucketSettings {
         let current = node.settings(put.key.bucket());
-        if self.decided().is_some() { Decided::settings(current) } else { current }
+        if self.decided().is_some() { Decided::settings(current, &put.op) } else { current }
     }
 
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
@@ -92,7 +92,7 @@ impl Remainder {
 
 /// Continues a put that has left the fast path. The put finishes even if the client disconnects.
 pub(super) async fn resume(node: &Node, handover: Handover, is_primary: bool) -> Result<Done, Failure> {
-    let began = handover.open.began;
+    let began = handover.request.began;
     let writing = Writing::resume(node, handover);
     spawn(node, if is_primary { writing.at_primary() } else { writing }, began).await
 }
@@ -144,7 +144,9 @@ pub(super) async fn begin(
     };
     let minting = async {
         // A write that depends on the key's state must not come between a round's read and its commit.
-        let needs_lock = is_from_client && put.needs_first_home() && settings.mode == Mode::Lww;
+        let needs_lock = is_from_client
+            && put.needs_first_home()
+            && (settings.mode == Mode::Lww || BUCKETS_OF_DATABASES.contains(&put.key.bucket()));
         let _lock = if needs_lock {
             Some(node.lock_locally(partition, &put.key, node.next_stamp()).await)
         } else {
@@ -200,11 +202,16 @@ impl OwnCopy {
 }
 
 /// Replaces the expired values of a key with a tombstone; `false` if nothing has expired.
-pub(crate) async fn bury(node: &Node, key: &Key, now_ms: u64, deadline: Mono) -> Result<bool, Failure> {
+pub(crate) async fn tombstone_expired(
+    node: &Node,
+    key: &Key,
+    now_ms: u64,
+    deadline: Mono,
+) -> Result<bool, Failure> {
     finish_own(begin_burial(node, key, now_ms, deadline).await?).await
 }
 
-/// Appends the tombstone of [`bury`] here, and sends it to the other homes.
+/// Appends the tombstone of [`tombstone_expired`] here, and sends it to the other homes.
 pub(super) async fn begin_burial(
     node: &Node,
     key: &Key,
@@ -214,15 +221,16 @@ pub(super) async fn begin_burial(
     let (began, mode) = (Arrival::from_here(node.0.env.now()), node.settings(key.bucket()).mode);
     let check_in_time = || in_time(node, began, deadline);
     begin_own(node, key, deadline, async |replica, request| {
-        replica.bury(key, mode, now_ms, request, check_in_time).await
+        replica.tombstone_expired(key, mode, now_ms, request, check_in_time).await
     })
     .await
 }
 
-/// Replaces the siblings of a collection with one; `false` if there is nothing to unite.
-pub(crate) async fn unite(node: &Node, key: &Key, deadline: Mono) -> Result<bool, Failure> {
+/// Replaces the siblings of a collection with one; `false` if there is nothing to merge.
+pub(crate) async fn merge_siblings(node: &Node, key: &Key, deadline: Mono) -> Result<bool, Failure> {
     finish_own(
-        begin_own(node, key, deadline, async |replica, request| replica.unite(key, request).await).await?,
+        begin_own(node, key, deadline, async |replica, request| replica.merge_siblings(key, request).await)
+            .await?,
     )
     .await
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: distinct nodes are counted, never messages ([`Quorum`]).
 
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use gramme_core::bucket::Level;
 use gramme_core::{Layout, NodeId, PartitionId, Quorum, Verdict};
 use gramme_wire::Acks;
@@ -49,14 +49,14 @@ enum Event {
 
 impl Quorums {
     /// Creates the counts, before any node was asked.
-    pub(super) fn new(live: &Rc<Live>, partition: PartitionId, need: Need) -> Quorums {
+    pub(super) fn new(live: &Rc<LiveLayouts>, partition: PartitionId, need: Need) -> Quorums {
         let mut quorums = Quorums { partition, need, counts: Vec::new(), history: Vec::new() };
         quorums.follow(live);
         quorums
     }
 
     /// Switches to these live layouts, and replays all past events against them.
-    pub(super) fn follow(&mut self, live: &Rc<Live>) {
+    pub(super) fn follow(&mut self, live: &Rc<LiveLayouts>) {
         let count = |layout: &Arc<Layout>| Count {
             layout: layout.clone(),
             quorum: Quorum::new(self.need.nodes.count(layout.n()), self.need.homes.min(layout.n())),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     /// The live layouts of four members that have adopted a change.
-    fn changing(node: NodeId, change: Change) -> Rc<Live> {
+    fn changing(node: NodeId, change: Change) -> Rc<LiveLayouts> {
         let first = Layout::first((1..=4).map(member).collect(), 3, 8).expect("a layout");
         let mut staged = Staged::new();
         staged.stage(&first, node, change, Stamp::from_ms(1), NodeId(1)).expect("staged");
@@ -214,12 +214,12 @@ mod tests {
         chain
             .add(&Link { decree: two, layout: next, cause: Cause::Forced { by: NodeId(1) } })
             .expect("taken");
-        Rc::new(Live::from_chain(&chain, &BTreeSet::from([one, two]), one, two, []).expect("known"))
+        Rc::new(LiveLayouts::from_chain(&chain, &BTreeSet::from([one, two]), one, two, []).expect("known"))
     }
 
     /// A cluster of four members, of which the fourth is replaced. Returns the live layouts, a partition of which the
     /// fourth member is a home, the homes that stay, the home that leaves, and the one that joins.
-    fn replaced() -> (Rc<Live>, PartitionId, Vec<NodeId>, NodeId, NodeId) {
+    fn replaced() -> (Rc<LiveLayouts>, PartitionId, Vec<NodeId>, NodeId, NodeId) {
         let live = changing(NodeId(4), Change::Replace(member(5)));
         let first = live.reads();
         let partition = (0..8).map(PartitionId).find(|&p| first.is_home(p, NodeId(4))).expect("one");
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn what_has_happened_counts_by_layouts_that_come_later() {
         let (live, partition, stay, leaving, joining) = replaced();
-        let old = Rc::new(Live::single(live.reads_decree(), live.reads().clone()));
+        let old = Rc::new(LiveLayouts::single(live.reads_decree(), live.reads().clone()));
         let mut quorums = Quorums::new(&old, partition, Need { nodes: Level::Count(2), homes: 0 });
         [stay[0], stay[1], leaving].into_iter().for_each(|node| quorums.asked(node));
         quorums.ack(leaving);

@@ -8,11 +8,9 @@ use crate::probe::Probe;
 use crate::shard::{Node, fetch, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
-use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::PeerRequest;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// Sends `merged` to the homes in `stale`, unless the key is already being repaired.
 ///
@@ -53,7 +51,7 @@ async fn send(
         node.0.store.keep_state(&rows::key_row(partition, KIND_DATA, key), elements);
     }
     let record = StoredRecord::new(merged).encoded;
-    let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+    let deadline = node.0.env.now() + node.timeouts().request();
     let mut gather = node.0.routes.open(partition, deadline);
     for (home, stamp) in stale {
         let body = PeerRequest::merge(key.clone(), record.clone(), None, stamp);

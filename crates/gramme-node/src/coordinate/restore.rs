@@ -18,11 +18,11 @@ use gramme_core::{Frontier, Outcome, Verdict};
 use gramme_wire::{Acks, Failure, Reason};
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once the bucket's W nodes have
-/// the record. `stamp` is the frontier that the record is sent with.
+/// the record. `sender_frontier` is the frontier that the record is sent with.
 pub(crate) async fn restore(
     node: &Node,
     restore: Restore,
-    stamp: &Frontier,
+    sender_frontier: &Frontier,
     deadline: Mono,
 ) -> Result<Acks, Failure> {
     let settings = node.settings(restore.key.bucket());
@@ -40,9 +40,9 @@ pub(crate) async fn restore(
     let mut spread = Spread::new(node, parts, gather, counted, false, Explain::new(node, false));
     if is_home {
         let own = spread.gather.ask_here(node.id());
-        local::merge_here(node, node.id(), partition, spread.merge(None, stamp.clone()), own);
+        local::merge_here(node, node.id(), partition, spread.merge(None, sender_frontier.clone()), own);
     }
-    spread.ask_homes(false, stamp);
+    spread.ask_homes(false, sender_frontier);
     loop {
         spread.fill_seats();
         if spread.quorum.verdict() == Verdict::Reached {

@@ -13,7 +13,7 @@ use crate::coordinate::explain::Explain;
 use crate::coordinate::quorums::Quorums;
 use crate::coordinate::seats::{Need, Seats};
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Sent;
@@ -35,9 +35,9 @@ pub(super) struct Spread {
     /// About how many bytes of elements a fallback would have to fetch and store.
     pub(super) element_bytes: usize,
     /// The layouts in which replies are counted.
-    live: Rc<Live>,
+    live: Rc<LiveLayouts>,
     /// The frontier that is sent with the record, by which receivers tell whether the record is a late copy.
-    stamp: Frontier,
+    sender_frontier: Frontier,
     /// Nodes that refused the record because they use other layouts. They are asked again.
     stale: Vec<NodeId>,
     retry_at: Mono,
@@ -66,7 +66,7 @@ impl Spread {
         node: &Node,
         (partition, key, sent): (PartitionId, Key, Sent),
         gather: Gather,
-        (live, quorum): (Rc<Live>, Quorums),
+        (live, quorum): (Rc<LiveLayouts>, Quorums),
         buffered: bool,
         explain: Explain,
     ) -> Spread {
@@ -78,7 +78,7 @@ impl Spread {
             sent,
             element_bytes: 0,
             live,
-            stamp: Frontier::none(),
+            sender_frontier: Frontier::none(),
             stale: Vec::new(),
             retry_at: Mono::default(),
             short_of_space: Vec::new(),
@@ -95,10 +95,10 @@ impl Spread {
         }
     }
 
-    /// Sends the record to all other homes, with the frontier `stamp`. If this node coordinates the write as a fallback, it stands in for
+    /// Sends the record to all other homes, with the frontier `sender_frontier`. If this node coordinates the write as a fallback, it stands in for
     /// the home that is least likely to reply.
-    pub(super) fn ask_homes(&mut self, minted_here: bool, stamp: &Frontier) {
-        self.stamp = stamp.clone();
+    pub(super) fn ask_homes(&mut self, minted_here: bool, sender_frontier: &Frontier) {
+        self.sender_frontier = sender_frontier.clone();
         let homes = self.live.homes(self.partition);
         let me = self.node.id();
         if minted_here || homes.contains(&me) {
@@ -122,8 +122,13 @@ impl Spread {
     }
 
     /// Takes over a record that the fast path sent to these homes at `began`.
-    pub(super) fn resume(&mut self, asked: impl Iterator<Item = AskedPeer>, began: Mono, stamp: Frontier) {
-        self.stamp = stamp;
+    pub(super) fn resume(
+        &mut self,
+        asked: impl Iterator<Item = AskedPeer>,
+        began: Mono,
+        sender_frontier: Frontier,
+    ) {
+        self.sender_frontier = sender_frontier;
         let me = self.node.id();
         self.quorum.asked(me);
         self.seats.ask_home(me, Mono(u64::MAX));
@@ -143,7 +148,7 @@ impl Spread {
         }
         self.seats.ask_home(home, self.fallback_deadline(home));
         self.quorum.asked(home);
-        self.gather.ask(home, self.merge(None, self.stamp.clone()));
+        self.gather.ask(home, self.merge(None, self.sender_frontier.clone()));
     }
 
     /// Resends the record to the nodes that refused it because of their layouts, and sends it to any new homes in the current live layouts.
@@ -160,7 +165,7 @@ impl Spread {
         }
         for home in std::mem::take(&mut self.stale) {
             if self.live.is_home(self.partition, home) {
-                self.gather.ask(home, self.merge(None, self.stamp.clone()));
+                self.gather.ask(home, self.merge(None, self.sender_frontier.clone()));
             } else {
                 self.quorum.fail(home);
                 // The node is no longer a home, so no fallback needs to take its place.
@@ -170,13 +175,13 @@ impl Spread {
     }
 
     /// The message with the record, for a home or for the fallback that takes its place.
-    pub(super) fn merge(&self, hint_for: Option<NodeId>, stamp: Frontier) -> PeerRequest {
+    pub(super) fn merge(&self, hint_for: Option<NodeId>, sender_frontier: Frontier) -> PeerRequest {
         // A hint is never buffered. It must survive a crash, because only its row records which homes it is for.
         let buffered = self.buffered && hint_for.is_none();
         let (key, fence) = (self.key.clone(), self.live.fence());
         let Sent { record, after, changes } = self.sent.clone();
         let after = after.filter(|_| !changes.is_empty());
-        PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes }
+        PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, after, changes }
     }
 
     /// Returns the time at which a fallback takes the place of node `id` if it has not replied. If that node is down, the time is now.

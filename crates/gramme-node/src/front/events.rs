@@ -18,7 +18,9 @@ use std::time::Duration;
 impl Node {
     pub(crate) fn handle_event(&self, event: Event) {
         match event {
-            Event::Message { from, connection, message } => self.handle_message(from, connection, message),
+            Event::Message { from, connection, message } => {
+                self.handle_message(from, Some(connection), message)
+            }
             Event::PeerUp(peer) => relay::connected(self, peer),
             Event::PeerDown(peer) => relay::disconnected(self, peer),
             Event::Fact(Fact::Buckets(buckets)) => {
@@ -87,7 +89,7 @@ impl Node {
         self.0.cluster.agreeing.borrow_mut().remove(&peer);
     }
 
-    pub(crate) fn handle_message(&self, from: NodeId, connection: u64, message: Message) {
+    pub(crate) fn handle_message(&self, from: NodeId, connection: Option<u64>, message: Message) {
         self.heard_time(from, connection, &message);
         let Message { correlation, partition, remaining_us, sent_ns, body } = message;
         let now = self.0.env.now();

@@ -20,10 +20,10 @@ use std::time::Duration;
 /// Starts the background tasks once a layout names a region, or a region asks to be linked.
 pub(super) fn start_if_needed(node: &Node) {
     let is_needed = || node.has_regions() || node.0.cluster.known().has_regions();
-    if node.0.regions.is_started.get() || !is_needed() {
+    if node.0.regions.is_started() || !is_needed() {
         return;
     }
-    node.0.regions.is_started.set(true);
+    node.0.regions.start();
     node.0.env.spawn("compare with regions", compare::run_loop(node.clone()));
     node.0.env.spawn("push to regions", push::run_loop(node.clone()));
     node.0.env.spawn("audit regions", audit::run_loop(node.clone()));
@@ -52,7 +52,7 @@ pub(super) fn handle_message(node: &Node, message: Message) {
     let call = match body {
         Body::Request(PeerRequest::Region(call)) => call,
         Body::Request(_) => return,
-        Body::Reply(reply) => return node.on_region_reply(correlation, reply),
+        Body::Reply(reply) => return node.0.regions.remotes.deliver(correlation, reply),
     };
     if matches!(call.request, RegionRequest::Run { id, expires_ms, .. } if commands::is_duplicate(node, id, expires_ms))
     {
@@ -98,9 +98,9 @@ async fn serve(
         | RegionRequest::IsFilled
         | RegionRequest::Overwritten(_) => Err(Reason::Unsuitable),
         RegionRequest::Compare { digests } => compare::answer(node, digests).await,
-        RegionRequest::Push { records, stamp, overwritten } => {
+        RegionRequest::Push { records, sender_frontier, overwritten } => {
             let from = Remote { region: from, address: reply_to.into() };
-            Ok(push::receive(node, from, records, &stamp, overwritten, deadline).await)
+            Ok(push::receive(node, from, records, &sender_frontier, overwritten, deadline).await)
         }
         RegionRequest::Pull { seen } => exchange::begin_for_region(node, from, partition, seen).await,
         RegionRequest::PullMore { session, after } => {

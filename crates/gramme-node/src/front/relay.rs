@@ -16,8 +16,8 @@ pub(super) fn receive(node: &Node, hop: NodeId, partition: PartitionId, relay: R
         return forward(node, hop, partition, relay);
     }
     let Relay { from, shard, content, .. } = relay;
-    // No handshake has admitted the sender, which may have been removed from the cluster.
-    if from == node.id() || !node.live().participants().contains(&from) {
+    // Only a direct sender has passed a handshake. Any other may have been removed from the cluster.
+    if from == node.id() || from != hop && !node.live().participants().contains(&from) {
         return;
     }
     match content {
@@ -55,9 +55,7 @@ fn deliver(node: &Node, relay: NodeId, from: NodeId, message: Message) {
         switch(node, from, Some(relay));
         node.test_path(relay, from);
     }
-    // The delays that were measured on the direct link still apply, so messages that were stuck there count as late.
-    let connection = node.0.transit.borrow().connection(from).unwrap_or(NO_CONNECTION);
-    node.handle_message(from, connection, message);
+    node.handle_message(from, None, message);
 }
 
 fn handle_echo(node: &Node, hop: NodeId, peer: NodeId, boot: u64) {
@@ -182,7 +180,5 @@ fn give_up(node: &Node, peer: NodeId) {
 }
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
-/// The connection number of a peer that has only been heard through a relay.
-const NO_CONNECTION: u64 = u64::MAX;
 /// A shorter use of a relay says nothing about the link: after a pause, a peer answers on all paths at once.
 const STALL_MIN: Duration = Duration::from_millis(120);

@@ -21,7 +21,6 @@ use crate::shard::Node;
 use crate::transact;
 use futures_util::future::join_all;
 use gramme_core::bucket::Evict;
-use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{PeerReply, PeerRequest};
 use std::collections::BTreeMap;
@@ -138,8 +137,7 @@ async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candid
     match primary(node, partition)? {
         primary if primary == node.id() => transact::evict(node, partition, &keys, cutoff_ms).await.ok()?,
         primary => {
-            let (request, timeout) =
-                (PeerRequest::Evict { keys, cutoff_ms }, Duration::from_millis(REQUEST_MS));
+            let (request, timeout) = (PeerRequest::Evict { keys, cutoff_ms }, node.timeouts().request());
             node.0
                 .routes
                 .ask(primary, partition, request, timeout)

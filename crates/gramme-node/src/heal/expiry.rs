@@ -14,7 +14,6 @@ use bytes::Bytes;
 use gramme_core::limits::EXPIRY_HELD_BACK_MS;
 use gramme_core::{Key, PartitionId, merkle};
 use gramme_storage::EngineError;
-use std::time::Duration;
 
 /// Replaces a key's expired values with a tombstone, if it is this home's turn by now. Otherwise reschedules the key's entry in the reclaim
 /// queue for that time. `is_dead` means that the record can be reclaimed as it is, once all homes have seen it.
@@ -43,9 +42,9 @@ pub(crate) async fn replace(
         }
         return Ok(());
     }
-    let deadline = env.now() + Duration::from_millis(node.0.options.request_ms);
-    match coordinate::bury(node, &key, env.past_ms(after_ms), deadline).await {
-        Ok(true) => env.probe(Probe::Buried),
+    let deadline = env.now() + node.timeouts().request();
+    match coordinate::tombstone_expired(node, &key, env.past_ms(after_ms), deadline).await {
+        Ok(true) => env.probe(Probe::ExpiredTombstoned),
         // Another home has already replaced the expired values.
         Ok(false) => {}
         // Try again later. In the meantime, readers see the value as deleted anyway.

@@ -7,13 +7,13 @@ use crate::coordinate;
 use crate::shard::Node;
 use crate::store::rows;
 use gramme_core::Key;
-use gramme_core::limits::{REQUEST_MS_MAX, UNITE_MS};
+use gramme_core::limits::{MERGE_SIBLINGS_MS, REQUEST_MS_MAX};
 use std::time::Duration;
 
 /// Merges the siblings of large collections, forever.
 pub(crate) async fn run_loop(node: Node) {
     loop {
-        node.sleep_with_jitter(UNITE_MS).await;
+        node.sleep_with_jitter(MERGE_SIBLINGS_MS).await;
         round(&node).await;
     }
 }
@@ -35,7 +35,7 @@ async fn round(node: &Node) {
         if rounds > (before + regions_before * HOMES_PER_REGION) * ROUNDS_PER_HOME {
             let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS_MAX);
             // After a failure the next round tries again, unless this home has stored the write.
-            if let Ok(false) = coordinate::unite(node, &key, deadline).await {
+            if let Ok(false) = coordinate::merge_siblings(node, &key, deadline).await {
                 node.0.store.conflicts().clear_divided(&row);
             }
         }

@@ -39,7 +39,7 @@ use std::rc::Rc;
 
 /// Adds the last reports of all linked regions to the report of a partition's homes here.
 pub(crate) fn with_regions(node: &Node, partition: PartitionId, here: Report) -> Report {
-    let links = node.0.regions.partitions.borrow();
+    let links = node.0.regions.links();
     let report_of = |region| links.get(&(region, partition)).and_then(|link| link.homes.as_ref());
     node.awaited_regions().into_iter().fold(here, |report, region| report.with_region(report_of(region)))
 }

@@ -22,7 +22,7 @@ use crate::shard::{Node, fetch};
 use crate::store::rows;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
-use gramme_core::limits::{MEND_RETRY_MS, REQUEST_MS};
+use gramme_core::limits::ROW_REPAIR_RETRY_MS;
 use gramme_core::reclaim::{Reply, fill};
 use gramme_core::{Clock, Frontier, Key, NodeId, PartitionId, Record, RegionId};
 use gramme_wire::{PeerReply, PeerRequest, RegionRequest};
@@ -39,30 +39,30 @@ pub(crate) async fn run_loop(node: Node) {
             reported = true;
             node.0.env.probe(Probe::OnlyCopyDamaged);
         }
-        if !mend(&node, &row).await {
+        if !repair_row(&node, &row).await {
             let env = &node.0.env;
-            env.sleep_until(env.now() + Duration::from_millis(MEND_RETRY_MS)).await;
+            env.sleep_until(env.now() + Duration::from_millis(ROW_REPAIR_RETRY_MS)).await;
         }
         last = row;
     }
 }
 
-/// Whether no other node has a copy from which the row could be mended.
+/// Whether no other node has a copy from which the row could be repaired.
 fn is_only_copy(node: &Node, row: &Bytes) -> bool {
     parse_row(row).is_some_and(|(partition, _)| node.co_homes(partition).is_empty())
 }
 
-/// Mends a row. Returns whether the row can be read again.
-async fn mend(node: &Node, row: &Bytes) -> bool {
+/// Repairs a row. Returns whether the row can be read again.
+async fn repair_row(node: &Node, row: &Bytes) -> bool {
     let Some((partition, key)) = parse_row(row) else { return false };
-    // A former home mends its rows too, because the current homes cannot finish pulling a partition that has an unreadable row.
+    // A former home repairs its rows too, because the current homes cannot finish pulling a partition that has an unreadable row.
     let former = || {
         let all = node.0.former_homes.borrow();
         all.get(&partition).filter(|former| !former.wiping.get()).map(|former| former.replica().clone())
     };
     let Some(replica) = node.home(partition).or_else(former) else { return false };
     match read_from_others(node, partition, &key).await {
-        Some(record) => replica.mend(&key, &record).await.is_ok(),
+        Some(record) => replica.repair_row(&key, &record).await.is_ok(),
         None => false,
     }
 }
@@ -124,7 +124,7 @@ async fn read_from(
     peers: &[NodeId],
     complete: bool,
 ) -> Option<Vec<(Record, Frontier)>> {
-    let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+    let deadline = node.0.env.now() + node.timeouts().request();
     let mut gather = node.0.routes.fan_out(peers, partition, PeerRequest::read(key.clone()), deadline);
     let mut all = Vec::with_capacity(peers.len());
     for _ in peers {

@@ -21,6 +21,7 @@ mod tests;
 use super::monitored;
 use crate::env::Mono;
 use crate::request::Health;
+use crate::timeouts::Timeouts;
 use gramme_core::limits::{
     FALLBACK_AFTER_MS_MAX, FALLBACK_AFTER_MS_MIN, HEDGE_AFTER_MS_MAX, HEDGE_AFTER_MS_MIN,
 };
@@ -48,6 +49,7 @@ pub(crate) struct Detector {
     peers: BTreeMap<NodeId, PeerState>,
     /// The factor by which timeouts are lengthened while this node's own event loop or disk is slow; otherwise 1.
     timeout_factor: u32,
+    timeouts: Timeouts,
     judged_at: Mono,
 }
 
@@ -72,9 +74,9 @@ struct PeerState {
 
 impl Detector {
     /// All peers count as down until they connect.
-    pub(crate) fn new<'a>(peers: impl IntoIterator<Item = &'a Member>) -> Detector {
+    pub(crate) fn new<'a>(peers: impl IntoIterator<Item = &'a Member>, timeouts: Timeouts) -> Detector {
         let peers = peers.into_iter().map(|peer| (peer.id, PeerState::new(&peer.zone))).collect();
-        Detector { peers, timeout_factor: 1, judged_at: Mono(0) }
+        Detector { peers, timeout_factor: 1, timeouts, judged_at: Mono(0) }
     }
 
     /// Updates the list of members. The state of a non-member is kept for as long as it is connected.
@@ -122,7 +124,7 @@ impl Detector {
 
     /// Returns the connected peers that are suspect or down because they are quiet, each with the time since when it should have been heard.
     pub(crate) fn unresponsive(&self, now: Mono) -> Vec<(NodeId, Mono)> {
-        let overdue = self.overdue(SUSPECT_AFTER * self.timeout_factor, now);
+        let overdue = self.overdue(self.timeouts.scale(SUSPECT_AFTER) * self.timeout_factor, now);
         overdue.into_iter().map(|peer| (peer, now - self.peers[&peer].overdue_for(now))).collect()
     }
 
@@ -294,9 +296,9 @@ impl Detector {
             return Health::Down;
         }
         let quiet = state.overdue_for(now);
-        if quiet > DOWN_AFTER * self.timeout_factor {
+        if quiet > self.timeouts.scale(DOWN_AFTER) * self.timeout_factor {
             Health::Down
-        } else if quiet > SUSPECT_AFTER * self.timeout_factor
+        } else if quiet > self.timeouts.scale(SUSPECT_AFTER) * self.timeout_factor
             || state.silent_since.is_some()
             || now < state.probation_until
             || state.is_poor(now)

@@ -13,7 +13,7 @@
 //! to a request sent since the gap ([`Transit::sent_after`](crate::transit::Transit::sent_after)).
 
 use crate::env::Mono;
-use gramme_core::limits::{FREEZE_MS, THAW_MS, THAW_ROUNDS};
+use gramme_core::limits::{THAW_MS, THAW_ROUNDS};
 use std::time::Duration;
 
 /// When a write reached this node.
@@ -45,17 +45,19 @@ pub(crate) struct Pulse {
     thawed: Option<Mono>,
     /// How often the loop's timer has fired since `thawed`.
     ticks: u32,
+    /// A longer gap between two beats is a stall.
+    gap_max: Duration,
 }
 
 impl Pulse {
     /// Starts with a first beat.
-    pub(crate) fn new(now: Mono) -> Pulse {
-        Pulse { last: now, thawed: None, ticks: 0 }
+    pub(crate) fn new(now: Mono, gap_max: Duration) -> Pulse {
+        Pulse { last: now, thawed: None, ticks: 0, gap_max }
     }
 
     /// Records that the loop is running. Returns whether it had stalled.
     pub(crate) fn beat(&mut self, now: Mono) -> bool {
-        let stalled = now.since(self.last) > Duration::from_millis(FREEZE_MS);
+        let stalled = now.since(self.last) > self.gap_max;
         if stalled {
             self.thaw(now);
         }
@@ -92,6 +94,7 @@ impl Pulse {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gramme_core::limits::FREEZE_MS;
 
     fn at(ms: u64) -> Mono {
         Mono(ms * 1_000_000)
@@ -103,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_beating_loop_refuses_nothing() {
-        let mut pulse = Pulse::new(at(0));
+        let mut pulse = Pulse::new(at(0), Duration::from_millis(FREEZE_MS));
         for ms in (100..5_000).step_by(100) {
             assert!(!pulse.beat(at(ms)));
             assert!(!pulse.refuses(arrival_at(ms), at(ms)));
@@ -112,7 +115,7 @@ mod tests {
 
     #[test]
     fn after_a_gap_writes_are_refused_for_a_moment_and_then_taken_again() {
-        let mut pulse = Pulse::new(at(0));
+        let mut pulse = Pulse::new(at(0), Duration::from_millis(FREEZE_MS));
         let thawed = at(FREEZE_MS + 1);
         assert!(pulse.beat(thawed));
         assert!(pulse.refuses(Arrival::from_here(thawed), thawed));
@@ -132,7 +135,7 @@ mod tests {
     /// reclaimed.
     #[test]
     fn a_loop_that_is_slow_to_come_round_refuses_for_as_long() {
-        let mut pulse = Pulse::new(at(0));
+        let mut pulse = Pulse::new(at(0), Duration::from_millis(FREEZE_MS));
         pulse.beat(at(15_000));
         for round in 0..THAW_ROUNDS {
             let now = at(15_400 + u64::from(round) * 400);
@@ -144,7 +147,7 @@ mod tests {
     /// Otherwise an overloaded node that stalls once a second would refuse all writes.
     #[test]
     fn a_write_is_taken_at_once_if_its_connection_was_found_empty_after_the_gap() {
-        let mut pulse = Pulse::new(at(0));
+        let mut pulse = Pulse::new(at(0), Duration::from_millis(FREEZE_MS));
         let thawed = FREEZE_MS + 1;
         pulse.beat(at(thawed));
         let refuses =

@@ -5,6 +5,7 @@
 //! not blamed on a peer.
 
 use crate::env::Mono;
+use crate::timeouts::Timeouts;
 use gramme_core::NodeId;
 use gramme_core::limits::SILENCE_MS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ pub(crate) struct Reach {
     lost_at: BTreeMap<NodeId, Mono>,
     /// The end of the grace period after startup, in which peers may still be connecting.
     grace_until: Mono,
+    timeouts: Timeouts,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,8 +42,8 @@ struct Silence {
 }
 
 impl Reach {
-    pub(crate) fn new(now: Mono) -> Reach {
-        Reach { grace_until: now + STARTUP_GRACE, ..Reach::default() }
+    pub(crate) fn new(now: Mono, timeouts: Timeouts) -> Reach {
+        Reach { grace_until: now + timeouts.scale(STARTUP_GRACE), timeouts, ..Reach::default() }
     }
 
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
@@ -66,14 +68,15 @@ impl Reach {
     /// Records that another shard, here or at another node, has been waiting for a probed peer.
     pub(crate) fn suspected(&mut self, peer: NodeId) {
         if let Some(silence) = self.probed.get_mut(&peer) {
-            silence.total = silence.total.max(HEARSAY);
+            silence.total = silence.total.max(self.timeouts.scale(HEARSAY));
         }
     }
 
     /// Returns the peers that need another path, each with whether this shard knows that from its own pings alone.
     pub(crate) fn overdue(&self) -> Vec<(NodeId, bool)> {
-        let overdue = self.probed.iter().filter(|(_, silence)| silence.total >= SEARCH_AFTER);
-        overdue.map(|(&peer, silence)| (peer, silence.own >= SEARCH_AFTER)).collect()
+        let limit = self.timeouts.scale(SEARCH_AFTER);
+        let overdue = self.probed.iter().filter(|(_, silence)| silence.total >= limit);
+        overdue.map(|(&peer, silence)| (peer, silence.own >= limit)).collect()
     }
 
     /// Records that a link works again after a stall, which suggests packet loss.
@@ -96,7 +99,7 @@ impl Reach {
         for silence in self.probed.values_mut() {
             *silence = Silence { own: silence.own + running, total: silence.total + running };
         }
-        let limit = if now < self.lossy_until { LOSSY_SILENCE } else { SILENCE };
+        let limit = self.timeouts.scale(if now < self.lossy_until { LOSSY_SILENCE } else { SILENCE });
         self.probed.iter().filter(|(_, silence)| silence.total >= limit).map(|(peer, _)| *peer).collect()
     }
 
@@ -208,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_shard_that_has_just_started_waits_for_its_peers_unless_their_ports_refuse() {
-        let mut reach = Reach::new(Mono(0));
+        let mut reach = Reach::new(Mono(0), Timeouts::default());
         assert!(!reach.has_settled(PEER, Mono(0) + STEP) && reach.has_settled(PEER, Mono(0) + STARTUP_GRACE));
         reach.stopped(PEER, Mono(0));
         assert!(reach.has_settled(PEER, Mono(0) + STEP));
@@ -233,6 +236,14 @@ mod tests {
         reach.probe(PEER);
         assert_eq!(reach.add_silence(2 * SILENCE, Mono(0)), []);
         assert_eq!(reach.add_silence(Duration::ZERO, Mono(0) + LOSSY_FOR), [PEER]);
+    }
+
+    #[test]
+    fn with_longer_timeouts_a_peer_may_be_silent_for_longer() {
+        let mut reach = Reach::new(Mono(0), Timeouts::times(3));
+        reach.probe(PEER);
+        assert_eq!(reach.add_silence(2 * SILENCE, Mono(0)), []);
+        assert_eq!(reach.add_silence(SILENCE, Mono(0)), [PEER]);
     }
 
     #[test]

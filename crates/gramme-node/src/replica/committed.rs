@@ -13,10 +13,16 @@ impl Decided {
     }
 
     /// Returns the settings under which a committed change is stored. The executor has applied the bucket's limits as it knew them, and
-    /// this node may know newer ones.
-    pub(crate) fn settings(current: BucketSettings) -> BucketSettings {
+    /// this node may know newer ones. That includes the mode, for a change that only `lww` can store.
+    pub(crate) fn settings(current: BucketSettings, op: &Op) -> BucketSettings {
+        let mode = match op {
+            Op::Add { .. } | Op::Edit { .. } | Op::AddRegisters(_) => Mode::Lww,
+            // The key may hold a collection.
+            Op::SetTtl { value, .. } if value.is_empty() => Mode::Lww,
+            _ => current.mode,
+        };
         let value_bytes_max = gramme_core::limits::VALUE_BYTES_MAX as u64;
-        BucketSettings { mode: Mode::Lww, value_bytes_max, ..current }
+        BucketSettings { mode, value_bytes_max, ..current }
     }
 }
 

@@ -115,7 +115,7 @@ impl Replica {
     /// Overwrites an unreadable row with `record`, the join of the other homes' records. Leaves the row alone if it turns out to be
     /// readable. The replica takes a new incarnation, because the lost record may have had dots of the old incarnation, and no later write
     /// may claim to have seen them.
-    pub(crate) async fn mend(&self, key: &Key, record: &Record) -> Result<(), Reason> {
+    pub(crate) async fn repair_row(&self, key: &Key, record: &Record) -> Result<(), Reason> {
         self.check_capacity()?;
         if self.ended.has_void_sibling(record) {
             return Err(Reason::Void);
@@ -126,7 +126,7 @@ impl Replica {
             Err(EngineError::Corrupt(_)) => {}
             Err(cause) => return Err(disk(cause)),
             Ok(_) => {
-                self.store.mended(&row);
+                self.store.repaired(&row);
                 return Ok(());
             }
         }
@@ -142,8 +142,8 @@ impl Replica {
         let others = seen.chain(tree).chain(self.entry_for(&row, &Record::new(), record));
         let others = others.map(|(row, value)| (row, Some(value))).chain(elements);
         self.store.append(row.clone(), Rc::new(StoredRecord::new(record)), others).map_err(disk)?;
-        self.store.mended(&row);
-        self.env.probe(Probe::Mended);
+        self.store.repaired(&row);
+        self.env.probe(Probe::RowRepaired);
         Ok(())
     }
 

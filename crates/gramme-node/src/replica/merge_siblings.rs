@@ -1,4 +1,4 @@
-//! The write with which a home merges the siblings of a collection: see [`crate::heal::unite`].
+//! The write with which a home merges the siblings of a collection: see [`crate::heal::merge_siblings`].
 
 use super::Replica;
 use super::put::Minted;
@@ -8,7 +8,11 @@ use gramme_wire::Reason;
 impl Replica {
     /// Coordinates a write that replaces a collection's siblings with their merge, which changes nothing for readers. Returns `None` if
     /// there are no siblings to merge.
-    pub(crate) async fn unite(&self, key: &Key, request: RequestId) -> Result<Option<Minted>, Reason> {
+    pub(crate) async fn merge_siblings(
+        &self,
+        key: &Key,
+        request: RequestId,
+    ) -> Result<Option<Minted>, Reason> {
         self.check_capacity()?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
@@ -18,11 +22,11 @@ impl Replica {
             return Err(Reason::Locked);
         }
         let dot = self.next_dot();
-        let Some(united) = collection::merge_siblings(local.record(), dot) else { return Ok(None) };
+        let Some(merged) = collection::merge_siblings(local.record(), dot) else { return Ok(None) };
         // An import recognises its keys by the first half of the request id, so that half is kept.
-        let request = RequestId(united.request.0 ^ request.0 >> 64);
+        let request = RequestId(merged.request.0 ^ request.0 >> 64);
         let saw = Context::from_record(local.record(), None);
-        let record = local.record().put(&saw, Sibling { request, author: self.node, ..united });
+        let record = local.record().put(&saw, Sibling { request, author: self.node, ..merged });
         self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)
     }
 }

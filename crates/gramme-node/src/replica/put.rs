@@ -181,7 +181,7 @@ impl Replica {
 
     /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. It covers only those siblings and takes the
     /// latest of their stamps, so that reads return the same result as before.
-    pub(crate) async fn bury(
+    pub(crate) async fn tombstone_expired(
         &self,
         key: &Key,
         mode: Mode,
@@ -197,7 +197,7 @@ impl Replica {
         let Some((saw, stamp)) = local.record().expired(now_ms) else { return Ok(None) };
         let dot = self.next_dot();
         let mut tombstone = Sibling::tombstone(dot, stamp, request, self.node);
-        lww::bury(local.record(), &mut tombstone, &self.reclaim.frontier());
+        lww::tombstone_expired(local.record(), &mut tombstone, &self.reclaim.frontier());
         let record = local.record().put(&saw, tombstone);
         let has_event = self.env.notifications().owes_expired(local.record(), mode, now_ms);
         let minted = self.mint(row, &local, record, Vec::new(), dot, saw)?;

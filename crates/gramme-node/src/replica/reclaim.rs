@@ -169,7 +169,7 @@ impl Replica {
         let row = self.row(&key);
         let _lock = self.store.lock(&row).await;
         let local = match self.store.latest(&row).await {
-            // The row may become readable again without being mended, so its entry stays.
+            // The row may become readable again without being repaired, so its entry stays.
             Err(EngineError::Corrupt(_)) => {
                 self.due.defer(entry, false, [].into_iter());
                 return Ok(EntryOutcome::Deferred);

@@ -175,17 +175,18 @@ impl Replica {
         Ok(())
     }
 
-    /// Adds `sigma`, the seen clock of a pull session's sender, to this replica's own. Call this only at the end of the
+    /// Adds `sender_seen`, the seen clock of a pull session's sender, to this replica's own. Call this only at the end of the
     /// session, when all its records are durable here. When the function returns, the new clock is durable. Returns
     /// `false`, and adds nothing, if this replica has begun another generation since the session began.
-    pub(crate) async fn join_seen(&self, sigma: &Seen, generation: u64) -> Result<bool, EngineError> {
+    pub(crate) async fn join_seen(&self, sender_seen: &Seen, generation: u64) -> Result<bool, EngineError> {
         if self.copy.borrow().generation != generation {
             return Ok(false);
         }
-        let sigma = &*self.ended().without_void(sigma);
+        let sender_seen = &*self.ended().without_void(sender_seen);
         let changed: Vec<Incarnation> = {
             let seen = self.seen.borrow();
-            let mut changed: Vec<Incarnation> = seen.lacking(sigma).map(|run| run.incarnation).collect();
+            let mut changed: Vec<Incarnation> =
+                seen.lacking(sender_seen).map(|run| run.incarnation).collect();
             changed.dedup();
             changed
         };
@@ -194,7 +195,7 @@ impl Replica {
         }
         // Check the store first. If the seen clock changed in memory and a full disk then refused its rows, they would never be written.
         self.store.check()?;
-        self.seen.borrow_mut().join(sigma);
+        self.seen.borrow_mut().join(sender_seen);
         for &incarnation in &changed {
             forget_oldest_exceptions(&mut self.seen.borrow_mut(), incarnation);
         }

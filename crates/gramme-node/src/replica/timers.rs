@@ -131,7 +131,7 @@ impl Replica {
                 if at_s > until_s {
                     return Ok(());
                 }
-                // A damaged row gets its timer when it is mended.
+                // A damaged row gets its timer when it is repaired.
                 if database_of(&key).is_some()
                     && let Ok(stored) = self.store.latest(&self.row(&key)).await
                     && let Some(at_ms) = stored.record().expires_ms()

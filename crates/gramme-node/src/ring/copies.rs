@@ -7,14 +7,14 @@
 //! when it adopted the layout. Later writes have a quorum in the new layout anyway.
 
 use super::leave;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::shard::Node;
 use gramme_core::bucket::{Buckets, Level};
 use gramme_core::{NodeId, PartitionId};
 
 /// Returns the remaining homes that have yet to confirm that they have this node's writes. That is none, unless a smaller N drops this node
 /// from the partition.
-pub(super) fn unconfirmed(node: &Node, live: &Live, partition: PartitionId) -> Vec<NodeId> {
+pub(super) fn unconfirmed(node: &Node, live: &LiveLayouts, partition: PartitionId) -> Vec<NodeId> {
     if !live.drops(partition, node.id()) {
         return Vec::new();
     }

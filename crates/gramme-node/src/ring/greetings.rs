@@ -161,8 +161,7 @@ fn share_contacts(node: &Node, greeters: &Greeters) {
 }
 
 pub(crate) fn set_contacts(node: &Node, contacts: Arc<Contacts>) {
-    node.0.regions.contacts.replace(contacts);
-    node.0.regions.news.notify();
+    node.0.regions.set_contacts(contacts);
 }
 
 /// Answers a greeting.

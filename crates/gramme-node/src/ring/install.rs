@@ -6,7 +6,7 @@
 
 use crate::env::Fact;
 use crate::heal::exchange;
-use crate::live::{Live, NewLayouts};
+use crate::live::{LiveLayouts, NewLayouts};
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::Node;
@@ -96,7 +96,7 @@ async fn acquire(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, Eng
 }
 
 /// Swaps the layouts and the replicas atomically. Returns how many replicas were added and how many removed.
-fn switch_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
+fn switch_over(node: &Node, live: Rc<LiveLayouts>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
     let (me, added) = (node.id(), fresh.len());
     node.0.homes.borrow_mut().extend(fresh);
     let before = node.0.live.replace(live.clone());

@@ -70,11 +70,11 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     let is_covered = former.lacking(&homes).is_empty();
     let is_read = former.replica().is_serving_session(node.0.env.now());
     // Wait for any task that is repairing a damaged row. Otherwise it would write that row after the others have been deleted.
-    let is_mending = Rc::strong_count(former.replica()) > 1;
+    let is_repairing = Rc::strong_count(former.replica()) > 1;
     // Meanwhile this node may have become a home again, or the live layouts may have changed.
     let is_mine =
         node.0.former_homes.borrow().get(&partition).is_some_and(|current| Rc::ptr_eq(current, former));
-    if !is_covered || is_read || is_mending || !is_mine || homes.is_empty() {
+    if !is_covered || is_read || is_repairing || !is_mine || homes.is_empty() {
         return Ok(());
     }
     former.wiping.set(true);

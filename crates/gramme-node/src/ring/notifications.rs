@@ -6,10 +6,8 @@ use crate::shard::Node;
 use gramme_core::NodeId;
 use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::gossip::{Entry, Name};
-use gramme_core::limits::REQUEST_MS;
 use gramme_core::notifications::{Flags, Notifications};
 use gramme_wire::{Message, PeerReply, PeerRequest};
-use std::time::Duration;
 
 /// Sets the flags durably. Waits for all reachable peers, so that the client's next write publishes its events whichever node coordinates
 /// it.
@@ -25,7 +23,7 @@ pub(crate) async fn set(node: &Node, flags: Flags) -> Result<(), String> {
     let (name, entry) = setting.entry(node.stamp_after(before.unwrap_or_default()), node.id());
     cluster_gossip::publish(node, vec![(name, entry.clone())]).await?;
     let peers: Vec<NodeId> = node.peers().filter(|&peer| node.reaches(peer)).collect();
-    let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+    let deadline = node.0.env.now() + node.timeouts().request();
     let mut gather =
         node.0.routes.fan_out(&peers, Message::NO_PARTITION, PeerRequest::Notify { entry }, deadline);
     // A peer that does not reply learns the setting by gossip.

@@ -12,7 +12,7 @@
 //! ```
 
 use crate::env::{Fact, Mono, Peer, Ring};
-use crate::live::{Live, SwitchReport};
+use crate::live::{LiveLayouts, SwitchReport};
 use crate::probe::Probe;
 use crate::request::Health;
 use crate::ring::cluster_gossip;
@@ -23,7 +23,6 @@ use gramme_core::gossip::level::SKIPPING_FROM;
 use gramme_core::gossip::{Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
 use gramme_core::{NodeId, Stamp};
-use gramme_wire::hello::COMMANDS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -68,7 +67,7 @@ pub(crate) fn advance(node: &Node) {
         let chain = change.chain.borrow();
         let leaving = leaving(&chain, &reported);
         let fenced_out = skip::fenced_out(&chain, node.id(), change.fenced.get(), &reported);
-        let live = Live::from_chain(&chain, &stand.live, reads, stored.adopted, leaving);
+        let live = LiveLayouts::from_chain(&chain, &stand.live, reads, stored.adopted, leaving);
         live.map(|live| live.fence_out(fenced_out))
     };
     *change.decommissioned.borrow_mut() = decommissioned;
@@ -147,7 +146,7 @@ fn step_taken(node: &Node, stand: &ChangeState, mine: Progress, may_read: bool) 
 }
 
 /// Sends these layouts to every shard, unless shard 0 has already done so.
-fn install(node: &Node, live: Live) {
+fn install(node: &Node, live: LiveLayouts) {
     let Some(installing) = node.0.ring_change.install(live) else { return };
     node.0.env.probe(Probe::RingInstalled);
     node.0.env.notify_shards(Fact::Layouts(installing.clone()));
@@ -206,12 +205,7 @@ pub(crate) fn update_runtime(node: &Node) {
         Some((id, Peer { name, address }))
     };
     let unheard = node.0.cluster.unheard(live.newest());
-    let lacks_rounds = |&id: &NodeId| {
-        let fact = facts.get(&Name::Node(id)).and_then(|entry| NodeFact::read(entry).ok());
-        id != node.id() && !live.is_lost(id) && fact.is_some_and(|fact| fact.features & COMMANDS == 0)
-    };
     let ring = Ring {
-        without_rounds: live.members().iter().copied().filter(lacks_rounds).collect(),
         reads: live.reads().clone(),
         newest: live.newest().clone(),
         peers: peers.filter_map(peer).collect(),

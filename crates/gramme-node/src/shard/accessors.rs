@@ -3,7 +3,7 @@
 use super::Node;
 use crate::admission::Admission;
 use crate::data_state::DataState;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::replica::{Minted, Replica};
 use crate::request::{Health, NodeKnown};
 use gramme_core::bucket::BucketSettings;
@@ -30,7 +30,7 @@ impl Node {
     }
 
     /// The layouts that reads and writes use.
-    pub(crate) fn live(&self) -> Rc<Live> {
+    pub(crate) fn live(&self) -> Rc<LiveLayouts> {
         self.0.live.borrow().clone()
     }
 
@@ -85,7 +85,7 @@ impl Node {
     }
 
     /// The frontier to send with a new write. Most writes need none, which saves 10 bytes for each incarnation that ever wrote.
-    pub(crate) fn stamp_for(&self, replica: &Replica, minted: &Minted) -> Frontier {
+    pub(crate) fn frontier_for(&self, replica: &Replica, minted: &Minted) -> Frontier {
         if minted.has_old_sibling { self.vouched_frontier(replica) } else { Frontier::none() }
     }
 

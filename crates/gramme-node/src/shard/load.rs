@@ -2,7 +2,7 @@
 //! before it opens anything.
 
 use crate::env::Env;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::probe::Probe;
 use crate::shard::Options;
 use crate::shard::state::decode_bucket;
@@ -54,14 +54,14 @@ impl StoredRing {
     }
 
     /// The layouts that the shard uses when it starts.
-    pub(crate) fn live(&self, options: &Options) -> Live {
+    pub(crate) fn live(&self, options: &Options) -> LiveLayouts {
         let reported = all_progress(&self.known, options.id);
         let stand = change_state(&self.chain, options.id, self.mine, &reported, &BTreeSet::new());
         // This node does not use a layout for writes before it has adopted it.
         let live = stand.live.into_iter().filter(|decree| *decree <= self.mine.adopted).collect();
         let first = Decree { lineage: 0, version: options.layout.version() };
-        Live::from_chain(&self.chain, &live, self.mine.reads, self.mine.adopted, [])
-            .unwrap_or_else(|| Live::single(first, options.layout.clone()))
+        LiveLayouts::from_chain(&self.chain, &live, self.mine.reads, self.mine.adopted, [])
+            .unwrap_or_else(|| LiveLayouts::single(first, options.layout.clone()))
             .fence_out(skip::fenced_out(&self.chain, options.id, self.mine.fenced, &reported))
     }
 }

@@ -34,15 +34,7 @@ pub(crate) async fn read(
             let (encoded, frontier) = at_one_frontier(node, &replica, read_once).await?;
             (encoded, frontier, node.is_complete(&replica))
         }
-        None => {
-            let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
-            // A former home replies with the data that it still has, as a fallback does with its hints.
-            let encoded = match hints.or_else(|| node.former_home(partition)) {
-                Some(replica) => replica.read(key).await.map_err(disk)?.encoded.clone(),
-                None => Bytes::new(),
-            };
-            (encoded, Frontier::none(), false)
-        }
+        None => (read_for_homes(node, partition, key).await?, Frontier::none(), false),
     };
     if let Some(changes) =
         base.filter(|_| complete).and_then(|base| changed_since(node, partition, key, &encoded, base))
@@ -51,6 +43,23 @@ pub(crate) async fn read(
     }
     let record = (!encoded.is_empty()).then_some(encoded);
     Ok(PeerReply::Read { complete, record, frontier })
+}
+
+/// Reads what a node that is no home keeps of a key: a hint, the data that it still has as a former home, or both.
+async fn read_for_homes(node: &Node, partition: PartitionId, key: &Key) -> Result<Bytes, Reason> {
+    let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
+    let mut found: Option<Rc<StoredRecord>> = None;
+    for replica in hints.into_iter().chain(node.former_home(partition)) {
+        let stored = replica.read(key).await.map_err(disk)?;
+        found = Some(match found {
+            Some(hint) if stored.encoded.is_empty() => hint,
+            Some(hint) if !hint.encoded.is_empty() => {
+                Rc::new(StoredRecord::new(&hint.record().join(stored.record())))
+            }
+            _ => stored,
+        });
+    }
+    Ok(found.map(|stored| stored.encoded.clone()).unwrap_or_default())
 }
 
 /// Reads what this home holds of a key. Also returns the frontier that was in force during the read.
@@ -116,16 +125,26 @@ async fn merge(
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let (request, standing) = match request {
-        PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes } => {
+        PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes } => {
             let (buffered, after) = (false, None);
             (
-                PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes },
+                PeerRequest::Merge {
+                    key,
+                    record,
+                    hint_for,
+                    sender_frontier,
+                    buffered,
+                    fence,
+                    after,
+                    changes,
+                },
                 Standing::Committed,
             )
         }
         request => (request, Standing::Requested),
     };
-    let PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, changes, .. } = request else {
+    let PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, changes, .. } = request
+    else {
         return respond(refused(Reason::Invalid("a merge was expected".to_string())));
     };
     if node.home(partition).is_none() && hint_for.is_none() {
@@ -141,7 +160,7 @@ async fn merge(
             // Layouts may have changed while the merge waited for the row's lock.
             let is_stale = || fence > 0 && fence < node.live().fence();
             let precheck = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
-            replica.merge_as(standing, &key, incoming, &stamp, &[], precheck).await
+            replica.merge_as(standing, &key, incoming, &sender_frontier, &[], precheck).await
         }
         (None, Some(home)) => keep_hint(node, partition, &key, incoming, home, standing).await,
         (None, None) => Err(Reason::Unsuitable),

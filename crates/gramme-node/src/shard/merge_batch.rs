@@ -32,10 +32,18 @@ pub(crate) fn merge_batch(
     // The remaining records need a join or a disk read.
     let joint =
         Rc::new(JointReply { missing: Cell::new(1 + records.len()), respond: Cell::new(Some(respond)) });
-    for Replicated { partition, key, record, stamp, buffered, after } in records {
+    for Replicated { partition, key, record, sender_frontier, buffered, after } in records {
         let (changes, joint) = (Bytes::new(), joint.clone());
-        let request =
-            PeerRequest::Merge { key, record, hint_for: None, stamp, buffered, fence, after, changes };
+        let request = PeerRequest::Merge {
+            key,
+            record,
+            hint_for: None,
+            sender_frontier,
+            buffered,
+            fence,
+            after,
+            changes,
+        };
         merge_here(node, from, partition, request, move |reply| joint.add(reply));
     }
     node.0.store.when_durable(last_batch, move |result| joint.add(merge_reply(result)));

@@ -15,7 +15,7 @@ impl Node {
         let gap = self.0.pulse.borrow().gap(now);
         if self.0.pulse.borrow_mut().beat(now) {
             self.thaw(now);
-        } else if gap >= TAKEOVER_GAP && !self.0.reach.borrow().is_busy(now - gap) {
+        } else if gap >= self.timeouts().scale(TAKEOVER_GAP) && !self.0.reach.borrow().is_busy(now - gap) {
             self.0.locks.thawed();
         }
     }

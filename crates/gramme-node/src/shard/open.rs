@@ -100,12 +100,12 @@ impl Node {
             Err(cause) => return Err(cause),
         }
         let peers = live.members().iter().filter(|&&id| id != options.id).filter_map(|&id| live.member(id));
-        let detector = Rc::new(RefCell::new(Detector::new(peers)));
+        let detector = Rc::new(RefCell::new(Detector::new(peers, options.timeouts)));
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
         let fast_path = FastPath::new(options.shard, env.random());
         let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random(), env.now()));
-        let reach = RefCell::new(Reach::new(env.now()));
-        let pulse = RefCell::new(Pulse::new(env.now()));
+        let reach = RefCell::new(Reach::new(env.now(), options.timeouts));
+        let pulse = RefCell::new(Pulse::new(env.now(), options.timeouts.freeze()));
         Ok(Node(Rc::new(Inner {
             directory: Cell::new(options.directory),
             env,

@@ -1,6 +1,7 @@
 //! The options with which a shard is opened.
 
 use crate::data_state::DataState;
+use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
 use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, REGION_AUDIT_MS, SCRUB_MS};
 use gramme_core::{Layout, NodeId, PartitionId, StoreId};
@@ -25,8 +26,7 @@ pub struct Options {
     pub cache_bytes: usize,
     /// The bytes that this shard may keep as hints for homes.
     pub hint_bytes_max: u64,
-    /// The default request timeout, in milliseconds.
-    pub request_ms: u64,
+    pub timeouts: Timeouts,
     /// How often background work is done.
     pub upkeep: Upkeep,
     /// Whether anti-entropy is enabled. It is off only in tests of read repair alone.

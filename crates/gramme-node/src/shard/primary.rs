@@ -5,7 +5,8 @@ use super::state::{LocalLock, Tenure};
 use crate::env::Mono;
 use crate::live::fence_of;
 use crate::memory::Pressure;
-use gramme_core::limits::{PING_MS, SILENCE_MS};
+use gramme_core::bucket::Mode;
+use gramme_core::limits::PING_MS;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, NodeId, PartitionId, Stamp};
 use gramme_wire::PeerRequest;
@@ -25,6 +26,10 @@ impl Node {
     /// Whether a node is this one, or a reachable peer of release 0.3.0 or later.
     pub(crate) fn has_failover(&self, node: NodeId) -> bool {
         node == self.id() || self.0.env.has_failover(node)
+    }
+
+    pub fn keeps_siblings(&self, bucket: &str) -> bool {
+        self.settings(bucket).mode == Mode::Siblings
     }
 
     /// Checks whether a peer that this shard has been waiting for still replies.
@@ -64,7 +69,7 @@ impl Node {
 
     /// Whether this node can store writes. Otherwise it leaves its partitions to their next homes.
     pub(crate) fn is_fit(&self) -> bool {
-        self.takes_writes() && self.0.store.stalls_for() < Duration::from_millis(SILENCE_MS)
+        self.takes_writes() && self.0.store.stalls_for() < self.timeouts().silence()
     }
 
     /// Whether this node keeps serving a partition despite a recent disk stall. It does if it is the last reachable home, since the next

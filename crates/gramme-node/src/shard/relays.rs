@@ -57,7 +57,7 @@ impl Node {
         for (peer, _) in relayed {
             self.test_path(peer, peer);
         }
-        let mut missing = self.0.detector.borrow().missing(QUIET, now);
+        let mut missing = self.0.detector.borrow().missing(self.timeouts().scale(QUIET), now);
         self.keep_random(&mut missing, SEARCHES_PER_BEAT);
         for peer in missing {
             let mut relays = self.peers().filter(|&relay| relay != peer && self.may_relay(relay)).collect();

@@ -7,13 +7,12 @@ use crate::env::Mono;
 use crate::peers::refused;
 use crate::request::Contact;
 use crate::shard::Node;
-use crate::shard::state::{PendingCall, Remote};
-use gramme_core::limits::{REGION_REQUEST_MS, REGION_SILENCE_MS};
+use crate::shard::state::Remote;
+use gramme_core::limits::REGION_REQUEST_MS;
 use gramme_core::region::LinkState;
 use gramme_core::{Key, PartitionId, RegionId};
-use gramme_wire::{Failure, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionReply, RegionRequest};
+use gramme_wire::{Failure, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 impl Node {
@@ -72,24 +71,24 @@ impl Node {
     }
 
     pub(crate) fn contact(&self, region: RegionId) -> Contact {
-        self.0.regions.contacts.borrow().get(&region).cloned().unwrap_or_default()
+        self.0.regions.contacts().get(&region).cloned().unwrap_or_default()
     }
 
     /// The regions with which records flow: each side has linked the other, and can be reached.
     pub(crate) fn connected_regions(&self) -> Vec<RegionId> {
-        let contacts = self.0.regions.contacts.borrow();
+        let contacts = self.0.regions.contacts();
         let connected = contacts.iter().filter(|(_, contact)| contact.is_reachable && contact.has_linked);
         connected.map(|(&region, _)| region).filter(|&region| self.is_linked(region)).collect()
     }
 
     /// The homes of a partition in another region, best first.
     pub(crate) fn remote_homes(&self, region: RegionId, partition: PartitionId) -> Vec<Remote> {
-        let contacts = self.0.regions.contacts.borrow();
+        let contacts = self.0.regions.contacts();
         let description = contacts.get(&region).and_then(|contact| contact.description.as_ref());
         let addresses = description.into_iter().flat_map(|description| description.homes(partition));
         let mut homes: Vec<Remote> =
             addresses.map(|address| Remote { region, address: address.into() }).collect();
-        let turn = self.0.regions.partitions.borrow().get(&(region, partition)).map_or(0, |link| link.turn);
+        let turn = self.0.regions.links().get(&(region, partition)).map_or(0, |link| link.turn);
         let count = homes.len().max(1);
         homes.rotate_left(turn % count);
         homes.sort_by_key(|home| self.is_avoided(&home.address));
@@ -97,12 +96,12 @@ impl Node {
     }
 
     fn is_avoided(&self, address: &str) -> bool {
-        self.0.regions.nodes.borrow().get(address).is_some_and(|node| self.0.env.now() < node.avoided_until)
+        self.0.regions.remotes.is_avoided(address, self.0.env.now())
     }
 
     /// The home of a partition in another region to which this node pushes its writes.
     pub(crate) fn push_target(&self, region: RegionId, partition: PartitionId) -> Option<Remote> {
-        let (live, contacts) = (self.live(), self.0.regions.contacts.borrow());
+        let (live, contacts) = (self.live(), self.0.regions.contacts());
         let (description, members) = (contacts.get(&region)?.description.as_ref()?, live.reads().members());
         let position = members.partition_point(|member| member.id < self.id());
         match description.push_target(partition, position, members.len())? {
@@ -119,7 +118,7 @@ impl Node {
     /// Returns a partition that the same shard of a remote node owns as this one. A request about several partitions must be about those
     /// of one shard.
     pub(crate) fn remote_shard(&self, remote: &Remote, partition: PartitionId) -> PartitionId {
-        let shards = self.0.regions.nodes.borrow().get(&remote.address).map_or(0, |node| node.shards);
+        let shards = self.0.regions.remotes.shards(remote);
         PartitionId(partition.0.checked_rem(shards.into()).unwrap_or(partition.0))
     }
 
@@ -156,43 +155,15 @@ impl Node {
         let call =
             RegionCall { from: self.region_id(), to: remote.region, reply_to: self.own_address(), request };
         let message = self.0.routes.new_message(partition, PeerRequest::Region(Box::new(call)), deadline);
-        let guard = CallGuard::register(self, &message);
+        let guard = self.0.regions.remotes.register(message.correlation);
         let reply = match self.0.env.send_to_region(&remote.address, message) {
             true => self.wait_until(deadline, &guard.call.replied, || guard.call.reply.take()).await,
             false => Some(refused(Reason::Unsuitable)),
         };
-        self.note_reply(remote, reply.as_ref());
+        self.0.regions.remotes.note_reply(remote, reply.as_ref(), self.0.env.now());
         match reply {
             Some(PeerReply::Refused { failure }) => Err(*failure),
             reply => reply.ok_or_else(|| Failure::maybe_applied(Reason::Unavailable)),
-        }
-    }
-
-    /// Hands a reply from another region to the request that waits for it.
-    pub(crate) fn on_region_reply(&self, correlation: u64, reply: PeerReply) {
-        if let Some(call) = self.0.regions.calls.borrow().get(&correlation) {
-            call.reply.set(Some(reply));
-            call.replied.notify();
-        }
-    }
-
-    fn note_reply(&self, remote: &Remote, reply: Option<&PeerReply>) {
-        let mut nodes = self.0.regions.nodes.borrow_mut();
-        if nodes.len() > REMOTE_NODES_MAX {
-            nodes.clear();
-        }
-        let node = nodes.entry(remote.address.clone()).or_default();
-        match reply {
-            Some(PeerReply::Region(reply)) => {
-                if let RegionReply::Compared { shards, .. } | RegionReply::Pushed { shards, .. } = **reply {
-                    node.shards = shards;
-                }
-            }
-            Some(PeerReply::Refused { failure }) if failure.reason != Reason::Unsuitable => {}
-            None | Some(PeerReply::Refused { .. }) => {
-                node.avoided_until = self.0.env.now() + Duration::from_millis(2 * REGION_SILENCE_MS)
-            }
-            Some(_) => {}
         }
     }
 
@@ -203,27 +174,3 @@ impl Node {
         advertised.or_else(in_layout).unwrap_or_default()
     }
 }
-
-/// Keeps a request registered for its reply.
-struct CallGuard<'a> {
-    node: &'a Node,
-    correlation: u64,
-    call: Rc<PendingCall>,
-}
-
-impl CallGuard<'_> {
-    fn register<'a>(node: &'a Node, message: &Message) -> CallGuard<'a> {
-        let call = Rc::<PendingCall>::default();
-        node.0.regions.calls.borrow_mut().insert(message.correlation, call.clone());
-        CallGuard { node, correlation: message.correlation, call }
-    }
-}
-
-impl Drop for CallGuard<'_> {
-    fn drop(&mut self) {
-        self.node.0.regions.calls.borrow_mut().remove(&self.correlation);
-    }
-}
-
-/// Beyond this many, a shard forgets what it has learned about remote nodes, most of which must be long gone.
-const REMOTE_NODES_MAX: usize = 16 << 10;

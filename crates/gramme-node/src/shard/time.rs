@@ -99,11 +99,18 @@ impl Node {
         }
     }
 
-    /// Compares the send time, which every message carries, with this node's clock, to detect whether this node was paused.
-    pub(crate) fn heard_time(&self, from: NodeId, connection: u64, message: &Message) {
+    /// Compares the send time, which every message carries, with this node's clock, to detect whether this node was paused. A relayed
+    /// message has no `connection`.
+    pub(crate) fn heard_time(&self, from: NodeId, connection: Option<u64>, message: &Message) {
         let inner = &self.0;
         let now = inner.env.now();
-        let pause = inner.transit.borrow_mut().heard(from, connection, message.sent_ns, now);
+        let pause = match connection {
+            Some(connection) => inner.transit.borrow_mut().heard(from, connection, message.sent_ns, now),
+            None => {
+                inner.transit.borrow_mut().heard_relayed(from, message.sent_ns, now);
+                None
+            }
+        };
         if let Some(ns) = pause {
             inner.env.clocks().compensate_stall(ns);
             self.thaw(now);

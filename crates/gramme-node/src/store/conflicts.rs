@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Conflicts {
     /// Rows whose records have several values, each with the number of values.
     values: BTreeMap<Bytes, usize>,
-    /// Rows in which a large collection has siblings, and how many rounds of [`crate::heal::unite`] each has waited.
+    /// Rows in which a large collection has siblings, and how many rounds of [`crate::heal::merge_siblings`] each has waited.
     divided: BTreeMap<Bytes, usize>,
 }
 

@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 impl Store {
     /// Handles a row whose stored bytes cannot be read. If the row is home data, the store remembers it, so that it is
-    /// mended from the other nodes. Returns the error for the reader.
+    /// repaired from the other nodes. Returns the error for the reader.
     pub(crate) fn damaged(&self, row: &Bytes, place: String) -> EngineError {
         self.env.probe(Probe::Corrupt);
         let mut state = self.state.borrow_mut();
@@ -72,16 +72,16 @@ impl Store {
     }
 
     /// Notes that a damaged row can be read again, or has been overwritten.
-    pub(crate) fn mended(&self, row: &Bytes) {
+    pub(crate) fn repaired(&self, row: &Bytes) {
         self.state.borrow_mut().damaged.remove(row);
     }
 
-    /// How many rows wait to be mended.
+    /// How many rows wait to be repaired.
     pub(crate) fn damaged_count(&self) -> usize {
         self.state.borrow().damaged.len()
     }
 
-    /// Returns up to `max` of the rows that wait to be mended.
+    /// Returns up to `max` of the rows that wait to be repaired.
     pub(crate) fn damaged_rows(&self, max: usize) -> Vec<Bytes> {
         self.state.borrow().damaged.iter().take(max).cloned().collect()
     }

@@ -136,11 +136,11 @@ pub(super) async fn begin<'n>(
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = own.iter().filter(|_| replaces).flat_map(|own| own.large_collections());
     let removal_ms: u64 = replaced.map(|elements| gramme_core::limits::elements_ms(elements.len(), 0)).sum();
-    let deadline = node.0.env.now() + quorum_timeout(put.work_ms() + removal_ms);
+    let deadline = node.0.env.now() + quorum_timeout(node, put.work_ms() + removal_ms);
     coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await
 }
 
 /// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.
-pub(super) fn quorum_timeout(work_ms: u64) -> Duration {
-    Duration::from_millis((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX))
+pub(super) fn quorum_timeout(node: &Node, work_ms: u64) -> Duration {
+    node.timeouts().scale_request((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX))
 }

@@ -12,8 +12,9 @@ use crate::probe::Probe;
 use crate::request::Get;
 use crate::shard::Node;
 use crate::shard::state::{Mail, Mailbox};
+use futures_util::future::{Either, select};
 use gramme_core::bucket::Level;
-use gramme_core::limits::REQUEST_MS;
+use gramme_core::limits::{REQUEST_MS, SILENCE_MS};
 use gramme_core::locks::Address;
 use gramme_core::{Clock, Context, Key, NodeId, Outcome, PartitionId};
 use gramme_wire::transact::{Change, Commit, Insist, Ran, Receipt, Transact};
@@ -70,7 +71,7 @@ impl Committer {
             has_unconfirmed_reads: false,
             stragglers: BTreeSet::new(),
             began: Mono::default(),
-            timeout: quorum_timeout(work_ms),
+            timeout: quorum_timeout(node, work_ms),
             failure: None,
             may_be_applied: false,
             receipts: Vec::new(),
@@ -122,10 +123,31 @@ impl Committer {
         }
     }
 
-    /// Waits until everything that is expected has succeeded or failed.
+    /// Waits until the expected changes have succeeded or failed.
     pub(super) async fn wait(&mut self, mailbox: &Mailbox) {
-        while !self.pending.is_empty() || !self.unsynced.is_empty() {
+        while !self.pending.is_empty() {
             self.handle(mailbox.next().await);
+        }
+    }
+
+    /// Waits for the expected batches. If a primary's disk is slow, it is enough that other homes have synced what the round has read.
+    pub(super) async fn wait_for_batches(&mut self, mailbox: &Mailbox, unsynced_reads: &[(Key, Clock)]) {
+        while !self.unsynced.is_empty() && self.node.0.env.now().since(self.began) < SLOW_SYNC {
+            self.handle(mailbox.next().await);
+        }
+        if self.unsynced.is_empty() {
+            return;
+        }
+        let node = self.node.clone();
+        let synced_at_primaries = async {
+            while !self.unsynced.is_empty() {
+                self.handle(mailbox.next().await);
+            }
+        };
+        let synced_elsewhere = Box::pin(are_durable(&node, unsynced_reads));
+        if let Either::Right((false, waiting)) = select(Box::pin(synced_at_primaries), synced_elsewhere).await
+        {
+            waiting.await;
         }
     }
 
@@ -183,7 +205,7 @@ impl Committer {
     }
 
     fn watch_changes(&mut self, now: Mono) {
-        let (node, timeout) = (self.node.clone(), self.timeout + REPLY_GRACE);
+        let (node, timeout) = (self.node.clone(), self.timeout + self.node.timeouts().scale(REPLY_GRACE));
         let mut due = Vec::new();
         for (key, sent) in &mut self.pending {
             if now.since(sent.at) >= PROBE_AFTER {
@@ -262,7 +284,7 @@ fn can_replace_primary(node: &Node, change: &Change, lost_for: Duration) -> bool
 
 /// Whether some home has each of these states on disk.
 async fn are_durable(node: &Node, reads: &[(Key, Clock)]) -> bool {
-    let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+    let deadline = node.0.env.now() + node.timeouts().request();
     for (key, clock) in reads {
         let min = Some(Context { clock: clock.clone(), ..Context::blind() });
         let get = Get { r: Some(Level::One), min, ..Get::new(key.clone()) };
@@ -281,6 +303,8 @@ pub(super) fn add_receipt(node: &Node, ran: &mut Ran, (key, receipt): &(Key, Rec
     }
 }
 
+/// How long a commit waits for a primary's batch before it asks the other homes too.
+const SLOW_SYNC: Duration = Duration::from_millis(SILENCE_MS);
 /// How often one change is sent at most.
 const ATTEMPTS_MAX: u32 = 4;
 /// The time allowed for a primary's reply to arrive, beyond its own timeout.

@@ -1,4 +1,4 @@
-//! Keeps a deposed primary from succeeding (`docs/commands.md#deposed-primaries`).
+//! Keeps a deposed primary from succeeding (`docs/rounds.md#deposed-primaries`).
 //!
 //! A primary that was paused or cut off still has locks, and writes in flight. The members that have accepted a term without it go on
 //! merging its records, but attach that term to their replies. So it learns of its successor before it has a quorum, and its writes fail.

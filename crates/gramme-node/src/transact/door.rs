@@ -4,18 +4,20 @@
 //! may resend the run elsewhere, or report `not_applied`. A remote executor requests the claim with a proposal, which the door
 //! [finishes](super::finish) if it loses the executor.
 
+use super::read::latest_for_primary;
 use super::{announce_work, delivery, finish, regions, send_to_partition};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::Node;
 use crate::shard::state::{Accepted, Guard, RunUpdate, Submitted};
 use gramme_commands::round::{Route, is_put_back, route};
+use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::{
     COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
 };
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
-use gramme_wire::transact::{Claim, End, Proposal, Ran, Run, Transact, Vote};
+use gramme_wire::transact::{Claim, DoorCopy, End, Proposal, Ran, Run, Transact, Vote};
 use gramme_wire::{Failure, Reason};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -54,7 +56,7 @@ pub(super) async fn submit_here(
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
     let (now, id) = (node.0.env.now(), node.0.rounds.next_number());
-    let deadline = now + Duration::from_millis(allowed_ms(&route, work_ms));
+    let deadline = now + Duration::from_millis(allowed_ms(node, &route, work_ms));
     if route.queue.is_none()
         && bytes <= RUN_RESENT_BYTES_MAX
         && node.0.rounds.contention.is_high(now)
@@ -66,7 +68,7 @@ pub(super) async fn submit_here(
         executor: node.id(),
         sent_at: now,
         is_small: bytes <= RUN_RESENT_BYTES_MAX,
-        deadline: deadline + Duration::from_millis(COMMIT_WAIT_MS),
+        deadline: deadline + node.timeouts().scale_ms(COMMIT_WAIT_MS),
         arrival,
         claim: None,
         accepted: None,
@@ -81,8 +83,10 @@ pub(super) async fn submit_here(
 }
 
 /// How long a run may take until its commit begins. A script may run three times.
-pub(super) fn allowed_ms(route: &Route, work_ms: u64) -> u64 {
-    ROUND_MS + 4 * work_ms + if route.has_scripts { 3 * SCRIPT_MS } else { 0 }
+pub(super) fn allowed_ms(node: &Node, route: &Route, work_ms: u64) -> u64 {
+    node.timeouts().scale_request(ROUND_MS).as_millis() as u64
+        + 4 * work_ms
+        + if route.has_scripts { 3 * SCRIPT_MS } else { 0 }
 }
 
 struct Submission<'n> {
@@ -130,10 +134,16 @@ impl Submission<'_> {
         let partition =
             queue.as_ref().map_or(PartitionId(node.address().shard.into()), |name| node.partition_of(name));
         loop {
-            let executor =
-                queue.as_ref().and_then(|_| node.first_reachable(partition, avoided)).unwrap_or(node.id());
+            let primary = queue.as_ref().and_then(|_| node.first_reachable(partition, avoided));
+            let executor = primary.filter(|&primary| self.can_run_at(primary)).unwrap_or(node.id());
             let omits_scripts = self.route.has_scripts && !with_scripts && executor != node.id();
             let run = if omits_scripts { without_long_scripts(&self.run) } else { self.run.clone() };
+            let door_copy = match queue {
+                Some(key) if executor != node.id() && node.has_failover(executor) => {
+                    DoorCopy(latest_for_primary(node, executor, partition, key))
+                }
+                _ => DoorCopy::UNKNOWN,
+            };
             self.with_state(|submitted| {
                 (submitted.executor, submitted.sent_at) = (executor, node.0.env.now())
             });
@@ -141,13 +151,19 @@ impl Submission<'_> {
                 node,
                 executor,
                 partition,
-                Transact::Run { id: self.id, queue: queue.clone(), run },
+                Transact::Run { id: self.id, queue: queue.clone(), run, door_copy },
                 self.deadline,
             ) {
                 return executor;
             }
             avoided.push(executor);
         }
+    }
+
+    /// An executor of release 0.2.0 has no rules for siblings, or for the format levels without collections.
+    fn can_run_at(&self, executor: NodeId) -> bool {
+        self.node.has_failover(executor)
+            || self.run.level >= COUNTERS_FROM && !uses_siblings(self.node, &self.run)
     }
 
     /// Waits for the next event of the run. Also returns whether an executor holds the claim.
@@ -174,6 +190,13 @@ impl Submission<'_> {
                 .expect("a run stays while its client waits"),
         )
     }
+}
+
+fn uses_siblings(node: &Node, run: &Run) -> bool {
+    let watched = run.watched.iter().map(|watched| watched.key.bucket());
+    watched
+        .chain(run.commands.iter().map(|command| command.bucket()))
+        .any(|bucket| node.keeps_siblings(bucket))
 }
 
 fn wait<T>(submitted: &mut Submitted, cx: &std::task::Context<'_>) -> Poll<T> {

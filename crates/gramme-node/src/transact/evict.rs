@@ -100,7 +100,7 @@ async fn write(
         puts.retain(|put| !builder.add(partition, put, decided));
         batches = builder.send();
     }
-    let (deadline, mut singles) = (node.0.env.now() + quorum_timeout(work_ms), Vec::new());
+    let (deadline, mut singles) = (node.0.env.now() + quorum_timeout(node, work_ms), Vec::new());
     for put in &puts {
         singles
             .push(coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await);

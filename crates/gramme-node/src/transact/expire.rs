@@ -9,7 +9,7 @@ use crate::env::Mono;
 use crate::replica::Replica;
 use crate::shard::Node;
 use futures_util::future::join_all;
-use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX, REQUEST_MS};
+use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX};
 use gramme_core::notifications::Event;
 use gramme_core::{Key, PartitionId, Record};
 use gramme_wire::transact::Insist;
@@ -34,10 +34,10 @@ pub(crate) fn watch_expiry(node: &Node) {
             node.0.expiring.is_loading.set(false);
         });
     }
-    if !state.is_burying.replace(true) {
+    if !state.is_tombstoning.replace(true) {
         node.spawn("expire", async |node| {
             expire_due(&node).await;
-            node.0.expiring.is_burying.set(false);
+            node.0.expiring.is_tombstoning.set(false);
         });
     }
 }
@@ -85,11 +85,11 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
     let _in_flight = node.track_in_flight();
     let lock =
         within(node, env.now() + LOCK_WAIT, node.lock_locally(partition, key, node.next_stamp())).await?;
-    let deadline = env.now() + Duration::from_millis(REQUEST_MS);
+    let deadline = env.now() + node.timeouts().request();
     let record = read_majority(node, partition, key, deadline).await?;
     // If another home had a longer TTL, the merge has set the next timer.
     if env.notifications().owes_expired(&record, settings.mode, now_ms) {
-        let burial = coordinate::bury_as_primary(node, key, now_ms, deadline).await.ok()?;
+        let burial = coordinate::tombstone_expired_as_primary(node, key, now_ms, deadline).await.ok()?;
         drop(lock);
         if let Some(burial) = burial {
             // A tombstone that too few nodes have confirmed reaches the others later.

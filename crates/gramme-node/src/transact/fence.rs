@@ -4,15 +4,16 @@
 mod compare;
 
 use super::apply::{begin, decided};
+use super::change_id;
 use super::refusals::is_merely_full;
 use super::takeover::{self, Role};
 use super::watch::TICK;
-use super::{change_id, kept};
 use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::replica::Decided;
 use crate::shard::Node;
+use bytes::Bytes;
 use compare::{Comparison, commutes, compare};
 use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
 use gramme_wire::transact::{Change, ChangeId, Commit, Insist};
@@ -40,13 +41,15 @@ pub(super) async fn fence<'n>(
         node.wait_until(deadline, &fences.moved, || place.is_first().then_some(()))
             .await
             .ok_or_else(too_late)?;
+        // The key's lock comes before the fence's lock, because the round that holds the former may need the latter to finish.
+        let _turn = node.0.store.lock(&lock_name(LOCKING, key)).await;
+        if !place.has_lock() {
+            let locking = within(node, deadline, node.lock_locally(partition, key, Stamp(0)));
+            place.keep_lock(locking.await.ok_or_else(too_late)?);
+        }
     }
     // Two nodes may send the same kept change at once, so changes that hold the round's lock are serialized too.
-    let _fence_lock = node.0.store.lock(&kept::fence_lock_name(key)).await;
-    if !holds_lock && !place.has_lock() {
-        let locking = within(node, deadline, node.lock_locally(partition, key, Stamp(0)));
-        place.keep_lock(locking.await.ok_or_else(too_late)?);
-    }
+    let _fence_lock = node.0.store.lock(&lock_name(PASSING, key)).await;
     let record = read_all_homes(node, partition, key, deadline).await?;
     let has_lost_lock = holds_lock && !node.0.locks.has(commit.owner);
     if has_lost_lock || node.0.locks.is_deposed(partition) {
@@ -88,8 +91,9 @@ pub(super) async fn fence<'n>(
     // The round may have seen writes that only the lost primary has. A change that builds on the value must not replace them.
     let replaces_value = matches!(put.op, Op::Set(_) | Op::Delete { collection: None });
     let clock = if replaces_value { seen } else { Context::clock_of(&record) };
-    // A HyperLogLog write replaces only the registers that it contains, and readers merge it with the other changes.
-    if !matches!(put.op, Op::AddRegisters(_)) {
+    // A HyperLogLog write replaces only the registers that it contains, and readers merge it with the other changes. A new sibling
+    // has no context, and replaces nothing.
+    if !matches!(put.op, Op::AddRegisters(_)) && put.context.is_some() {
         put.context = Some(Context { clock, ..Context::blind() });
     }
     let begun = begin(node, partition, &put, decided).await?;
@@ -99,6 +103,7 @@ pub(super) async fn fence<'n>(
         return Err(conflict());
     }
     if let Some(home) = &home
+        && put.context.is_some()
         && let Ok(stored) = node.0.store.latest(&home.row(key)).await
     {
         place.passed(read, Context::clock_of(stored.record()));
@@ -113,7 +118,7 @@ async fn read_all_homes(
     deadline: Mono,
 ) -> Result<Record, Failure> {
     let homes = node.layout().homes(partition).iter().filter(|&&home| node.reaches(home)).count();
-    let first_deadline = deadline.min(node.0.env.now() + READ_ALL_TIMEOUT);
+    let first_deadline = deadline.min(node.0.env.now() + node.timeouts().scale(READ_ALL_TIMEOUT));
     let mut result = coordinate::read_into_own_copy(node, partition, key, homes.max(1), first_deadline).await;
     if result.is_err() && homes > 2 {
         result = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
@@ -140,5 +145,12 @@ async fn become_primary(
     Err(Reason::Unavailable)
 }
 
+/// Returns the name of the lock that serializes one step of a key's changes. It cannot collide with a row key.
+fn lock_name(step: u8, key: &Key) -> Bytes {
+    [&[u8::MAX, u8::MAX, step], key.as_bytes()].concat().into()
+}
+
+const LOCKING: u8 = u8::MAX - 1;
+const PASSING: u8 = u8::MAX;
 /// How long the fence waits for the slowest reachable home.
 const READ_ALL_TIMEOUT: Duration = Duration::from_millis(gramme_core::limits::SILENCE_MS);

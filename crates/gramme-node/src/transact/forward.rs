@@ -11,7 +11,7 @@ use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::shard::Node;
-use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, REQUEST_MS, SILENCE_MS};
+use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, SILENCE_MS};
 use gramme_core::{Dot, Key, NodeId, PartitionId};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
@@ -37,11 +37,11 @@ pub(super) async fn forward(
     let depositions = deposed::count(node, primary);
     // The primary must not start the write after this node has given up on it, or it would hide later writes.
     let sent_at = node.0.env.now();
-    let begin_by = sent_at + Duration::from_millis(SILENCE_MS);
+    let begin_by = sent_at + node.timeouts().silence();
     let mut gather = node.0.routes.open(partition, begin_by);
     gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
     let reply = std::future::poll_fn(|cx| gather.poll_reply(cx));
-    match unless_lost(node, primary, deadline + Duration::from_millis(SILENCE_MS), reply).await {
+    match unless_lost(node, primary, deadline + node.timeouts().silence(), reply).await {
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Stored { dot }))) => {
             // If the primary's sync was slow, this node's probably is too.
             let timeout = OWN_COPY_TIMEOUT_MIN.max(node.0.env.now().since(sent_at));
@@ -112,7 +112,7 @@ pub(crate) async fn set_for_peer(
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let _in_flight = node.track_in_flight();
-    let deadline = arrival.at + Duration::from_millis(REQUEST_MS);
+    let deadline = arrival.at + node.timeouts().request();
     let write = match begin_as_primary(node, partition, &put, arrival, deadline).await {
         Ok(write) => write,
         Err(failure) => return respond(PeerReply::Forward { result: Err(Box::new(failure)) }),

@@ -11,7 +11,7 @@ use crate::shard::state::Tenure;
 use gramme_core::limits::{BLOCKED_MS, COMMIT_WAIT_MS, GRANTED_BYTES, SILENCE_MS};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Content, Key, NodeId, PartitionId};
-use gramme_wire::transact::{Granted, Lock, Transact, Wanted};
+use gramme_wire::transact::{Granted, Insist, Lock, Transact, Wanted};
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -25,16 +25,21 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
     }
     if !lock.returned_doors.is_empty() {
         await_doors(node, &lock).await;
+        resign_old_terms(node, &keys);
     }
+    let mut needs_disk = lock.exclusive;
     loop {
-        if !become_primary(node, &lock, &mut keys, deadline).await
+        if !become_primary(node, &lock, &mut keys, needs_disk, deadline).await
             || !acquire(node, &lock, &keys, deadline).await
         {
             return;
         }
         let resignations = node.0.locks.resignations.get();
         let reading = async { read_values(node, &lock, &keys, &read::check(node, &lock, &keys).await).await };
-        let messages = with_heartbeat(node, lock.owner, pin!(reading)).await;
+        let Some(messages) = with_heartbeat(node, &lock, pin!(reading)).await else {
+            needs_disk = true;
+            continue;
+        };
         // A member that became reachable meanwhile may have been acting as primary too.
         if node.0.locks.resignations.get() == resignations {
             let holds_locks = node.0.locks.has(lock.owner);
@@ -49,7 +54,7 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
 /// Waits briefly until this node reaches the round's doors too. They may come from the other side of a network partition, and their return
 /// starts a term that includes that side's writes.
 async fn await_doors(node: &Node, lock: &Lock) {
-    let (env, end) = (&node.0.env, node.0.env.now() + Duration::from_millis(SILENCE_MS));
+    let (env, end) = (&node.0.env, node.0.env.now() + node.timeouts().silence());
     while let Some(&door) = lock.returned_doors.iter().find(|&&door| !node.reaches(door))
         && env.now() < end
     {
@@ -59,19 +64,33 @@ async fn await_doors(node: &Node, lock: &Lock) {
     }
 }
 
+/// Resigns unless this node's terms have just begun. If it was idle during a network partition, it has not noticed the absence of the
+/// doors, and so does not notice their return either.
+fn resign_old_terms(node: &Node, keys: &[(PartitionId, Wanted)]) {
+    let (locks, now) = (&node.0.locks, node.0.env.now());
+    let is_old = |began: Mono| now.since(began) >= Duration::from_millis(SILENCE_MS);
+    let has_old_term = |partition| {
+        node.is_primary(partition) && locks.primary_state(partition).changed_at.is_none_or(is_old)
+    };
+    if keys.iter().any(|(partition, _)| has_old_term(*partition)) {
+        locks.resign();
+    }
+}
+
 /// Waits until this node is the primary for all `keys`. Removes those for which it redirects the executor to another node. Returns whether
 /// any are left.
 async fn become_primary(
     node: &Node,
     lock: &Lock,
     keys: &mut Vec<(PartitionId, Wanted)>,
+    needs_disk: bool,
     deadline: Mono,
 ) -> bool {
     while node.0.env.now() < deadline {
         let (is_fit, mut is_taking_over) = (node.is_fit(), false);
         let mut moved: BTreeMap<Option<NodeId>, Vec<Key>> = BTreeMap::new();
         keys.retain(|(partition, wanted)| {
-            match takeover::resolve_role(node, *partition, lock.insist, lock.exclusive, is_fit) {
+            match takeover::resolve_role(node, *partition, lock.insist, needs_disk, is_fit) {
                 Role::Moved(to) => {
                     moved.entry(to).or_default().push(wanted.key.clone());
                     false
@@ -102,7 +121,7 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
         let now = node.0.env.now();
-        let mut tenure = Tenure::new(now, deadline + Duration::from_millis(COMMIT_WAIT_MS), node.live());
+        let mut tenure = Tenure::new(now, deadline + node.timeouts().scale_ms(COMMIT_WAIT_MS), node.live());
         if lock.is_slow {
             tenure.slow_from = now;
         }
@@ -131,13 +150,21 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
 }
 
 /// Runs `work`, and meanwhile sends the executor heartbeats. Without them it would resend its request, adding load to a node that is
-/// already slow.
-async fn with_heartbeat<T>(node: &Node, owner: Owner, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+/// already slow. Returns `None` if this node's disk stalls, so that the round can move to the next home.
+async fn with_heartbeat<T>(
+    node: &Node,
+    lock: &Lock,
+    mut work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
+    let owner = lock.owner;
     loop {
         if let Some(done) = within(node, node.0.env.now() + HEARTBEAT, work.as_mut()).await {
-            return done;
+            return Some(done);
         }
-        // No heartbeat if this node's disk has stalled: the resent request then moves the round to the next home.
+        if lock.insist != Insist::Always && node.0.store.is_stalled() && !node.is_fit() {
+            return None;
+        }
+        // No heartbeat if this node cannot store writes: the resent request then moves the round to the next home.
         if node.0.locks.has(owner) && node.is_fit() {
             send(node, owner.executor, Transact::Blocked { owner, keys: Vec::new() });
         }

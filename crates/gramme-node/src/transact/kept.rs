@@ -8,9 +8,8 @@ use super::{change_id, send_to_partition};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
-use bytes::Bytes;
-use gramme_core::limits::{KEPT_COMMIT_MS, KEPT_COMMITS_MAX, REQUEST_MS};
-use gramme_core::{Key, NodeId};
+use gramme_core::NodeId;
+use gramme_core::limits::{KEPT_COMMIT_MS, KEPT_COMMITS_MAX};
 use gramme_wire::transact::{Change, Commit, Insist, Transact};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +46,7 @@ pub(super) fn finish(node: &Node, lost: NodeId) {
             }
         }
     }
-    let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+    let deadline = node.0.env.now() + node.timeouts().request();
     for (primary, partition, commit) in due {
         node.0.env.probe(Probe::KeptChangeSent);
         send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
@@ -62,19 +61,16 @@ pub(super) fn expire(node: &Node, now: Mono) {
         let time_ms = node.0.env.time_ms();
         kept.retain(|(executor, _), (at, commit)| {
             // The executor may have died since, without anything here waiting for it.
-            let is_in_doubt = || node.0.detector.borrow().quiet_for(executor.node, now) >= RETENTION / 2;
-            let is_old = now.since(*at) >= RETENTION;
+            let is_in_doubt = || {
+                node.0.detector.borrow().quiet_for(executor.node, now) >= node.timeouts().scale(RETENTION) / 2
+            };
+            let is_old = now.since(*at) >= node.timeouts().scale(RETENTION);
             if is_old && is_in_doubt() {
                 node.probe(executor.node);
             }
             (!is_old || is_in_doubt()) && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
         });
     }
-}
-
-/// Returns the name of the lock that serializes a key's changes at the fence. It cannot collide with a row key.
-pub(super) fn fence_lock_name(key: &Key) -> Bytes {
-    [&[u8::MAX; 3], key.as_bytes()].concat().into()
 }
 
 const RETENTION: Duration = Duration::from_millis(KEPT_COMMIT_MS);

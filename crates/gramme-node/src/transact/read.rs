@@ -2,25 +2,25 @@
 //! down, and any home can coordinate an HTTP put.
 //!
 //! The primary is nearly always up to date, so it starts with a cheap check. It asks each other home for the dots of its latest writes, in
-//! one message for all keys, and the home replies from memory. An executor that is a home includes its dots in its lock request. A full get
-//! is needed only for keys that this check does not confirm.
+//! one message for all keys, and the home replies from memory. An executor that is a home includes its dots in its lock request, and a door
+//! that is one in its run. A full get is needed only for keys that this check does not confirm.
 
-use super::change_id;
-use super::refusals::{Refusals, clock_refusal};
+use super::refusals::{Refusals, record_refusal};
 use super::watch::TICK;
+use super::{change_id, deposed};
 use crate::coordinate;
+use crate::env::Mono;
 use crate::peers::REDIAL;
-use crate::request::Health;
+use crate::request::{Get, Health};
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{BatchId, StoredRecord};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
-use gramme_core::bucket::Mode;
 use gramme_core::codec::{RecordPeek, Writer, check_record, mark_of};
 use gramme_core::collection::{Changes, elements_of};
-use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX, REQUEST_MS};
+use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX};
 use gramme_core::record::tag_of;
 use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record};
 use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
@@ -37,7 +37,7 @@ pub(super) struct QuorumCheck {
     /// The dots of the homes' latest writes, each with the position of its key. Sorted by position.
     dots: Vec<(usize, Dot)>,
     /// Keeps a ring change from advancing while the read uses these layouts.
-    _live: Rc<crate::live::Live>,
+    _live: Rc<crate::live::LiveLayouts>,
 }
 
 /// Asks other homes for their latest writes to these keys, as many homes as a quorum needs. Until this node has caught up, it also asks
@@ -59,7 +59,8 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         missing.push(others);
         // The executor read its copy before it had the lock, and an earlier primary may have written since. So the copy counts only if this
         // node has caught up with earlier primaries.
-        let executor_counts = others > 0
+        // A door's copy counts only if no further home is needed, since that might be the same door.
+        let executor_counts = (others == 1 || others > 1 && executor != node.id())
             && wanted.latest != Latest::Unknown
             && live.fast_path_homes(*partition).is_some_and(|homes| homes.contains(&executor))
             && node.has_caught_up(*partition);
@@ -132,7 +133,16 @@ pub(crate) fn latest(node: &Node, keys: &[Key]) -> Vec<Latest> {
     keys.into_iter().map(|(partition, key)| latest_in(node, partition, key)).collect()
 }
 
-pub(super) fn latest_in(node: &Node, partition: PartitionId, key: &Key) -> Latest {
+/// Returns this node's latest write of a key, if a primary may count that in place of a reply to its `Check`.
+pub(super) fn latest_for_primary(node: &Node, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
+    let live = node.0.live.borrow();
+    let may_count = live.fast_path_homes(partition).is_some()
+        && !live.is_fenced_out(primary)
+        && !deposed::is_unaware(node, primary);
+    if may_count { latest_in(node, partition, key) } else { Latest::Unknown }
+}
+
+fn latest_in(node: &Node, partition: PartitionId, key: &Key) -> Latest {
     let home = node.home(partition).filter(|home| node.is_complete(home));
     match home.and_then(|_| node.0.store.cached_bytes_for_read(partition, key)) {
         Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
@@ -188,7 +198,9 @@ pub(super) async fn read(
         let Wanted { key, read, .. } = &keys[at].1;
         (
             key.clone(),
-            result.map(|(record, batch)| finish(at, grant_from_record(&record, *read, now_ms), batch)),
+            result.map(|(record, batch)| {
+                finish(at, grant_from_record(node, key, &record, *read, now_ms), batch)
+            }),
         )
     };
     if !slow.is_empty() {
@@ -208,13 +220,17 @@ fn read_from_memory(
 ) -> Option<(Grant, BatchId)> {
     let home = node.home(*partition).filter(|home| node.is_complete(home))?;
     let (encoded, batch) = node.0.store.cached_bytes_for_read(*partition, &wanted.key)?;
-    if let Some(grant) = grant_from_string(&encoded, wanted.read, now_ms) {
+    if let Some(grant) = grant_from_string(&encoded, wanted.read, now_ms)
+        && !(lock.exclusive && node.keeps_siblings(wanted.key.bucket()))
+    {
         return quorum_check.covers(position, &grant.clock).then_some((grant, batch));
     }
     let (stored, batch) = node.0.store.cached_for_read(&home.row(&wanted.key))?;
     let record = stored.record();
     keep_snapshot(node, lock, wanted, record, || stored.clone());
-    quorum_check.confirms(position, record).then(|| (grant_from_record(record, wanted.read, now_ms), batch))
+    quorum_check
+        .confirms(position, record)
+        .then(|| (grant_from_record(node, &wanted.key, record, wanted.read, now_ms), batch))
 }
 
 /// Has the home remember a counter or collection that a round may change, for as long as the round holds its locks.
@@ -269,7 +285,7 @@ async fn read_with_quorum(
     }
     let (r, need) = quorum(node, lock, key.bucket());
     let read = async |need| {
-        let timeout = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+        let timeout = node.0.env.now() + node.timeouts().request();
         let result = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
         (result, node.0.env.now() >= timeout)
     };
@@ -316,8 +332,9 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 }
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
-pub(super) fn grant_from_record(record: &Record, read: Read, now_ms: u64) -> Grant {
-    let visible = |record: &Record| Current::from_record(record, Mode::Lww, now_ms).sibling().cloned();
+pub(super) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
+    let settings = node.settings(key.bucket());
+    let visible = |record: &Record| Current::from_record(record, settings.mode, now_ms).sibling().cloned();
     let mut value = if record.siblings().len() > 1 {
         let mut merged = record.clone();
         merged.resolve(now_ms);
@@ -339,7 +356,7 @@ pub(super) fn grant_from_record(record: &Record, read: Read, now_ms: u64) -> Gra
         changes: Bytes::new(),
         tag,
         clock: Context::clock_of(record),
-        refusal: clock_refusal(record),
+        refusal: record_refusal(record, &settings),
         id: None,
     }
 }
@@ -364,5 +381,21 @@ fn grant_from_string(encoded: &Bytes, read: Read, now_ms: u64) -> Option<Grant> 
 }
 
 pub(super) fn empty_grant() -> Grant {
-    grant_from_record(&Record::new(), Read::Value, 0)
+    let (changes, clock) = Default::default();
+    Grant { read: Read::Value, value: None, changes, tag: None, clock, refusal: None, id: None }
+}
+
+/// Reads a locked key again at the executor. A primary of release 0.2.0 grants every key as if its bucket had the mode `lww`, where a
+/// later tombstone hides the other siblings.
+pub(super) async fn reread_siblings(
+    node: &Node,
+    key: &Key,
+    grant: &Grant,
+    deadline: Mono,
+) -> Result<Grant, Box<Failure>> {
+    let min = Some(Context { clock: grant.clock.clone(), ..Context::blind() });
+    let got =
+        coordinate::get(node, node.partition_of(key), Get { min, ..Get::new(key.clone()) }, deadline).await?;
+    let reread = grant_from_record(node, key, &got.record, grant.read, got.now_ms);
+    Ok(Grant { refusal: grant.refusal.clone().or(reread.refusal), ..reread })
 }

@@ -12,9 +12,9 @@ use crate::request::Health;
 use crate::shard::Node;
 use crate::store::{disk, shortage_reason};
 use gramme_commands::round::{StoreLimits, collection_memory, collection_too_large};
-use gramme_core::bucket::Level;
+use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::collection::elements_of;
-use gramme_core::limits::CLOCK_INTERVALS_MAX;
+use gramme_core::limits::{CLOCK_INTERVALS_MAX, SIBLING_BYTES_VALUES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId, Record};
 use gramme_wire::Reason;
@@ -61,6 +61,9 @@ impl<'n> Refusals<'n> {
                 Reason::OutOfMemory(collection_too_large(self.own.collection_bytes_max)),
             ));
         }
+        if let Some(too_many_siblings @ (Refused::Additions, _)) = grant.refusal.as_deref() {
+            return Some(too_many_siblings.clone());
+        }
         // A fallback accepts no increments, because its counter may be behind the homes'.
         node.home(partition).is_none().then(|| (Refused::Additions, why_no_home(node, partition)))
     }
@@ -83,7 +86,7 @@ impl<'n> Refusals<'n> {
         }
         match (node.home(partition), grant.refusal.as_deref()) {
             (None, _) => node.0.hints.check_room(partition),
-            (Some(home), Some((_, clock_is_full))) if !home.can_prune_clock(key) => {
+            (Some(home), Some((Refused::All, clock_is_full))) if !home.can_prune_clock(key) => {
                 Err(clock_is_full.clone())
             }
             (Some(_), _) => Ok(()),
@@ -91,12 +94,17 @@ impl<'n> Refusals<'n> {
     }
 }
 
-/// Returns the refusal that a grant starts with: a record whose clock is full has no room for another dot.
-pub(super) fn clock_refusal(record: &Record) -> Option<Box<(Refused, Reason)>> {
-    (record.clock.intervals().len() >= CLOCK_INTERVALS_MAX).then(|| {
+/// Returns the refusal that a grant starts with: a record may have no room for another dot, or for another sibling.
+pub(super) fn record_refusal(record: &Record, settings: &BucketSettings) -> Option<Box<(Refused, Reason)>> {
+    if record.clock.intervals().len() >= CLOCK_INTERVALS_MAX {
         let message = format!("the key's clock has reached its limit of {CLOCK_INTERVALS_MAX} intervals");
-        Box::new((Refused::All, Reason::Invalid(message)))
-    })
+        return Some(Box::new((Refused::All, Reason::Invalid(message))));
+    }
+    let count = record.siblings().len();
+    let is_full = settings.mode == Mode::Siblings
+        && (count as u64 >= settings.siblings_max
+            || record.content_bytes() >= settings.value_bytes_max as usize * SIBLING_BYTES_VALUES_MAX);
+    is_full.then(|| Box::new((Refused::Additions, Reason::TooManySiblings(count as u32))))
 }
 
 /// Returns why a fallback is a partition's primary: a reachable home is full, or else none is available.

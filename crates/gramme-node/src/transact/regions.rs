@@ -57,7 +57,9 @@ pub(super) async fn forward(
     let (_in_flight, route, (words, bytes)) = (node.track_in_flight(), route(&run), run.size());
     let work_ms = elements_ms(words, bytes as u64);
     let transit_ms = REGION_TRANSIT_MS + work_ms;
-    let wait_ms = 2 * transit_ms + allowed_ms(&route, work_ms) + COMMIT_WAIT_MS;
+    let wait_ms = 2 * transit_ms
+        + allowed_ms(node, &route, work_ms)
+        + node.timeouts().scale_ms(COMMIT_WAIT_MS).as_millis() as u64;
     let any_partition = || PartitionId((node.0.env.random() % node.live().partitions() as u64) as u16);
     let partition = route.queue.as_ref().map_or_else(any_partition, |name| node.partition_of(name));
     let mut failure = Failure::not_applied(Reason::Unsuitable);
@@ -123,11 +125,7 @@ async fn ask(
 
 /// Notes that a run has arrived, and returns whether it has arrived before.
 pub(crate) fn is_duplicate(node: &Node, id: u64, expires_ms: u64) -> bool {
-    let (mut runs, now_ms) = (node.0.regions.runs.borrow_mut(), node.0.env.time_ms());
-    while runs.first().is_some_and(|&(expires_ms, _)| expires_ms + KEPT_MS < now_ms) {
-        runs.pop_first();
-    }
-    !runs.insert((expires_ms.min(u64::MAX - KEPT_MS), id))
+    !node.0.regions.remember_run(id, expires_ms.saturating_add(KEPT_MS), node.0.env.time_ms())
 }
 
 /// Runs the commands of a door in another region. `confirmer` names its region and the run, if the door confirms what it receives.

@@ -1,4 +1,4 @@
-//! GET and SET, which skip rounds unless their key is locked (`docs/commands.md#get-and-set`).
+//! GET and SET, which skip rounds unless their key is locked (`docs/rounds.md#get-and-set`).
 //!
 //! A GET includes the primary in its quorum. Otherwise one GET could see a transaction's first key changed, and the next its second key
 //! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.

@@ -1,4 +1,4 @@
-//! Makes this node the primary of partitions, and hands them over to another one (`docs/commands.md#primaries`).
+//! Makes this node the primary of partitions, and hands them over to another one (`docs/rounds.md#primaries`).
 //!
 //! After a ring change or a restart, nodes briefly disagree about the first home. So a candidate serves only once every reachable member
 //! has accepted its term, and the previous primary accepts only once its locks are released and its writes have reached W. A member that is
@@ -8,7 +8,6 @@ use super::grant::wound;
 use super::{deposed, send, send_local, send_to_partition, split_by_shard};
 use crate::probe::Probe;
 use crate::shard::Node;
-use gramme_core::limits::SILENCE_MS;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{NodeId, PartitionId, Seen, Stamp};
@@ -30,12 +29,12 @@ pub(super) fn resolve_role(
     node: &Node,
     partition: PartitionId,
     insist: Insist,
-    writes: bool,
+    needs_disk: bool,
     is_fit: bool,
 ) -> Role {
     let is_primary = node.is_primary(partition);
     let declines = !is_fit && insist != Insist::Always && !node.is_last_resort(partition);
-    if declines && (writes || !is_primary || node.is_leaving()) {
+    if declines && (needs_disk || !is_primary || node.is_leaving()) {
         return Role::Moved(None);
     }
     if is_primary {
@@ -127,10 +126,20 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
         else {
             continue;
         };
-        let waits_for_lost =
-            now.since(began) < if node.0.env.has_failover(member) { AGREEMENT_TIMEOUT } else { SILENCE };
+        let waits_for_lost = now.since(began)
+            < if node.0.env.has_failover(member) {
+                node.timeouts().scale(AGREEMENT_TIMEOUT)
+            } else {
+                node.timeouts().silence()
+            };
         let recover = Recover { terms: terms.clone(), lost: lost.clone(), waits_for_lost };
-        if send_to_partition(node, member, terms[0].0, Transact::Recover(recover), now + SILENCE) {
+        if send_to_partition(
+            node,
+            member,
+            terms[0].0,
+            Transact::Recover(recover),
+            now + node.timeouts().silence(),
+        ) {
             if now > began {
                 node.probe(member);
                 // The member may be waiting because it still hears one of the lost.
@@ -205,6 +214,8 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     for (partition, term) in recover.terms {
         let mut office = locks.primary_state(partition);
         let known = office.primacy.term();
+        // A late message has an older term of the candidate. A refusal would name the newer one, and so look like its acceptance.
+        let term = if known.node == from.node { term.max(known) } else { term };
         if !office.primacy.follow(term) {
             replies.push((partition, known, None));
             continue;
@@ -229,10 +240,17 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     }
 }
 
-/// Returns the writes of a partition that this node has, as a home or as hints.
+/// Returns the writes of a partition that this node has, as a home, or as a former home and in hints.
 fn seen_here(node: &Node, partition: PartitionId) -> Option<Seen> {
-    let replica = node.home(partition).or_else(|| Some(node.0.hints.get(partition)?.replica().clone()))?;
-    Some(replica.seen().clone())
+    if let Some(home) = node.home(partition) {
+        return Some(home.seen().clone());
+    }
+    let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
+    let all = hints.into_iter().chain(node.former_home(partition)).map(|replica| replica.seen().clone());
+    all.reduce(|mut seen, other| {
+        seen.join(&other);
+        seen
+    })
 }
 
 /// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.
@@ -274,11 +292,16 @@ pub(super) fn resign_on_return(node: &Node, member: NodeId) {
         served.map(|partition| (partition, node.0.locks.primary_state(partition).primacy.term())).collect();
     if let Some(&(first, _)) = terms.first() {
         let recover = Recover { terms, lost: vec![member], waits_for_lost: false };
-        send_to_partition(node, member, first, Transact::Recover(recover), node.0.env.now() + SILENCE);
+        send_to_partition(
+            node,
+            member,
+            first,
+            Transact::Recover(recover),
+            node.0.env.now() + node.timeouts().silence(),
+        );
     }
 }
 
-const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
 /// How long a candidate waits for a member that still hears a lost node. If no relay has worked by then, availability comes first.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a node that has yielded waits before it starts a term. This is longer than a candidate's resend interval.

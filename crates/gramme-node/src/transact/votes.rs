@@ -1,4 +1,4 @@
-//! Decides the fate of a proposal whose executor and doors have lost each other (`docs/commands.md#exactly-once`).
+//! Decides the fate of a proposal whose executor and doors have lost each other (`docs/rounds.md#exactly-once`).
 //!
 //! A door may finish a proposal if all voters consent. Its runs may be executed again if one voter refuses. Votes never change, so only one
 //! of the two can happen. The voters are on at least two nodes besides the executor's, so no single failure blocks the decision.
@@ -33,7 +33,7 @@ pub(super) async fn poll(node: &Node, proposal: &Proposal, wanted: Vote, made_af
                 break Some(vote);
             }
         }
-        if env.now().since(began) >= TIMEOUT {
+        if env.now().since(began) >= node.timeouts().scale(TIMEOUT) {
             break None;
         }
     };

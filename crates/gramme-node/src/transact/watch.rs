@@ -73,11 +73,18 @@ fn watch_runs(node: &Node, now: Mono) {
             submitted.notify(RunUpdate::TimedOut);
         } else if !node.reaches(submitted.executor) {
             lose_executor(node, submitted);
-        } else if submitted.accepted.as_ref().is_some_and(|accepted| now.since(accepted.at) >= FINISH_AFTER)
+        } else if submitted
+            .accepted
+            .as_ref()
+            .is_some_and(|accepted| now.since(accepted.at) >= node.timeouts().scale(FINISH_AFTER))
             && !node.0.reach.borrow().is_busy(now)
         {
             finish::start(node, submitted);
-        } else if waited >= RESEND_AFTER && is_remote && submitted.is_small && submitted.claim.is_none() {
+        } else if waited >= node.timeouts().scale(RESEND_AFTER)
+            && is_remote
+            && submitted.is_small
+            && submitted.claim.is_none()
+        {
             submitted.notify(RunUpdate::Overdue);
         }
     }
@@ -203,7 +210,7 @@ pub(crate) fn replied(node: &Node, peer: NodeId) {
 
 /// Gives the rounds that hold locks here time to commit before this node stops.
 pub(crate) async fn finish_locks(node: &Node) {
-    let (env, end) = (&node.0.env, node.0.env.now() + Duration::from_millis(REQUEST_MS));
+    let (env, end) = (&node.0.env, node.0.env.now() + node.timeouts().request());
     while !node.0.locks.tenures.borrow().is_empty() && env.now() < end {
         env.sleep_until(env.now() + TICK).await;
     }

@@ -120,7 +120,7 @@ fn replicated(name: &str, incarnation: u64, n: u64, value: &'static str) -> Repl
         partition: PARTITION,
         key: key(name),
         record,
-        stamp: Frontier::none(),
+        sender_frontier: Frontier::none(),
         buffered: false,
         after: None,
     }

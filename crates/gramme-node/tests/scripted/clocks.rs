@@ -2,8 +2,9 @@
 
 use crate::world::*;
 use gramme_core::Outcome;
+use gramme_node::Probe;
 use gramme_node::request::Response;
-use gramme_wire::{Body, PeerRequest, Reason};
+use gramme_wire::{Body, Message, PeerRequest, Reason, Relay, Relayed};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -38,6 +39,26 @@ fn a_node_that_hears_from_a_peer_that_its_clocks_stood_still_refuses_what_waited
     assert_eq!((failure.reason, failure.outcome), (Reason::Frozen, Outcome::NotApplied));
     harness.pass_ms(1_000);
     assert!(harness.request(write(put("price", "130", 2))).is_pending(), "it goes on to the other homes");
+}
+
+/// Regression test: such a message looked like a pause, which moved cluster time ahead by the uptime of that process.
+#[test]
+fn a_relayed_message_from_an_earlier_process_of_a_peer_is_no_pause() {
+    let harness = Harness::at_home();
+    harness.pass_ms(1_500);
+    let sent_ns = harness.world.peers_now() + DAY_MS * 1_000_000;
+    let message = Message {
+        correlation: 5,
+        partition: PARTITION,
+        remaining_us: 500_000,
+        sent_ns,
+        body: PeerRequest::Ping.into(),
+    };
+    let relay =
+        Relay { from: harness.list[1], shard: 0, to: harness.list[0], content: Relayed::Message(message) };
+    harness.receive(harness.list[2], 0, 0, PeerRequest::Relay(Box::new(relay)));
+    assert_eq!(harness.world.probed(Probe::Thawed), 0);
+    assert!(harness.request(write(put("price", "110", 1))).is_pending(), "it goes on to the other homes");
 }
 
 /// Regression test: when a time service slewed the clock by a twelfth, the node refused its peers' reads for an hour.

@@ -136,8 +136,8 @@ fn a_node_that_keeps_nothing_of_a_partition_promises_durably_all_the_same() {
 
     let harness = harness.restarted();
     let hint = |n: u64| {
-        let PeerRequest::Merge { key, record, stamp, .. } = merge_of(n) else { unreachable!() };
-        let hint = PeerRequest::merge(key, record, Some(harness.list[0]), stamp);
+        let PeerRequest::Merge { key, record, sender_frontier, .. } = merge_of(n) else { unreachable!() };
+        let hint = PeerRequest::merge(key, record, Some(harness.list[0]), sender_frontier);
         harness.receive(harness.list[1], 10 + n, 500_000, hint);
         let sent = harness.take_sent();
         sent.iter().rfind(|sent| sent.correlation == 10 + n).map(|sent| kind_of(&sent.body))

@@ -5,11 +5,11 @@ use crate::rounds::{exchange, find};
 use crate::world::*;
 use gramme_core::collection::Kind;
 use gramme_core::limits::DELIVERY_MS;
-use gramme_core::{Key, NodeId};
-use gramme_node::{Memory, Pressure, Probe};
-use gramme_wire::PeerReply;
+use gramme_core::{Key, NodeId, Outcome};
+use gramme_node::{Memory, Popped, Pressure, Probe};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{DeliveryMessage, Run, Taken, Transact};
+use gramme_wire::{PeerReply, Reason};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -51,15 +51,14 @@ fn after_a_restart_of_the_door_a_keeper_puts_back_what_was_still_needed() {
     }
 }
 
-#[test]
-fn a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door() {
-    let harness = Harness::at_home();
-    transact(&harness, &["RPUSH jobs a b"]).unwrap();
+/// Pops the first of two jobs while the homes reply to merges with `to_merge`. Checks that the pop waits for its keeper.
+fn pop(harness: &Harness, to_merge: &PeerReply) -> Popped {
+    transact(harness, &["RPUSH jobs a b"]).unwrap();
     let popped = Rc::new(RefCell::new(None));
     let (pop, result) =
         (harness.node.submit_blocking(Run::pipeline(vec![command("BLPOP jobs 0")]), None), popped.clone());
-    harness.world.spawn_task(async move { _ = result.replace(Some(pop.await.unwrap())) });
-    let mut sent = play_peers(&harness, Vec::new(), &PeerReply::Merge);
+    harness.world.spawn_task(async move { _ = result.replace(Some(pop.await)) });
+    let mut sent = play_peers(harness, Vec::new(), to_merge);
     assert!(popped.borrow().is_none(), "no keeper has replied");
 
     sent.reverse();
@@ -70,11 +69,28 @@ fn a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door() {
         _ => None,
     });
     let (last_keeper, acknowledged) = acknowledgement.unwrap();
-    play_peers(&harness, exchange(&harness, last_keeper, acknowledged.into()), &PeerReply::Merge);
+    play_peers(harness, exchange(harness, last_keeper, acknowledged.into()), to_merge);
+    popped.take().unwrap()
+}
+
+#[test]
+fn a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door() {
+    let harness = Harness::at_home();
+    let undelivered = pop(&harness, &PeerReply::Merge).unwrap();
     assert_eq!(transact(&harness, &["LLEN jobs"]), Ok(Reply::Integer(1)));
 
     harness.world.memory.set(Memory { pressure: Pressure::Critical, ..Memory::UNLIMITED });
-    drop(popped.take().unwrap());
+    drop(undelivered);
     play_peers(&harness, Vec::new(), &PeerReply::Merge);
+    assert_eq!(transact(&harness, &["LRANGE jobs 0 -1"]), Ok(Reply::values(["a".into(), "b".into()])));
+}
+
+#[test]
+fn a_pop_that_is_stored_but_fails_is_put_back() {
+    let harness = Harness::at_home();
+    let failure = pop(&harness, &refuse(Reason::Overloaded)).err().unwrap();
+    assert_eq!(failure.outcome, Outcome::MaybeApplied);
+
+    (0..20).for_each(|_| _ = play_peers(&harness, Vec::new(), &PeerReply::Merge));
     assert_eq!(transact(&harness, &["LRANGE jobs 0 -1"]), Ok(Reply::values(["a".into(), "b".into()])));
 }

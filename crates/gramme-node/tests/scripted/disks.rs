@@ -4,7 +4,7 @@ use crate::world::*;
 use gramme_core::bucket::Level;
 use gramme_core::codec::encode_record;
 use gramme_core::limits::{
-    CHECK_MS, FULL_RETRY_MS, GATHER_FROM, GATHER_MS, MEND_RETRY_MS, REQUEST_MS, UNKNOWN_KEYS_MS,
+    CHECK_MS, FULL_RETRY_MS, GATHER_FROM, GATHER_MS, REQUEST_MS, ROW_REPAIR_RETRY_MS, UNKNOWN_KEYS_MS,
 };
 use gramme_core::{Content, Frontier, Outcome, Record};
 use gramme_node::request::{Get, ListPage, Request};
@@ -80,7 +80,7 @@ fn corrupt_reads(harness: &Harness) {
     harness.world.disk.break_reads(Some(EngineError::Corrupt("a bad block".to_string())));
 }
 
-fn mend_reads(harness: &Harness) -> Vec<Sent> {
+fn repair_reads(harness: &Harness) -> Vec<Sent> {
     harness.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == "read").collect()
 }
 
@@ -223,7 +223,7 @@ fn a_damaged_row_is_refused_until_all_other_homes_were_read_and_then_holds_what_
     };
     harness.reply(asked[0], hint);
     harness.reply(asked[1], unproven_nothing());
-    let asked = mend_reads(&harness);
+    let asked = repair_reads(&harness);
     assert_eq!(asked.iter().map(|sent| sent.to).collect::<Vec<_>>(), harness.list[1..3], "all other homes");
     harness.reply(&asked[0], read_reply(&foreign(77, 1, "theirs")));
     harness.reply(&asked[1], read_reply(&foreign(77, 2, "too")));
@@ -231,7 +231,7 @@ fn a_damaged_row_is_refused_until_all_other_homes_were_read_and_then_holds_what_
     harness.world.disk.break_reads(None);
     let got = harness.request(read_one("k")).got();
     assert_eq!(values_of(&got.record), ["hinted", "theirs", "too"]);
-    assert_eq!(count(&harness, Probe::Mended), 1);
+    assert_eq!(count(&harness, Probe::RowRepaired), 1);
 }
 
 #[test]
@@ -257,8 +257,8 @@ fn the_only_copy_of_a_key_is_refused_until_it_is_written_again() {
     let listed = harness.request(Request::List(everything())).failure();
     assert_eq!(listed.reason, Reason::Damaged, "a list does not leave it out in silence");
     harness.world.disk.damage_pages(false);
-    harness.pass_ms(2 * MEND_RETRY_MS);
-    assert_eq!(count(&harness, Probe::Mended), 0, "an empty row in its place would be a lie");
+    harness.pass_ms(2 * ROW_REPAIR_RETRY_MS);
+    assert_eq!(count(&harness, Probe::RowRepaired), 0, "an empty row in its place would be a lie");
     let condition = Put { expect: Some(Expect::Absent), ..put("k", "first", 2) };
     assert_eq!(
         harness.request(write(condition)).failure().reason,
@@ -268,7 +268,7 @@ fn the_only_copy_of_a_key_is_refused_until_it_is_written_again() {
 
     let put = harness.request(write(Put { context: Some(old), ..put("k", "new", 3) })).done();
     assert_eq!(put.siblings, 1);
-    assert_eq!((harness.node.status().damaged, count(&harness, Probe::Mended)), (0, 1));
+    assert_eq!((harness.node.status().damaged, count(&harness, Probe::RowRepaired)), (0, 1));
     harness.world.disk.break_reads(None);
     let harness = harness.restarted();
     assert_eq!(values_of(&harness.request(read_one("k")).got().record), ["new"]);
@@ -279,14 +279,14 @@ fn an_unproven_or_silent_home_leaves_a_damaged_row_refused() {
     let harness = with_an_old_value().restarted();
     corrupt_reads(&harness);
     harness.request(read_one("k"));
-    let asked = mend_reads(&harness);
-    let mending: Vec<&Sent> =
+    let asked = repair_reads(&harness);
+    let repairing: Vec<&Sent> =
         asked.iter().filter(|sent| sent.correlation == asked.last().unwrap().correlation).collect();
-    harness.reply(mending[0], read_reply(&foreign(77, 1, "theirs")));
-    harness.reply(mending[1], unproven_nothing());
+    harness.reply(repairing[0], read_reply(&foreign(77, 1, "theirs")));
+    harness.reply(repairing[1], unproven_nothing());
     assert_eq!(harness.node.status().damaged, 1);
-    harness.pass_ms(MEND_RETRY_MS);
-    let again = mend_reads(&harness);
+    harness.pass_ms(ROW_REPAIR_RETRY_MS);
+    let again = repair_reads(&harness);
     assert!(again.len() >= 2, "it asks again after a pause");
     harness.receive(harness.list[1], 9, 500_000, PeerRequest::read(key("k")));
     assert!(harness.take_kinds().contains(&(harness.list[1], "refused")));
@@ -326,12 +326,12 @@ fn a_row_that_can_be_read_after_all_is_left_as_it_is() {
     harness.receive(harness.list[1], 5, 500_000, PeerRequest::read(key("k")));
     harness.world.disk.break_reads(None);
     for _ in 0..2 {
-        let asked = mend_reads(&harness);
+        let asked = repair_reads(&harness);
         asked.iter().for_each(|sent| harness.reply(sent, read_reply(&foreign(77, 1, "theirs"))));
     }
     assert_eq!(harness.node.status().damaged, 0);
     assert_eq!(values_of(&harness.request(read_one("k")).got().record), ["old"]);
-    assert_eq!(count(&harness, Probe::Mended), 0);
+    assert_eq!(count(&harness, Probe::RowRepaired), 0);
 }
 
 #[test]
@@ -361,5 +361,5 @@ fn the_rows_that_a_damaged_page_hides_are_found_by_the_keys_of_the_other_homes()
         }
     }
     assert_eq!(asked, harness.list[1..3], "each other home is asked once");
-    assert_eq!(harness.node.status().damaged, 1, "and the row is known by name, to be mended");
+    assert_eq!(harness.node.status().damaged, 1, "and the row is known by name, to be repaired");
 }

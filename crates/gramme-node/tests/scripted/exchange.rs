@@ -41,13 +41,13 @@ fn pulled_record(name: &str, record: &Record) -> Pulled {
     Pulled { key: key(name), record: encode_record(record) }
 }
 
-fn page(pulled: Vec<Pulled>, next: Option<&str>, sigma: Option<Seen>) -> PeerReply {
-    let (sigma, next) = (sigma.map(Box::new), next.map(key));
+fn page(pulled: Vec<Pulled>, next: Option<&str>, sender_seen: Option<Seen>) -> PeerReply {
+    let (sender_seen, next) = (sender_seen.map(Box::new), next.map(key));
     PeerReply::Pull(PullPage {
         session: 4,
         pulled,
         next,
-        sigma,
+        sender_seen,
         frontier: Frontier::none(),
         generation: generation(5),
         unreadable: 0,
@@ -185,8 +185,8 @@ fn the_sender_says_what_it_had_seen_once_that_is_durable_and_sends_what_was_not(
     harness.world.disk.hold_commits(false);
     harness.world.run();
     let reply = only_body(&harness, "pull reply");
-    let Body::Reply(PeerReply::Pull(PullPage { sigma, .. })) = &reply else { panic!("{reply:?}") };
-    assert_eq!(sigma.as_deref(), Some(&up_to(3)));
+    let Body::Reply(PeerReply::Pull(PullPage { sender_seen, .. })) = &reply else { panic!("{reply:?}") };
+    assert_eq!(sender_seen.as_deref(), Some(&up_to(3)));
     assert_eq!(keys_of(&reply), (vec!["b".to_string(), "c".to_string()], None));
     assert!(harness.world.probes.borrow().contains(&Probe::PullServedByKeys));
 
@@ -251,11 +251,11 @@ fn a_home_pulls_a_hint_store_as_it_pulls_a_home() {
     harness.take_sent();
     let reply = start_pull(0, Seen::new(), false, PullSource::Hints, &harness);
     assert_eq!(keys_of(&reply).0, ["a"]);
-    let Body::Reply(PeerReply::Pull(PullPage { pulled, generation, sigma, .. })) = reply else {
+    let Body::Reply(PeerReply::Pull(PullPage { pulled, generation, sender_seen, .. })) = reply else {
         panic!("a page")
     };
     assert_eq!(values_of(&decode_record(&pulled[0].record).expect("sound")), ["kept"]);
-    assert_eq!((generation.complete, sigma.as_deref()), (false, Some(&up_to(1))));
+    assert_eq!((generation.complete, sender_seen.as_deref()), (false, Some(&up_to(1))));
     harness.receive(
         harness.list[4],
         51,
@@ -267,12 +267,12 @@ fn a_home_pulls_a_hint_store_as_it_pulls_a_home() {
 
 /// Replies to a refill's pull with everything that the peer has.
 fn serve_refill(harness: &Harness, pull: &Sent, pulled: Vec<Pulled>, frontier: Frontier) {
-    let sigma = Some(Box::new(up_to(1)));
+    let sender_seen = Some(Box::new(up_to(1)));
     let body = PeerReply::Pull(PullPage {
         session: 4,
         pulled,
         next: None,
-        sigma,
+        sender_seen,
         frontier,
         generation: generation(5),
         unreadable: 0,
@@ -394,7 +394,10 @@ fn a_refilled_home_does_not_show_the_old_value_of_a_row_that_is_damaged_on_its_d
     harness.take_sent();
     harness.receive(harness.list[1], 6, 500_000, PeerRequest::read(key("overwritten")));
     let reply = only(&harness, "refused").body;
-    assert!(matches!(reply, Body::Reply(PeerReply::Refused { .. })), "it has to be mended first: {reply:?}");
+    assert!(
+        matches!(reply, Body::Reply(PeerReply::Refused { .. })),
+        "it has to be repaired first: {reply:?}"
+    );
 }
 
 /// The session scans the engine for records that its source lacks, and this record is not in the engine yet.
@@ -477,7 +480,7 @@ fn what_is_late_for_a_member_is_not_taken_while_that_refills_a_home() {
             session: 4,
             pulled,
             next: next.map(key),
-            sigma: next.is_some().then(|| Box::new(up_to(1))),
+            sender_seen: next.is_some().then(|| Box::new(up_to(1))),
             frontier: frontier.clone(),
             generation: generation(5),
             unreadable: 0,

@@ -48,7 +48,10 @@ fn an_expired_value_that_every_home_has_seen_goes_without_another_write() {
     agree(60_000);
     assert_eq!(harness.world.probed(Probe::Reclaimed), 0, "nodes may differ a little in the time");
     agree(20_000);
-    assert_eq!((harness.world.probed(Probe::Reclaimed), harness.world.probed(Probe::Buried)), (1, 0));
+    assert_eq!(
+        (harness.world.probed(Probe::Reclaimed), harness.world.probed(Probe::ExpiredTombstoned)),
+        (1, 0)
+    );
 }
 
 #[test]
@@ -104,9 +107,9 @@ fn another_home_gives_the_first_one_a_minute_although_that_may_not_know_of_it() 
     harness.request(write(short_lived("k", 1_000)));
     merges_within(&harness, 2_000);
     assert!(merges_within(&harness, EXPIRY_HELD_BACK_MS + 120_000).is_empty());
-    assert!(!harness.world.probes.borrow().contains(&Probe::Buried));
+    assert!(!harness.world.probes.borrow().contains(&Probe::ExpiredTombstoned));
     merges_within(&harness, 360_000);
-    assert!(harness.world.probes.borrow().contains(&Probe::Buried));
+    assert!(harness.world.probes.borrow().contains(&Probe::ExpiredTombstoned));
 }
 
 #[test]
@@ -115,10 +118,13 @@ fn a_value_that_expired_while_a_full_disk_held_it_back_is_buried_once_there_is_r
     harness.world.disk.fill(true);
     harness.request(write(short_lived("k", 1_000)));
     merges_within(&harness, EXPIRY_HELD_BACK_MS + 500_000);
-    assert!(!harness.world.probes.borrow().contains(&Probe::Buried), "there is nothing on the disk yet");
+    assert!(
+        !harness.world.probes.borrow().contains(&Probe::ExpiredTombstoned),
+        "there is nothing on the disk yet"
+    );
     harness.world.disk.fill(false);
     merges_within(&harness, 400_000);
-    assert!(harness.world.probes.borrow().contains(&Probe::Buried));
+    assert!(harness.world.probes.borrow().contains(&Probe::ExpiredTombstoned));
 }
 
 #[test]
@@ -134,7 +140,7 @@ fn a_key_that_was_written_again_meanwhile_keeps_what_was_written() {
     }));
     let sent = merges_within(&harness, EXPIRY_HELD_BACK_MS + 500_000);
     assert!(sent.iter().all(|record| values_of(record) == ["new"]), "{sent:?}");
-    assert!(!harness.world.probes.borrow().contains(&Probe::Buried));
+    assert!(!harness.world.probes.borrow().contains(&Probe::ExpiredTombstoned));
 }
 
 #[test]

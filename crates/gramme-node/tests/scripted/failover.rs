@@ -9,7 +9,9 @@ use gramme_core::{Context, NodeId, Outcome, Record, Stamp, lww};
 use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Claim, End, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter};
+use gramme_wire::transact::{
+    Claim, DoorCopy, End, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter,
+};
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Reason, Relay, Relayed};
 use std::sync::Arc;
 
@@ -68,6 +70,22 @@ fn a_member_that_still_hears_the_primary_accepts_no_term_without_it() {
     assert!(!accepts());
     harness.pass_ms(400);
     assert!(accepts());
+}
+
+#[test]
+fn a_late_request_for_an_older_term_gets_no_reply_that_passes_for_an_empty_acceptance() {
+    let harness = with_failover(Harness::at_second_home());
+    let candidate = harness.list[0];
+    let reply_to = |number| {
+        let terms = vec![(PARTITION, Term { number, ..term_of(candidate) })];
+        let recover = Transact::Recover(Recover { terms, lost: Vec::new(), waits_for_lost: false });
+        let terms =
+            |message| if let Transact::Recovered { terms, .. } = message { Some(terms) } else { None };
+        find(&exchange(&harness, candidate, recover), terms).unwrap().1
+    };
+    let acceptance = reply_to(9);
+    assert!(acceptance[0].2.is_some(), "a home says which writes it has");
+    assert_eq!(reply_to(8), acceptance);
 }
 
 #[test]
@@ -180,7 +198,12 @@ fn a_door_finishes_a_proposal_or_resends_its_run_as_the_voters_decide() {
 fn an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal() {
     let harness = with_failover(Harness::at_home());
     let door = harness.list[3];
-    let request = Transact::Run { id: 1, queue: None, run: Arc::new(run(&["SET", "k", "v"])) };
+    let request = Transact::Run {
+        id: 1,
+        queue: None,
+        run: Arc::new(run(&["SET", "k", "v"])),
+        door_copy: DoorCopy::UNKNOWN,
+    };
     harness.receive(door, 1, 5_000_000, PeerRequest::Transact { shard: 0, message: Box::new(request) });
     harness.pass_ms(1);
     crate::rounds::accept_term(&harness, Stamp(0));
@@ -258,8 +281,15 @@ fn the_refusal_of_one_ticket_frees_no_other_claim_and_bars_its_own() {
 #[test]
 fn a_run_that_is_resent_while_it_waits_runs_once() {
     let harness = with_failover(Harness::at_home());
-    let (door, request) =
-        (harness.list[3], Transact::Run { id: 1, queue: None, run: Arc::new(run(&["SET", "k", "v"])) });
+    let (door, request) = (
+        harness.list[3],
+        Transact::Run {
+            id: 1,
+            queue: None,
+            run: Arc::new(run(&["SET", "k", "v"])),
+            door_copy: DoorCopy::UNKNOWN,
+        },
+    );
     for correlation in [1, 2] {
         harness.receive(
             door,
@@ -281,4 +311,43 @@ fn a_run_that_is_resent_while_it_waits_runs_once() {
     };
     let sent = exchange(&harness, door, find(&sent, consent).unwrap().1);
     assert!(sent.iter().any(|one| kind_of(&one.body) == "merge") && find(&sent, consent).is_none());
+}
+
+#[test]
+fn an_executor_proposes_nothing_to_a_door_that_it_has_lost() {
+    let harness = with_failover(Harness::at_home());
+    let (door, run) = (harness.list[3], Arc::new(run(&["SET", "k", "v"])));
+    let request = Transact::Run { id: 1, queue: None, run, door_copy: DoorCopy::UNKNOWN };
+    harness.receive(door, 1, 5_000_000, PeerRequest::Transact { shard: 0, message: Box::new(request) });
+    harness.pass_ms(1);
+    harness.world.frozen.borrow_mut().insert(door);
+    harness.pass_ms(400);
+    let mut sent = Vec::new();
+    for _ in 0..5 {
+        let recover = |message| if let Transact::Recover(recover) = message { Some(recover) } else { None };
+        sent.reverse();
+        if let Some((_, Recover { terms, .. })) = find(&sent, recover) {
+            let accepted =
+                Transact::Recovered { clock: Stamp(0), terms: vec![(PARTITION, terms[0].1, None)] };
+            let members = harness.others().into_iter().filter(|&member| member != door);
+            members.for_each(|member| sent.extend(exchange(&harness, member, accepted.clone())));
+        }
+        harness.pass_ms(20);
+        sent.extend(harness.take_sent());
+    }
+    assert!(has_sent(&sent, |message| matches!(message, Transact::Ran { result: Err(_), .. })));
+    assert!(!has_sent(&sent, |message| matches!(message, Transact::Propose { .. })));
+}
+
+/// Regression test: a removed node that was still handing over got no echo, so it never left its relay, which delivered nothing either.
+#[test]
+fn a_node_outside_the_ring_gets_an_echo_only_on_its_own_connection() {
+    let (harness, outsider) = (with_failover(Harness::at_home()), NodeId(999));
+    let gets_echo = |hop| {
+        let content = Relayed::Probe { is_suspicious: false };
+        let probe = Relay { from: outsider, shard: 0, to: harness.list[0], content };
+        harness.receive(hop, 0, 0, PeerRequest::Relay(Box::new(probe)));
+        harness.take_kinds().contains(&(hop, "relay"))
+    };
+    assert!(gets_echo(outsider) && !gets_echo(harness.list[1]));
 }

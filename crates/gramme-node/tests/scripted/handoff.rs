@@ -190,7 +190,7 @@ fn a_home_pulls_what_it_lacks_of_an_offer_and_then_says_that_it_has_it() {
         session: 1,
         pulled: vec![Pulled { key: key("k"), record: encode_record(&record) }],
         next: None,
-        sigma: Some(Box::new(seen.clone())),
+        sender_seen: Some(Box::new(seen.clone())),
         frontier: Frontier::none(),
         generation: Generation { number: 1, complete: false },
         unreadable: 0,

@@ -183,7 +183,7 @@ fn anti_entropy_under_full_memory_brings_deletes_at_once_and_values_later() {
             .map(|(name, record)| Pulled { key: key(name), record: encode_record(record) })
             .collect(),
         next: None,
-        sigma: Some(Box::new(seen.clone())),
+        sender_seen: Some(Box::new(seen.clone())),
         frontier: Frontier::none(),
         generation: GENERATION,
         unreadable: 0,

@@ -64,6 +64,14 @@ const FOUND_BY: &[(Bug, &str)] = &[
         "batches::a_home_replies_to_a_batch_once_it_has_synced_all_records_also_those_that_it_had_to_join",
     ),
     (Bug::DoorCopyUnsynced, "sets::a_door_counts_its_own_copy_only_once_that_is_durable"),
+    (
+        Bug::DoorCopyUncompared,
+        "grants::a_primary_reads_from_a_quorum_if_it_lacks_the_latest_write_of_the_door",
+    ),
+    (
+        Bug::StalledReadAwaited,
+        "grants::a_primary_whose_disk_stalls_during_a_read_sends_the_round_to_the_next_home",
+    ),
     (Bug::ListingOfQuorum, "lists::after_a_return_two_stale_homes_do_not_hide_the_keys_of_the_third"),
     (
         Bug::NotRetransmitted,
@@ -79,6 +87,22 @@ const FOUND_BY: &[(Bug, &str)] = &[
         "failover::an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal",
     ),
     (Bug::RefusalOfAnother, "failover::the_refusal_of_one_ticket_frees_no_other_claim_and_bars_its_own"),
+    (
+        Bug::CommitNotFenced,
+        "fences::a_change_without_its_lock_is_stored_only_if_nobody_has_written_the_key_since",
+    ),
+    (
+        Bug::AdditionRepeated,
+        "fences::a_resent_increment_counts_once_when_the_copy_of_the_lost_primary_arrives",
+    ),
+    (Bug::FailedPopNotPutBack, "deliveries::a_pop_that_is_stored_but_fails_is_put_back"),
+    (Bug::FenceLockFirst, "fences::a_change_that_waits_for_a_lock_does_not_keep_its_holder_from_passing"),
+    (
+        Bug::SlowBatchAwaited,
+        "grants::a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has",
+    ),
+    (Bug::RelayedPauseTrusted, "clocks::a_relayed_message_from_an_earlier_process_of_a_peer_is_no_pause"),
+    (Bug::FormerHomeHidden, "ring::moves::a_former_home_that_keeps_hints_too_shows_both"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
     (
@@ -88,7 +112,6 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::ClaimedBeforeKept, "deliveries::a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door"),
     (Bug::PeerCapacityIgnored, "refusals::every_limit_refuses_a_whole_transaction_before_its_commit"),
     (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
-    (Bug::LockToOldNode, "rounds::a_node_of_an_older_release_gets_no_lock_request"),
     (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),
     (
         Bug::OverwrittenTrusted,

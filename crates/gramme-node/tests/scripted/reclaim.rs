@@ -49,9 +49,9 @@ fn status(harness: &Harness) -> Status {
     harness.node.status()
 }
 
-fn merge_of(record: &Record, stamp: Frontier) -> PeerRequest {
+fn merge_of(record: &Record, sender_frontier: Frontier) -> PeerRequest {
     let record = gramme_core::codec::encode_record(record);
-    PeerRequest::merge(key("k"), record, None, stamp)
+    PeerRequest::merge(key("k"), record, None, sender_frontier)
 }
 
 fn stored_record(harness: &Harness) -> (Option<Record>, Frontier) {
@@ -233,7 +233,7 @@ fn a_write_carries_the_frontier_only_if_its_record_has_a_sibling_below_it() {
     let incarnations_sent = |put: Put| {
         let _pending = harness.request(write(put));
         let stamps = harness.take_sent().into_iter().filter_map(|sent| match sent.body {
-            Body::Request(PeerRequest::Merge { stamp, .. }) => Some(stamp.bases().len()),
+            Body::Request(PeerRequest::Merge { sender_frontier, .. }) => Some(sender_frontier.bases().len()),
             _ => None,
         });
         stamps.collect::<Vec<_>>()

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::encode_record;
 use gramme_core::collection::{Edit, EditOp, Edits, Kind};
-use gramme_core::limits::{CLOCK_INTERVALS_MAX, SERVED_MAX};
+use gramme_core::limits::{CLOCK_INTERVALS_MAX, COLLECTION_BYTES_MAX, SERVED_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{
     Clock, Context, Dot, Frontier, Incarnation, Key, NodeId, Outcome, Record, RequestId, Stamp,
@@ -147,7 +147,11 @@ const LIMITS: [Condition; 5] = [
 
 #[test]
 fn every_limit_refuses_a_whole_transaction_before_its_commit() {
-    let others: [Condition; 3] = [
+    let others: [Condition; 4] = [
+        ("broken disk", |harness| {
+            harness.world.disk.break_commits();
+            receive_record(harness, "other", &foreign(9, 1, "v"));
+        }),
         ("context required", |harness| set_bucket(harness, |settings| settings.require_context = true)),
         ("too few nodes", |harness| harness.lose(&harness.others())),
         ("clock", |harness| {
@@ -162,6 +166,34 @@ fn every_limit_refuses_a_whole_transaction_before_its_commit() {
         transact(&harness, &["RPUSH todo a b"]).unwrap();
         impose(&harness);
         assert_refused_whole(&harness, &["LPOP todo", "RPUSH done JOB JOB", "SET state done"], case);
+    }
+}
+
+#[test]
+fn the_fixed_limit_of_a_collection_refuses_a_whole_transaction() {
+    let harness = Harness::at_home();
+    transact(&harness, &["RPUSH todo a b"]).unwrap();
+    let too_many = " JOB".repeat(COLLECTION_BYTES_MAX as usize / JOB.len() + 1);
+    let reason = assert_refused_whole(&harness, &["LPOP todo", &format!("RPUSH done{too_many}")], "64 MiB");
+    assert!(matches!(&reason, Reason::Invalid(message) if message.contains("at most")), "{reason:?}");
+}
+
+#[test]
+fn a_key_that_cannot_be_read_refuses_a_whole_transaction() {
+    let unreadable: [Condition; 2] = [
+        ("damaged row", |harness| harness.world.disk.corrupt("done")),
+        ("no memory to load it", |harness| {
+            let limits = MemoryLimits { limit_bytes: 100 * CAP_BYTES, ceiling_bytes: 100 * CAP_BYTES };
+            harness.world.memory.set(Memory { used_bytes: 99 * CAP_BYTES, limits, ..Memory::UNLIMITED });
+        }),
+    ];
+    for (case, impose) in unreadable {
+        let harness = Harness::at_only_home();
+        transact(&harness, &["RPUSH todo a b", &format!("RPUSH done{}", " JOB".repeat(20))]).unwrap();
+        let harness = harness.restarted();
+        impose(&harness);
+        let reason = assert_refused_whole(&harness, &["LPOP todo", "RPUSH done a"], case);
+        assert!(matches!(reason, Reason::Damaged | Reason::OutOfMemory(_)), "{case}: {reason:?}");
     }
 }
 
@@ -247,9 +279,16 @@ fn a_full_home_stores_a_committed_change() {
     for (case, impose) in &SHORTAGES[..3] {
         let harness = Harness::at_second_home();
         impose(&harness);
-        let (record, stamp, changes) = (encode_record(&foreign(9, 1, "v")), Frontier::none(), Bytes::new());
-        let merge =
-            PeerRequest::MergeCommitted { key: key("k"), record, hint_for: None, stamp, fence: 0, changes };
+        let (record, sender_frontier, changes) =
+            (encode_record(&foreign(9, 1, "v")), Frontier::none(), Bytes::new());
+        let merge = PeerRequest::MergeCommitted {
+            key: key("k"),
+            record,
+            hint_for: None,
+            sender_frontier,
+            fence: 0,
+            changes,
+        };
         harness.receive(harness.list[0], 9, 500_000, merge);
         assert_eq!(values_of(&harness.peer_read("k").1), ["v"], "{case}");
     }

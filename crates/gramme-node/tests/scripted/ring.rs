@@ -146,7 +146,7 @@ fn a_replica_refuses_a_write_by_older_layouts_alone_and_takes_what_is_no_clients
         key: key("k"),
         record: gramme_core::codec::encode_record(&foreign(9, 1, "v")),
         hint_for: None,
-        stamp: gramme_core::Frontier::none(),
+        sender_frontier: gramme_core::Frontier::none(),
         buffered: false,
         fence,
         after: None,

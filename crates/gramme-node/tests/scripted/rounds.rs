@@ -9,7 +9,8 @@ use gramme_node::Event;
 use gramme_node::request::Request;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Command, Commit, Grant, Granted, Insist, Latest, Lock, Read, Recover, Run, Transact, Wanted,
+    Change, Command, Commit, DoorCopy, Grant, Granted, Insist, Latest, Lock, Read, Recover, Run, Transact,
+    Wanted,
 };
 use gramme_wire::{Body, PeerRequest};
 use std::sync::Arc;
@@ -211,7 +212,11 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
     };
     let script = "return redis.call('EXISTS', KEYS[1]) + redis.call('EXISTS', 'undeclared')";
     let run = Arc::new(run(&["EVAL_RO", script, "1", "lease"]));
-    let lease_lock = lock_in(&exchange(&harness, door, Transact::Run { id: 1, queue: None, run }));
+    let lease_lock = lock_in(&exchange(
+        &harness,
+        door,
+        Transact::Run { id: 1, queue: None, run, door_copy: DoorCopy::UNKNOWN },
+    ));
     let lease = Sibling {
         stamp: Stamp::from_ms(wall_ms(&harness)),
         ttl_ms: 10,
@@ -242,18 +247,6 @@ fn a_primary_keeps_reading_while_overloaded_homes_answer_only_pings() {
     harness.pass_ms(1);
     let (_, grant) = granted_in(&harness.take_sent()).unwrap().grants.remove(0);
     assert_eq!(grant.unwrap().value.unwrap().dot, record.siblings()[0].dot);
-}
-
-#[test]
-fn a_node_of_an_older_release_gets_no_lock_request() {
-    let harness = Harness::at_second_home();
-    let outdated = harness.list[0];
-    harness.world.outdated.borrow_mut().insert(outdated);
-    let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
-    harness.pass_ms(50);
-    let words = harness.take_kinds();
-    assert!(words.iter().any(|(_, word)| *word == "transact"), "the round goes on with other nodes");
-    assert!(!words.contains(&(outdated, "transact")));
 }
 
 #[test]

@@ -170,7 +170,7 @@ impl Harness {
             directory,
             cache_bytes: 1 << 20,
             hint_bytes_max: 1 << 20,
-            request_ms: 1000,
+            timeouts: Default::default(),
             upkeep: Upkeep::default(),
             exchange: true,
             mixes_paths: false,
@@ -407,8 +407,6 @@ pub struct World {
     pub unreachable: RefCell<BTreeSet<NodeId>>,
     /// The features that all peers report.
     pub peer_features: Cell<u64>,
-    /// Peers that run release 5ab0ddf3. Their connections refuse messages that need a later feature.
-    pub outdated: RefCell<BTreeSet<NodeId>>,
     /// Peers that do not reply to pings. Ignoring their other requests is up to the test.
     pub frozen: RefCell<BTreeSet<NodeId>>,
     pub probes: RefCell<Vec<Probe>>,
@@ -433,7 +431,6 @@ impl World {
     fn new(memory: MemoryEngine, seed: u64) -> Rc<World> {
         Rc::new(World {
             peer_features: Cell::new(0),
-            outdated: RefCell::default(),
             peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),
             wall_ahead_ms: Cell::new(0),

@@ -14,7 +14,7 @@ use crate::replica::{Decided, Replica};
 use crate::shard::Node;
 use crate::shard::state::{PEERS_MAX, Unconfirmed};
 use futures_util::future::join_all;
-use gramme_core::limits::{MERGE_BATCH_BYTES_MAX, REQUEST_MS};
+use gramme_core::limits::MERGE_BATCH_BYTES_MAX;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{Acks, Failure, PeerReply, PeerRequest, Put, Reason, Replicated};
@@ -45,7 +45,7 @@ impl<'n> BatchBuilder<'n> {
         let now = node.0.env.now();
         (changes > 1 && now >= node.0.fast_path.no_batches_until.get()).then(|| BatchBuilder {
             node,
-            deadline: now + Duration::from_millis(REQUEST_MS),
+            deadline: now + node.timeouts().request(),
             writes: Vec::with_capacity(changes),
             bytes: 0,
             sent: Vec::new(),
@@ -103,13 +103,13 @@ impl WriteBatch {
         let (first, began) = (&writes[0].put, node.0.env.now());
         let share = writes.len() * PEERS_MAX / first.live.members().len().saturating_sub(1).max(PEERS_MAX);
         let mut messages: BTreeMap<NodeId, Vec<Replicated>> = BTreeMap::new();
-        for Write { put: LocalPut { partition, asked, stamp, written, .. }, .. } in &writes {
+        for Write { put: LocalPut { partition, asked, sender_frontier, written, .. }, .. } in &writes {
             for asked in asked.iter().flatten() {
                 messages.entry(asked.peer).or_insert_with(|| Vec::with_capacity(share)).push(Replicated {
                     partition: *partition,
                     key: written.key.clone(),
                     record: written.minted.sent.record.clone(),
-                    stamp: stamp.clone(),
+                    sender_frontier: sender_frontier.clone(),
                     buffered: written.buffered,
                     after: written.minted.sent.after,
                 });

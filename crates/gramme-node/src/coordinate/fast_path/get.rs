@@ -137,7 +137,7 @@ fn begin_get<'n>(
         }
     }
     asked.iter_mut().skip(need - 1).for_each(|asked| *asked = None);
-    let open = FastRequest {
+    let request = FastRequest {
         partition,
         live,
         began: now,
@@ -149,7 +149,7 @@ fn begin_get<'n>(
         stage: Stage::Waiting,
         op: FastOp::Get(own.clone()),
     };
-    let number = node.0.fast_path.begin(open);
+    let number = node.0.fast_path.begin(request);
     let have = mark_of(&own.encoded);
     let base = own.large_collections().next().map(|elements| elements.checksum());
     send_to_peers(node, number, (partition, now, deadline), asked, |peer| match Some(peer) == primary {

@@ -3,7 +3,7 @@
 use super::{Client, forces_slow_path, on_own_durable, other_homes, poll_once, send_to_peers};
 use crate::coordinate::put::{Origin, builds_on, check};
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::replica::{Minted, Replica, Sent};
@@ -38,8 +38,8 @@ impl FastPut<'_> {
 
     async fn finish_as(self, is_primary: bool) -> Result<Done, Failure> {
         let node = self.0.node;
-        let done = self.0.wait(|open, acks| match &mut open.op {
-            FastOp::Put(written) => Some((written.done(node.id(), acks), open.began)),
+        let done = self.0.wait(|request, acks| match &mut request.op {
+            FastOp::Put(written) => Some((written.done(node.id(), acks), request.began)),
             FastOp::Get(_) => None,
         });
         match done.await {
@@ -54,9 +54,9 @@ impl FastPut<'_> {
 
     /// Returns the write's dot and local batch, if this node's copy and that of `peer` together make a durable quorum.
     pub(in crate::coordinate) fn completed_by(&self, peer: NodeId) -> Option<(Dot, BatchId)> {
-        let local_write = |open: &mut FastRequest| match (&open.stage, &open.op) {
+        let local_write = |request: &mut FastRequest| match (&request.stage, &request.op) {
             (Stage::Waiting, FastOp::Put(written))
-                if written.need == 2 && !written.buffered && open.awaited().any(|home| home == peer) =>
+                if written.need == 2 && !written.buffered && request.awaited().any(|home| home == peer) =>
             {
                 Some((written.minted.dot, written.minted.batch))
             }
@@ -80,10 +80,10 @@ pub(in crate::coordinate) fn begin_put<'n>(
 /// A put that this node has stored, with the other homes that must get it.
 pub(super) struct LocalPut {
     pub(super) partition: PartitionId,
-    pub(super) live: Rc<Live>,
+    pub(super) live: Rc<LiveLayouts>,
     pub(super) asked: [Option<AskedPeer>; PEERS_MAX],
     /// This home's reclaim frontier, which travels with the record.
-    pub(super) stamp: Frontier,
+    pub(super) sender_frontier: Frontier,
     pub(super) written: Written,
 }
 
@@ -126,9 +126,9 @@ impl LocalPut {
         if buffered {
             local::buffer(node, partition, &put.key, minted.batch);
         }
-        let (w, stamp) = (put.w.unwrap_or(settings.w), node.stamp_for(&replica, &minted));
+        let (w, sender_frontier) = (put.w.unwrap_or(settings.w), node.frontier_for(&replica, &minted));
         let written = Written { key: put.key.clone(), minted, w, need, pw: put.pw.into(), buffered };
-        Some(LocalPut { partition, live, asked, stamp, written })
+        Some(LocalPut { partition, live, asked, sender_frontier, written })
     }
 
     /// How many other homes have acknowledged the put.
@@ -139,7 +139,7 @@ impl LocalPut {
     /// Sends the record to the homes that have not acknowledged it, each in a message of its own.
     pub(super) fn replicate(self, node: &Node, deadline: Mono) -> FastPut<'_> {
         let (now, missing) = (node.0.env.now(), (self.written.need - 1).saturating_sub(self.acknowledged()));
-        let LocalPut { partition, live, asked, stamp, written } = self;
+        let LocalPut { partition, live, asked, sender_frontier, written } = self;
         let (key, buffered, batch) = (written.key.clone(), written.buffered, written.minted.batch);
         let (fence, Sent { record, after, changes }) = (live.fence(), written.minted.sent.clone());
         let number = node.0.fast_path.begin(FastRequest {
@@ -159,7 +159,7 @@ impl LocalPut {
             key: key.clone(),
             record: record.clone(),
             hint_for: None,
-            stamp: stamp.clone(),
+            sender_frontier: sender_frontier.clone(),
             buffered,
             fence,
             after,

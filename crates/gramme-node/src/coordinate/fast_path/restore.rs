@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 pub(crate) async fn restore_batch<'a>(
     node: &Node,
     records: &'a [Pulled],
-    stamp: &Frontier,
+    sender_frontier: &Frontier,
     deadline: Mono,
 ) -> Vec<&'a Pulled> {
     let (live, now) = (node.live(), node.0.env.now());
@@ -40,8 +40,9 @@ pub(crate) async fn restore_batch<'a>(
             continue;
         };
         for &home in homes {
-            let (key, record, stamp) = (key.clone(), record.clone(), stamp.clone());
-            let replicated = Replicated { partition, key, record, stamp, buffered: false, after: None };
+            let (key, record, sender_frontier) = (key.clone(), record.clone(), sender_frontier.clone());
+            let replicated =
+                Replicated { partition, key, record, sender_frontier, buffered: false, after: None };
             messages.entry(home).or_default().push(replicated);
         }
     }

@@ -42,7 +42,7 @@ impl Writing {
         } else {
             node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
-        let stamp = node.home(partition).map(|home| node.stamp_for(&home, &minted)).unwrap_or_default();
+        let stamp = node.home(partition).map(|home| node.frontier_for(&home, &minted)).unwrap_or_default();
         let live = node.live();
         let quorum = Quorums::new(&live, partition, need);
         let counted = (live, quorum);
@@ -56,8 +56,10 @@ impl Writing {
 
     /// Takes over a put that the fast path has sent to the other homes.
     pub(super) fn resume(node: &Node, handover: Handover) -> Writing {
-        let Handover { open: FastRequest { partition, live, began, deadline, asked, op: what, .. }, gather } =
-            handover;
+        let Handover {
+            request: FastRequest { partition, live, began, deadline, asked, op: what, .. },
+            gather,
+        } = handover;
         let Written { key, minted, w, pw, buffered, .. } =
             *what.written().expect("a put has written something");
         let own = gather.ask_here(node.id());
@@ -66,7 +68,7 @@ impl Writing {
         } else {
             node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
-        let stamp = node.home(partition).map(|home| node.stamp_for(&home, &minted)).unwrap_or_default();
+        let stamp = node.home(partition).map(|home| node.frontier_for(&home, &minted)).unwrap_or_default();
         let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);

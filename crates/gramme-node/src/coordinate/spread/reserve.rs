@@ -22,13 +22,16 @@ impl Spread {
             let homes = self.live.homes(self.partition);
             let missing = homes.iter().copied().find(|&home| !self.quorum.has_acked(home));
             let hint_for = missing.filter(|_| !homes.contains(&peer));
-            let (key, stamp, fence) = (self.key.clone(), self.stamp.clone(), self.live.fence());
+            let (key, sender_frontier, fence) =
+                (self.key.clone(), self.sender_frontier.clone(), self.live.fence());
             let Sent { record, changes, .. } = self.sent.clone();
             self.node.0.env.probe(Probe::ReserveAsked);
             self.asked_for_reserve.push(peer);
             self.quorum.asked(peer);
-            self.gather
-                .ask(peer, PeerRequest::MergeCommitted { key, record, hint_for, stamp, fence, changes });
+            self.gather.ask(
+                peer,
+                PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes },
+            );
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) fn participants(node: &Node) -> Option<Vec<RegionId>> {
     let (mut regions, connected, live) = (node.current_regions(), node.connected_regions(), node.live());
     let is_asking = |region: &RegionId| live.newest().regions().get(*region).is_none();
     if regions.iter().any(|region| !connected.contains(region))
-        || node.0.regions.contacts.borrow().keys().any(is_asking)
+        || node.0.regions.contacts().keys().any(is_asking)
     {
         return None;
     }

@@ -1,9 +1,9 @@
-//! The receiver's side of a pull session. It merges each page and waits until it is durable. Only at the end does it add `sigma`, the
+//! The receiver's side of a pull session. It merges each page and waits until it is durable. Only at the end does it add `sender_seen`, the
 //! sender's seen clock at the start of the session, to its own (`docs/protocol.md#anti-entropy`).
 //!
 //! ```text
-//! Pull ──▶ page, sigma, session ──▶ merge, durable ──▶ PullMore ──▶ page ──▶ … ──▶ last page ──▶ join sigma
-//!                                     any break: the records stay, sigma is forgotten
+//! Pull ──▶ page, sender_seen, session ──▶ merge, durable ──▶ PullMore ──▶ page ──▶ … ──▶ last page ──▶ join sender_seen
+//!                                     any break: the records stay, sender_seen is forgotten
 //! ```
 //!
 //! The receiver skips a broken record, and does not count the writes in its clock as seen. A shard runs only a few sessions at a time, and
@@ -137,8 +137,8 @@ pub(in crate::heal) struct PullReceiver<'a> {
     sender: Source,
     work: Work,
     /// The sender's seen clock at the start of the session, minus the writes in the clocks of broken records.
-    pub(in crate::heal) sigma: Seen,
-    /// Whether a record could not be read or decoded at all. Its writes are then unknown, so no write in `sigma` may count as seen.
+    pub(in crate::heal) sender_seen: Seen,
+    /// Whether a record could not be read or decoded at all. Its writes are then unknown, so no write in `sender_seen` may count as seen.
     pub(in crate::heal) has_unreadable: bool,
     /// Whether a record was refused because it has a void dot.
     void: bool,
@@ -167,10 +167,10 @@ async fn run(
     let mut after: Option<Key> = None;
     let frontier = loop {
         let page = receiver.page(peer, request).await?;
-        if let Some(sigma) = page.sigma {
-            receiver.sigma = *sigma;
+        if let Some(sender_seen) = page.sender_seen {
+            receiver.sender_seen = *sender_seen;
             if source == PullSource::Home {
-                replica.note_member(peer, page.generation, replica.bases_of(&receiver.sigma));
+                replica.note_member(peer, page.generation, replica.bases_of(&receiver.sender_seen));
             }
         }
         receiver.has_unreadable |= page.unreadable > 0;
@@ -203,7 +203,7 @@ async fn run(
     if receiver.unsaved && full {
         return Err(Reason::Disk("this node could not store all records of a refill".to_string()));
     }
-    if !replica.join_seen(&receiver.sigma, generation.number).await.map_err(disk)? {
+    if !replica.join_seen(&receiver.sender_seen, generation.number).await.map_err(disk)? {
         return Err(Reason::Unsuitable);
     }
     if receiver.void {
@@ -243,7 +243,7 @@ impl<'a> PullReceiver<'a> {
             partition: replica.partition(),
             sender,
             work: Work::Exchange,
-            sigma: Seen::new(),
+            sender_seen: Seen::new(),
             has_unreadable: false,
             void: false,
             unsaved: false,
@@ -323,7 +323,7 @@ impl<'a> PullReceiver<'a> {
                         && matches!(cause, Reason::Disk(_) | Reason::OutOfMemory(_) | Reason::Unavailable);
                     self.has_unreadable |= broken.is_none();
                     if let Some(broken) = broken {
-                        self.sigma.remove(&broken.clock);
+                        self.sender_seen.remove(&broken.clock);
                     }
                 }
             }

@@ -79,12 +79,12 @@ pub(crate) async fn begin(
     let directory = if is_home { node.0.directory.get() } else { DataState::Unverified };
     // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
     // all.
-    let (generation, sigma) = replica.durably_seen(directory).await.map_err(disk)?;
+    let (generation, sender_seen) = replica.durably_seen(directory).await.map_err(disk)?;
     let kind = if source == PullSource::Hints { KIND_HINT } else { KIND_DATA };
     let prefix = rows::row(partition.0, kind, &[]);
     let rows = match full {
         true => None,
-        false => node.0.store.recent().rows_of(seen.lacking(&sigma), &prefix, PULL_KEYS_MAX),
+        false => node.0.store.recent().rows_of(seen.lacking(&sender_seen), &prefix, PULL_KEYS_MAX),
     };
     let probe = if rows.is_some() { Probe::PullServedByKeys } else { Probe::PullServedByScan };
     node.0.env.probe(probe);
@@ -100,7 +100,7 @@ pub(crate) async fn begin(
         frontier,
         generation,
     };
-    page(node, number, Rc::new(session), None, Some(sigma)).await
+    page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
 /// Opens a session for a home of another region that has `seen` these writes.
@@ -118,13 +118,13 @@ pub(crate) async fn begin_for_region(
     }
     replica.serve_session(number, now);
     let frontier = replica.frontier();
-    let (generation, sigma) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let (generation, sender_seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
     let prefix = rows::row(partition.0, KIND_DATA, &[]);
-    let rows = node.0.store.recent().rows_of(seen.lacking(&sigma), &prefix, PULL_KEYS_MAX);
+    let rows = node.0.store.recent().rows_of(seen.lacking(&sender_seen), &prefix, PULL_KEYS_MAX);
     let (receiver, kind, seen) = (NodeId(region.0), KIND_DATA, Some(seen));
     let session =
         Session { receiver, replica, _reading: None, partition, kind, seen, rows, frontier, generation };
-    page(node, number, Rc::new(session), None, Some(sigma)).await
+    page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
 /// Returns an empty session, for a former home that has deleted its data. That is safe, because it deleted the data only after every home,
@@ -134,7 +134,7 @@ fn empty_session(node: &Node) -> PeerReply {
         session: node.0.env.random(),
         pulled: Vec::new(),
         next: None,
-        sigma: Some(Box::default()),
+        sender_seen: Some(Box::default()),
         frontier: Frontier::none(),
         generation: Generation { number: 0, complete: false },
         unreadable: 0,
@@ -156,7 +156,7 @@ async fn page(
     number: u64,
     session: Rc<Session>,
     after: Option<Key>,
-    sigma: Option<Seen>,
+    sender_seen: Option<Seen>,
 ) -> Result<PeerReply, Reason> {
     let batch = match &session.rows {
         Some(rows) => page_from_rows(node, &session, rows, after.as_ref()).await,
@@ -175,7 +175,7 @@ async fn page(
         session: number,
         pulled,
         next,
-        sigma: sigma.map(Box::new),
+        sender_seen: sender_seen.map(Box::new),
         frontier: session.frontier.clone(),
         generation: session.generation,
         unreadable,

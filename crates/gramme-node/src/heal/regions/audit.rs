@@ -37,20 +37,19 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
     let is_first = |_: &_| healthy_homes_ahead(node, partition).is_empty();
     let replica = complete_home(node, partition).filter(is_first).ok_or(Reason::Unsuitable)?;
     let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
-    let reported =
-        node.0.regions.partitions.borrow().get(&(region, partition)).map(|link| link.frontier.clone());
+    let reported = node.0.regions.links().get(&(region, partition)).map(|link| link.frontier.clone());
     let frontier = reported.filter(|frontier| !frontier.is_none()).ok_or(Reason::Stale)?;
     let mut pages = DoubtfulPages::new(&replica, &frontier);
     while let Some(siblings) = pages.next(node).await? {
         let lacking = lacking_at(node, &remote, partition, siblings, &frontier).await?;
         for siblings in lacking.chunk_by(|one, next| one.0 == next.0) {
-            let (key, stamp) = (siblings[0].0.clone(), replica.bases_of(&replica.seen()));
+            let (key, sender_frontier) = (siblings[0].0.clone(), replica.bases_of(&replica.seen()));
             node.0.store.wait_all().await.map_err(disk)?;
             let record = push::durable_record(node, &replica.row(&key)).await.map_err(disk)?;
             if !record.is_empty() && node.is_complete(&replica) {
                 node.0.env.probe(Probe::RegionRepairSent);
                 let records = vec![Pulled { key: key.clone(), record }];
-                let repair = RegionRequest::Push { records, stamp, overwritten: Vec::new() };
+                let repair = RegionRequest::Push { records, sender_frontier, overwritten: Vec::new() };
                 node.ask_region(&remote, partition, repair).await?;
                 let deadline = node.0.env.now() + Duration::from_millis(REGION_REQUEST_MS);
                 // A key that cannot be read must not hold up the audit of the others.

@@ -37,7 +37,7 @@ pub(crate) async fn run_loop(node: Node) {
 
 fn forget_obsolete(node: &Node) {
     let current = node.current_regions();
-    let mut links = node.0.regions.partitions.borrow_mut();
+    let mut links = node.0.regions.links_mut();
     links.retain(|(region, partition), _| current.contains(region) && node.home(*partition).is_some());
 }
 
@@ -46,7 +46,7 @@ async fn compare_with(node: &Node, region: RegionId, round: u64) {
     let mut requests: BTreeMap<(Remote, PartitionId), Vec<(PartitionId, u64)>> = BTreeMap::new();
     let since = Some(node.contact(region).since);
     for (partition, replica) in node.homes() {
-        let links = node.0.regions.partitions.borrow();
+        let links = node.0.regions.links();
         let link = links.get(&(region, partition));
         let is_current = link.is_some_and(|link| link.contact_since == since && link.unpushed.is_none());
         // The other homes need a report only for reclaiming, and to notice if the first home does not pull.
@@ -77,7 +77,7 @@ async fn ask(node: &Node, remote: Remote, shard: PartitionId, digests: Vec<(Part
     let since = node.contact(remote.region).since;
     for (partition, _) in digests {
         let Some(replica) = node.home(partition) else { continue };
-        let mut links = node.0.regions.partitions.borrow_mut();
+        let mut links = node.0.regions.links_mut();
         let link = links.entry((remote.region, partition)).or_default();
         if unanswered.contains(&partition) {
             link.turn += 1;
@@ -137,7 +137,7 @@ fn note_differences(link: &mut PartitionLink, own: &Seen, has_reconnected: bool)
 /// Queues the pulls that are up to this home. It also pulls in place of a home that is up but seems to pull nothing, for example because it
 /// cannot reach the region.
 fn want_missed(node: &Node, region: RegionId) {
-    let mut links = node.0.regions.partitions.borrow_mut();
+    let mut links = node.0.regions.links_mut();
     let mut overdue = Vec::new();
     let mut progressing: BTreeSet<Option<NodeId>> = BTreeSet::new();
     for (&(_, partition), link) in links.iter_mut().filter(|((other, _), _)| *other == region) {
@@ -155,7 +155,7 @@ fn want_missed(node: &Node, region: RegionId) {
         let is_progressing = progressing.contains(&ahead.first().copied());
         missed.stalled_rounds = if is_progressing { 0 } else { missed.stalled_rounds + 1 };
         if missed.stalled_rounds >= ahead.len() * STALLED_ROUNDS {
-            node.0.regions.wanted.borrow_mut().insert((partition, region));
+            node.0.regions.pulls.enqueue(partition, region);
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Whether a replica is still fetching what a linked region had before.
 pub(super) fn is_filling_from(node: &Node, replica: &Replica, region: RegionId, is_connected: bool) -> bool {
-    let links = node.0.regions.partitions.borrow();
+    let links = node.0.regions.links();
     let lacks_old_writes = match links.get(&(region, replica.partition())) {
         Some(link) if link.contact_since.is_some() => link
             .missed
@@ -48,7 +48,7 @@ async fn is_filling(node: &Node, partition: PartitionId) -> bool {
         return answer(node, partition) == Err(Reason::Stale);
     }
     let now = node.0.env.now();
-    let is_known = node.0.regions.filled_until.borrow().get(&partition).is_some_and(|&until| now < until);
+    let is_known = node.0.regions.is_filled(partition, now);
     if is_known || node.connected_regions().is_empty() {
         return false;
     }
@@ -61,7 +61,7 @@ async fn is_filling(node: &Node, partition: PartitionId) -> bool {
         |reply| matches!(reply, Some(PeerReply::Refused { failure }) if failure.reason == Reason::Stale),
     );
     if !is_filling {
-        node.0.regions.filled_until.borrow_mut().insert(partition, now + REMEMBERED);
+        node.0.regions.mark_filled(partition, now + REMEMBERED);
     }
     is_filling
 }

@@ -2,7 +2,6 @@
 //! the region, and those by which the other homes here get the same records. The background budget applies too, but it comes in bursts, and
 //! lets the clients' p99 double.
 
-use crate::env::Mono;
 use crate::shard::Node;
 use crate::shard::state::Source;
 use gramme_core::limits::PULL_PAGE_RECORDS_MAX;
@@ -12,25 +11,25 @@ use std::time::Duration;
 /// Notes that a page with this many missed records has arrived. A large one from another region begins a catch-up, and large ones from
 /// this region prolong it.
 pub(crate) fn note_page(node: &Node, sender: &Source, records: usize) {
-    let (until, now) = (&node.0.regions.catching_up_until, node.0.env.now());
-    if records > USUAL_RECORDS_MAX && (matches!(sender, Source::Region(_)) || now < until.get()) {
-        until.set(now + NEXT_PAGE_WITHIN);
+    let (pulls, now) = (&node.0.regions.pulls, node.0.env.now());
+    if records > USUAL_RECORDS_MAX && (matches!(sender, Source::Region(_)) || pulls.is_catching_up(now)) {
+        pulls.catch_up_until(now + NEXT_PAGE_WITHIN);
     }
 }
 
 /// Whether a pull should be left to a later round, because one that is running brings the same records.
 pub(crate) fn is_redundant(node: &Node, partition: PartitionId) -> bool {
     is_pacing(node)
-        && (node.0.regions.pulling.borrow().contains(&partition)
+        && (node.0.regions.pulls.is_running(partition)
             || node.0.exchange.pulling.borrow().iter().any(|(other, ..)| *other == partition))
 }
 
 /// Called for each record of a pull or an audit, before it is merged. Waits after every few, if this shard is catching up and has clients.
 pub(crate) async fn wait_for_record(node: &Node) {
     let env = &node.0.env;
-    let turn = || node.0.regions.pace.borrow_mut().next_turn(env.now().0, node.0.store.recent().end());
-    if let Some(turn_ns) = is_pacing(node).then(turn).flatten() {
-        env.sleep_until(Mono(turn_ns)).await;
+    let turn = || node.0.regions.pulls.next_turn(env.now(), node.0.store.recent().end());
+    if let Some(at) = is_pacing(node).then(turn).flatten() {
+        env.sleep_until(at).await;
     }
 }
 
@@ -43,7 +42,7 @@ pub(crate) fn page_records_max(node: &Node, receiver: NodeId) -> usize {
 }
 
 fn is_pacing(node: &Node) -> bool {
-    node.0.env.now() < node.0.regions.catching_up_until.get()
+    node.0.regions.pulls.is_catching_up(node.0.env.now())
         && node.admission().requests_per_s() >= CLIENT_REQUESTS_PER_S_MIN
 }
 

@@ -21,23 +21,14 @@ use std::time::Duration;
 
 /// Starts as many of the queued pulls as the limit allows.
 pub(super) fn start_wanted(node: &Node) {
-    let regions = &node.0.regions;
-    while regions.pulling.borrow().len() < pulls_max(node) && !node.0.store.is_full() {
-        let Some((partition, region)) = regions.wanted.borrow_mut().pop_first() else { return };
-        // The next round queues the partition again, if it still lacks something.
-        if waits_for_memory(node, partition) || !regions.pulling.borrow_mut().insert(partition) {
-            continue;
-        }
+    let has_memory = |partition| !waits_for_memory(node, partition);
+    while !node.0.store.is_full()
+        && let Some((partition, region)) = node.0.regions.pulls.start_next(pulls_max(node), has_memory)
+    {
         node.spawn("pull from a region", async move |node| {
             let is_whole = pull(&node, region, partition).await.is_ok();
             node.0.env.probe(Probe::RegionPulled { whole: is_whole });
-            if let Some(link) = node.0.regions.partitions.borrow_mut().get_mut(&(region, partition)) {
-                match is_whole {
-                    true => link.missed = None,
-                    false => link.turn += 1,
-                }
-            }
-            node.0.regions.pulling.borrow_mut().remove(&partition);
+            node.0.regions.end_pull(region, partition, is_whole);
             start_wanted(&node);
         });
     }
@@ -57,9 +48,9 @@ fn bytes_per_s(node: &Node) -> Option<NonZeroU64> {
 /// Waits as long as these bytes take at the bandwidth limit, but not until the sender ends the session.
 async fn limit_bandwidth(node: &Node, bytes: usize) {
     let Some(bytes_per_s) = bytes_per_s(node) else { return };
-    let (next, now) = (&node.0.regions.next_page_at, node.0.env.now());
-    next.set(next.get().max(now) + Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s));
-    node.0.env.sleep_until(next.get().min(now + Duration::from_millis(PULL_LEASE_MS / 2))).await;
+    let (takes, now) = (Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s), node.0.env.now());
+    let next = node.0.regions.pulls.charge_page(takes, now);
+    node.0.env.sleep_until(next.min(now + Duration::from_millis(PULL_LEASE_MS / 2))).await;
 }
 
 async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
@@ -68,13 +59,8 @@ async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(
     let homes = node.remote_homes(region, partition);
     let remote = homes.first().ok_or(Reason::Unavailable)?;
     let generation = node.generation_of(&replica).number;
-    let reported = node
-        .0
-        .regions
-        .partitions
-        .borrow()
-        .get(&(region, partition))
-        .map(|link| (link.frontier.clone(), link.closed));
+    let reported =
+        node.0.regions.links().get(&(region, partition)).map(|link| (link.frontier.clone(), link.closed));
     let ((frontier, closed), thirds) =
         (reported.unwrap_or_default(), third::to_verify(node, region, partition));
     if closed != replica.ended().closed().digest() {
@@ -95,8 +81,9 @@ async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(
         return Err(Reason::Unavailable);
     }
     verify::remove_deleted(node, &replica, deleted).await?;
-    let sigma = if unverified.is_some() { receiver.sigma.above(&frontier) } else { receiver.sigma };
-    if !replica.join_seen(&sigma, generation).await.map_err(disk)? {
+    let sender_seen =
+        if unverified.is_some() { receiver.sender_seen.above(&frontier) } else { receiver.sender_seen };
+    if !replica.join_seen(&sender_seen, generation).await.map_err(disk)? {
         return Err(Reason::Unsuitable);
     }
     third::note_outcome(node, region, partition, frontier, unverified);
@@ -137,8 +124,8 @@ pub(super) async fn pull_records<'a>(
         if known.as_ref().is_some_and(|known| !known.reaches(&page.frontier)) && !page.frontier.is_full() {
             return Err(Reason::Stale);
         }
-        if let Some(sigma) = page.sigma {
-            receiver.sigma = *sigma;
+        if let Some(sender_seen) = page.sender_seen {
+            receiver.sender_seen = *sender_seen;
         }
         receiver.has_unreadable |= page.unreadable > 0;
         let records = receiver.merge_all(&page.pulled, &Frontier::none()).await?;

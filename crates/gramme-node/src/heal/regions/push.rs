@@ -66,10 +66,7 @@ async fn push_rows(node: &Node, rows: WrittenRows, began: Mono) {
     let connected = node.connected_regions();
     let memory_share = node.0.env.memory().limits.limit_bytes / 16 / node.0.options.shards as u64;
     let bytes_max = memory_share.min(PUSHES_UNCONFIRMED_BYTES_MAX);
-    let is_congested = |region: &RegionId| {
-        let pushes = node.0.regions.pushes.borrow();
-        pushes.get(region).is_some_and(|pushes| pushes.unconfirmed_bytes > bytes_max)
-    };
+    let is_congested = |region: &RegionId| node.0.regions.pushes.unconfirmed_bytes(*region) > bytes_max;
     let (open, closed): (Vec<RegionId>, Vec<RegionId>) = node
         .awaited_regions()
         .into_iter()
@@ -135,25 +132,15 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
 async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
     let cost = |write: &Write| write.record.record.len() as u64 + PUSHED_RECORD_COST_BYTES;
     let (region, bytes) = (remote.region, writes.iter().map(cost).sum::<u64>());
-    let number = {
-        let mut all = node.0.regions.pushes.borrow_mut();
-        let pushes = all.entry(region).or_default();
-        pushes.next_number += 1;
-        pushes.unconfirmed_bytes += bytes;
-        pushes.unconfirmed.insert(pushes.next_number, began);
-        pushes.next_number
-    };
+    let number = node.0.regions.pushes.begin(region, began, bytes);
     let records = writes.iter().map(|write| write.record.clone()).collect();
     let overwritten = writes.iter().filter_map(|write| write.overwritten.clone()).collect();
-    let request = RegionRequest::Push { records, stamp: Frontier::none(), overwritten };
+    let request = RegionRequest::Push { records, sender_frontier: Frontier::none(), overwritten };
     let is_stored = is_confirmed(node.ask_region(&remote, shard, request).await);
-    let (now, mut all) = (node.0.env.now(), node.0.regions.pushes.borrow_mut());
-    let pushes = all.entry(region).or_default();
-    pushes.unconfirmed.remove(&number);
-    pushes.unconfirmed_bytes -= bytes;
-    match is_stored {
-        true => pushes.last_confirmed = (now, now.since(began)),
-        false => note_unpushed(node, region, writes.iter().map(|write| (write.partition, write.dot)), began),
+    let now = node.0.env.now();
+    node.0.regions.pushes.end(region, number, is_stored.then_some(now));
+    if !is_stored {
+        note_unpushed(node, region, writes.iter().map(|write| (write.partition, write.dot)), began);
     }
     node.0.env.probe(Probe::RegionPushed { took: is_stored.then(|| now.since(began)) });
 }
@@ -168,7 +155,7 @@ fn note_unpushed(
     writes: impl Iterator<Item = (PartitionId, Dot)>,
     began: Mono,
 ) {
-    let mut links = node.0.regions.partitions.borrow_mut();
+    let mut links = node.0.regions.links_mut();
     for (partition, dot) in writes {
         let (since, last) =
             links.entry((region, partition)).or_default().unpushed.get_or_insert((began, dot));
@@ -184,15 +171,16 @@ pub(crate) async fn receive(
     node: &Node,
     from: Remote,
     records: Vec<Pulled>,
-    stamp: &Frontier,
+    sender_frontier: &Frontier,
     overwritten: Vec<Overwritten>,
     deadline: Mono,
 ) -> PeerReply {
     let mut is_stored = true;
     let together = (records.len() / 4).clamp(*STORED_TOGETHER.start(), *STORED_TOGETHER.end());
     for records in records.chunks(together) {
-        let singles = coordinate::restore_batch(node, records, stamp, deadline).await;
-        let stored = singles.into_iter().map(|record| store(node, &from, record.clone(), stamp, deadline));
+        let singles = coordinate::restore_batch(node, records, sender_frontier, deadline).await;
+        let stored =
+            singles.into_iter().map(|record| store(node, &from, record.clone(), sender_frontier, deadline));
         is_stored &= join_all(stored).await.iter().all(Result::is_ok);
     }
     overwritten::spread(node, overwritten, deadline);
@@ -204,7 +192,7 @@ pub(super) async fn store(
     node: &Node,
     from: &Remote,
     pulled: Pulled,
-    stamp: &Frontier,
+    sender_frontier: &Frontier,
     deadline: Mono,
 ) -> Result<(), Reason> {
     let (Pulled { key, record }, options) = (pulled, &node.0.options);
@@ -214,7 +202,10 @@ pub(super) async fn store(
     }
     let incoming = fetch::receive(node, Source::Region(from.clone()), partition, &key, &record, &[]).await?;
     let restore = Restore { key, record: incoming.record().clone() };
-    coordinate::restore(node, restore, stamp, deadline).await.map(drop).map_err(|failure| failure.reason)
+    coordinate::restore(node, restore, sender_frontier, deadline)
+        .await
+        .map(drop)
+        .map_err(|failure| failure.reason)
 }
 
 /// How many records of a push are stored at the same time. Clients wait while they are merged, and each may need a task's memory.

@@ -153,7 +153,7 @@ async fn send_to(
         }
         let request = RegionRequest::Push {
             records: vec![record.clone()],
-            stamp: Frontier::none(),
+            sender_frontier: Frontier::none(),
             overwritten: Vec::new(),
         };
         node.0.env.now() < deadline

@@ -4,14 +4,13 @@ use super::{fill, healthy_homes_ahead};
 use crate::request::RegionStatus;
 use crate::shard::Node;
 use crate::shard::state::PartitionLink;
-use gramme_core::limits::REGION_SILENCE_MS;
 use gramme_core::region::LinkState;
 use gramme_core::{Frontier, RegionId, Seen};
 use std::time::Duration;
 
 /// Returns the regions that are linked or parked, and those that ask to be linked.
 pub(crate) fn status(node: &Node) -> Vec<RegionStatus> {
-    let (live, contacts) = (node.live(), node.0.regions.contacts.borrow().clone());
+    let (live, contacts) = (node.live(), node.0.regions.contacts());
     let regions = live.newest().regions();
     let current = regions.current().map(|region| (region.id, region.name.clone(), Some(region.state)));
     let unknown = contacts.iter().filter(|(id, _)| regions.get(**id).is_none());
@@ -43,22 +42,21 @@ fn region_status(node: &Node, id: RegionId, name: String, state: Option<LinkStat
 }
 
 fn lag(node: &Node, region: RegionId) -> Duration {
-    let (links, pushes, now) =
-        (node.0.regions.partitions.borrow(), node.0.regions.pushes.borrow(), node.0.env.now());
+    let (links, now) = (node.0.regions.links(), node.0.env.now());
     let unpushed = links
         .iter()
         .filter(|((other, _), _)| *other == region)
         .filter_map(|(_, link)| Some(link.unpushed?.0));
-    let unconfirmed = pushes.get(&region).and_then(|pushes| pushes.unconfirmed.values().min().copied());
-    let last_confirmed = pushes.get(&region).map(|pushes| pushes.last_confirmed);
-    let recent = last_confirmed.filter(|(at, _)| now.since(*at) < Duration::from_millis(REGION_SILENCE_MS));
-    let waiting = unpushed.chain(unconfirmed).map(|since| now.since(since));
-    waiting.chain(recent.map(|(_, took)| took)).max().unwrap_or_default()
+    unpushed
+        .map(|since| now.since(since))
+        .chain(node.0.regions.pushes.lag(region, now))
+        .max()
+        .unwrap_or_default()
 }
 
 fn count_backlog(node: &Node, status: &mut RegionStatus) {
     let is_connected = node.connected_regions().contains(&status.id);
-    let links = node.0.regions.partitions.borrow();
+    let links = node.0.regions.links();
     for (partition, replica) in node.homes() {
         if !healthy_homes_ahead(node, partition).is_empty() {
             continue;

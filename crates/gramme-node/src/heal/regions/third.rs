@@ -18,14 +18,14 @@ use std::time::Duration;
 
 /// Whether this home knows that all homes of a region have seen everything below a frontier.
 pub(super) fn has_seen(node: &Node, region: RegionId, partition: PartitionId, frontier: &Frontier) -> bool {
-    let links = node.0.regions.partitions.borrow();
+    let links = node.0.regions.links();
     let report = links.get(&(region, partition)).and_then(|link| link.homes.as_ref());
     frontier.is_none() || report.is_some_and(|report| report.all.reaches(frontier))
 }
 
 /// The regions that may have values whose deletes `source` has forgotten, by its last report.
 pub(super) fn to_verify(node: &Node, source: RegionId, partition: PartitionId) -> BTreeSet<RegionId> {
-    let links = node.0.regions.partitions.borrow();
+    let links = node.0.regions.links();
     let Some(link) = links.get(&(source, partition)) else { return BTreeSet::new() };
     let mut thirds = third_regions_to_verify(
         (node.region_id(), source),
@@ -66,7 +66,7 @@ pub(super) fn postponed_for(
     partition: PartitionId,
     frontier: &Frontier,
 ) -> Option<RegionId> {
-    let links = node.0.regions.partitions.borrow();
+    let links = node.0.regions.links();
     let postponed = links.get(&(source, partition))?.postponed.as_ref()?;
     postponed.frontier.reaches(frontier).then_some(postponed.third)
 }
@@ -85,7 +85,7 @@ pub(super) fn note_outcome(
     if unverified.is_some() {
         node.0.env.probe(Probe::RegionCheckPostponed);
     }
-    if let Some(link) = node.0.regions.partitions.borrow_mut().get_mut(&(source, partition)) {
+    if let Some(link) = node.0.regions.links_mut().get_mut(&(source, partition)) {
         let retry_at = link.postponed.as_ref().map_or(retry_at, |earlier| earlier.retry_at);
         link.postponed = unverified.map(|third| Postponed { frontier, third, retry_at });
     }
@@ -95,7 +95,7 @@ pub(super) fn note_outcome(
 pub(super) fn resume_postponed(node: &Node) {
     let (connected, now) = (node.connected_regions(), node.0.env.now());
     let mut due = Vec::new();
-    for (&(source, partition), link) in node.0.regions.partitions.borrow().iter() {
+    for (&(source, partition), link) in node.0.regions.links().iter() {
         if let Some(Postponed { third, retry_at, .. }) = &link.postponed
             && (connected.contains(third) && now >= *retry_at
                 || !to_verify(node, source, partition).contains(third))
@@ -104,7 +104,7 @@ pub(super) fn resume_postponed(node: &Node) {
         }
     }
     for key in due {
-        node.0.regions.partitions.borrow_mut().entry(key).or_default().postponed = None;
+        node.0.regions.links_mut().entry(key).or_default().postponed = None;
     }
 }
 

@@ -2,7 +2,7 @@
 //! reveal which keys it has lost. So this home lists the keys of the other homes, and reads each from its own disk. The store records every
 //! row that it cannot read.
 //!
-//! Invariant: this task changes no data. The task in `heal/mend.rs` mends the rows that are found here.
+//! Invariant: this task changes no data. The task in `heal/repair_row.rs` repairs the rows that are found here.
 //!
 //! The search is paced like other rebuilding work. It runs when the damage is found, and then only every [`UNKNOWN_KEYS_RETRY_MS`], because the
 //! damaged file stays on disk until the engine compacts it.

@@ -166,7 +166,7 @@ pub(crate) async fn page_within(
                 read.encoded.push(value);
             }
             None => {
-                // Reads the row through the store, which then remembers it as damaged, so that it is mended.
+                // Reads the row through the store, which then remembers it as damaged, so that it is repaired.
                 let _ = node.0.store.durable(&row).await;
                 read.is_intact = false;
                 read.corrupt.push(row);

@@ -14,14 +14,14 @@ fn member(id: NodeId) -> Member {
 
 fn connected_at(ms: u64) -> Detector {
     let all = [PEER, NEIGHBOURS[0], NEIGHBOURS[1]].map(member);
-    let mut detector = Detector::new(&all);
+    let mut detector = Detector::new(&all, Timeouts::default());
     all.iter().for_each(|peer| detector.connected(peer.id, at(ms)));
     detector
 }
 
 #[test]
 fn a_peer_is_down_until_a_connection_stands_and_when_it_breaks() {
-    let mut detector = Detector::new(&[member(PEER)]);
+    let mut detector = Detector::new(&[member(PEER)], Timeouts::default());
     assert_eq!(detector.health(PEER, at(0)), Health::Down);
     detector.connected(PEER, at(1));
     assert_eq!(detector.health(PEER, at(2)), Health::Up);
@@ -208,7 +208,7 @@ fn a_stranger_is_down_and_changes_nothing() {
 /// Returns the detector of node 0 in a cluster of 20, which monitors nodes 1, 2, 18 and 19.
 fn in_large_cluster() -> Detector {
     let all: Vec<Member> = (1..20).map(NodeId).map(member).collect();
-    let mut detector = Detector::new(&all);
+    let mut detector = Detector::new(&all, Timeouts::default());
     all.iter().for_each(|peer| detector.connected(peer.id, at(0)));
     detector.choose_monitored(NodeId(0), at(0));
     detector

@@ -67,7 +67,7 @@ impl<'w> PendingWrite<'w> {
                 Err(Reason::WrongType)
             }
             op if op.is_for_collection() => {
-                Err(Reason::Invalid("hashes, sets and lists need a bucket of mode lww".to_string()))
+                Err(Reason::Invalid(gramme_commands::errors::NEEDS_LWW.to_string()))
             }
             _ => Ok(()),
         }

@@ -9,5 +9,5 @@ pub(crate) struct Expiring {
     /// Whether a task reads timers from the disk.
     pub(crate) is_loading: Cell<bool>,
     /// Whether a task replaces expired values.
-    pub(crate) is_burying: Cell<bool>,
+    pub(crate) is_tombstoning: Cell<bool>,
 }

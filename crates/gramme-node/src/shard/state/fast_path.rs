@@ -2,7 +2,7 @@
 //! timer or queue of its own, only a small entry here, which is found by its correlation id.
 
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::peers::Gather;
 use crate::replica::Minted;
 use crate::signal::Signal;
@@ -32,7 +32,7 @@ pub(crate) struct FastPath {
 pub(crate) struct FastRequest {
     pub(crate) partition: PartitionId,
     /// The layouts that the request uses. A ring change cannot proceed while a request holds them.
-    pub(crate) live: Rc<Live>,
+    pub(crate) live: Rc<LiveLayouts>,
     pub(crate) began: Mono,
     pub(crate) deadline: Mono,
     pub(crate) asked: [Option<AskedPeer>; PEERS_MAX],

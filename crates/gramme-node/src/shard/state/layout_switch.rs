@@ -1,6 +1,6 @@
 //! A shard's progress in switching to new layouts.
 
-use crate::live::{Live, NewLayouts, SwitchReport};
+use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
 use crate::signal::Signal;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ pub(crate) struct LayoutSwitch {
     /// partition.
     pub(crate) under_way: Cell<bool>,
     /// Older layouts, which requests that began with them may still hold.
-    older: RefCell<Vec<Weak<Live>>>,
+    older: RefCell<Vec<Weak<LiveLayouts>>>,
     reported: Cell<Option<SwitchReport>>,
     reports: Cell<u64>,
 }
@@ -41,7 +41,7 @@ impl LayoutSwitch {
     }
 
     /// Notes that new requests no longer use these layouts. Older requests may still hold them.
-    pub(crate) fn retire(&self, live: &Rc<Live>) {
+    pub(crate) fn retire(&self, live: &Rc<LiveLayouts>) {
         self.older.borrow_mut().push(Rc::downgrade(live));
     }
 

@@ -1,7 +1,7 @@
 //! A shard's state as a primary: its locks and their waiters, its terms, and its writes that have not reached W.
 
 use crate::env::Mono;
-use crate::live::Live;
+use crate::live::LiveLayouts;
 use crate::replica::SnapshotGuard;
 use crate::signal::Signal;
 use gramme_core::limits::SLOW_ROUND_MS;
@@ -48,7 +48,7 @@ pub(crate) struct Tenure {
     /// What the owner has read of counters and collections.
     pub(crate) snapshots: Vec<SnapshotGuard>,
     /// Delays any ring change, so that this node is still a home of the keys when the commit arrives.
-    _live: Rc<Live>,
+    _live: Rc<LiveLayouts>,
 }
 
 /// What a shard knows of the primary of one partition.
@@ -189,7 +189,7 @@ impl Locks {
 }
 
 impl Tenure {
-    pub(crate) fn new(now: Mono, ends_at: Mono, live: Rc<Live>) -> Tenure {
+    pub(crate) fn new(now: Mono, ends_at: Mono, live: Rc<LiveLayouts>) -> Tenure {
         Tenure {
             granted: Rc::default(),
             is_local: false,

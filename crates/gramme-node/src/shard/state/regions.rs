@@ -2,18 +2,22 @@
 //!
 //! None of it is stored. After a restart, a home waits for new reports before it reclaims anything, and compares every partition again.
 
+mod pulls;
+mod pushes;
+mod remotes;
+
 use crate::env::Mono;
 use crate::request::Contacts;
 use crate::signal::Signal;
-use gramme_core::region::catch_up::Pace;
 use gramme_core::region::rules::Report;
 use gramme_core::{Dot, Frontier, NodeId, PartitionId, RegionId, Seen};
-use gramme_wire::PeerReply;
-use std::cell::{Cell, RefCell};
+use pulls::Pulls;
+use pushes::Pushes;
+use remotes::Remotes;
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A node of another region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,44 +41,75 @@ impl From<NodeId> for Source {
 
 #[derive(Default)]
 pub(crate) struct RegionLinks {
-    /// Whether the background tasks run. They start when the first region appears.
-    pub(crate) is_started: Cell<bool>,
-    pub(crate) contacts: RefCell<Arc<Contacts>>,
+    is_started: Cell<bool>,
+    contacts: RefCell<Arc<Contacts>>,
     /// Notified when the contacts change.
     pub(crate) news: Signal,
-    /// The requests that wait for a reply, by correlation id.
-    pub(crate) calls: RefCell<BTreeMap<u64, Rc<PendingCall>>>,
-    pub(crate) nodes: RefCell<BTreeMap<Rc<str>, RemoteNode>>,
-    pub(crate) partitions: RefCell<BTreeMap<(RegionId, PartitionId), PartitionLink>>,
-    /// The partitions that should be pulled, and those that are being pulled. A partition is pulled from one region at a time, since the
-    /// next often has the same writes.
-    pub(crate) wanted: RefCell<BTreeSet<(PartitionId, RegionId)>>,
-    pub(crate) pulling: RefCell<BTreeSet<PartitionId>>,
-    /// When the bandwidth limit allows the next page of a pull.
-    pub(crate) next_page_at: Cell<Mono>,
-    /// Until when this shard counts as catching up.
-    pub(crate) catching_up_until: Cell<Mono>,
-    pub(crate) pace: RefCell<Pace>,
+    pub(crate) remotes: Remotes,
+    pub(crate) pulls: Pulls,
+    pub(crate) pushes: Pushes,
+    partitions: RefCell<PartitionLinks>,
     /// Until when the partitions of other nodes count as filled.
-    pub(crate) filled_until: RefCell<BTreeMap<PartitionId, Mono>>,
-    pub(crate) pushes: RefCell<BTreeMap<RegionId, Pushes>>,
-    /// The expiry time and the id of each run that another region has sent, until it expires.
-    pub(crate) runs: RefCell<BTreeSet<(u64, u64)>>,
+    filled_until: RefCell<BTreeMap<PartitionId, Mono>>,
+    /// The time until which each run from another region is remembered, and its id.
+    runs: RefCell<BTreeSet<(u64, u64)>>,
 }
 
-#[derive(Default)]
-pub(crate) struct PendingCall {
-    pub(crate) reply: Cell<Option<PeerReply>>,
-    pub(crate) replied: Signal,
-}
+type PartitionLinks = BTreeMap<(RegionId, PartitionId), PartitionLink>;
 
-/// What this shard has learned about a node of another region.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct RemoteNode {
-    /// How many shards the node has, or 0 if it has not said.
-    pub(crate) shards: u8,
-    /// Until when other homes are preferred, because a request has failed.
-    pub(crate) avoided_until: Mono,
+impl RegionLinks {
+    /// Whether the background tasks run. They start when the first region appears.
+    pub(crate) fn is_started(&self) -> bool {
+        self.is_started.get()
+    }
+
+    pub(crate) fn start(&self) {
+        self.is_started.set(true);
+    }
+
+    pub(crate) fn contacts(&self) -> Arc<Contacts> {
+        self.contacts.borrow().clone()
+    }
+
+    pub(crate) fn set_contacts(&self, contacts: Arc<Contacts>) {
+        self.contacts.replace(contacts);
+        self.news.notify();
+    }
+
+    pub(crate) fn links(&self) -> Ref<'_, PartitionLinks> {
+        self.partitions.borrow()
+    }
+
+    pub(crate) fn links_mut(&self) -> RefMut<'_, PartitionLinks> {
+        self.partitions.borrow_mut()
+    }
+
+    /// Ends a pull. After one that has failed, the next asks another of the region's homes.
+    pub(crate) fn end_pull(&self, region: RegionId, partition: PartitionId, is_whole: bool) {
+        match self.links_mut().get_mut(&(region, partition)) {
+            Some(link) if is_whole => link.missed = None,
+            Some(link) => link.turn += 1,
+            None => {}
+        }
+        self.pulls.end(partition);
+    }
+
+    pub(crate) fn is_filled(&self, partition: PartitionId, now: Mono) -> bool {
+        self.filled_until.borrow().get(&partition).is_some_and(|&until| now < until)
+    }
+
+    pub(crate) fn mark_filled(&self, partition: PartitionId, until: Mono) {
+        self.filled_until.borrow_mut().insert(partition, until);
+    }
+
+    /// Remembers a run from another region, and returns whether it is new.
+    pub(crate) fn remember_run(&self, id: u64, until_ms: u64, now_ms: u64) -> bool {
+        let mut runs = self.runs.borrow_mut();
+        while runs.first().is_some_and(|&(until_ms, _)| until_ms < now_ms) {
+            runs.pop_first();
+        }
+        runs.insert((until_ms, id))
+    }
 }
 
 /// How far one partition is in sync with one region.
@@ -122,15 +157,4 @@ pub(crate) struct Missed {
     pub(crate) count: u64,
     /// For how many rounds the home that should pull them seems to have pulled nothing.
     pub(crate) stalled_rounds: usize,
-}
-
-/// The pushes from one shard to one region.
-#[derive(Default)]
-pub(crate) struct Pushes {
-    /// For each unconfirmed push, by number: when its first write was made.
-    pub(crate) unconfirmed: BTreeMap<u64, Mono>,
-    pub(crate) unconfirmed_bytes: u64,
-    pub(crate) next_number: u64,
-    /// When the last push was confirmed, and how long that took.
-    pub(crate) last_confirmed: (Mono, Duration),
 }

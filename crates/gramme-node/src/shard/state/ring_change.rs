@@ -1,7 +1,7 @@
 //! What shard 0 knows of the ring change that is under way.
 
 use crate::env::{Mono, Ring};
-use crate::live::{Live, NewLayouts, SwitchReport};
+use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
 use crate::signal::Signal;
 use gramme_core::NodeId;
 use gramme_core::change::Chain;
@@ -20,7 +20,7 @@ pub(crate) struct RingChange {
     /// decree is still unknown.
     pub(crate) silent_until: Cell<Option<Decree>>,
     /// The layouts that shard 0 last sent to the shards.
-    installed: RefCell<Arc<Live>>,
+    installed: RefCell<Arc<LiveLayouts>>,
     epoch: Cell<u64>,
     reports: RefCell<BTreeMap<usize, SwitchReport>>,
     /// The ring that shard 0 last passed to the runtime.
@@ -41,7 +41,7 @@ pub(crate) struct RingChange {
 }
 
 impl RingChange {
-    pub(crate) fn new(chain: Chain, acceptor: Option<Acceptor>, live: Live) -> RingChange {
+    pub(crate) fn new(chain: Chain, acceptor: Option<Acceptor>, live: LiveLayouts) -> RingChange {
         RingChange {
             chain: RefCell::new(chain),
             acceptor: RefCell::new(acceptor),
@@ -78,13 +78,13 @@ impl RingChange {
     }
 
     /// The layouts that shard 0 last sent to the shards.
-    pub(crate) fn installed(&self) -> Arc<Live> {
+    pub(crate) fn installed(&self) -> Arc<LiveLayouts> {
         self.installed.borrow().clone()
     }
 
     /// Returns what shard 0 must send to every shard to make it use these layouts; `None` if shard 0 has done so
     /// already.
-    pub(crate) fn install(&self, live: Live) -> Option<Arc<NewLayouts>> {
+    pub(crate) fn install(&self, live: LiveLayouts) -> Option<Arc<NewLayouts>> {
         if self.installed.borrow().is_same(&live) {
             return None;
         }
@@ -110,5 +110,5 @@ fn is_same(one: &Ring, other: &Ring) -> bool {
     let rest = |ring: &Ring| {
         (ring.peers.clone(), ring.decommissioned.clone(), ring.unheard.clone(), ring.agreeing.clone())
     };
-    hashes(one) == hashes(other) && rest(one) == rest(other) && one.without_rounds == other.without_rounds
+    hashes(one) == hashes(other) && rest(one) == rest(other)
 }

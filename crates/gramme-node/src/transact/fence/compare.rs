@@ -1,6 +1,7 @@
 //! Compares a key's record with the state on which a round has built its change.
 
 use gramme_core::collection::{EditOp, Kind};
+use gramme_core::record::Spent;
 use gramme_core::{Clock, Dot, Record, RequestId, Sibling, Stamp, lww};
 use gramme_wire::Op;
 use gramme_wire::transact::Change;
@@ -46,7 +47,8 @@ pub(super) fn compare(
         sibling.request.is_blind_set() && sibling.stamp > stamp && !read.covers(sibling.dot)
     };
     let is_overwritten = record.spent().iter().any(|spent| spent.request == put.request)
-        || put.request.is_blind_set() && record.last_written().is_some_and(hides_change)
+        || put.request.is_blind_set()
+            && (record.last_written().is_some_and(hides_change) || had_blind_set_after(record, stamp))
         || record.siblings().iter().any(|sibling| {
             sibling.request != put.request && change.id.is_some_and(|id| lww::includes(sibling, id.dot))
         });
@@ -55,9 +57,19 @@ pub(super) fn compare(
     Comparison {
         is_stored: is_overwritten || record.sibling_of(put.request).is_some(),
         has_base: last_read.all(|dot| record.clock.covers(dot) || has_seen(dot)) || requests().any(is_base),
-        is_outdated: !is_overwritten && record.siblings().iter().any(is_unseen),
+        // A new sibling has no context, and conflicts with nothing.
+        is_outdated: !is_overwritten && put.context.is_some() && record.siblings().iter().any(is_unseen),
         seen,
     }
+}
+
+/// Whether a blind SET that is overwritten by now was written after `stamp`. A record remembers only when a write was overwritten. So
+/// that is certain only if the SET has outlived another write that was overwritten since `stamp`.
+fn had_blind_set_after(record: &Record, stamp: Stamp) -> bool {
+    let since = || record.spent().iter().filter(|spent| spent.stamp >= stamp);
+    let outlived_another =
+        |set: Spent| since().any(|other| other.stamp < set.stamp && other.request != set.request);
+    since().filter(|spent| spent.request.is_blind_set()).any(outlived_another)
 }
 
 /// Whether an operation undoes no write that its round has missed, so that it can still be applied after such a write.

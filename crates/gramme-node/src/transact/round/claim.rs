@@ -77,7 +77,8 @@ impl Round {
             let is_lost = |job: &mut Job| match job.claim {
                 ClaimState::Asked(at) => {
                     job.door.node != node.id()
-                        && (now.since(at) >= CLAIM_TIMEOUT || !node.reaches(job.door.node))
+                        && (now.since(at) >= node.timeouts().scale(CLAIM_TIMEOUT)
+                            || !node.reaches(job.door.node))
                 }
                 claim => claim == ClaimState::Denied,
             };

@@ -4,7 +4,7 @@ use super::reply::job_result;
 use super::{Attempt, Round};
 use crate::transact::committer::{Committer, Receipts};
 use crate::transact::{announce_work, queue};
-use gramme_commands::Precondition;
+use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, elements_ms};
@@ -101,7 +101,7 @@ impl Round {
             let grant =
                 locked.grant.as_ref().expect("a command does not change a key that could not be read");
             let is_kept = executed.transaction_keys.contains(&key);
-            let is_blind = change.precondition == Precondition::Anything && !is_kept && !has_hidden_reads;
+            let is_blind = change.replaces == Replaces::Anything && !is_kept && !has_hidden_reads;
             let mut put = change.into_put(key, RequestId::for_blind_set(env.random()), grant.clock.clone());
             if !(is_blind && matches!(put.op, Op::Set(_))) {
                 put.request = env.new_request_id();
@@ -153,6 +153,7 @@ impl Round {
             }
             committer.wait(&self.mailbox).await;
         }
+        committer.wait_for_batches(&self.mailbox, &unsynced_reads).await;
         committer.finish(&unsynced_reads).await
     }
 

@@ -68,8 +68,9 @@ impl Outside for Guesses<'_> {
         let Guesses(node, now_ms) = *self;
         let own =
             node.home(node.partition_of(key)).and_then(|home| node.0.store.cached_for_read(&home.row(key)));
-        Ok(own
-            .map_or_else(empty_grant, |(stored, _)| grant_from_record(stored.record(), Read::Value, now_ms)))
+        Ok(own.map_or_else(empty_grant, |(stored, _)| {
+            grant_from_record(node, key, stored.record(), Read::Value, now_ms)
+        }))
     }
 
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {

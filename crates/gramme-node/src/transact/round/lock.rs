@@ -3,19 +3,19 @@
 use super::{Abort, Placement, Round};
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::fetch;
-use crate::shard::state::Mail;
+use crate::shard::state::{Job, Mail};
+use crate::shard::{Node, fetch};
 use crate::store::rows::{self, KIND_DATA};
-use crate::transact::read::latest_in;
+use crate::transact::read::{latest_for_primary, reread_siblings};
 use crate::transact::refusals::store_limits;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
-use crate::transact::{deposed, send_to_partition, shard_of};
+use crate::transact::{send_to_partition, shard_of};
 use gramme_commands::round::Locked;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Content, Key, NodeId, PartitionId, Record};
-use gramme_wire::transact::{Grant, Granted, Insist, Latest, Lock, Read, Run, Transact, Wanted};
+use gramme_wire::transact::{DoorCopy, Grant, Granted, Insist, Latest, Lock, Read, Run, Transact, Wanted};
 use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -101,6 +101,8 @@ impl Round {
         };
         let checked = self.attempt.requests.iter().filter(|(_, request)| is_checked(request));
         node.0.store.prefetch(checked.map(|(key, request)| (request.partition, key)));
+        let queue =
+            self.queue.as_ref().and_then(|(name, ..)| name.as_ref()).filter(|_| self.owner.attempt == 0);
         for (key, request) in self
             .attempt
             .requests
@@ -112,10 +114,14 @@ impl Round {
             let base = is_remote
                 .then(|| node.0.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
                 .flatten();
-            let saves_check = request.node != node.id()
-                && request.read != Read::Nothing
-                && node.live().fast_path_homes(request.partition).is_some()
-                && !deposed::is_unaware(&node, request.node);
+            let latest = match request.node == node.id() {
+                true if queue == Some(key) => {
+                    shared_door_copy(&node, key, &self.jobs).unwrap_or(Latest::Unknown)
+                }
+                true => Latest::Unknown,
+                false if request.read == Read::Nothing => Latest::Unknown,
+                false => latest_for_primary(&node, request.node, request.partition, key),
+            };
             let to = Address { node: request.node, shard: shard_of(&node, request.partition) as u8 };
             let (_, keys) = messages.entry((to, request.insist)).or_insert((request.partition, Vec::new()));
             keys.push(Wanted {
@@ -123,7 +129,7 @@ impl Round {
                 key: key.clone(),
                 read: request.read,
                 base: base.map(|elements| elements.checksum()),
-                latest: if saves_check { latest_in(&node, request.partition, key) } else { Latest::Unknown },
+                latest,
             });
         }
         let Some(run) = self.jobs.first().map(|job| job.program.run().clone()) else { return };
@@ -232,8 +238,7 @@ impl Round {
         if self.queue.as_ref().is_some_and(|(name, ..)| !name.as_ref().is_some_and(is_blocked)) {
             self.leave_queue();
         }
-        let needs_blocked_key =
-            |job: &crate::shard::state::Job| job.program.keys().any(|(key, _)| is_blocked(key));
+        let needs_blocked_key = |job: &Job| job.program.keys().any(|(key, _)| is_blocked(key));
         if self.jobs.iter().all(needs_blocked_key) || !self.jobs.iter().any(needs_blocked_key) {
             return Ok(());
         }
@@ -256,8 +261,15 @@ impl Round {
         }
         let (own, now) = (self.node.0.store.capacity(), self.node.0.env.now());
         let w = self.jobs.first().and_then(|job| job.program.run().w);
+        let is_older_release = !self.node.has_failover(from.node);
         for (key, mut grant) in granted.grants {
             let Some(request) = self.attempt.requests.remove(&key) else { continue };
+            if is_older_release
+                && self.node.keeps_siblings(key.bucket())
+                && let Ok(received @ Grant { tag: Some(_), .. }) = &grant
+            {
+                grant = Box::pin(reread_siblings(&self.node, &key, received, self.deadline())).await;
+            }
             if let Ok(received) = &mut grant
                 && let Err(reason) = self.fetch_elements(from.node, request.partition, &key, received).await
             {
@@ -306,6 +318,15 @@ impl Round {
         grant.value = record.siblings().first().cloned();
         Ok(())
     }
+}
+
+/// Returns the latest write of a queue's key, if the doors of all jobs are homes that have reported the same one. Each job needs a report
+/// of its own, because a report shows only the writes that were acknowledged before it.
+fn shared_door_copy(node: &Node, key: &Key, jobs: &[Job]) -> Option<Latest> {
+    let DoorCopy(latest) = jobs.first().map(|job| job.door_copy).filter(|&copy| copy != DoorCopy::UNKNOWN)?;
+    let (live, partition) = (node.0.live.borrow(), node.partition_of(key));
+    let agrees = |job: &Job| job.door_copy.0 == latest && live.reads().is_home(partition, job.door.node);
+    jobs.iter().all(agrees).then_some(latest)
 }
 
 /// Returns the limit on the total size of the strings that a round reads.

@@ -29,9 +29,11 @@ pub(super) enum Decision {
     InDoubt,
 }
 
-/// Whether a job's claim is requested with a proposal. A door on the executor's own node would not survive it.
+/// Whether a job's claim is requested with a proposal. A door on the executor's own node would not survive it. One that is lost
+/// would leave the round in doubt, with its keys locked.
 pub(super) fn takes_proposal(node: &Node, job: &Job) -> bool {
-    job.claim == ClaimState::None && job.door.node != node.id() && node.has_failover(job.door.node)
+    let door = job.door.node;
+    job.claim == ClaimState::None && door != node.id() && node.reaches(door) && node.has_failover(door)
 }
 
 /// Returns the result of a job that writes, and has no claim yet.
@@ -116,7 +118,9 @@ impl Round {
                 Mail::Message(from, Transact::Granted(_)) => _ = self.attempt.contacts.insert(from),
                 Mail::Message(..) => {}
                 Mail::Lost(_) => return None,
-                Mail::Tick if node.0.env.now().since(began) >= CLAIM_TIMEOUT => return None,
+                Mail::Tick if node.0.env.now().since(began) >= node.timeouts().scale(CLAIM_TIMEOUT) => {
+                    return None;
+                }
                 Mail::Tick => {}
             }
         }

@@ -116,7 +116,7 @@ fn siblings_share_the_rows_of_their_elements_and_travel_as_changes() {
     assert_eq!((all.len(), &*all["field 0899"]), (900, "new 899"), "after a restart");
     first.request(edit(5..6, Some("new"), 3));
     let sent = relay_all(&[&first, &second]);
-    assert!(acks(&sent) == 1 && bytes_in(&sent) < 1000, "{} bytes unite them", bytes_in(&sent));
+    assert!(acks(&sent) == 1 && bytes_in(&sent) < 1000, "{} bytes merge them", bytes_in(&sent));
     assert_eq!((stored_record(&second).siblings().len(), rows(&second, KIND_ELEMENT).len()), (1, 900));
 }
 
@@ -179,17 +179,17 @@ fn a_home_that_cannot_get_what_its_client_has_seen_removes_nothing() {
 }
 
 #[test]
-fn homes_unite_the_siblings_of_a_large_collection_in_turn() {
+fn homes_merge_the_siblings_of_a_large_collection_in_turn() {
     let (first, second) = homes();
     let mine = coordinated(&first, &second, edit(0..10, None, 2));
     let theirs = coordinated(&second, &first, edit(899..910, Some("new"), 3));
     _ = (relay(&mine, &first, &second), relay(&theirs, &second, &first));
     let both = stored_record(&first);
     [&first, &second].into_iter().for_each(forget);
-    let united = stored_record(&first);
-    assert_eq!((united.siblings().len(), stored_record(&second).siblings().len()), (1, 2));
+    let merged = stored_record(&first);
+    assert_eq!((merged.siblings().len(), stored_record(&second).siblings().len()), (1, 2));
     assert_eq!(
-        united.last_written().map(|sibling| sibling.stamp),
+        merged.last_written().map(|sibling| sibling.stamp),
         both.last_written().map(|sibling| sibling.stamp)
     );
     assert_eq!(rows(&first, KIND_ELEMENT).len(), 900);

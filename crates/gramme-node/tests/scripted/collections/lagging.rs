@@ -128,7 +128,7 @@ fn merged_after_a_missed_persist(put: Put) -> Record {
         let merges = second.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == "merge");
         merges.for_each(|sent| second.reply(&sent, PeerReply::Merge));
     }
-    assert_eq!(second.world.probed(Probe::Buried), 1);
+    assert_eq!(second.world.probed(Probe::ExpiredTombstoned), 1);
     stored(&first).join(&stored(&second))
 }
 

@@ -48,7 +48,7 @@ fn page_of(record: Option<&gramme_core::Record>) -> PullPage {
         session: 1,
         pulled: pulled.into_iter().collect(),
         next: None,
-        sigma: Some(Box::new(seen(1))),
+        sender_seen: Some(Box::new(seen(1))),
         frontier: gramme_core::Frontier::none(),
         generation: generation(),
         unreadable: 0,
@@ -157,6 +157,24 @@ fn offers(harness: &Harness, ms: u64, covered: impl Fn(NodeId) -> bool) -> Vec<N
     asked.sort_unstable();
     asked.dedup();
     asked
+}
+
+#[test]
+fn a_former_home_that_keeps_hints_too_shows_both() {
+    let harness = former_home();
+    offers(&harness, 1_000, |_| false);
+    let hint_for = Some(second().2);
+    for (name, expected) in [("other", &["v"][..]), ("k", &["hint", "v"])] {
+        let record = gramme_core::codec::encode_record(&foreign(8, name.len() as u64, "hint"));
+        let mut hint = PeerRequest::merge(key(name), record, hint_for, Default::default());
+        if let PeerRequest::Merge { fence, .. } = &mut hint {
+            *fence = 2;
+        }
+        harness.receive(harness.list[1], 73, 500_000, hint);
+        harness.pass_ms(1);
+        harness.take_sent();
+        assert_eq!(values_of(&harness.peer_read("k").1), expected);
+    }
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The scripted clock, network and randomness of the node under test.
 
 use super::*;
-use gramme_wire::hello::COMMANDS;
 
 #[derive(Clone)]
 pub struct ScriptEnv(pub Rc<World>);
@@ -44,9 +43,7 @@ impl Runtime for ScriptEnv {
     }
 
     fn send(&self, to: NodeId, message: &Message) -> bool {
-        let is_too_new =
-            message.body.required_features() & COMMANDS != 0 && self.0.outdated.borrow().contains(&to);
-        if is_too_new || self.0.unreachable.borrow().contains(&to) {
+        if self.0.unreachable.borrow().contains(&to) {
             return false;
         }
         let Message { correlation, body, partition, .. } = message.clone();

@@ -31,7 +31,7 @@ impl TwoShards {
                 directory: DataState::Complete,
                 cache_bytes: 1 << 20,
                 hint_bytes_max: 1 << 20,
-                request_ms: 1000,
+                timeouts: Default::default(),
                 upkeep: Upkeep::default(),
                 exchange: false,
                 mixes_paths: false,

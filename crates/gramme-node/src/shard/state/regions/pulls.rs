@@ -1,0 +1,66 @@
+//! Which partitions a shard pulls from other regions, and how fast.
+
+use crate::env::Mono;
+use gramme_core::region::catch_up::Pace;
+use gramme_core::{PartitionId, RegionId};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+#[derive(Default)]
+pub(crate) struct Pulls {
+    wanted: RefCell<BTreeSet<(PartitionId, RegionId)>>,
+    running: RefCell<BTreeSet<PartitionId>>,
+    next_page_at: Cell<Mono>,
+    catching_up_until: Cell<Mono>,
+    pace: RefCell<Pace>,
+}
+
+impl Pulls {
+    pub(crate) fn enqueue(&self, partition: PartitionId, region: RegionId) {
+        self.wanted.borrow_mut().insert((partition, region));
+    }
+
+    /// Starts the next queued pull, if fewer than `max` run. Drops those that cannot start: the next comparison queues them again. A
+    /// partition is pulled from one region at a time, since the next often has the same writes.
+    pub(crate) fn start_next(
+        &self,
+        max: usize,
+        may_start: impl Fn(PartitionId) -> bool,
+    ) -> Option<(PartitionId, RegionId)> {
+        while self.running.borrow().len() < max {
+            let (partition, region) = self.wanted.borrow_mut().pop_first()?;
+            if may_start(partition) && self.running.borrow_mut().insert(partition) {
+                return Some((partition, region));
+            }
+        }
+        None
+    }
+
+    pub(super) fn end(&self, partition: PartitionId) {
+        self.running.borrow_mut().remove(&partition);
+    }
+
+    pub(crate) fn is_running(&self, partition: PartitionId) -> bool {
+        self.running.borrow().contains(&partition)
+    }
+
+    /// Counts a page that takes this long at the bandwidth limit. Returns when the limit allows the next one.
+    pub(crate) fn charge_page(&self, takes: Duration, now: Mono) -> Mono {
+        self.next_page_at.set(self.next_page_at.get().max(now) + takes);
+        self.next_page_at.get()
+    }
+
+    pub(crate) fn is_catching_up(&self, now: Mono) -> bool {
+        now < self.catching_up_until.get()
+    }
+
+    pub(crate) fn catch_up_until(&self, until: Mono) {
+        self.catching_up_until.set(until);
+    }
+
+    /// See [`Pace::next_turn`].
+    pub(crate) fn next_turn(&self, now: Mono, writes: u64) -> Option<Mono> {
+        self.pace.borrow_mut().next_turn(now.0, writes).map(Mono)
+    }
+}

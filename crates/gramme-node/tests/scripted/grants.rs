@@ -1,0 +1,125 @@
+//! Tests how a primary reads the keys that it grants.
+
+use crate::rounds::{accept_term, find, granted_in, request_lock, round, run, wanted};
+use crate::world::*;
+use gramme_core::codec::encode_record;
+use gramme_core::locks::Owner;
+use gramme_core::{Frontier, Key, NodeId, Record, Stamp};
+use gramme_node::request::Request;
+use gramme_wire::hello::FEATURES;
+use gramme_wire::transact::{DoorCopy, Insist, Latest, Lock, Read, Transact};
+use gramme_wire::{Body, PeerReply, PeerRequest};
+use std::sync::Arc;
+
+fn redis_key() -> Key {
+    Key::new("default", b"k").unwrap()
+}
+
+fn with_cached_key(harness: Harness) -> Harness {
+    harness.world.peer_features.set(FEATURES);
+    harness.receive(
+        harness.list[2],
+        1,
+        500_000,
+        PeerRequest::Read { key: redis_key(), have: None, base: None },
+    );
+    harness.take_sent();
+    harness
+}
+
+/// Returns a primary that has caught up.
+fn primary() -> Harness {
+    let harness = with_cached_key(Harness::at_home());
+    let owner = round(&harness);
+    granted_in(&request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0))).unwrap();
+    deliver(&harness, owner.executor.node, Transact::Release { owner });
+    harness
+}
+
+fn deliver(harness: &Harness, from: NodeId, message: Transact) {
+    let request = PeerRequest::Transact { shard: 0, message: Box::new(message) };
+    harness.receive(from, harness.world.now_ms(), 10_000_000, request);
+}
+
+/// Returns the kinds of messages that a primary sends first for a run from the node at `door` in the preference list.
+fn first_messages(door: usize, copy: Latest) -> Vec<&'static str> {
+    let harness = primary();
+    let run = Arc::new(run(&["STRLEN", "k"]));
+    let message = Transact::Run { id: 1, queue: Some(redis_key()), run, door_copy: DoorCopy(copy) };
+    deliver(&harness, harness.list[door], message);
+    harness.pass_ms(1);
+    accept_term(&harness, Stamp(0)).iter().map(|sent| kind_of(&sent.body)).collect()
+}
+
+#[test]
+fn a_door_that_is_a_home_sends_its_latest_write_with_a_run() {
+    let harness = with_cached_key(Harness::at_second_home());
+    let _reply = harness.request(Request::Run(Box::new(run(&["STRLEN", "k"]))));
+    let copy = |message| if let Transact::Run { door_copy, .. } = message { Some(door_copy) } else { None };
+    assert_eq!(find(&harness.take_sent(), copy), Some((harness.list[0], DoorCopy(Latest::Nothing))));
+}
+
+#[test]
+fn only_the_copy_of_a_door_that_is_a_home_saves_the_check() {
+    assert!(!first_messages(1, Latest::Nothing).contains(&"check"));
+    assert_eq!(first_messages(1, Latest::Unknown), ["check"]);
+    assert_eq!(first_messages(3, Latest::Nothing), ["check"]);
+}
+
+#[test]
+fn a_primary_reads_from_a_quorum_if_it_lacks_the_latest_write_of_the_door() {
+    let unknown = foreign(7, 1, "v").siblings()[0].dot;
+    assert_eq!(first_messages(1, Latest::Write(unknown)), ["read"]);
+}
+
+#[test]
+fn a_primary_whose_disk_stalls_during_a_read_sends_the_round_to_the_next_home() {
+    let harness = primary();
+    harness.world.disk.hold_commits(true);
+    let _write = harness.request(write(put("k", "v", 1)));
+    let owner = Owner { round: 2, ..round(&harness) };
+    let lock = Lock {
+        owner,
+        exclusive: false,
+        is_slow: false,
+        insist: Insist::No,
+        r: None,
+        w: None,
+        bytes_max: 1 << 20,
+        returned_doors: Vec::new(),
+        keys: wanted(Read::Value, Latest::Unknown),
+    };
+    deliver(&harness, owner.executor.node, Transact::Lock(lock));
+    (0..500).for_each(|_| harness.pass_ms(1));
+    let moved = Transact::Moved { owner, keys: vec![key("k")], to: None };
+    assert!(find(&harness.take_sent(), |message| (message == moved).then_some(())).is_some());
+}
+
+#[test]
+fn a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has() {
+    let record = foreign(7, 1, "v");
+    let has_replied = |at_other_homes: &Record| {
+        let harness = primary();
+        harness.world.disk.hold_commits(true);
+        let merge = PeerRequest::merge(redis_key(), encode_record(&record), None, Frontier::none());
+        harness.receive(harness.list[1], 9, 500_000, merge);
+        let reply = harness.request(Request::Run(Box::new(run(&["STRLEN", "k"]))));
+        for _ in 0..450 {
+            harness.pass_ms(1);
+            for sent in accept_term(&harness, Stamp(0)) {
+                match sent.body {
+                    Body::Request(PeerRequest::Check { .. }) => {
+                        harness.reply(&sent, PeerReply::Checked { latest: vec![Latest::Nothing] })
+                    }
+                    Body::Request(PeerRequest::Read { .. }) => {
+                        harness.reply(&sent, read_reply(at_other_homes))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        !reply.is_pending()
+    };
+    assert!(has_replied(&record));
+    assert!(!has_replied(&Record::new()));
+}
