@@ -2,7 +2,6 @@
 
 pub mod batch;
 pub mod cluster;
-pub mod course;
 pub mod coverage;
 pub mod meta;
 #[cfg(planted)]
@@ -10,4 +9,5 @@ pub mod planted;
 pub mod regression;
 pub mod run;
 pub mod shrink;
+pub mod simulation;
 mod sizes;

@@ -17,8 +17,8 @@ mod regions;
 mod ring;
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::harness::course::Facts;
 use crate::harness::run::Plan;
+use crate::harness::simulation::Facts;
 use crate::scenarios::faults::Script;
 use crate::workload::nemesis::{Fault, TimedFault};
 use crate::workload::options::{FaultClass, Healer, RunOptions};
@@ -124,7 +124,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 100] = [
+pub const ALL: [Scenario; 101] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -465,6 +465,7 @@ pub const ALL: [Scenario; 100] = [
     jobs::SLOW,
     jobs::RESTART,
     jobs::REGIONS,
+    jobs::SIBLINGS,
     large::ZONE,
     large::CHURN,
     large::JOIN,

@@ -1,9 +1,9 @@
 //! Runs many seeds on several threads. Each run has its own world, and stays on one thread.
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::harness::course::Facts;
 use crate::harness::coverage;
 use crate::harness::run::{Plan, Verdict};
+use crate::harness::simulation::Facts;
 use crate::world::log::Trace;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -32,7 +32,7 @@ pub struct Hunt {
 /// Some other faults are not listed, because random runs hit them too rarely to search for them on every change:
 ///
 /// - The scripted tests of `gramme-node` find `RefilledByOne` and `RestoredTrusted`, which the next anti-entropy exchange would hide. They
-///   also find `SilenceIgnored`, the audit faults, and the faults in rounds that a second safeguard nearly always masks.
+///   also find `SilenceIgnored`, the audit faults, and the faults in rounds that need a narrow race or that a second safeguard masks.
 /// - The faults in closing incarnations need a message that arrives many seconds after its sender crashed. The walk and the scripted tests
 ///   find them.
 /// - The walk also finds the other faults in reclaiming tombstones.
@@ -114,11 +114,10 @@ pub const ALL: &[Planted] = &[
     within(Bug::ResentAfterClaim, "redis-kill", 300),
     within(Bug::LocksForEver, "redis-kill", 300),
     within(Bug::NoRecovery, "redis-kill", 300),
-    within(Bug::CommitNotFenced, "redis-split", 300),
     within(Bug::SumStoredPlain, "redis-split", 300),
-    within(Bug::AdditionRepeated, "redis-mute", 300),
     within(Bug::QuorumSuffices, "redis-restart-two", 300),
     within(Bug::DoorNotAwaited, "redis-heal", 300),
+    within(Bug::IdlePrimaryStays, "redis-heal", 1_000),
     within(Bug::NoRelay, "redis-link", 100),
     within(Bug::SlowDiskUnreported, "redis-disk", 100),
     within(Bug::ProposalUnfinished, "redis-death", 100),
@@ -126,7 +125,8 @@ pub const ALL: &[Planted] = &[
     within(Bug::UndeclaredKeyUnchecked, "jobs-caps", 200),
     within(Bug::ReserveNotAsked, "jobs-caps", 200),
     within(Bug::FullStreamNotConsumed, "jobs-caps", 50),
-    within(Bug::FailedPopNotPutBack, "jobs-death", 400),
+    within(Bug::SiblingsCollapsed, "jobs-siblings", 20),
+    within(Bug::ReadOfAnother, "jobs-siblings", 20),
     within(Bug::DeadDoorIgnored, "jobs-death", 100),
     within(Bug::KeeperActsAlone, "jobs-keeper", 200),
     within(Bug::HandoverUnconfirmed, "jobs-regions", 200),

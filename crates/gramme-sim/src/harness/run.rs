@@ -1,8 +1,8 @@
-//! One run, from a plan to a verdict. [`crate::harness::course`] describes its phases.
+//! One run, from a plan to a verdict. [`crate::harness::simulation`] describes its phases.
 
 use crate::check;
 use crate::check::evidence::{Evidence, Violation};
-use crate::harness::course::{Course, Facts, RIGHT_CLOCK_MS};
+use crate::harness::simulation::{Facts, RIGHT_CLOCK_MS, Simulation};
 use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis;
 use crate::workload::nemesis::{Fault, TimedFault};
@@ -148,8 +148,8 @@ impl Plan {
             disk: options.disk.clone(),
             trace,
         });
-        let course = Course::new(world.clone(), self);
-        let ended = course.run();
+        let simulation = Simulation::new(world.clone(), self);
+        let ended = simulation.run();
         let mut violations: Vec<Violation> = world
             .fatal_error()
             .into_iter()
@@ -172,7 +172,9 @@ impl Plan {
         let redis = options.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
         let cache = options.cache.as_ref().map_or(0, |cache| (cache.clients * cache.requests) as u64);
         let redis = redis + cache * PER_REDIS_REQUEST_MAX;
-        let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
+        let edits =
+            ended.as_ref().map_or(0, |(evidence, _)| evidence.history.fields.len() as u64) * PER_EDIT_MAX;
+        let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis + edits;
         // Idle traffic grows with the number of pairs of nodes, and the limits are set for nine nodes and three copies.
         let size = options.machines().pow(2).div_ceil(81).max(options.n.pow(2).div_ceil(9)) as u64;
         let (polls_max, events_max) = ((POLLS_MAX + longer) * size, (EVENTS_MAX + longer) * size);
@@ -191,7 +193,7 @@ impl Plan {
             world.log.borrow_mut().count_many(check::redis::TORN, torn as u64);
         }
         world.count_fault_effects();
-        drop(course);
+        drop(simulation);
         world.end();
         let log = world.log.borrow();
         Verdict {
@@ -246,6 +248,8 @@ pub const EVENTS_MAX: u64 = 150_000;
 pub const PER_SECOND_MAX: u64 = 1_000;
 /// How many more polls and events are allowed for each request of a Redis client.
 const PER_REDIS_REQUEST_MAX: u64 = 300;
+/// The same for each change of the hash, whose clients work for the whole run.
+const PER_EDIT_MAX: u64 = 100;
 /// In plans with more faults than this, fewer operations have to succeed.
 const HEAVY_FAULTS: usize = 12;
 /// The time between two scrubs in a run in which rows vanish.

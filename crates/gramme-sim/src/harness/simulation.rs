@@ -9,39 +9,34 @@
 //! No client reads between the work and the dump, so that read repair cannot hide what the checkers look for. Runs with [`Healer::Reads`]
 //! test the opposite: anti-entropy is off, and one read of each key must repair it.
 
+mod claims;
+mod clients;
 mod regions;
 
-use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
-use crate::check::history::{History, PutOp};
+use crate::check::evidence::{Dump, Evidence, RingHistory, Violation};
+use crate::check::history::History;
 use crate::check::{convergence, ring};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
 use crate::harness::sizes;
-use crate::workload::cache::{self, CacheHistory};
+use crate::workload::cache::CacheHistory;
 use crate::workload::client::Client;
-use crate::workload::counter::{CounterClient, counter_key};
-use crate::workload::fields::{FieldsClient, hash};
+use crate::workload::counter::counter_key;
+use crate::workload::fields::hash;
 use crate::workload::last_reads::FinalReader;
 use crate::workload::nemesis::Fault;
-use crate::workload::options::{HOUR_MS, Healer};
-use crate::workload::queue::{QueueClient, queue_key};
-use crate::workload::redis::is_redis_key;
+use crate::workload::options::Healer;
+use crate::workload::queue::queue_key;
 use crate::workload::redis::phases::Phases;
-use crate::workload::watcher::Watcher;
-use crate::workload::{self, LWW, OWN};
+use crate::workload::{self, LWW};
 use crate::world::executor::Owner;
-use crate::world::rng::Rng;
-use crate::world::timer::Sleep;
 use crate::world::{World, host_of, node_id};
 use bytes::Bytes;
-use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::Name;
 
-use gramme_core::limits::{AUDIT_MS, CLOCK_AHEAD_MS_MAX, SIBLINGS_MAX};
+use gramme_core::limits::AUDIT_MS;
 use gramme_core::paxos::Decree;
-use gramme_core::record::Content;
-use gramme_core::{Key, Layout, LayoutHash, RequestId};
-use gramme_node::request::{Call, Request};
+use gramme_core::{Key, Layout, LayoutHash};
 use gramme_node::rows::{self, KIND_CLUSTER, KIND_REPLICA, decode_gossip};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +44,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// The phases of one run of a plan, and their shared state.
-pub struct Course<'a> {
+pub struct Simulation<'a> {
     plan: &'a Plan,
     /// The region whose layouts and disks are examined.
     region: usize,
@@ -63,9 +58,9 @@ pub struct Course<'a> {
     cache: Rc<RefCell<CacheHistory>>,
 }
 
-impl<'a> Course<'a> {
+impl<'a> Simulation<'a> {
     /// Prepares the run of a plan in a new world.
-    pub fn new(world: Rc<World>, plan: &'a Plan) -> Course<'a> {
+    pub fn new(world: Rc<World>, plan: &'a Plan) -> Simulation<'a> {
         let keys = workload::keys(&plan.knobs)
             .into_iter()
             .map(|(bucket, key)| Key::new(bucket, key.as_bytes()).expect("the workload's keys are valid"))
@@ -78,7 +73,7 @@ impl<'a> Course<'a> {
         let (working, layouts) = (Rc::default(), RefCell::default());
         plan.knobs.cache.iter().for_each(|cache| cache.apply(&cluster));
         let redis = Phases::new(plan, &cluster);
-        Course {
+        Simulation {
             plan,
             region: 0,
             world,
@@ -151,6 +146,11 @@ impl<'a> Course<'a> {
         let settings = asker.settings();
         let listed = asker.list_all();
         let mut history = std::mem::take(&mut *self.history.borrow_mut());
+        // At its memory cap, a stream would deliver only some of its entries to the last read.
+        self.world.hosts.borrow_mut().iter_mut().for_each(|host| host.memory.limit_bytes = None);
+        if self.plan.knobs.cache.is_some() {
+            self.advance(self.now_ms() + SETTLE_MS);
+        }
         history.redis = self.redis.as_ref().map(|redis| redis.finish(asker.hosts.clone()));
         history.cache = self.cache.take();
         let evidence = Evidence {
@@ -355,83 +355,6 @@ impl<'a> Course<'a> {
         self.world.log.borrow().counts().get(event).copied().unwrap_or(0)
     }
 
-    fn claims(&self) -> Claims {
-        let disk_lost = (0..self.plan.knobs.machines()).any(|host| self.cluster.was_lost(host));
-        let node_lost = !self.lost().is_empty();
-        // `drained` is true in every run, because fallbacks hand off their hints with either kind of `Healer`.
-        let any = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|timed| is(&timed.fault));
-        let disk_lied = any(|fault| matches!(fault, Fault::Lies { .. }));
-        let rows_vanished = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
-        let silent_loss = disk_lied || rows_vanished;
-        // With N < 3, no other node can supply a page that contains a damaged row. If no other home has the row at all, no node knows its
-        // key. A pull session that scans the whole partition then cannot finish until a client has read that key.
-        let has_unknown_damaged_key = self.has_unknown_damaged_key();
-        let pages_missing = self.plan.knobs.n < 3 && any(|fault| matches!(fault, Fault::Rot { .. }))
-            || has_unknown_damaged_key;
-        // If a clock jumps forward by more than the retention time of expired values, a node may bury them at once.
-        let leaps =
-            any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
-        let buries = self.plan.knobs.buries() || leaps;
-        let buried = buries && self.has_right_clocks() && self.plan.knobs.healer == Healer::Exchange;
-        let steady_clocks = self.are_within(CLOCK_AHEAD_MS_MAX / 2);
-        let time_known = self.plan.has_one_wrong_clock();
-        // A home checks whether it can reclaim a tombstone a few seconds after the delete, by cluster time. If most clocks are set back,
-        // that check is delayed.
-        let set_back = !time_known
-            && any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if *by_ms < SET_BACK_MS));
-        let claims = Claims {
-            time_known,
-            buries,
-            has_regions: self.plan.knobs.regions.is_some(),
-            buried,
-            steady_clocks,
-            has_unknown_damaged_key,
-            ..Claims::default()
-        };
-        let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();
-        let healthy_until = first_fault_ms.map_or(u64::MAX, |at_ms| at_ms * 1_000_000);
-        let claims = Claims { healthy_until, keeps_request_ids: self.are_within(HOUR_MS / 6), ..claims };
-        let claims = Claims { disk_lost, node_lost, disk_lied, converged: true, drained: true, ..claims };
-        match self.plan.knobs.healer {
-            // If a row disappears from a disk while it is cached, reads do not notice it.
-            Healer::Reads => Claims {
-                hints_count: true,
-                converged: !(rows_vanished && self.plan.knobs.cache_bytes > 0),
-                ..claims
-            },
-            Healer::Exchange => Claims {
-                clocks: !pages_missing,
-                // If a lost disk was the only one that had seen a write, no node knows the write's outcome. Also, homes remove a tombstone
-                // whose row is damaged only after a client has read its key.
-                reclaimed: !set_back
-                    && !disk_lost
-                    && !silent_loss
-                    && !any(|fault| matches!(fault, Fault::Rot { .. })),
-                converged: !has_unknown_damaged_key,
-                hints_count: disk_lost || pages_missing,
-                ..claims
-            },
-        }
-    }
-
-    fn vanished_keys(&self) -> BTreeSet<Key> {
-        let rows = |host| self.world.with_disk(host, |disk| disk.vanished.clone());
-        (0..self.plan.knobs.machines()).flat_map(rows).filter_map(|row| key_of_data(&row)).collect()
-    }
-
-    /// Whether a row is damaged on one host and missing on all others.
-    fn has_unknown_damaged_key(&self) -> bool {
-        let hosts = 0..self.plan.knobs.machines();
-        let has = |host: usize, row: &Bytes| {
-            self.world.with_disk(host, |disk| disk.rows().contains_key(row) && !disk.rotten().contains(row))
-        };
-        let has_intact_copy = |row: &Bytes| hosts.clone().any(|host| has(host, row));
-        hosts.clone().any(|host| {
-            let rotten = self.world.with_disk(host, |disk| disk.rotten().clone());
-            !rotten.iter().all(has_intact_copy)
-        })
-    }
-
     /// Runs the world until this time, and lets the supervisor restart processes meanwhile.
     fn advance(&self, until_ms: u64) {
         while self.now_ms() < until_ms && self.world.fatal_error().is_none() {
@@ -440,169 +363,6 @@ impl<'a> Course<'a> {
             self.cluster.supervise();
             self.record_layouts();
         }
-    }
-
-    /// Changes the settings of one bucket twice, at two nodes. The later change must win everywhere.
-    fn spawn_settings(&self) {
-        let mut rng = Rng::stream(self.plan.seed, "settings", 0);
-        let siblings_max = self.plan.knobs.siblings_max;
-        let buffered = self.plan.knobs.buffered && rng.chance(500);
-        for (at_ms, siblings_max) in
-            [(self.now_ms(), siblings_max), (rng.between(600, 3000), siblings_max + 1)]
-        {
-            let cluster = self.cluster.clone();
-            let host = rng.index(self.plan.knobs.hosts);
-            self.world.spawn(Owner::Harness, "settings", async move {
-                Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
-                let siblings_max = siblings_max.min(SIBLINGS_MAX as u64);
-                let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_for(OWN) };
-                let request = Request::SetBucket(OWN.to_string(), settings);
-                cluster.call(host, Call::new(1000, request), Box::new(|_, _| {})).await;
-            });
-        }
-    }
-
-    fn spawn_clients(&self) {
-        for (number, steps) in self.plan.clients.iter().enumerate() {
-            let client = Client::new(
-                number,
-                self.cluster.clone(),
-                &self.plan.knobs,
-                self.keys.clone(),
-                self.history.clone(),
-            );
-            self.spawn_client(client.run(steps.clone()));
-        }
-        for number in 0..self.plan.knobs.fields_clients {
-            let (cluster, history) = (self.cluster.clone(), self.history.clone());
-            let client = FieldsClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            self.spawn_client(client.run());
-        }
-        for number in 0..self.plan.knobs.counter_clients {
-            let (cluster, history) = (self.cluster.clone(), self.history.clone());
-            let client = CounterClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            self.spawn_client(client.run());
-        }
-        for number in 0..self.plan.knobs.queue_clients {
-            let (cluster, history) = (self.cluster.clone(), self.history.clone());
-            let client = QueueClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            self.spawn_client(client.run());
-        }
-        if self.plan.knobs.watches {
-            let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
-            self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
-        }
-        self.redis.iter().flat_map(Phases::clients).for_each(|client| self.spawn_client(client));
-        workload::jobs::clients(self.plan.seed, &self.cluster, &self.history)
-            .into_iter()
-            .for_each(|clients| self.spawn_client(clients));
-        let cache_clients = cache::clients(self.plan.seed, &self.plan.knobs, &self.cluster, &self.cache);
-        cache_clients.into_iter().for_each(|client| self.spawn_client(client));
-    }
-
-    fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {
-        let working = self.working.clone();
-        working.set(working.get() + 1);
-        self.world.spawn(Owner::Harness, "client", async move {
-            work.await;
-            working.set(working.get() - 1);
-        });
-    }
-
-    fn keys_with_ttl(&self, history: &History, dumps: &[Dump]) -> BTreeSet<Key> {
-        let has_ttl = |step: &&workload::Step| matches!(step.action, workload::Action::Put { ttl_ms, .. } if ttl_ms > 0);
-        let steps = self.plan.clients.iter().flatten().filter(has_ttl);
-        let written: BTreeSet<&Key> = history
-            .puts
-            .iter()
-            .filter(|op| matches!(op.content, Content::Value(_)))
-            .map(|op| &op.key)
-            .collect();
-        let stored = dumps.iter().flat_map(|dump| &dump.data);
-        let leases = stored.filter(|(key, record)| is_redis_key(key) && record.expires_ms().is_some());
-        let keys = steps.map(|step| &self.keys[step.key]).filter(|key| written.contains(key));
-        keys.chain(leases.map(|(key, _)| key)).cloned().collect()
-    }
-
-    /// Whether all wall clocks are accurate to within a second for the whole run.
-    fn has_right_clocks(&self) -> bool {
-        self.are_within(RIGHT_CLOCK_MS)
-    }
-
-    fn are_within(&self, ms: u64) -> bool {
-        let is_jump = |timed: &crate::workload::nemesis::TimedFault| {
-            matches!(timed.fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. })
-        };
-        let is_right = |offset: &i64| offset.unsigned_abs() < ms;
-        self.plan.knobs.wall_offset_ms.iter().all(is_right) && !self.plan.faults.iter().any(is_jump)
-    }
-
-    /// Returns the acknowledged buffered writes that may be lost. Such a write never reached a reliable disk: each home that acknowledged
-    /// it either stopped before syncing it, or has a disk that lost it later.
-    fn lost_in_memory(&self, history: &History) -> BTreeSet<RequestId> {
-        let lost: BTreeSet<RequestId> =
-            history.puts.iter().filter(|op| self.is_lost_in_memory(op)).map(|op| op.request).collect();
-        self.world.log.borrow_mut().count_many("lost in memory", lost.len() as u64);
-        lost
-    }
-
-    /// See [`Evidence::forgotten_by`]. Hosts with a slow or full disk count too, because reads there may still return the state before the
-    /// write.
-    fn forgotten_by(&self, history: &History) -> BTreeMap<RequestId, usize> {
-        let degraded = self.degraded_disks().len();
-        let buffered = history.puts.iter().filter(|op| op.done.as_ref().is_some_and(|done| done.buffered));
-        let counted = buffered.map(|op| (op.request, degraded + self.ended_meanwhile(op).len()));
-        counted.filter(|(_, forgotten)| *forgotten > 0).collect()
-    }
-
-    /// Returns the hosts that stopped while a write may have been only in their memory.
-    fn ended_meanwhile(&self, op: &PutOp) -> BTreeSet<usize> {
-        let window = if self.degraded_disks().is_empty() { WINDOW_MS } else { LONG_WINDOW_MS };
-        let until = op.returned.unwrap_or(op.invoked) + window * 1_000_000;
-        self.cluster.ended_between(op.invoked, until)
-    }
-
-    fn is_lost_in_memory(&self, op: &PutOp) -> bool {
-        let (Some(done), Some(dot)) = (&op.done, op.reported_dot()) else {
-            return false;
-        };
-        let key = &op.key.joined();
-        let keeps = |host: &usize| !self.cluster.was_lost(*host) && !self.has_unreliable_disk(*host);
-        let has_had = |host: usize| {
-            self.world.with_disk(host, |disk| {
-                let past = disk.witness.as_ref().and_then(|witness| witness.get(key));
-                past.is_some_and(|past| past.covers(dot))
-            })
-        };
-        let (kept, lost): (Vec<usize>, Vec<usize>) =
-            (0..self.plan.knobs.machines()).filter(|host| has_had(*host)).partition(keeps);
-        let gone: BTreeSet<usize> = self.ended_meanwhile(op).into_iter().chain(lost).collect();
-        done.buffered && kept.is_empty() && gone.len() >= usize::from(done.acks.homes)
-    }
-
-    /// Whether a host's disk may lose rows after it reported them as durable.
-    fn has_unreliable_disk(&self, host: usize) -> bool {
-        self.plan.faults.iter().any(|timed| {
-            let affected = match timed.fault {
-                Fault::SilentLoss { host } | Fault::Lies { host, .. } | Fault::Rot { host } => Some(host),
-                _ => None,
-            };
-            affected == Some(host)
-        })
-    }
-
-    /// Returns the hosts that were frozen for a while, or whose disk was slow, busy, stalled or full. On such hosts,
-    /// writes stay in memory for longer.
-    fn degraded_disks(&self) -> BTreeSet<usize> {
-        let degraded = self.plan.faults.iter().filter_map(|timed| match timed.fault {
-            Fault::SlowDisk { host, .. }
-            | Fault::Stall { host, .. }
-            | Fault::Full { host, .. }
-            | Fault::Busy { host, .. }
-            | Fault::Freeze { host } => Some(host),
-            _ => None,
-        });
-        degraded.collect()
     }
 
     fn now_ms(&self) -> u64 {
@@ -652,10 +412,6 @@ fn key_of_data(row: &Bytes) -> Option<Key> {
 
 /// With audits at least this frequent, the harness also checks the Merkle trees at the end.
 const SHORT_AUDIT_MS: u64 = 10_000;
-/// The time within which a write in memory reaches a working disk.
-const WINDOW_MS: u64 = 500;
-/// The time within which a write in memory reaches a disk that is slow, busy, stalled or full, or whose host was frozen.
-const LONG_WINDOW_MS: u64 = 10_000;
 /// A wall clock counts as correct if it is off by at most this much.
 pub(crate) const RIGHT_CLOCK_MS: u64 = 1_000;
 /// The time from the start of a run until all nodes are connected.
@@ -670,8 +426,6 @@ const HEAL_MS: u64 = 6_000;
 /// The time within which the idle cluster must converge. It is enough for hinted handoff, anti-entropy and refills, and for one audit,
 /// which finds differences that have no dot.
 const CONVERGE_MS: u64 = AUDIT_MS + 120_000;
-/// If a clock is set back by more than this, the removal of tombstones may be delayed for longer than a run waits.
-const SET_BACK_MS: i64 = -(CONVERGE_MS as i64) / 2;
 /// Most clusters have converged by this time; later the harness checks less often.
 const SOON_MS: u64 = 30_000;
 /// The time between two checks after [`SOON_MS`].

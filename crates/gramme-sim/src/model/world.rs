@@ -256,9 +256,10 @@ impl<'a> World<'a> {
 
     /// Sends a coordinator's record to the homes, and sometimes to the fallback.
     fn replicate(&mut self, at: usize, key: usize, record: &Rc<Record>) {
-        let stamp = self.nodes[at].live.vouched();
+        let sender_frontier = self.nodes[at].live.vouched();
         for to in HOMES.into_iter().filter(|&to| to != at) {
-            let message = Message::Record { to, key, record: record.clone(), stamp: stamp.clone() };
+            let message =
+                Message::Record { to, key, record: record.clone(), sender_frontier: sender_frontier.clone() };
             if self.rng.chance(200) {
                 self.late.push(message.clone());
                 if self.rng.chance(400) {
@@ -268,14 +269,20 @@ impl<'a> World<'a> {
             self.wire.push(message);
         }
         if at != FALLBACK && self.rng.chance(250) {
-            self.wire.push(Message::Record { to: FALLBACK, key, record: record.clone(), stamp });
+            self.wire.push(Message::Record { to: FALLBACK, key, record: record.clone(), sender_frontier });
         }
     }
 
     /// Merges a record from another node, as a real replica does. The node checks whether the record reveals local data loss (the
     /// tripwire), refuses void writes (those excluded when their incarnation was frozen or closed), ignores stale copies, merges the rest,
     /// and updates its seen clock. Returns `false` if it refused the record.
-    pub(super) fn merge(&mut self, at: usize, key: usize, record: &Record, stamp: &Frontier) -> bool {
+    pub(super) fn merge(
+        &mut self,
+        at: usize,
+        key: usize,
+        record: &Record,
+        sender_frontier: &Frontier,
+    ) -> bool {
         let mine = self.nodes[at].live.records[key].clone();
         let frontier = self.nodes[at].live.frontier.clone();
         if has_lost_data(&mine, record, self.nodes[at].live.incarnation, &frontier) {
@@ -291,7 +298,7 @@ impl<'a> World<'a> {
             self.log(|| format!("node {at} refuses a void state of key {key}"));
             return false;
         };
-        let admitted = match admit(&mine, record, &frontier, stamp, past) {
+        let admitted = match admit(&mine, record, &frontier, sender_frontier, past) {
             Admission::Join(admitted) => admitted,
             Admission::Stale => {
                 self.tally.stale += 1;
@@ -361,9 +368,9 @@ impl<'a> World<'a> {
 
     pub(super) fn deliver(&mut self, message: Message) {
         match message {
-            Message::Record { to, key, record, stamp } => {
+            Message::Record { to, key, record, sender_frontier } => {
                 if self.nodes[to].alive {
-                    self.merge(to, key, &record, &stamp);
+                    self.merge(to, key, &record, &sender_frontier);
                     self.log(|| format!("node {to} is sent, for key {key}: {}", brief(&record)));
                 }
             }
@@ -499,8 +506,8 @@ impl<'a> World<'a> {
         store.generation = store.incarnation.0;
         for (key, record) in backup.iter().flat_map(|b| b.records.iter().enumerate()) {
             for to in HOMES.into_iter().filter(|&to| to != at && !record.is_empty()) {
-                let stamp = Frontier::none();
-                self.late.push(Message::Record { to, key, record: record.clone(), stamp });
+                let sender_frontier = Frontier::none();
+                self.late.push(Message::Record { to, key, record: record.clone(), sender_frontier });
             }
         }
         let node = &mut self.nodes[at];

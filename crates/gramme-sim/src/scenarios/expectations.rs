@@ -2,7 +2,7 @@
 //! the same on every machine.
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::harness::course::Facts;
+use crate::harness::simulation::Facts;
 use gramme_core::{NodeId, Outcome};
 use std::ops::Range;
 

@@ -5,6 +5,7 @@ use super::{Scenario, redis, regions, scenario};
 use crate::workload::jobs::JobOptions;
 use crate::workload::jobs::blocking::{BlockingOptions, Fate};
 use crate::workload::jobs::capped::{self, CappedOptions};
+use crate::workload::jobs::siblings::{self, SiblingOptions};
 use crate::workload::nemesis::Fault;
 use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
@@ -102,6 +103,15 @@ pub(super) const REGIONS: Scenario = Scenario {
     })
 };
 
+pub(super) const SIBLINGS: Scenario = Scenario {
+    set: |options, rng| {
+        without_clients(options, rng, siblings::BEGIN_MS + FAULT_MS);
+        let (victim, siblings_max) = (rng.index(options.hosts), rng.pick(&[12, 100]));
+        options.jobs = Some(JobOptions::Siblings(SiblingOptions { victim, siblings_max }));
+    },
+    ..scenario("jobs-siblings", "a node dies while transactions add siblings to the same keys", kill)
+};
+
 fn kill(s: &mut Script) {
     let (host, span) = victim_and_span(s);
     match s.rng.below(3) {
@@ -131,10 +141,14 @@ fn with_workers(options: &mut RunOptions, rng: &mut Rng, fate: Fate) {
     }));
 }
 
-/// Returns the victim, and a span that begins while pops are in flight.
+/// Returns the victim, and a span that begins while commands are in flight.
 fn victim_and_span(s: &mut Script) -> (usize, Range<u64>) {
-    let Some(JobOptions::Blocking(workers)) = &s.options.jobs else { panic!("the scenario has workers") };
-    (workers.victim, workers.from_ms + s.rng.between(5, 90)..workers.from_ms + FAULT_MS)
+    let (victim, from_ms) = match &s.options.jobs {
+        Some(JobOptions::Blocking(workers)) => (workers.victim, workers.from_ms),
+        Some(JobOptions::Siblings(producers)) => (producers.victim, siblings::BEGIN_MS),
+        _ => panic!("the scenario has a victim"),
+    };
+    (victim, from_ms + s.rng.between(5, 90)..from_ms + FAULT_MS)
 }
 
 const FROM_MS: u64 = 2_000;

@@ -325,7 +325,7 @@ fn active_active_clients(options: &mut RunOptions, rng: &mut Rng) {
 fn add_crdt_clients(options: &mut RunOptions, until_ms: u64) {
     (options.counter_clients, options.fields_cleared, options.queue_clients) = (2, false, 0);
     let regions = options.regions.as_mut().expect("the scenario has regions");
-    (regions.is_active_active, regions.writes_until_ms) = (true, Some(until_ms));
+    (regions.is_active_active, options.writes_until_ms) = (true, Some(until_ms));
 }
 
 fn redis_clients(options: &mut RunOptions, rng: &mut Rng) {

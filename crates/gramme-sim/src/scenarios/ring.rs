@@ -261,7 +261,7 @@ pub(super) const LONE_LEFT: Scenario = Scenario {
     set: |options, rng| {
         (options.hosts, options.w, options.r, options.length_ms) = (3, 1, 1, 20_000);
         (options.classes, options.mix) = (vec![FaultClass::Wipe], Mix::Blind);
-        (options.buffered, options.conditions) = (false, false);
+        (options.buffered, options.conditions, options.writes_until_ms) = (false, false, Some(1_000));
         ring(options, rng, 1);
     },
     shape: |_, clients| {

@@ -2,6 +2,7 @@
 
 pub mod blocking;
 pub mod capped;
+pub mod siblings;
 
 use crate::check::history::History;
 use crate::harness::cluster::{CallResult, Cluster};
@@ -23,6 +24,7 @@ use std::rc::Rc;
 pub enum JobOptions {
     Blocking(blocking::BlockingOptions),
     Capped(capped::CappedOptions),
+    Siblings(siblings::SiblingOptions),
 }
 
 /// What became of the jobs of a run.
@@ -32,7 +34,7 @@ pub struct JobHistory {
     pub pushed: BTreeSet<u64>,
     /// The jobs that workers received, and those that were still queued at the end.
     pub found: Vec<u64>,
-    /// The jobs that a door delivered just before it died, so that its keeper may not have heard of it.
+    /// The jobs that a door delivered or put back just before it died, so that its keeper may not have heard of it.
     pub last_of_dead_door: BTreeSet<u64>,
     /// How many jobs were asked for by pops that a node's death left without a result. Each may put back a job that it never took.
     pub interrupted: usize,
@@ -54,6 +56,7 @@ pub fn clients(
     Some(Box::pin(async move {
         let result = match &options {
             JobOptions::Blocking(options) => blocking::run(&clients, options).await,
+            JobOptions::Siblings(options) => siblings::run(&clients, options).await,
             JobOptions::Capped(options) => capped::run(&clients, options).await,
         };
         clients.history.borrow_mut().wrong_replies.extend(result.err());

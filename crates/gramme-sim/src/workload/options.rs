@@ -120,6 +120,9 @@ pub struct RunOptions {
     /// The Redis clients, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis: Option<RedisOptions>,
+    /// When the clients of counters and collections stop, if they do before the faults end.
+    #[serde(default)]
+    pub writes_until_ms: Option<u64>,
     /// The clients of job queues, which only scenarios have.
     #[serde(default)]
     pub jobs: Option<JobOptions>,
@@ -151,9 +154,6 @@ pub struct RegionOptions {
     /// Whether each region runs Redis commands on the same keys: see [`crate::workload::active_active`].
     #[serde(default)]
     pub is_active_active: bool,
-    /// When the clients of counters and collections stop, if they do before the faults end.
-    #[serde(default)]
-    pub writes_until_ms: Option<u64>,
 }
 
 /// How the homes of a key converge after the faults.
@@ -308,6 +308,7 @@ impl RunOptions {
             queue_is_stream: false,
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
             redis: None,
+            writes_until_ms: None,
             jobs: None,
             cache: None,
             newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
@@ -393,7 +394,7 @@ impl RunOptions {
 
     /// Returns when the clients of counters and collections stop, in milliseconds.
     pub fn writes_until_ms(&self) -> u64 {
-        self.regions.and_then(|regions| regions.writes_until_ms).unwrap_or(self.length_ms)
+        self.writes_until_ms.unwrap_or(self.length_ms)
     }
 
     pub fn region_count(&self) -> usize {

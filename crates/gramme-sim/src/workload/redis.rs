@@ -125,6 +125,8 @@ pub struct RedisHistory {
     pub stopped_hosts: BTreeSet<usize>,
     /// How far the clocks of two nodes may differ, in microseconds; `None` if that is unknown.
     pub clock_error_us: Option<u64>,
+    /// How far the timestamps of two nodes may differ, in microseconds. Unbounded if so many clocks are wrong that they cannot be outvoted.
+    pub stamp_skew_us: u64,
     pub work: Phase,
     /// The reads of all keys after the cluster has converged.
     pub final_reads: Phase,

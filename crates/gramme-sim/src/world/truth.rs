@@ -55,6 +55,8 @@ pub struct Outage {
 pub struct StoredCopy {
     pub host: usize,
     pub is_hint: bool,
+    /// Whether the row got the token only as a prefix of a later write's value.
+    pub is_prefix: bool,
     pub span: Range<u64>,
 }
 
@@ -93,11 +95,20 @@ impl GroundTruth {
             Change::Set(row, value) => {
                 let is_hint = matches!(row[2], KIND_HINT | KIND_HINT_ELEMENT);
                 let tokens: BTreeSet<Token> = Token::find_all(&row).chain(Token::find_all(&value)).collect();
+                let is_prefix = |token: Token| {
+                    let followed = format!("{token}<w");
+                    value.windows(followed.len()).any(|window| window == followed.as_bytes())
+                };
                 let positions = self.rows.entry((host, row)).or_default();
                 for token in tokens {
                     positions.entry(token).or_insert_with(|| {
                         let copies = self.copies.entry(token).or_default();
-                        copies.push(StoredCopy { host, is_hint, span: now..FOREVER });
+                        copies.push(StoredCopy {
+                            host,
+                            is_hint,
+                            is_prefix: is_prefix(token),
+                            span: now..FOREVER,
+                        });
                         copies.len() - 1
                     });
                 }

@@ -3,7 +3,7 @@
 //!
 //! Strings do not merge. If one of two writes had an excuse for missing the other, either may win, and later reads lack the loser.
 
-use super::reach::{copies_at, was_out_of_reach};
+use super::reach::{Reach, copies_at, was_out_of_reach};
 use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::{KeyKind, TracedCommand, TracedKey};
 use crate::world::name;
@@ -44,22 +44,67 @@ impl KeyHistory<'_> {
                 .is_some_and(|other| self.may_miss(other, missed) || self.may_miss(write, rival))
         };
         self.may_miss(command, missed)
+            || self.came_later_across_a_cut(command, missed)
             || match command.key.kind {
                 KeyKind::Log => rivals(seen, write).any(were_apart),
                 // A SET that has failed may take effect at any later time.
                 KeyKind::Register => seen.last().is_some_and(|&last| {
-                    self.writes.get(&last).is_some_and(|set| set.operation.has_failed()) || were_apart(last)
+                    self.writes.get(&last).is_some_and(|set| set.operation.has_failed())
+                        || were_apart(last)
+                        || self.may_lose_by_timestamp(write, last)
                 }),
                 KeyKind::Set | KeyKind::List => command.written.is_some_and(were_apart),
             }
     }
 
+    /// Whether a write was first stored after the command began, at a running node that the command's door could not reach. A one-way cut lets its copies
+    /// arrive, but the command may have read before that, at another primary.
+    fn came_later_across_a_cut(&self, command: &TracedCommand, token: Token) -> bool {
+        let RedisHistory { truth, hosts, .. } = self.history;
+        let is_cut_off = |copy: &StoredCopy| {
+            Reach::new(truth, *hosts, command.door, copy.span.start)
+                .is_some_and(|reach| reach.is_cut_from(copy.host))
+        };
+        !self.history.is_strict()
+            && self
+                .first_copy(token)
+                .filter(|copy| copy.span.start > command.operation.invoked)
+                .is_some_and(is_cut_off)
+    }
+
+    /// Whether clock skew may rank a SET below an older one that it could not reach. A value that merely begins with the older token is
+    /// no copy of that write, since it has neither its dot nor its timestamp.
+    fn may_lose_by_timestamp(&self, set: &TracedCommand, older: Token) -> bool {
+        let is_within_skew = |older: &&TracedCommand| {
+            set.operation.invoked.saturating_sub(older.operation.returned) <= self.history.stamp_skew_us
+        };
+        self.writes.get(&older).is_some_and(is_within_skew)
+            && self.may_miss_copies(set, older, |copy| !copy.is_prefix)
+    }
+
     /// Whether a write was out of a command's reach while the command ran.
     fn may_miss(&self, command: &TracedCommand, token: Token) -> bool {
+        self.may_miss_copies(command, token, |_| true)
+    }
+
+    fn may_miss_copies(
+        &self,
+        command: &TracedCommand,
+        token: Token,
+        counts: fn(&StoredCopy) -> bool,
+    ) -> bool {
         let RedisHistory { truth, hosts, .. } = self.history;
         let write = &self.writes[&token].operation;
+        let copies: Vec<_> =
+            truth.copies.get(&token).into_iter().flatten().filter(|copy| counts(copy)).collect();
+        let merges = matches!(command.key.kind, KeyKind::Set | KeyKind::List);
+        let stored_before = copies.iter().filter(|copy| copy.span.start < command.operation.invoked).count();
         let completed = match self.first_copy(token) {
             Some(copy) if write.has_failed() => copy.span.start,
+            // Its reply may wait until a network partition has healed. A string must have had its quorum before, or else get an error.
+            Some(_) if stored_before >= if merges { 1 } else { 2 } => {
+                write.returned.min(command.operation.returned)
+            }
             _ => write.returned,
         };
         // A command that failed may have lost touch with its door, so it is judged from the node that stored it first.
@@ -69,7 +114,7 @@ impl KeyHistory<'_> {
         };
         !self.history.is_strict()
             && write.invoked <= ended
-            && was_out_of_reach(truth, *hosts, node, command.operation.invoked..ended, token, completed)
+            && was_out_of_reach(truth, *hosts, node, command.operation.invoked..ended, &copies, completed)
     }
 
     fn first_copy(&self, token: Token) -> Option<&StoredCopy> {
@@ -142,12 +187,22 @@ mod tests {
     /// Counts the violations among four hosts. Write 0 is on hosts 1 and 2 from second 1 on, and the outages last from second 2 to 4. Each
     /// command goes to host 0, and is given as its time, its write, and what it saw.
     fn violations(kind: KeyKind, out: &[Component], commands: &[(u64, Option<u32>, &[u32])]) -> usize {
+        check(&history(kind, out, commands)).len()
+    }
+
+    fn history(kind: KeyKind, out: &[Component], commands: &[(u64, Option<u32>, &[u32])]) -> RedisHistory {
         let mut history = RedisHistory { hosts: 4, ..RedisHistory::default() };
         out.iter().for_each(|&component| history.truth.add_outage(component, 2 * SECOND..4 * SECOND));
-        let copies = [1, 2].map(|host| StoredCopy { host, is_hint: host == 2, span: SECOND..FOREVER });
+        let copies = [1, 2].map(|host| StoredCopy {
+            host,
+            is_hint: host == 2,
+            is_prefix: false,
+            span: SECOND..FOREVER,
+        });
         history.truth.copies.insert(Token(0), copies.to_vec());
         // It reaches host 0 just after the outages.
-        let late_copy = StoredCopy { host: 0, is_hint: false, span: 4 * SECOND + 50..FOREVER };
+        let late_copy =
+            StoredCopy { host: 0, is_hint: false, is_prefix: false, span: 4 * SECOND + 50..FOREVER };
         history.truth.copies.entry(Token(0)).or_default().push(late_copy);
         for &(invoked, written, seen) in [(SECOND, Some(0), &[0][..])].iter().chain(commands) {
             let request = Request::Command(vec!["GET".into(), "k".into()]);
@@ -166,7 +221,7 @@ mod tests {
                 failure: None,
             });
         }
-        check(&history).len()
+        history
     }
 
     #[test]
@@ -190,6 +245,56 @@ mod tests {
         let commands = [(3 * SECOND, Some(1), &[1][..]), (9 * SECOND, None, &[1])];
         assert_eq!(violations(KeyKind::Log, &ISOLATED, &commands), 0);
         assert_eq!(violations(KeyKind::Set, &ISOLATED, &commands), 1);
+    }
+
+    #[test]
+    fn a_late_reply_takes_no_excuse_from_a_command_that_has_missed_the_write_meanwhile() {
+        let late_reply = |kind, out: &[Component], copies| {
+            let mut history = history(kind, out, &[(3 * SECOND, Some(1), &[1])]);
+            history.traced[0].operation.returned = 5 * SECOND;
+            history.traced[0].door = 1;
+            history.truth.copies.entry(Token(0)).or_default().drain(copies..2);
+            let copy =
+                StoredCopy { host: 3, is_hint: false, is_prefix: false, span: 3 * SECOND + 5..FOREVER };
+            history.truth.copies.insert(Token(1), vec![copy]);
+            check(&history).len()
+        };
+        assert_eq!(late_reply(KeyKind::Set, &ISOLATED, 1), 0);
+        assert_eq!(late_reply(KeyKind::Set, &ISOLATED[..2], 1), 1, "host 3 can relay");
+        assert_eq!(late_reply(KeyKind::Log, &ISOLATED, 2), 0);
+        assert_eq!(late_reply(KeyKind::Log, &ISOLATED, 1), 1, "it had no quorum");
+    }
+
+    #[test]
+    fn a_set_may_lose_to_an_older_one_only_if_that_was_out_of_reach_and_within_the_clock_skew() {
+        let with_local_copy = |is_prefix, stamp_skew_us| {
+            let commands = [(3 * SECOND, Some(1), &[0, 1][..]), (9 * SECOND, None, &[0])];
+            let mut history = history(KeyKind::Register, &ISOLATED, &commands);
+            history.stamp_skew_us = stamp_skew_us;
+            let copy = StoredCopy { host: 0, is_hint: true, is_prefix, span: 2 * SECOND..FOREVER };
+            history.truth.copies.entry(Token(0)).or_default().push(copy);
+            check(&history).len()
+        };
+        assert_eq!(with_local_copy(true, 3 * SECOND), 0);
+        assert_eq!(with_local_copy(false, 3 * SECOND), 1, "the write itself was in reach");
+        assert_eq!(with_local_copy(true, SECOND), 1, "the later timestamp must win");
+    }
+
+    #[test]
+    fn a_slow_write_may_miss_a_later_one_from_across_a_one_way_cut() {
+        let slow_write = |out: &[Component]| {
+            let mut history = history(
+                KeyKind::Set,
+                out,
+                &[(3 * SECOND, Some(1), &[0, 1]), (3 * SECOND + 5, Some(2), &[0, 2])],
+            );
+            (history.traced[1].operation.returned, history.traced[2].door) = (5 * SECOND, 1);
+            let copy =
+                |host| StoredCopy { host, is_hint: false, is_prefix: false, span: 3 * SECOND + 9..FOREVER };
+            history.truth.copies.insert(Token(2), vec![copy(1), copy(0)]);
+            check(&history).len()
+        };
+        assert_eq!((slow_write(&ISOLATED), slow_write(&ISOLATED[..2])), (0, 1));
     }
 
     #[test]

@@ -34,8 +34,16 @@ impl Reach {
 
     /// Whether the node can read from a host, directly or through a third node.
     pub(super) fn includes(&self, host: usize) -> bool {
-        !self.out.contains(&Component::Disk(host))
-            && (0..self.hosts).any(|via| self.is_linked(self.node, via) && self.is_linked(via, host))
+        !self.out.contains(&Component::Disk(host)) && self.has_path(host)
+    }
+
+    /// Whether a host is running, but the links to it are out.
+    pub(super) fn is_cut_from(&self, host: usize) -> bool {
+        !self.out.contains(&Component::Process(host)) && !self.has_path(host)
+    }
+
+    fn has_path(&self, host: usize) -> bool {
+        (0..self.hosts).any(|via| self.is_linked(self.node, via) && self.is_linked(via, host))
     }
 
     fn is_linked(&self, from: usize, to: usize) -> bool {
@@ -49,18 +57,18 @@ pub(super) fn copies_at(truth: &GroundTruth, token: Token, at: u64) -> Vec<&Stor
     truth.copies.get(&token).into_iter().flatten().filter(|copy| copy.span.contains(&at)).collect()
 }
 
-/// Whether, at some instant of `span`, a running node could reach no copy of a write. Before `completed`, the write counts as being
+/// Whether, at some instant of `span`, a running node could reach none of a write's `copies`. Before `completed`, the write counts as being
 /// wherever it was at that time.
 pub(super) fn was_out_of_reach(
     truth: &GroundTruth,
     hosts: usize,
     node: usize,
     span: Range<u64>,
-    token: Token,
+    copies: &[&StoredCopy],
     completed: u64,
 ) -> bool {
     let outages = truth.outages.iter().flat_map(|outage| [outage.span.start, outage.span.end]);
-    let removals = truth.copies.get(&token).into_iter().flatten().map(|copy| copy.span.end);
+    let removals = copies.iter().map(|copy| copy.span.end);
     let changes = outages.chain(removals).filter(|at| span.contains(at));
     std::iter::once(span.start).chain(changes).any(|at| {
         let Some(reach) = Reach::new(truth, hosts, node, at) else { return false };
@@ -72,8 +80,9 @@ pub(super) fn was_out_of_reach(
         };
         // Until a node has discovered that a link is back, it has no reason to look for copies that have since crossed it.
         reach.undiscovered_returns.iter().chain([&at]).any(|&known| {
-            let copies = copies_at(truth, token, known.max(completed));
-            !copies.is_empty() && copies.iter().all(|copy| is_wiped(copy) || !reach.includes(copy.host))
+            let mut present =
+                copies.iter().filter(|copy| copy.span.contains(&known.max(completed))).peekable();
+            present.peek().is_some() && present.all(|copy| is_wiped(copy) || !reach.includes(copy.host))
         })
     })
 }

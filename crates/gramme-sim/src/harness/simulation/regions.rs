@@ -2,7 +2,7 @@
 //! every write that any region has acknowledged, and no value that was replaced in any region. All regions must also have the same values.
 
 use super::Owner;
-use super::{CONVERGE_MS, Course, Facts, LATE_POLL_MS, POLL_MS, SOON_MS};
+use super::{CONVERGE_MS, Facts, LATE_POLL_MS, POLL_MS, SOON_MS, Simulation};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
 use crate::check::{self, convergence, no_loss, ring};
 use crate::workload::{LWW, active_active};
@@ -14,7 +14,7 @@ use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen,
 use gramme_node::request::{Call, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Course<'_> {
+impl Simulation<'_> {
     /// Sets how the Redis database uses the regions. Ordinary Redis clients expect a single server, so the first region runs their commands.
     pub(super) fn spawn_region_settings(&self) {
         let Some(regions) = self.plan.knobs.regions else { return };
@@ -65,11 +65,11 @@ impl Course<'_> {
         let mut violations: Vec<Violation> =
             remaining.into_iter().map(|text| Violation::new(RULE, text)).collect();
         self.history.borrow_mut().converged_at = self.world.now();
-        let dumps: Vec<Vec<Dump>> = regions.iter().map(Course::dumps).collect();
+        let dumps: Vec<Vec<Dump>> = regions.iter().map(Simulation::dumps).collect();
         // The reads may repair a damaged row that has kept the regions from converging.
         let must_converge = self.claims().converged;
         let damaged: BTreeSet<Key> = dumps.iter().flatten().flat_map(|dump| dump.damaged.clone()).collect();
-        let unread: Vec<_> = regions.iter().map(Course::read_settled).collect();
+        let unread: Vec<_> = regions.iter().map(Simulation::read_settled).collect();
         let mut settings: Vec<_> = regions.iter().map(|region| region.asker().settings()).collect();
         if settings
             .windows(2)
@@ -125,8 +125,8 @@ impl Course<'_> {
     }
 
     /// Returns the same run, as far as it concerns one region.
-    pub(super) fn for_region(&self, region: usize) -> Course<'_> {
-        Course {
+    pub(super) fn for_region(&self, region: usize) -> Simulation<'_> {
+        Simulation {
             region,
             plan: self.plan,
             world: self.world.clone(),
@@ -146,7 +146,7 @@ impl Course<'_> {
     }
 
     /// Returns the regions that the first one has not removed.
-    fn surviving_regions(&self) -> Vec<Course<'_>> {
+    fn surviving_regions(&self) -> Vec<Simulation<'_>> {
         let layout = self.for_region(0).layout();
         let regions = (0..self.plan.knobs.region_count()).filter(|&region| !is_removed(&layout, region));
         regions.map(|region| self.for_region(region)).collect()
@@ -155,7 +155,7 @@ impl Course<'_> {
     /// Tombstones stay, and holes stay open, while any region is parked or not yet linked.
     fn region_claims(&self) -> Claims {
         let claims = self.claims();
-        let is_linked = |region: &Course<'_>| {
+        let is_linked = |region: &Simulation<'_>| {
             region.layout().regions().current().all(|other| other.state == LinkState::Linked)
         };
         Claims { reclaimed: claims.reclaimed && self.surviving_regions().iter().all(is_linked), ..claims }
@@ -173,9 +173,9 @@ pub(super) fn is_removed(layout: &Layout, region: usize) -> bool {
 }
 
 /// Describes what has yet to converge, within each region and between them.
-fn region_differences(regions: &[Course<'_>]) -> Vec<String> {
+fn region_differences(regions: &[Simulation<'_>]) -> Vec<String> {
     let (mut found, mut values, mut seen) = (Vec::new(), Vec::new(), Vec::new());
-    let are_clocks_right = regions.iter().all(Course::has_right_clocks);
+    let are_clocks_right = regions.iter().all(Simulation::has_right_clocks);
     for region in regions {
         let (dumps, layout, claims) = (region.dumps(), region.layout(), region.region_claims());
         found.extend(ring::differences(region.first_layout(), &dumps));

@@ -10,7 +10,7 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub(super) enum Message {
     /// A write that is replicated within a region, or pushed to another.
-    Record { from: usize, to: usize, key: usize, record: Rc<Record>, stamp: Frontier },
+    Record { from: usize, to: usize, key: usize, record: Rc<Record>, sender_frontier: Frontier },
     /// A whole pull session within a region.
     Session { to: usize, source: Store },
     /// What a home has durably seen, for its neighbour.
@@ -62,9 +62,9 @@ impl World<'_> {
 
     pub(super) fn deliver(&mut self, message: Message) {
         match message {
-            Message::Record { from, to, key, record, stamp } => {
+            Message::Record { from, to, key, record, sender_frontier } => {
                 if from == neighbour(to) || self.is_linked(to, region_of(from)) {
-                    self.merge(to, key, &record, &stamp);
+                    self.merge(to, key, &record, &sender_frontier);
                 }
             }
             Message::Session { to, source } => {
@@ -83,9 +83,9 @@ impl World<'_> {
         }
     }
 
-    fn merge_news(&mut self, at: usize, source: &Store, seen: &Seen, stamp: &Frontier) {
+    fn merge_news(&mut self, at: usize, source: &Store, seen: &Seen, sender_frontier: &Frontier) {
         for key in (0..KEYS).filter(|&key| source.records[key].is_new_to(seen)) {
-            self.merge(at, key, &source.records[key], stamp);
+            self.merge(at, key, &source.records[key], sender_frontier);
         }
     }
 
@@ -93,7 +93,7 @@ impl World<'_> {
         let key = self.rng.index(KEYS);
         let record = self.homes[from].durable.records[key].clone();
         if self.is_linked(from, region_of(to)) && !record.is_empty() {
-            self.wire.push(Message::Record { from, to, key, record, stamp: Frontier::none() });
+            self.wire.push(Message::Record { from, to, key, record, sender_frontier: Frontier::none() });
         }
     }
 
@@ -223,9 +223,9 @@ impl World<'_> {
             self.tally.conflicts += 1;
             self.log(|| format!("home {at} removes {dots:?} of key {key}"));
         }
-        let sigma = Seen::clone(&source.seen);
-        let sigma = if is_partial { sigma.above(&verified) } else { sigma };
-        Rc::make_mut(&mut self.homes[at].live.seen).join(&sigma);
+        let sender_seen = Seen::clone(&source.seen);
+        let sender_seen = if is_partial { sender_seen.above(&verified) } else { sender_seen };
+        Rc::make_mut(&mut self.homes[at].live.seen).join(&sender_seen);
         self.sync(at);
         self.tally.pulls += 1;
         self.log(|| format!("home {at} has pulled from home {from}"));

@@ -179,7 +179,7 @@ impl<'a> World<'a> {
             to: neighbour(at),
             key,
             record: records[key].clone(),
-            stamp: frontier,
+            sender_frontier: frontier,
         });
     }
 
@@ -226,9 +226,9 @@ impl<'a> World<'a> {
         self.tally.stripped += u64::from(live.records[key].clock.span() < span);
     }
 
-    pub(super) fn merge(&mut self, at: usize, key: usize, record: &Record, stamp: &Frontier) {
+    pub(super) fn merge(&mut self, at: usize, key: usize, record: &Record, sender_frontier: &Frontier) {
         let Store { records, frontier, .. } = self.homes[at].live.clone();
-        let Admission::Join(admitted) = admit(&records[key], record, &frontier, stamp, 0) else {
+        let Admission::Join(admitted) = admit(&records[key], record, &frontier, sender_frontier, 0) else {
             self.tally.stale += 1;
             return;
         };

@@ -108,7 +108,7 @@ pub(in crate::model) struct Node {
 #[derive(Clone)]
 pub(in crate::model) enum Message {
     /// A record to be merged, and the frontier of its sender.
-    Record { to: usize, key: usize, record: Rc<Record>, stamp: Frontier },
+    Record { to: usize, key: usize, record: Rc<Record>, sender_frontier: Frontier },
     /// The request of a pull session: `from` asks `to` for everything that is not in `seen`.
     Pull { to: usize, from: usize, life: Incarnation, seen: Rc<Seen>, closed: Rc<Closed> },
     /// The reply in a pull session. It is valid only if the requesting node still has the incarnation `life`.

@@ -36,6 +36,14 @@ struct Queue {
     is_sorted: bool,
 }
 
+/// The jobs that a pop has taken.
+#[derive(Debug)]
+struct Popped {
+    jobs: Vec<u64>,
+    /// If not, the worker has disconnected, and its node puts the jobs back.
+    is_received: bool,
+}
+
 pub(super) async fn run(clients: &JobClients, options: &BlockingOptions) -> Result<(), String> {
     let cluster = &clients.cluster;
     let survivor = (options.victim + 1) % cluster.options().hosts;
@@ -77,7 +85,7 @@ fn choose_queues(clients: &JobClients, options: &BlockingOptions) -> Vec<Queue> 
 }
 
 async fn work(clients: &JobClients, options: &BlockingOptions, host: usize, queue: &Queue) {
-    let mut received = Vec::new();
+    let mut taken = Vec::new();
     for _ in 0..POPS {
         let (line, count) = match clients.below(3) {
             _ if queue.is_sorted => (format!("BZPOPMIN {} 0", queue.name), 1),
@@ -88,7 +96,9 @@ async fn work(clients: &JobClients, options: &BlockingOptions, host: usize, queu
         let world = clients.cluster.world();
         world.note("jobs", host as u64, 0, || format!("{line}: {result:?}"));
         match result {
-            Ok(jobs) => received.extend(jobs.into_iter().map(|job| (job, world.now()))),
+            Ok(Popped { jobs, is_received }) => {
+                taken.extend(jobs.into_iter().map(|job| (job, is_received, world.now())))
+            }
             Err(Outcome::MaybeApplied) if options.fate == Fate::Dies => {
                 clients.history.borrow_mut().interrupted += count
             }
@@ -98,8 +108,8 @@ async fn work(clients: &JobClients, options: &BlockingOptions, host: usize, queu
     }
     clients.sleep_until(clients.now_ms() + CONFIRMATION_MS).await;
     let mut history = clients.history.borrow_mut();
-    for (job, at) in received {
-        history.found.push(job);
+    for (job, is_received, at) in taken {
+        history.found.extend(is_received.then_some(job));
         // A node of the first region acts as a second door for the workers of the other.
         let is_forwarded = clients.cluster.options().region_of(host) != 0;
         let span = CONFIRMATION_MS * 1_000_000;
@@ -110,8 +120,7 @@ async fn work(clients: &JobClients, options: &BlockingOptions, host: usize, queu
     }
 }
 
-/// Returns the jobs that reach the worker.
-async fn pop(clients: &JobClients, host: usize, line: &str) -> Result<Vec<u64>, Outcome> {
+async fn pop(clients: &JobClients, host: usize, line: &str) -> Result<Popped, Outcome> {
     let (world, shards) = (clients.cluster.world().clone(), clients.cluster.nodes(host));
     let boot = world.boot_of(host).filter(|_| world.listens(host)).ok_or(Outcome::NotApplied)?;
     let node = shards[clients.below(shards.len())].clone();
@@ -121,10 +130,12 @@ async fn pop(clients: &JobClients, host: usize, line: &str) -> Result<Vec<u64>, 
         let popped = node.submit_blocking(run, None).await;
         Sleep::span(world, sending_ns).await;
         _ = sender.send(match popped {
-            Ok(_) if has_disconnected => Ok(Vec::new()),
             Ok((ran, delivery)) => {
-                delivery.into_iter().for_each(gramme_node::Delivery::end);
-                Ok(ran.replies.iter().flat_map(jobs_in).collect())
+                delivery.filter(|_| !has_disconnected).into_iter().for_each(gramme_node::Delivery::end);
+                Ok(Popped {
+                    jobs: ran.replies.iter().flat_map(jobs_in).collect(),
+                    is_received: !has_disconnected,
+                })
             }
             Err(failure) => Err(failure.outcome),
         });

@@ -5,6 +5,7 @@ use super::tracer::{Tracers, add_planned_outages};
 use super::{HEALTHY_REQUEST_MS, Phase, RedisHistory, RedisOptions};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
+use crate::harness::simulation::RIGHT_CLOCK_MS;
 use crate::workload::admin::AdminCommand;
 use crate::workload::client::level;
 use crate::workload::nemesis::{Fault, TimedFault};
@@ -143,6 +144,7 @@ impl<'a> Phases<'a> {
             truth: cluster.world().truth.take().unwrap_or_default(),
             stopped_hosts: cluster.ended_between(0, u64::MAX),
             clock_error_us: self.clock_error_us,
+            stamp_skew_us: stamp_skew_us(self.plan),
             work,
             final_reads,
             afterwards: shared.phase.take(),
@@ -251,3 +253,10 @@ const AFTERWARDS_REQUESTS: usize = 12;
 const AFTERWARDS_MS: u64 = 2_000;
 /// The longest that one of the last phases may take.
 const PHASE_NS: u64 = 600_000_000_000;
+
+fn stamp_skew_us(plan: &Plan) -> u64 {
+    match plan.has_one_wrong_clock() {
+        true => clock_error_us(plan).unwrap_or(2 * RIGHT_CLOCK_MS * 1000),
+        false => u64::MAX,
+    }
+}
