@@ -3,7 +3,6 @@
 //! * `call`: sends a request to the shard that owns a key
 //! * `client`: the reads and writes of one command, with its connection's options
 //! * `current`: interprets the result of a read
-//! * `legacy`: runs commands without locks, in a cluster that has nodes of release 5ab0ddf3
 //! * `delivery`: restores popped elements that did not reach their client
 //! * `arrivals`: wakes clients that are blocked on a key
 //! * `pages`, `cursor`: list a bucket's keys, and resume a listing
@@ -21,7 +20,6 @@ mod current;
 mod cursor;
 pub(crate) mod databases;
 mod delivery;
-mod legacy;
 mod pages;
 mod receipts;
 pub(crate) mod sizes;
@@ -34,7 +32,6 @@ pub(crate) use client::{KeyClient, require_format_2};
 pub(crate) use current::{current, unchanged, written_at};
 pub(crate) use cursor::Cursor;
 pub(crate) use delivery::put_back_loop;
-pub(crate) use legacy::{CONCURRENT_KEYS, Committed, KeyReads, Refusal, commit, commit_one};
 pub(crate) use pages::Listing;
 pub(crate) use time_slice::TimeSlice;
 pub(crate) use unread::SlowReader;
@@ -46,7 +43,6 @@ use crate::telemetry::memory::Budget;
 pub(crate) struct Shared {
     pub(crate) arrivals: arrivals::Arrivals,
     pub(crate) unread: unread::Unread,
-    busy: legacy::BusyKeys,
     openings: databases::Openings,
 }
 

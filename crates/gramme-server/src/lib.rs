@@ -14,8 +14,7 @@
 //! telemetry  metrics, logs and health
 //! net        limits on connections and their memory
 //! config     settings, cluster file, identity, TLS and the store
-//! exact      the lossless JSON form of a value
-//! text, os   parsing and formatting; clocks, random numbers and open files
+//! os         clocks, random numbers and open files
 //! ```
 //!
 //! Invariant: only a shard's own thread touches its state. Other threads reach it through its mailbox, in batches.
@@ -30,7 +29,6 @@ mod config;
 #[cfg(test)]
 mod damaged;
 mod doors;
-pub mod exact;
 mod keys;
 mod net;
 mod os;
@@ -40,10 +38,8 @@ mod runtime;
 mod service;
 mod shard;
 mod telemetry;
-mod text;
 mod users;
 
 pub use config::{cluster_file, identity, partitions, settings};
 pub use gramme_storage::delay_syncs;
 pub use telemetry::{load, logs};
-pub use text::{escapes, numbers as figures, time};

@@ -199,8 +199,15 @@ impl Server {
             trust = identity.trust(), "the node is starting"
         );
         let first = Arc::new(file.layout);
-        let cluster =
-            ClusterState::new(hello, file.secret, identity, tls.clone(), first, settings.seeds.clone());
+        let cluster = ClusterState::new(
+            hello,
+            file.secret,
+            identity,
+            tls.clone(),
+            first,
+            settings.seeds.clone(),
+            settings.timeouts,
+        );
         cluster.regions.configure(settings.region_proxy.clone(), settings.region_compress);
         let metrics = Metrics::new(store.name());
         let (phase, watched) = watch::channel(Phase::Serving);

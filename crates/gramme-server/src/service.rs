@@ -190,10 +190,10 @@ impl Service {
         true
     }
 
-    /// Gives a new cluster time to raise its format level, so that even its first Redis commands run in rounds.
+    /// Gives a new cluster time to raise its format level, so that all Redis commands work from the start.
     pub(crate) async fn await_first_level(&self) {
         while self.cluster.users.level() < ALL_COMMANDS_FROM
-            && self.started.elapsed() < FIRST_LEVEL_TIMEOUT
+            && self.started.elapsed() < self.cluster.timeouts.scale(FIRST_LEVEL_TIMEOUT)
             && self.statuses().await.iter().any(|shard| shard.is_first_upgrade_pending)
         {
             tokio::time::sleep(POLL_INTERVAL / 10).await;

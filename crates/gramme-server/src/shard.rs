@@ -27,7 +27,7 @@ use axum::extract::State;
 use axum::http::{HeaderValue, Response, header};
 use axum::middleware::map_response_with_state;
 use gramme_core::NodeId;
-use gramme_core::limits::{CLIENT_KEEPALIVE_S, REQUEST_MS};
+use gramme_core::limits::CLIENT_KEEPALIVE_S;
 use gramme_node::request::Health;
 use gramme_node::{DataState, Env, Fact, Node, Options, Upkeep};
 use socket2::{SockRef, TcpKeepalive};
@@ -112,7 +112,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         directory,
         cache_bytes,
         hint_bytes_max,
-        request_ms: REQUEST_MS,
+        timeouts: service.cluster.timeouts,
         upkeep,
         exchange: true,
         mixes_paths: false,

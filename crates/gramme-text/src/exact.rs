@@ -3,19 +3,19 @@
 //!
 //! Invariant: encoding a value and then calling [`ExactValue::decode`] gives the same value.
 
-pub(crate) mod groups;
+pub mod groups;
 mod read;
-pub(crate) mod write;
+pub mod write;
 
-use crate::text::options;
-use crate::text::time;
-use axum::http::{HeaderName, HeaderValue};
+use crate::options;
+use crate::time;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_core::collection::{Edits, Elements, Kind};
 use gramme_core::limits::{COLLECTION_BYTES_MAX, META_BYTES_MAX};
 use gramme_core::{Dot, Stamp};
+use http::{HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl<'j> ExactValue<'j> {
     }
 
     /// Whether the value is a stream with fields that require cluster format 3.
-    pub(crate) fn needs_groups(&self) -> bool {
+    pub fn needs_groups(&self) -> bool {
         self.type_name.as_deref() == Some(Kind::Stream.name())
             && (self.groups.is_some() || self.max_deleted_id.is_some() || self.entries_added.is_some())
     }
@@ -96,11 +96,10 @@ impl<'j> ExactValue<'j> {
         })
     }
 
-    /// Decodes and validates the whole value. `list_suffix` is appended to the internal names that order a list's items. It must differ
-    /// between writes, so that the names are unique.
-    pub fn decode(&self, list_suffix: u64) -> Result<Value, String> {
+    /// Decodes and validates the whole value.
+    pub fn decode(&self) -> Result<Value, String> {
         let data = match self.kind()? {
-            Some(kind) => Data::Collection(self.edits(kind, list_suffix)?),
+            Some(kind) => Data::Collection(self.edits(kind)?),
             None => Data::String(self.string()?),
         };
         let content_type = match &self.content_type_base64 {
@@ -129,7 +128,7 @@ impl<'j> ExactValue<'j> {
             return Ok(Some(elements.get().to_owned().into()));
         }
         let mut elements = Elements::new(kind);
-        for edit in &self.edits(kind, 0)?.list {
+        for edit in &self.edits(kind)?.list {
             elements.edit(edit, Dot::default(), Stamp::default(), None).map_err(|error| error.to_string())?;
         }
         let view = write::View::new(&elements);
@@ -172,14 +171,14 @@ impl<'j> ExactValue<'j> {
         }
     }
 
-    fn edits(&self, kind: Kind, list_suffix: u64) -> Result<Edits, String> {
+    fn edits(&self, kind: Kind) -> Result<Edits, String> {
         let elements = self.elements.ok_or_else(|| format!("the {} has no elements", kind.name()))?;
         let is_base64 = match self.encoding.as_deref() {
             None => false,
             Some(BASE64) => true,
             Some(other) => return Err(format!("the encoding {other:?} is unknown: use base64, or none")),
         };
-        let reader = read::Reader { kind, is_base64, list_suffix };
+        let reader = read::Reader { kind, is_base64 };
         let list = reader
             .edits(elements, self)
             .map_err(|reason| format!("the {} is malformed: {reason}", kind.name()))?;
@@ -198,10 +197,10 @@ fn from_base64(encoded: &str) -> Result<Bytes, String> {
 }
 
 /// The type of values that are not collections. Counters are strings too.
-pub(crate) const STRING: &str = "string";
-pub(crate) const BASE64: &str = "base64";
+pub const STRING: &str = "string";
+pub const BASE64: &str = "base64";
 /// The size of the largest value in this form. The worst case is a stream of one-byte fields in base64.
-pub(crate) const JSON_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX as usize;
+pub const JSON_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX as usize;
 /// The size limit for metadata in JSON. It leaves room for escapes, which take up to six characters per byte, and for indentation.
 const META_JSON_BYTES_MAX: usize = 16 * META_BYTES_MAX;
 

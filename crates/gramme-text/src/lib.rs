@@ -1,14 +1,16 @@
-//! Parses and formats human-readable text.
+//! Parses and formats text for the server and the command line: figures, times, options, escapes, and the lossless JSON of a value.
+#![forbid(unsafe_code)]
 
 pub mod escapes;
-pub mod numbers;
-pub(crate) mod options;
+pub mod exact;
+pub mod figures;
+pub mod options;
 pub mod time;
 
 use std::net::SocketAddr;
 
 /// Returns the known word that is most similar to a mistyped one, or `None` if none is close enough.
-pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     known
         .into_iter()
         .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
@@ -18,7 +20,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
 }
 
 /// Unmaps IPv4 addresses. On a dual-stack socket, an IPv4 client appears as `::ffff:10.0.0.1`.
-pub(crate) fn canonical_address(address: SocketAddr) -> SocketAddr {
+pub fn canonical_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 

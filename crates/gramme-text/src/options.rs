@@ -6,25 +6,25 @@ use gramme_core::{Layout, RequestId};
 use md5::{Digest, Md5};
 
 /// Parses a consistency level, and checks it against N. `name` is the client's name for the option.
-pub(crate) fn level(name: &str, text: &str, layout: &Layout) -> Result<Level, String> {
+pub fn level(name: &str, text: &str, layout: &Layout) -> Result<Level, String> {
     let level = Level::parse(text).ok_or_else(|| bad_level(name, text))?;
     level.resolve(layout.n()).map_err(|e| format!("{name}: {e}"))?;
     Ok(level)
 }
 
 /// Parses a `pr` or `pw` option: how many of the replying nodes must be homes.
-pub(crate) fn homes(name: &str, text: &str, layout: &Layout) -> Result<u8, String> {
+pub fn homes(name: &str, text: &str, layout: &Layout) -> Result<u8, String> {
     let homes = level(name, text, layout)?.resolve(layout.n());
     homes.map(|homes| homes as u8).map_err(|e| e.to_string())
 }
 
 /// Returns the error for an invalid level.
-pub(crate) fn bad_level(name: &str, text: &str) -> String {
+pub fn bad_level(name: &str, text: &str) -> String {
     format!("{name} is {text:?}: use one, quorum, all or a number of 1 or more")
 }
 
 /// Parses a request id. 32 hexadecimal digits are used as they are, and any other text is hashed.
-pub(crate) fn request(name: &str, text: &str) -> Result<RequestId, String> {
+pub fn request(name: &str, text: &str) -> Result<RequestId, String> {
     if text.is_empty() || text.len() > REQUEST_NAME_BYTES_MAX {
         return Err(format!("{name} must have 1 to {REQUEST_NAME_BYTES_MAX} characters"));
     }
@@ -35,7 +35,7 @@ pub(crate) fn request(name: &str, text: &str) -> Result<RequestId, String> {
 }
 
 /// Checks that a content type is short enough to be stored.
-pub(crate) fn check_content_type(name: &str, media: &[u8]) -> Result<(), String> {
+pub fn check_content_type(name: &str, media: &[u8]) -> Result<(), String> {
     if media.len() > CONTENT_TYPE_BYTES_MAX {
         return Err(format!("the {name} is longer than {CONTENT_TYPE_BYTES_MAX} bytes"));
     }
@@ -43,7 +43,7 @@ pub(crate) fn check_content_type(name: &str, media: &[u8]) -> Result<(), String>
 }
 
 /// Checks that metadata is small enough to be stored.
-pub(crate) fn check_meta(entries: usize, bytes: usize) -> Result<(), String> {
+pub fn check_meta(entries: usize, bytes: usize) -> Result<(), String> {
     if entries > META_ENTRIES_MAX || bytes > META_BYTES_MAX {
         return Err(format!(
             "the metadata has {entries} entries of {bytes} bytes: at most {META_ENTRIES_MAX} of {META_BYTES_MAX} bytes in total are allowed"
@@ -53,7 +53,7 @@ pub(crate) fn check_meta(entries: usize, bytes: usize) -> Result<(), String> {
 }
 
 /// Parses an unquoted ETag.
-pub(crate) fn tag(name: &str, text: &str) -> Result<u64, String> {
+pub fn tag(name: &str, text: &str) -> Result<u64, String> {
     let digits = Some(text).filter(|text| text.len() == 16);
     digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).ok_or_else(|| {
         format!("{name} is {text:?}: use one ETag returned by a read, such as 00c0ffee00c0ffee")
@@ -61,8 +61,8 @@ pub(crate) fn tag(name: &str, text: &str) -> Result<u64, String> {
 }
 
 /// Returns the error for an unknown word. It suggests the nearest known word, or lists all.
-pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> String {
-    let hint = match crate::text::nearest(word, known.iter().copied()) {
+pub fn unknown(what: &str, word: &str, known: &[&str]) -> String {
+    let hint = match crate::nearest(word, known.iter().copied()) {
         Some(near) => format!("did you mean {near}?"),
         None => format!("valid names are {}", known.join(", ")),
     };

@@ -42,7 +42,7 @@ pub fn compact(ms: u64) -> String {
 }
 
 /// Formats a time as `Sun, 22 Nov 2026 17:48:05 GMT`.
-pub(crate) fn http_date(ms: u64) -> String {
+pub fn http_date(ms: u64) -> String {
     let t = Parts::from_ms(ms);
     let (hour, minute, second) = (t.hour, t.minute, t.second);
     let (weekday, month) = (WEEKDAYS[t.weekday], MONTHS[t.month as usize - 1]);

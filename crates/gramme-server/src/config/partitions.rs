@@ -1,8 +1,8 @@
 //! How many partitions a cluster needs. A node holds whole partitions, and each belongs to one of its shards, so a cluster with too few
 //! has an uneven load and idle cores. The number cannot be changed later.
 
-use crate::text::numbers::counted;
 use gramme_core::layout::size::{REPLICAS_PER_NODE, REPLICAS_PER_SHARD, partitions_for, wanted_replicas};
+use gramme_text::figures::counted;
 
 /// The size of a cluster.
 #[derive(Clone, Copy, Debug)]

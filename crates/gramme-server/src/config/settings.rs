@@ -70,6 +70,8 @@ pub struct Settings {
     pub drain_seconds: u32,
     /// The CPU time after which a script is aborted, in milliseconds.
     pub script_ms: u32,
+    /// The timeouts, stretched by `server.timeout_factor`.
+    pub timeouts: gramme_node::Timeouts,
     /// The token that clients must present. `None` disables authentication.
     pub token: Option<Token>,
     /// The certificates for connections to peers; `None` means plain TCP.

@@ -14,10 +14,10 @@ pub(crate) use clients::{ClientStream, HANDSHAKE, Negotiated};
 pub(crate) use secured::Secured;
 
 use crate::config::settings::TlsFiles;
-use crate::text::time;
 use credentials::{Concern, Contents, Credentials, Files};
 use gramme_api::overview::Problem;
 use gramme_api::status::Certificate;
+use gramme_text::time;
 use rustls::pki_types::ServerName;
 use secured::Socket;
 use std::fmt;

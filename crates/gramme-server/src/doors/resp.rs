@@ -1,7 +1,7 @@
 //! The Redis door: RESP2 and RESP3 on a dedicated port. Each database is a bucket. `docs/redis.md` is its user documentation.
 //!
 //! A connection stays on one shard's thread. The door checks arguments and permissions, and passes key commands to the node, which runs
-//! them in rounds (`docs/commands.md`). Commands that arrive together share a round, and their replies go out in one write.
+//! them in rounds (`docs/rounds.md`). Commands that arrive together share a round, and their replies go out in one write.
 
 pub(crate) mod commands;
 pub(crate) mod conn;

@@ -6,7 +6,6 @@ use crate::peers::Relay;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::ShardMetrics;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use gramme_core::bucket::Mode;
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Dot, Key, Outcome};
@@ -62,11 +61,6 @@ impl Route for ShardHandle {
 }
 
 impl ShardHandle {
-    /// Whether Redis commands on this bucket run in rounds. A bucket with siblings keeps Dynamo's semantics.
-    pub(crate) fn has_rounds(&self, bucket: &str) -> bool {
-        self.service.cluster.has_rounds() && self.node.settings(bucket).mode == Mode::Lww
-    }
-
     /// Serves a Redis GET or SET.
     pub(crate) async fn reply_to(&self, request: Request) -> Result<Reply, Box<Failure>> {
         match self.send(Call::new(REQUEST_MS, request)).await {

@@ -2,11 +2,10 @@
 //! that the nodes took.
 
 use super::call::{self, ShardHandle};
-use crate::peers::Delivery;
 use crate::service::Service;
 use gramme_commands::Expiry;
 use gramme_core::Key;
-use gramme_core::bucket::{Level, Mode};
+use gramme_core::bucket::Level;
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
@@ -23,8 +22,6 @@ pub(crate) struct KeyClient<'s> {
     pub(crate) w: Option<Level>,
     /// The steps that were taken, one line each; `None` if the client does not want them.
     steps: Option<RefCell<Vec<String>>>,
-    /// The elements that the command has popped. `None` unless it is a blocking command.
-    pub(super) deliveries: Option<RefCell<Vec<Delivery>>>,
 }
 
 impl KeyClient<'_> {
@@ -35,17 +32,7 @@ impl KeyClient<'_> {
         w: Option<Level>,
         explain: bool,
     ) -> KeyClient<'_> {
-        KeyClient { shard, r, w, steps: explain.then(RefCell::default), deliveries: None }
-    }
-
-    /// Marks the command as a blocking one, so that the delivery of the elements that it pops is tracked.
-    pub(crate) fn waiting(self) -> Self {
-        KeyClient { deliveries: Some(RefCell::default()), ..self }
-    }
-
-    /// Takes the deliveries of the elements that the command has popped.
-    pub(crate) fn take_deliveries(&self) -> Vec<Delivery> {
-        self.deliveries.as_ref().map(RefCell::take).unwrap_or_default()
+        KeyClient { shard, r, w, steps: explain.then(RefCell::default) }
     }
 
     pub(crate) fn add_steps(&self, steps: Vec<String>) {
@@ -97,11 +84,6 @@ impl KeyClient<'_> {
         Put { ttl_ms: expiry.ttl_ms(cluster.time_ms()), expires_ms, ..self.put(key, content) }
     }
 
-    /// Whether concurrent increments of this key merge. In a `siblings` bucket, each node would leave its own value.
-    pub(crate) fn merges(&self, key: &Key) -> bool {
-        self.shard.node.settings(key.bucket()).mode == Mode::Lww
-    }
-
     /// Records the steps of a request for a key, if the client wants them.
     fn note(&self, key: Option<Key>, steps: &[String]) {
         if let (Some(lines), Some(key)) = (&self.steps, key) {
@@ -116,7 +98,5 @@ pub(crate) async fn require_format_2(service: &Service) -> Result<(), Box<Failur
     if service.reaches_level(COUNTERS_FROM).await {
         return Ok(());
     }
-    Err(Box::new(Failure::invalid(
-        "older releases cannot read counters and collections: once all nodes are up and run this release, run `gramme cluster upgrade`",
-    )))
+    Err(Box::new(Failure::invalid(gramme_commands::errors::NEEDS_FORMAT_2)))
 }

@@ -1,9 +1,9 @@
 //! Derives a key's current value from the result of a read.
 
-use crate::text::time;
 use gramme_commands::Current;
 use gramme_core::Sibling;
 use gramme_node::request::Got;
+use gramme_text::time;
 use gramme_wire::Expect;
 
 /// Returns the value that a key had when it was read.

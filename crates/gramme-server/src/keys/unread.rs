@@ -1,18 +1,11 @@
 //! Limits the memory for replies that clients have not read. A client that exceeds its own limit is disconnected. If the total exceeds the
-//! shared limit, the client with the largest backlog is disconnected. A large reply that is still being built reserves its share of that
-//! total, and only a few are built at a time.
+//! shared limit, the client with the largest backlog is disconnected.
 
-use super::CONCURRENT_KEYS;
 use crate::telemetry::memory::Budget;
 use crate::telemetry::metrics::ShardMetrics;
-use gramme_core::limits::{
-    ARRIVING_SMALL_BYTES, GATHERING_MAX, RESP_COMMAND_BYTES_MAX, UNREAD_BYTES_MAX, UNREAD_CLIENT_BYTES_MAX,
-    UNREAD_PAUSE_BYTES,
-};
+use gramme_core::limits::{ARRIVING_SMALL_BYTES, UNREAD_BYTES_MAX, UNREAD_CLIENT_BYTES_MAX};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// A client that may leave its replies unread.
 pub(crate) trait SlowReader: Send + Sync {
@@ -28,59 +21,20 @@ type Backlog = (Arc<dyn SlowReader>, usize);
 pub(crate) struct Unread {
     /// The clients with a large backlog of replies, by id.
     waiting: Mutex<BTreeMap<i64, Backlog>>,
-    permits: Semaphore,
-    /// The average value size of the last multi-key command.
-    mean_value_bytes: AtomicUsize,
     /// The limit on unread bytes for all clients together.
     bytes_max: usize,
-    /// The maximum size of one reply that is being built.
-    reply_bytes_max: usize,
 }
 
 impl Default for Unread {
     fn default() -> Unread {
-        Unread {
-            waiting: Mutex::default(),
-            permits: Semaphore::new(GATHERING_MAX),
-            mean_value_bytes: AtomicUsize::new(0),
-            bytes_max: UNREAD_BYTES_MAX,
-            reply_bytes_max: RESP_COMMAND_BYTES_MAX,
-        }
+        Unread { waiting: Mutex::default(), bytes_max: UNREAD_BYTES_MAX }
     }
 }
 
 impl Unread {
     /// Lowers the limits to what a node's memory allows.
     pub(crate) fn within(budget: &Budget) -> Unread {
-        Unread {
-            bytes_max: budget.unread_bytes(),
-            reply_bytes_max: budget.command_bytes(),
-            ..Unread::default()
-        }
-    }
-
-    /// Returns how many values a command should read concurrently, given that its first `count` values had `bytes` bytes.
-    pub(crate) fn read_concurrency(&self, count: usize, bytes: usize) -> usize {
-        if bytes > 0 && count > 0 {
-            self.mean_value_bytes.store(bytes / count, Relaxed);
-        }
-        (UNREAD_PAUSE_BYTES / self.mean_value_bytes.load(Relaxed).max(1)).clamp(1, CONCURRENT_KEYS)
-    }
-
-    /// Waits until a command may build a large reply, and frees memory for it. The caller holds the permit until it is done.
-    pub(crate) async fn acquire(&self, metrics: &ShardMetrics) -> Option<SemaphorePermit<'_>> {
-        // This cannot fail, because the semaphore is never closed.
-        let permit = self.permits.acquire().await.ok();
-        let evicted = self.evict(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some((client, bytes)) = evicted {
-            client.disconnect(metrics, bytes, self.bytes_max);
-        }
-        permit
-    }
-
-    /// Returns how many bytes are reserved for replies that are being built.
-    fn reserved(&self) -> usize {
-        (GATHERING_MAX - self.permits.available_permits()) * self.reply_bytes_max
+        Unread { bytes_max: budget.unread_bytes(), ..Unread::default() }
     }
 
     /// Records how many bytes of replies are waiting for a client. Disconnects a client if a limit is exceeded.
@@ -100,7 +54,7 @@ impl Unread {
 
     fn evict(&self, waiting: &mut BTreeMap<i64, Backlog>) -> Option<Backlog> {
         let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
-        let victim = pick_victim(all, self.bytes_max.saturating_sub(self.reserved()))?;
+        let victim = pick_victim(all, self.bytes_max)?;
         waiting.remove(&victim)
     }
 
@@ -133,18 +87,5 @@ mod tests {
         let third = UNREAD_BYTES_MAX / 3;
         assert_eq!(victim(&[(1, third), (2, third), (3, third)]), None);
         assert_eq!(victim(&[(1, third), (2, third + 2), (3, third)]), Some(2), "more than all may have");
-        let beside =
-            |reserved| pick_victim([(1, third), (2, third + 2)].into_iter(), UNREAD_BYTES_MAX - reserved);
-        assert_eq!((beside(0), beside(third)), (None, Some(2)), "another answer is being gathered");
-    }
-
-    #[test]
-    fn large_values_are_read_a_few_at_a_time_and_small_ones_together() {
-        let unread = Unread::default();
-        assert_eq!(unread.read_concurrency(0, 0), CONCURRENT_KEYS);
-        assert_eq!(unread.read_concurrency(10, 10 << 20), UNREAD_PAUSE_BYTES >> 20);
-        assert_eq!(unread.read_concurrency(0, 0), UNREAD_PAUSE_BYTES >> 20, "the next command begins so");
-        assert_eq!(unread.read_concurrency(1, 16 << 20), 1);
-        assert_eq!(unread.read_concurrency(64, 640), CONCURRENT_KEYS);
     }
 }

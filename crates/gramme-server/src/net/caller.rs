@@ -1,6 +1,6 @@
 //! The address of the current HTTP client, for the logs. It is task-local, since a connection and all its requests run in one task.
 
-use crate::text::canonical_address;
+use gramme_text::canonical_address;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;

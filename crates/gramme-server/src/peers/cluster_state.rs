@@ -10,9 +10,9 @@ use crate::config::tls::Tls;
 use crate::os::clock::wall_ms;
 use crate::users::Users;
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_core::{Layout, Member, NodeId};
+use gramme_node::Timeouts;
 use gramme_node::{Peer, Ring};
 use gramme_wire::hello::Hello;
 use std::collections::BTreeMap;
@@ -30,9 +30,8 @@ pub(crate) struct ClusterState {
     pub(crate) first: Arc<Layout>,
     /// Peer addresses that this node dials while some peer in the ring is not connected.
     pub(crate) seeds: Vec<String>,
+    pub(crate) timeouts: Timeouts,
     ring: watch::Sender<Arc<Ring>>,
-    /// Whether some member runs an older release that cannot run Redis commands in rounds.
-    has_older_member: AtomicBool,
     is_large: AtomicBool,
     /// The state of this node and its peers that `/readyz` needs.
     pub(crate) presence: Arc<Presence>,
@@ -59,6 +58,7 @@ impl ClusterState {
         tls: Option<Tls>,
         first: Arc<Layout>,
         seeds: Vec<String>,
+        timeouts: Timeouts,
     ) -> ClusterState {
         let ring = watch::Sender::new(Arc::new(first_ring(&first, hello.node)));
         let (identity, roster) = (tokio::sync::Mutex::new(identity), Arc::new(Roster::default()));
@@ -70,8 +70,8 @@ impl ClusterState {
             tls,
             first,
             seeds,
+            timeouts,
             ring,
-            has_older_member: AtomicBool::new(false),
             is_large: AtomicBool::new(false),
             presence: Arc::default(),
             users: Users::default(),
@@ -101,7 +101,6 @@ impl ClusterState {
     }
 
     pub(crate) fn set_ring(&self, ring: Arc<Ring>) {
-        self.has_older_member.store(!ring.without_rounds.is_empty(), Ordering::Relaxed);
         self.is_large.fetch_or(ring.peers.len() > SMALL_CLUSTER_PEERS_MAX, Ordering::Relaxed);
         self.ring.send_replace(ring);
     }
@@ -110,11 +109,6 @@ impl ClusterState {
     /// stopped would have no way to its peers until it had dialled them.
     pub(super) fn is_large(&self) -> bool {
         self.is_large.load(Ordering::Relaxed)
-    }
-
-    /// Whether Redis commands run in rounds: all members support them, and the cluster's format level includes collections.
-    pub(crate) fn has_rounds(&self) -> bool {
-        self.users.level() >= COUNTERS_FROM && !self.has_older_member.load(Ordering::Relaxed)
     }
 
     /// Returns the members of the read layout and of the newest layout, sorted by id. A node that is in both appears once, as the newest
@@ -158,6 +152,5 @@ fn first_ring(first: &Arc<Layout>, me: NodeId) -> Ring {
         decommissioned: Default::default(),
         unheard: Default::default(),
         agreeing: Default::default(),
-        without_rounds: Default::default(),
     }
 }

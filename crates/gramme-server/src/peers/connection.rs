@@ -12,7 +12,6 @@ use gramme_core::limits::{
     PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX, PUBSUB_QUEUE_BYTES_MAX, PUBSUB_QUEUE_FRAMES_MAX,
 };
 use gramme_node::Event;
-use gramme_wire::hello::IDLE_CLOSE;
 use gramme_wire::pubsub::PubSub;
 use gramme_wire::{Body, FrameReader, Kind, Message, Outgoing, PeerReply, PeerRequest, WireError, peer};
 use std::cell::{Cell, RefCell};
@@ -91,12 +90,11 @@ impl Connection {
         self.put(PEER_QUEUE_MESSAGES_MAX, self.queue_bytes_max, |queued| peer::queue(message, queued))
     }
 
-    /// Queues a pub/sub frame. Returns `false` if the queue is too long, the connection has closed, or the peer would skip the frame.
+    /// Queues a pub/sub frame. Returns `false` if the queue is too long, or the connection has closed.
     pub(super) fn queue_pubsub(&self, frame: &PubSub) -> bool {
         self.was_used.set(true);
         let bytes_max = PUBSUB_QUEUE_BYTES_MAX.min(self.queue_bytes_max / 2);
-        self.features & frame.required_features() == frame.required_features()
-            && self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
+        self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
     }
 
     fn note_use(&self, message: &Message) {
@@ -132,7 +130,7 @@ impl Connection {
 
     /// Whether this node may end the connection with [`Connection::finish`]. Only the side that dialled does so.
     pub(super) fn may_finish(&self) -> bool {
-        self.origin.is_dialed && self.features & IDLE_CLOSE != 0
+        self.origin.is_dialed
     }
 
     /// Takes no more messages, sends those that are queued, and then shuts down this direction. The peer responds by doing the same, so

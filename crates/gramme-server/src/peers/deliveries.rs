@@ -1,6 +1,5 @@
 //! Protects the elements of blocking pops in the way of release 0.2.0: another node gets a copy, and puts the elements back unless delivery
-//! is confirmed in time. This serves peers of older releases, and commands that run without locks. All other pops use
-//! [`gramme_node::Delivery`].
+//! is confirmed in time. This serves peers of that release. All other pops use [`gramme_node::Delivery`].
 
 use super::Links;
 use crate::os::random;
@@ -33,13 +32,6 @@ struct Kept {
     timer: AbortHandle,
 }
 
-/// One of this node's deliveries. If it is dropped before [`Delivery::end`], the elements are put back.
-#[must_use]
-pub(crate) enum Delivery {
-    Guarded(gramme_node::Delivery),
-    Legacy(TimedCopy),
-}
-
 /// A copy of popped elements at another node.
 pub(crate) struct TimedCopy {
     links: Rc<Links>,
@@ -50,17 +42,12 @@ pub(crate) struct TimedCopy {
     number: u64,
 }
 
-impl Delivery {
+impl TimedCopy {
     /// Confirms that the client has the elements, or that they are still in their collection.
     pub(crate) fn end(self) {
-        match self {
-            Delivery::Guarded(delivery) => delivery.end(),
-            Delivery::Legacy(copy) => _ = copy.send(PubSub::Delivered { number: copy.number }),
-        }
+        self.send(PubSub::Delivered { number: self.number });
     }
-}
 
-impl TimedCopy {
     fn send(&self, frame: PubSub) -> bool {
         match self.is_by_trunk {
             true => self.links.trunks.send_pubsub(self.keeper, frame),
@@ -77,7 +64,7 @@ impl Deliveries {
     }
 
     /// Sends another node a copy of the elements that this one is about to pop. Returns `None` if no other node is available.
-    pub(super) fn begin(&self, taken: Taken) -> Option<Delivery> {
+    pub(super) fn begin(&self, taken: Taken) -> Option<TimedCopy> {
         let number = self.last.get().wrapping_add(1);
         self.last.set(number);
         let Taken { key, kind, elements } = taken;
@@ -89,7 +76,7 @@ impl Deliveries {
         let first = (number % peers.len().max(1) as u64) as usize;
         peers.rotate_left(first);
         let to = |keeper| TimedCopy { links: self.links.clone(), keeper, is_by_trunk, number };
-        peers.into_iter().map(to).find(|copy| copy.send(frame.clone())).map(Delivery::Legacy)
+        peers.into_iter().map(to).find(|copy| copy.send(frame.clone()))
     }
 
     /// Keeps the elements of another node's delivery until it is confirmed or overdue.

@@ -8,7 +8,9 @@ use gramme_core::gossip::level::features_of;
 use gramme_core::{NodeId, StoreId};
 use gramme_node::Fact;
 use gramme_storage::EngineError;
-use gramme_wire::hello::{self, Dialer, EXTENDS, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, REGIONS};
+use gramme_wire::hello::{
+    self, Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, REGIONS, REQUIRED,
+};
 use gramme_wire::{Frame, FrameReader, Refusal, WireError};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -228,7 +230,7 @@ async fn accept_region<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 fn region_hello(cluster: &ClusterState) -> Hello {
-    let critical = EXTENDS | features_of(cluster.users.level());
+    let critical = REQUIRED | features_of(cluster.users.level());
     Hello { cluster: REGIONS, critical, nonce: nonce(), ..cluster.hello.clone() }
 }
 
@@ -239,8 +241,8 @@ fn nonce() -> [u8; 16] {
 fn own_hello(peers: &Peers) -> Hello {
     let nonce = nonce();
     let layout = peers.cluster.ring().reads.hash();
-    // Peers must support these features. That excludes nodes older than release 5feb7bb, and nodes that cannot read this cluster's formats.
-    let critical = EXTENDS | features_of(peers.cluster.users.level());
+    // Peers must support these features. That excludes nodes older than release 0.2.0, and nodes that cannot read this cluster's formats.
+    let critical = REQUIRED | features_of(peers.cluster.users.level());
     Hello { layout, critical, shard: peers.shard as u8, nonce, ..peers.cluster.hello.clone() }
 }
 

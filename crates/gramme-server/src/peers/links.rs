@@ -287,24 +287,20 @@ fn best_of(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_core::Stamp;
-    use gramme_core::gossip::level::USERS;
-    use gramme_core::gossip::{Difference, Entry, Name};
-    use gramme_wire::{PeerRequest, Reconcile};
+    use gramme_wire::PeerReply;
+    use gramme_wire::hello::{FEATURES, REQUIRED};
 
-    /// Entries of a newer format level go only to nodes that support it.
     #[test]
     fn a_peer_is_sent_nothing_that_it_cannot_read() {
         let links = Links::new(Rc::new(Inbox::default()), 0, Shards::new(1, 1), None);
         let (older, newer) = (NodeId(1), NodeId(2));
-        links.add(older, 0, Origin::default());
-        links.add(newer, USERS, Origin::default());
-        for (name, to_older) in [(Name::Node(NodeId(7)), true), (Name::Level(1), false)] {
-            let entry = Entry { stamp: Stamp(7), tie: 0, bytes: Default::default() };
-            let entries = Difference { send: vec![(name, entry)], want: Vec::new() };
-            let body = PeerRequest::Reconcile(Reconcile::Entries(entries)).into();
+        links.add(older, REQUIRED, Origin::default());
+        links.add(newer, FEATURES, Origin::default());
+        let fenced = PeerReply::Fenced { shard: 0, terms: Vec::new(), reply: Box::new(PeerReply::Merge) };
+        for (reply, to_older) in [(PeerReply::Merge, true), (fenced, false)] {
             let partition = Message::NO_PARTITION;
-            let message = Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body };
+            let message =
+                Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body: reply.into() };
             assert_eq!(links.send(older, &message), to_older);
             assert!(links.send(newer, &message));
         }

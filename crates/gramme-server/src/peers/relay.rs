@@ -6,7 +6,7 @@
 //! Messages are never resent: if a connection breaks or its queue is full, that node's subscribers miss the message.
 
 use super::connection::Connection;
-use super::deliveries::{Deliveries, Delivery};
+use super::deliveries::{Deliveries, TimedCopy};
 use super::interests::Slot;
 use super::{ClusterState, Links};
 use crate::runtime::mailbox::Outbound;
@@ -61,7 +61,7 @@ impl Relay {
     }
 
     /// Sends another node a copy of the elements that this one is about to pop for a client. Returns `None` if no other node is available.
-    pub(crate) fn deliver(&self, taken: Taken) -> Option<Delivery> {
+    pub(crate) fn deliver(&self, taken: Taken) -> Option<TimedCopy> {
         self.deliveries.begin(taken)
     }
 
@@ -187,7 +187,7 @@ impl Relay {
     }
 
     async fn query_within(&self, limit: Duration, request: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
-        let number = self.next_number();
+        let (number, limit) = (self.next_number(), self.cluster.timeouts.scale(limit));
         let frame = request(number);
         if !self.links.uses_trunks() {
             return self.end_query(number, self.begin_query(number, &frame), limit).await;

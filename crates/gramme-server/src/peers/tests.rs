@@ -65,7 +65,7 @@ async fn cluster_state(id: u64, shards: u8, features: u64, seeds: Vec<String>) -
     };
     let store = Store::Memory(MemoryEngine::new());
     let identity = Identity::open(store, NodeId(id), FILE.map(NodeId)).await.unwrap();
-    Arc::new(ClusterState::new(hello, *b"sixteen secrets!", identity, None, first, seeds))
+    Arc::new(ClusterState::new(hello, *b"sixteen secrets!", identity, None, first, seeds, Default::default()))
 }
 
 fn start_shard(cluster: Arc<ClusterState>, shard: usize, shards: Shards, address: String) -> Host {
@@ -92,7 +92,6 @@ impl Host {
             |host: &&Host| (host.id, Peer { name: host.id.to_string(), address: host.address.clone() });
         let before = self.peers.cluster.ring();
         self.peers.cluster.set_ring(Arc::new(Ring {
-            without_rounds: Default::default(),
             peers: peers.iter().map(peer).collect(),
             decommissioned: decommissioned.iter().map(|host| host.id).collect(),
             ..Ring::clone(&before)

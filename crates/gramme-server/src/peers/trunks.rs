@@ -4,7 +4,6 @@
 
 use crate::runtime::mailbox::{Envelope, Outbound, Shards};
 use gramme_core::NodeId;
-use gramme_wire::hello::IDLE_CLOSE;
 use gramme_wire::pubsub::PubSub;
 use gramme_wire::{Body, Message, PeerRequest, Relayed};
 use std::cell::{Cell, RefCell};
@@ -71,8 +70,7 @@ impl Trunks {
 
     /// Like [`Trunks::send`], for a pub/sub frame.
     pub(super) fn send_pubsub(&self, to: NodeId, frame: PubSub) -> bool {
-        let is_understood = |trunk: &Trunk| frame.required_features() & !trunk.features == 0;
-        self.open.borrow().get(&to).is_some_and(is_understood) && self.post(Outbound::Frame(to, frame))
+        self.open.borrow().contains_key(&to) && self.post(Outbound::Frame(to, frame))
     }
 
     pub(super) fn post(&self, outbound: Outbound) -> bool {
@@ -80,11 +78,10 @@ impl Trunks {
         self.shards.post_outbound(outbound)
     }
 
-    /// Whether this shard should have its own connection to a peer: it sends much, or the peer's release expects a connection from every
-    /// shard.
+    /// Whether this shard should have its own connection to a peer, because it sends much.
     pub(super) fn needs_connection(&self, peer: NodeId) -> bool {
         let open = self.open.borrow();
-        open.get(&peer).is_some_and(|trunk| trunk.sent >= BUSY_MESSAGES || trunk.features & IDLE_CLOSE == 0)
+        open.get(&peer).is_some_and(|trunk| trunk.sent >= BUSY_MESSAGES)
     }
 
     /// Whether the last message was the one that made a connection necessary.

@@ -6,9 +6,9 @@
 use crate::config::settings::log_filter::filter;
 use crate::config::settings::{LogFormat, Settings};
 use crate::telemetry::audit;
-use crate::text::escapes;
-use crate::text::escapes::Escaping;
 use gramme_storage::fjall::COMPACTION_DEFERRED;
+use gramme_text::escapes;
+use gramme_text::escapes::Escaping;
 use std::fs::{File, OpenOptions};
 use std::io::IsTerminal;
 use std::os::unix::fs::OpenOptionsExt;

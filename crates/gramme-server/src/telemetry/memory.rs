@@ -9,9 +9,9 @@ pub(crate) use allowance::status_bytes;
 pub(crate) use budget::Budget;
 
 use crate::config::settings::Settings;
-use crate::text::numbers::bytes;
 use gramme_api::status;
 use gramme_node::{CacheUsage, Memory, Pressure};
+use gramme_text::figures::bytes;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -2,8 +2,8 @@
 //!
 //! Connections can drop briefly, so an outage is logged only if two consecutive checks find it.
 
-use crate::text::numbers::{counted, span};
 use gramme_core::{Layout, NodeId, PartitionId};
+use gramme_text::figures::{counted, span};
 use std::time::Instant;
 
 /// The current outage, if any. The caller checks once a second.

@@ -1,6 +1,6 @@
 //! Tests how a node reports an inconsistent cluster. The test acts as the peer that reveals the inconsistency.
 
-use crate::cluster::{Cluster, ONE, until};
+use crate::cluster::{Cluster, ONE};
 use bytes::{Buf, BytesMut};
 use gramme_core::change::{Cause, Link};
 use gramme_core::gossip::Difference;
@@ -9,6 +9,7 @@ use gramme_core::layout::staged::{Change, Staged};
 use gramme_core::paxos::{Ballot, Certificate, Decree};
 use gramme_core::{Layout, NodeId, Stamp, StoreId};
 use gramme_server::cluster_file::ClusterFile;
+use gramme_testing::until;
 use gramme_wire::hello::{Dialer, Hello, PROTOCOL_MAX, PROTOCOL_MIN};
 use gramme_wire::{Body, Frame, FrameReader, Message, Outgoing, PeerRequest, Reconcile, peer};
 use std::collections::BTreeSet;

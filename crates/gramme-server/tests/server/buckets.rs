@@ -1,7 +1,7 @@
 //! Tests of listing buckets, their limits, and their removal.
 
-use crate::cluster::{Cluster, ONE, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, ONE, THREE};
+use gramme_testing::{Redis, until};
 use serde_json::Value;
 
 #[test]

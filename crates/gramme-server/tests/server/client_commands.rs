@@ -1,8 +1,8 @@
 //! Tests of CLIENT UNBLOCK, CLIENT REPLY, and CONFIG SET for Redis's encoding parameters.
 
-use crate::cluster::{Cluster, ONE, until};
+use crate::cluster::{Cluster, ONE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 
 #[test]
 fn client_unblock_ends_a_wait_as_a_timeout_or_with_an_error() {

@@ -1,15 +1,14 @@
 //! The test fixture: a cluster of in-process servers.
 
-use crate::wire::{HttpResponse, http, try_http};
 use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::run::{Addresses, RunError, Server, Sockets};
 use gramme_server::settings::Settings;
+use gramme_testing::{HttpResponse, TIMEOUT_FACTOR, http, try_http, until};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 pub(crate) struct Cluster {
@@ -31,14 +30,29 @@ pub(crate) struct ClusterConfig {
     pub partitions: usize,
     pub engine: &'static str,
     pub shards: &'static [usize],
+    pub timeout_factor: &'static str,
     /// Extra settings for every node.
     pub flags: Vec<(&'static str, String)>,
 }
 
-pub(crate) const ONE: ClusterConfig =
-    ClusterConfig { nodes: 1, n: 1, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
-pub(crate) const THREE: ClusterConfig =
-    ClusterConfig { nodes: 3, n: 3, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
+pub(crate) const ONE: ClusterConfig = ClusterConfig {
+    nodes: 1,
+    n: 1,
+    partitions: 16,
+    engine: "memory",
+    shards: &[2],
+    timeout_factor: TIMEOUT_FACTOR,
+    flags: Vec::new(),
+};
+pub(crate) const THREE: ClusterConfig = ClusterConfig {
+    nodes: 3,
+    n: 3,
+    partitions: 16,
+    engine: "memory",
+    shards: &[2],
+    timeout_factor: TIMEOUT_FACTOR,
+    flags: Vec::new(),
+};
 
 impl Cluster {
     /// Starts all nodes, and waits until they are connected and use the newest formats. Requests may fail before that.
@@ -71,6 +85,7 @@ impl Cluster {
                 ("listen.http", "127.0.0.1:0".to_owned()),
                 ("listen.resp", "127.0.0.1:0".to_owned()),
                 ("listen.peer", "127.0.0.1:0".to_owned()),
+                ("server.timeout_factor", config.timeout_factor.to_owned()),
                 ("server.shards", config.shards[i % config.shards.len()].to_string()),
             ];
             flags.extend(config.flags.iter().map(|(key, value)| (*key, value.replace("DIR", &path("")))));
@@ -118,17 +133,7 @@ impl Cluster {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> HttpResponse {
-        let mut response = http(self.http(node), method, path, headers, body);
-        // On an overloaded machine, a server's event loop can stall until it considers itself frozen and briefly refuses writes. That is
-        // not a fault of the code under test, so retry.
-        for _ in 0..FROZEN_RETRIES_MAX {
-            if response.status != 503 || !response.text().contains("was frozen") {
-                break;
-            }
-            std::thread::sleep(POLL_INTERVAL);
-            response = http(self.http(node), method, path, headers, body);
-        }
-        response
+        http(self.http(node), method, path, headers, body)
     }
 
     pub(crate) fn get(&self, node: usize, path: &str) -> HttpResponse {
@@ -222,7 +227,7 @@ impl Cluster {
             }
             last.is_object() && wanted(&last)
         })
-        .unwrap_or_else(|()| panic!("node {node} never reached the expected status: {last:#}"));
+        .unwrap_or_else(|_| panic!("node {node} never reached the expected status: {last:#}"));
     }
 }
 
@@ -255,19 +260,3 @@ pub(crate) fn bind_again(settings: &Settings) -> Result<Sockets, RunError> {
     });
     bound
 }
-
-/// Polls until `condition` holds. The timeout is far longer than a healthy machine needs.
-pub(crate) fn until(mut condition: impl FnMut() -> bool) -> Result<(), ()> {
-    let start = Instant::now();
-    while !condition() {
-        if start.elapsed() > Duration::from_secs(300) {
-            return Err(());
-        }
-        // Busy polling would take CPU time from the servers.
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
-}
-
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-const FROZEN_RETRIES_MAX: usize = 1000;

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::{HttpResponse, Redis};
+use gramme_testing::{HttpResponse, Redis};
 use serde_json::{Value, json};
 
 fn page(cluster: &Cluster, node: usize, key_and_query: &str) -> Value {

@@ -1,7 +1,7 @@
 //! Tests of the exact value format over HTTP, and of how a collection's JSON view shows bytes that are not UTF-8.
 
 use crate::cluster::{Cluster, ONE};
-use crate::wire::Redis;
+use gramme_testing::Redis;
 use serde_json::json;
 
 const EXACT: (&str, &str) = ("gramme-exact", "1");

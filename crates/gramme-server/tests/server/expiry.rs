@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 #[test]
 fn every_type_gets_and_loses_an_expiry_and_keeps_its_value() {

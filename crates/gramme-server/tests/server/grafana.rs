@@ -1,6 +1,7 @@
 //! Checks that the Grafana dashboard and the alert rules use only metrics that a node exports.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE};
+use gramme_testing::until;
 use rcgen::generate_simple_self_signed;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -11,8 +11,8 @@ mod scripts;
 mod transactions;
 mod wait;
 
-use crate::cluster::{Cluster, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, THREE};
+use gramme_testing::{Redis, until};
 use std::path::Path;
 
 /// How often a test repeats its race.
@@ -43,20 +43,9 @@ fn send(client: &mut Redis, commands: &str) {
     client.send(format!("{}\r\n", commands.replace('\n', " ").replace("; ", "\r\n")).as_bytes());
 }
 
-/// Returns the reply to the last command sent. Retries a single command while it is refused with TRYAGAIN, which an overloaded machine can
-/// cause.
+/// Returns the reply to the last command sent.
 fn receive(client: &mut Redis, commands: &str) -> String {
-    let mut reply = commands.split("; ").map(|_| client.read_reply()).fold(String::new(), |_, last| last);
-    until(|| {
-        let is_refused = reply.starts_with("-TRYAGAIN") && !commands.contains("; ");
-        if is_refused {
-            send(client, commands);
-            reply = client.read_reply();
-        }
-        !is_refused
-    })
-    .unwrap_or_else(|()| panic!("{commands}: {reply}"));
-    reply
+    commands.split("; ").map(|_| client.read_reply()).fold(String::new(), |_, last| last)
 }
 
 fn call(client: &mut Redis, commands: &str) -> String {

@@ -1,6 +1,7 @@
 //! Tests of the HTTP door, mostly on a single node.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
+use gramme_testing::until;
 
 const SIBLINGS: &str = "application/vnd.gramme.siblings+json";
 

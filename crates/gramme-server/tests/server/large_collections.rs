@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ClusterConfig, ONE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 /// Regression test: a member's name used to be part of its row's key, so a member over 64 KiB made the stores of all homes fail.
 #[test]

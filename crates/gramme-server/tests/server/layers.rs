@@ -7,8 +7,6 @@ mod imports;
 fn no_import_points_upward() {
     imports::assert_none_points_upward(&[
         "os",
-        "text",
-        "exact",
         "config",
         "net",
         "telemetry",

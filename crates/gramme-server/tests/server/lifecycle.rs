@@ -114,7 +114,7 @@ fn a_copy_that_runs_beside_its_original_is_turned_away() {
     let at = sockets.addresses().http;
     let copy = Server::start(copy, sockets).unwrap();
     for _ in 0..200 {
-        let status = crate::wire::http(at, "GET", "/v1/cluster/status", &[], b"").json();
+        let status = gramme_testing::http(at, "GET", "/v1/cluster/status", &[], b"").json();
         assert!(
             status["members"]
                 .as_array()

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
@@ -187,7 +187,7 @@ fn queues_change_in_transactions() {
 #[test]
 fn each_item_goes_to_one_client() {
     let cluster = Cluster::start(&THREE);
-    let (each, done, uncertain) = (80, AtomicUsize::new(0), AtomicUsize::new(0));
+    let (each, done) = (80, AtomicUsize::new(0));
     let push = &|node: usize| {
         let mut redis = Redis::connect(cluster.resp(node));
         for n in (0..each).step_by(2) {
@@ -201,10 +201,6 @@ fn each_item_goes_to_one_client() {
         loop {
             let were_done = done.load(SeqCst);
             let reply = pop(&mut redis);
-            if reply.contains("maybe_applied") {
-                uncertain.fetch_add(1, SeqCst);
-                continue;
-            }
             let items = items(&reply);
             if items.is_empty() && were_done == 3 {
                 return taken;
@@ -225,8 +221,7 @@ fn each_item_goes_to_one_client() {
     taken.iter().flatten().for_each(|item| *times.entry(item).or_insert(0) += 1);
     let wrong: Vec<_> = times.iter().filter(|(_, times)| **times != 1).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
-    // On an overloaded machine, a home may reply too late. The client then gets `maybe_applied`, and the popped items are unknown.
-    assert!(times.len() == 3 * each || uncertain.into_inner() > 0, "{} items", times.len());
+    assert_eq!(times.len(), 3 * each);
 }
 
 /// Takes all items of a list in a transaction, as many programs do.

@@ -31,9 +31,8 @@ mod ring;
 mod ring_changes;
 mod scripts;
 mod sentinels;
+mod siblings;
 mod sizes;
-#[path = "../../../gramme/tests/all/skip.rs"]
-mod skip;
 mod sort;
 mod sorted_sets;
 mod stalled_clients;
@@ -46,4 +45,3 @@ mod ui;
 mod users;
 mod versions;
 mod waiting;
-mod wire;

@@ -1,8 +1,8 @@
 //! Tests of new clusters in which some members have not started.
 
-use crate::cluster::{Cluster, ClusterConfig, Prepared, THREE, bind_again, until};
-use crate::wire::{Redis, is_frozen};
+use crate::cluster::{Cluster, ClusterConfig, Prepared, THREE, bind_again};
 use gramme_server::settings::Settings;
+use gramme_testing::{Redis, until};
 use serde_json::{Value, json};
 
 /// Starts two of three nodes. Also returns the settings of the third, which has never started.
@@ -92,12 +92,7 @@ fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
     let (mut cluster, late) = two_of_three();
     let script = b"redis.call('set', 'seen', 'yes') return redis.call('incr', 'hits')";
     let (mut plain, mut scripted) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
-    let mut eval = || loop {
-        let reply = scripted.call_raw(&[b"EVAL", script, b"0"]);
-        if !is_frozen(&reply) {
-            return reply;
-        }
-    };
+    let mut eval = || scripted.call_raw(&[b"EVAL", script, b"0"]);
     assert!(plain.call("INCR hits").contains("older releases cannot read counters"));
     assert!(eval().contains("older releases cannot read counters"));
     assert_eq!(plain.call("GET seen"), "(nil)");

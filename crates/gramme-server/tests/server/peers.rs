@@ -1,7 +1,7 @@
 //! Tests of replication and peer connections between three servers.
 
-use crate::cluster::{Cluster, ClusterConfig, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, ClusterConfig, THREE};
+use gramme_testing::{Redis, until};
 
 #[test]
 fn what_is_put_at_one_node_is_read_at_every_other() {

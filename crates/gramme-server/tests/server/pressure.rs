@@ -1,8 +1,8 @@
 //! Tests of Redis clients with heavy demands: each gets its replies, or an error and a closed connection.
 
-use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::{Redis, is_frozen};
+use gramme_testing::{Redis, until};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
@@ -66,7 +66,6 @@ fn a_database_that_cannot_be_opened_yet_takes_its_writes_later_and_no_other_does
     assert_eq!(redis.call("EXEC"), "-ERR EXEC without MULTI");
     [1, 2].into_iter().for_each(|node| cluster.restart(node));
     until(|| redis.call("SET k v") == "+OK").unwrap();
-    until(|| !is_frozen(&redis.call("GET k"))).unwrap();
     transcript(&mut redis, &[("GET k", "v"), ("SELECT 0", "+OK"), ("GET k", "(nil)")]);
 }
 

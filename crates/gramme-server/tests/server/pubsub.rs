@@ -1,8 +1,8 @@
 //! Tests of pub/sub, with clients at any nodes.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 
 #[test]
 fn subscribers_at_all_nodes_hear_what_a_client_publishes() {
@@ -15,12 +15,16 @@ fn subscribers_at_all_nodes_hear_what_a_client_publishes() {
     transcript(third, &[("SUBSCRIBE news", "[subscribe news :1]"), ("PSUBSCRIBE n*", "[psubscribe n* :2]")]);
     transcript(sharded, &[("SSUBSCRIBE news", "[ssubscribe news :1]")]);
 
-    // On an overloaded machine, a node may reply too late to be counted.
-    until(|| publisher.call("PUBSUB NUMSUB news weather none") == "[news :2 weather :1 none :0]").unwrap();
-    until(|| publisher.call("PUBSUB CHANNELS") == "[news weather]").unwrap();
-    until(|| publisher.call("PUBSUB CHANNELS w*") == "[weather]").unwrap();
-    until(|| publisher.call("PUBSUB NUMPAT") == ":1").unwrap();
-    until(|| publisher.call("PUBSUB SHARDNUMSUB news") == "[news :1]").unwrap();
+    transcript(
+        publisher,
+        &[
+            ("PUBSUB NUMSUB news weather none", "[news :2 weather :1 none :0]"),
+            ("PUBSUB CHANNELS", "[news weather]"),
+            ("PUBSUB CHANNELS w*", "[weather]"),
+            ("PUBSUB NUMPAT", ":1"),
+            ("PUBSUB SHARDNUMSUB news", "[news :1]"),
+        ],
+    );
 
     for number in 0..200 {
         publisher.call(&format!("PUBLISH news {number}"));

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 use std::collections::BTreeSet;
 use std::net::{Shutdown, TcpStream};
 
@@ -111,16 +111,11 @@ fn jobs_that_their_worker_has_not_read_come_back() {
         producer.send(format!("*3\r\n$5\r\nRPUSH\r\n$4\r\njobs\r\n${}\r\n{job}\r\n", job.len()).as_bytes());
         producer.read_reply();
     }
-    // On a busy machine, such a large command can time out. The worker peeks only at the first byte of the reply.
-    let worker = loop {
-        let socket = TcpStream::connect(cluster.resp(1)).unwrap();
-        Redis::over(&socket).send(format!("BLMPOP 0 1 jobs LEFT COUNT {jobs}\r\n").as_bytes());
-        let mut first = [0];
-        socket.peek(&mut first).unwrap();
-        if first != *b"-" {
-            break socket;
-        }
-    };
+    let worker = TcpStream::connect(cluster.resp(1)).unwrap();
+    Redis::over(&worker).send(format!("BLMPOP 0 1 jobs LEFT COUNT {jobs}\r\n").as_bytes());
+    let mut first = [0];
+    worker.peek(&mut first).unwrap();
+    assert_eq!(first, *b"*", "the reply has begun");
     drop(worker);
     assert_eq!(producer.call("BLPOP jobs 0"), format!("[jobs {job}]"));
     transcript(&mut producer, &[("LLEN jobs", &format!(":{}", jobs - 1))]);
@@ -132,6 +127,7 @@ fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     let cluster = Cluster::start(&THREE);
     let mut producer = Redis::connect(cluster.resp(0));
     producer.call("RPUSH jobs quit half-closed gone");
+    assert_eq!(producer.call("CONFIG SET notify-keyspace-events El"), "+OK");
     let mut quits = Redis::connect(cluster.resp(1));
     quits.send(b"BLPOP jobs 0\r\nQUIT\r\n");
     assert_eq!(quits.read_reply(), "[jobs quit]");
@@ -142,11 +138,13 @@ fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     socket.shutdown(Shutdown::Write).unwrap();
     assert_eq!(half_closed.read_reply(), "[jobs half-closed]");
 
+    let mut subscriber = Redis::connect(cluster.resp(0));
+    subscriber.call("SUBSCRIBE __keyevent@0__:lpop");
     // Corked, so that the command and the end of the connection arrive in one packet.
     let gone = TcpStream::connect(cluster.resp(1)).unwrap();
     socket2::SockRef::from(&gone).set_tcp_cork(true).unwrap();
     Redis::over(gone).send(b"BLPOP jobs 0\r\n");
-    while producer.call("LLEN jobs") != ":0" {}
+    assert_eq!(subscriber.read_reply(), "[message __keyevent@0__:lpop jobs]");
     assert_eq!(producer.call("BLPOP jobs 20"), "[jobs gone]");
     transcript(&mut producer, &[("LLEN jobs", ":0")]);
 }

@@ -1,10 +1,10 @@
 //! Tests of readiness: while a cluster starts node by node, and before a node stops.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, Prepared, THREE, bind_again, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, ClusterConfig, ONE, Prepared, THREE, bind_again};
 use gramme_core::Layout;
 use gramme_core::gossip::level::LEVEL;
 use gramme_server::cluster_file::ClusterFile;
+use gramme_testing::{Redis, until};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -51,7 +51,7 @@ fn a_new_cluster_is_ready_only_once_all_commands_work() {
             for node in 0..3 {
                 let (http, resp) = (cluster.http(node), cluster.resp(node));
                 scope.spawn(move || {
-                    let get = |path| crate::wire::http(http, "GET", path, &[], b"");
+                    let get = |path| gramme_testing::http(http, "GET", path, &[], b"");
                     until(|| get("/readyz").status == 200).unwrap();
                     assert_eq!(get("/v1/cluster/upgrade").json()["level"], LEVEL);
                     assert_eq!(

@@ -1,8 +1,8 @@
 //! Tests of Redis connections: who may send commands, the client list, and introspection commands.
 
-use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 
 #[test]
 fn a_request_over_http_runs_no_command() {

@@ -1,21 +1,12 @@
 //! Transcript tests of the Redis door.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
-use crate::wire::{Redis, is_frozen};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
+use gramme_testing::{Redis, until};
 
 /// Sends each `(command, expected reply)` in order on one connection, and checks the replies.
 pub(crate) fn transcript(redis: &mut Redis, lines: &[(&str, &str)]) {
-    let mut multi = 0;
-    for (at, (command, expected)) in lines.iter().enumerate() {
-        if *command == "MULTI" {
-            multi = at;
-        }
-        let mut reply = redis.call(command);
-        while *command == "EXEC" && is_frozen(&reply) {
-            lines[multi..at].iter().for_each(|(command, _)| _ = redis.call(command));
-            reply = redis.call(command);
-        }
-        assert_eq!(reply, *expected, "{command}");
+    for (command, expected) in lines {
+        assert_eq!(redis.call(command), *expected, "{command}");
     }
 }
 

@@ -1,8 +1,9 @@
 //! Tests of the ring endpoint, from which clients learn the homes of a key.
 
-use crate::cluster::{Cluster, ClusterConfig, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, THREE};
 use gramme_core::Key;
 use gramme_core::ring::partition_of;
+use gramme_testing::until;
 
 #[test]
 fn a_client_finds_the_home_of_a_key_and_hears_who_else_coordinated() {

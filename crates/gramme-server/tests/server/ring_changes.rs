@@ -1,7 +1,7 @@
 //! Tests of changing N, and of ring changes that skip a member that is down.
 
-use crate::cluster::{Cluster, ClusterConfig, THREE, until};
-use crate::wire::HttpResponse;
+use crate::cluster::{Cluster, ClusterConfig, THREE};
+use gramme_testing::{HttpResponse, until};
 use serde_json::{Value, json};
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];

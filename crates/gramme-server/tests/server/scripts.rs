@@ -4,18 +4,12 @@ mod bounds;
 mod commands;
 mod loaded;
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE};
 use crate::users::add;
-use crate::wire::{Redis, is_frozen};
+use gramme_testing::{Redis, until};
 
 fn call_args(redis: &mut Redis, words: &[&str]) -> String {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    loop {
-        match redis.call_raw(&words) {
-            reply if is_frozen(&reply) => std::thread::yield_now(),
-            reply => return reply,
-        }
-    }
+    redis.call_words(words)
 }
 
 const RELEASE: &str =

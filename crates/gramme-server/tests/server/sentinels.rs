@@ -1,8 +1,8 @@
 //! Tests of clients that use the nodes as Redis Sentinels.
 
-use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::cluster::{Cluster, ONE, THREE};
 use crate::users::add;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 use std::net::SocketAddr;
 
 /// A connection to one Sentinel, like that of Jedis's pool: it queries the master once, and then follows the `+switch-master` events for

@@ -1,8 +1,8 @@
 //! Tests of the sizes of buckets: in the API and the metrics, with several clients, restarts and ring changes.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::users::{add, request_as};
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 use serde_json::{Value, json};
 
 /// Returns the sizes of the buckets as a node reports them, once they are complete.
@@ -40,8 +40,8 @@ fn each_key_counts_once_with_a_node_down_after_a_restart_and_during_a_join() {
         for node in 0..3 {
             let mut redis = Redis::connect(cluster.resp(node));
             clients.spawn(move || {
-                // On a busy machine a write can time out.
-                let mut write = |command: String| until(|| !redis.call(&command).starts_with('-')).unwrap();
+                let mut write =
+                    |command: String| assert!(matches!(&*redis.call(&command), "+OK" | ":1"), "{command}");
                 for key in 10..50 {
                     write(format!("SET k{key} from-{node}"));
                     write(format!("SET gone{node}{key} x"));

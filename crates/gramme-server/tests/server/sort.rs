@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 #[test]
 fn elements_are_sorted_by_themselves_and_by_what_other_keys_hold() {

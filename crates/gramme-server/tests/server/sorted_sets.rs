@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 #[test]
 fn members_have_scores_that_clients_change() {

@@ -1,7 +1,7 @@
 //! Clients that stall in the middle of a request must not affect other clients.
 
-use crate::cluster::{Cluster, ONE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, ONE};
+use gramme_testing::{Redis, until};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 /// The expected replies are those of redis-server.
 #[test]

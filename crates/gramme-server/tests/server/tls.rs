@@ -75,7 +75,7 @@ fn a_peer_that_calls_reaches_the_shard_that_it_names() {
     settings.shards = 1;
     cluster.add((settings, sockets));
     for node in 0..3 {
-        crate::cluster::until(|| connected(&cluster, node) == ["3", "2", "2"]).unwrap();
+        gramme_testing::until(|| connected(&cluster, node) == ["3", "2", "2"]).unwrap();
     }
 }
 
@@ -109,7 +109,7 @@ fn renewed_certificates_are_read_while_nodes_run_in_both_directions() {
     let before = expiry_ms(&cluster, 0);
     write_files_until(cluster.directory.path(), &new, &new, Some(2040));
     for node in 0..3 {
-        crate::cluster::until(|| expiry_ms(&cluster, node) != before).unwrap();
+        gramme_testing::until(|| expiry_ms(&cluster, node) != before).unwrap();
     }
     // The restarted node connects using only the new CA, in both directions.
     cluster.stop(1);
@@ -126,11 +126,11 @@ fn files_that_cannot_be_used_any_more_are_among_the_problems_of_the_node() {
     let problems =
         || cluster.get(0, "/v1/cluster/overview").is(200).json()["nodes"][0]["problems"].to_string();
     std::fs::write(cluster.directory.path().join("node.pem"), "nothing").unwrap();
-    crate::cluster::until(|| problems().contains("node.pem contains no certificates")).unwrap();
+    gramme_testing::until(|| problems().contains("node.pem contains no certificates")).unwrap();
     let status = cluster.get(0, "/v1/cluster/status").json();
     assert!(status["machine"]["certificate"]["problem"].is_object(), "{status:#}");
     write_files(cluster.directory.path(), &ours, &ours);
-    crate::cluster::until(|| !problems().contains("node.pem")).unwrap();
+    gramme_testing::until(|| !problems().contains("node.pem")).unwrap();
 }
 
 #[test]

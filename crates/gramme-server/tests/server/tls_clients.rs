@@ -1,9 +1,8 @@
 //! Tests of TLS for clients, on the same ports as plaintext connections.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, until};
-use crate::skip::skip;
+use crate::cluster::{Cluster, ClusterConfig, ONE};
 use crate::tls::{authority, tls_config, write_files};
-use crate::wire::{HttpResponse, Redis, http_over};
+use gramme_testing::{HttpResponse, Redis, http_over, skip, until};
 use rcgen::{CertifiedIssuer, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -1,8 +1,8 @@
 //! Tests of MULTI, EXEC and WATCH.
 
-use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::{Redis, is_frozen};
+use gramme_testing::{Redis, until};
 
 #[test]
 fn a_transaction_that_is_refused_has_applied_nothing() {
@@ -129,7 +129,6 @@ fn clients_that_watch_a_number_count_every_step() {
                         assert_eq!(redis.call(&format!("SET n {}", n + 1)), "+QUEUED");
                         match &*redis.call("EXEC") {
                             "[+OK]" => break,
-                            reply if is_frozen(reply) => {}
                             reply => assert_eq!(reply, "(nil)"),
                         }
                     }

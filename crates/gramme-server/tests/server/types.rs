@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 #[test]
 fn strings_behave_as_they_do_in_redis() {

@@ -99,7 +99,7 @@ fn the_page_is_open_and_what_it_asks_for_is_not() {
         cluster.get(0, path).problem(401);
     }
     let bearer = [("authorization", "Bearer correct-horse")];
-    crate::cluster::until(|| {
+    gramme_testing::until(|| {
         let overview = cluster.request(0, "GET", "/v1/cluster/overview", &bearer, b"").is(200).json();
         overview["nodes"].as_array().unwrap().iter().all(|node| node["says"]["node"]["name"] == node["name"])
     })
@@ -166,7 +166,7 @@ fn every_field_that_the_page_reads_is_in_the_answer() {
 
     cluster.stop(2);
     let mut last = Json::Null;
-    let result = crate::cluster::until(|| {
+    let result = gramme_testing::until(|| {
         last = cluster.get(0, "/v1/cluster/overview").is(200).json();
         last["nodes"][2]["state"] == "down"
     });
@@ -181,7 +181,7 @@ fn one_node_tells_the_past_latencies_of_all_that_answer() {
     cluster.put(1, "/v1/kv/b/k", b"one").is(204);
     cluster.stop(2);
     let mut history = Json::Null;
-    let result = crate::cluster::until(|| {
+    let result = gramme_testing::until(|| {
         history = cluster.get(0, "/v1/cluster/overview/latency").is(200).json();
         history["nodes"][1]["looks"].as_array().is_some_and(|snapshots| snapshots.len() > 1)
     });
@@ -240,7 +240,7 @@ fn the_compact_overview_has_the_same_size_for_each_node_in_a_larger_cluster() {
         let cluster = Cluster::start(&ClusterConfig { nodes, shards: &[1], ..THREE });
         cluster.put(0, "/v1/kv/b/k", b"one").is(204);
         let mut compact = Json::Null;
-        crate::cluster::until(|| {
+        gramme_testing::until(|| {
             let prefer = [("prefer", "return=minimal")];
             compact = cluster.request(0, "GET", "/v1/cluster/overview", &prefer, b"").is(200).json();
             compact["nodes"]

@@ -2,8 +2,8 @@
 
 mod permissions;
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
-use crate::wire::{HttpResponse, Redis};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
+use gramme_testing::{HttpResponse, Redis, until};
 use serde_json::{Value, json};
 
 /// Sends a request with this bearer token.
@@ -35,7 +35,7 @@ pub(crate) fn add(cluster: &Cluster, token: &str, name: &str, permissions: &[&st
 
 fn wait_for_status(cluster: &Cluster, node: usize, token: &str, path: &str, status: u16) {
     until(|| request_as(cluster, node, token, "GET", path, &Value::Null).status == status)
-        .unwrap_or_else(|()| panic!("node {node} never answered {status} at {path}"));
+        .unwrap_or_else(|_| panic!("node {node} never answered {status} at {path}"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of the GRAMME.* commands, which give Redis clients HTTP's siblings, contexts and conditions.
 
 use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 /// Returns a field of a map reply, as [`Redis`] renders it. Values must not contain spaces.
 #[track_caller]

@@ -1,8 +1,8 @@
 //! Tests of HTTP long polling: reads that wait until their key changes.
 
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::users;
-use crate::wire::{HttpResponse, Redis, http};
+use gramme_testing::{HttpResponse, Redis, http, until};
 use serde_json::Value as Json;
 use std::thread::JoinHandle;
 

@@ -30,7 +30,7 @@ struct ConsumerJson {
 
 /// The stream fields that were added in format 3.
 #[derive(Serialize)]
-pub(crate) struct StreamState<'v> {
+pub struct StreamState<'v> {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_deleted_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,7 +40,7 @@ pub(crate) struct StreamState<'v> {
 }
 
 impl<'v> StreamState<'v> {
-    pub(crate) fn new(view: View<'v>) -> StreamState<'v> {
+    pub fn new(view: View<'v>) -> StreamState<'v> {
         let header = Some(Header::read(view.elements)).filter(Header::has_counters);
         StreamState {
             max_deleted_id: header.map(|header| header.max_deleted.to_string()),

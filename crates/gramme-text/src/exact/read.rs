@@ -15,7 +15,6 @@ use std::marker::PhantomData;
 pub(super) struct Reader {
     pub(super) kind: Kind,
     pub(super) is_base64: bool,
-    pub(super) list_suffix: u64,
 }
 
 impl Reader {
@@ -40,9 +39,11 @@ impl Reader {
             Kind::Sorted => each_member(json, |member, score| add(self.bytes(member)?, score_text(score)?))?,
             Kind::Set => each_item(json, |member| add(self.bytes(member)?, Bytes::new()))?,
             Kind::List => {
+                // Equal lists get equal names, so two copies of a retried or repeated write merge into one.
+                let suffix = xxhash_rust::xxh3::xxh3_64(json.get().as_bytes());
                 let mut last: Option<Bytes> = None;
                 each_item(json, |item| {
-                    let name = items::after(last.as_deref(), self.list_suffix);
+                    let name = items::after(last.as_deref(), suffix);
                     add(last.insert(name).clone(), self.bytes(item)?)
                 })?;
             }

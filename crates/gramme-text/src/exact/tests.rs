@@ -2,7 +2,7 @@ use super::*;
 use gramme_damage::Samples;
 
 fn decode(json: &str) -> Result<Value, String> {
-    ExactValue::parse(json.as_bytes())?.decode(0)
+    ExactValue::parse(json.as_bytes())?.decode()
 }
 
 #[test]
@@ -43,6 +43,6 @@ fn damaged_values_are_refused_or_decoded() {
     .map(|json| json.as_bytes().to_vec());
     let words: [&[u8]; 6] = [b"null", b"[", b"{", b"\"", b"list", b"18446744073709551616"];
     Samples { words: &words, ..Samples::new(&valid) }.damage(|input| {
-        ExactValue::parse(input).is_ok_and(|value| value.view().is_ok() && value.decode(0).is_ok())
+        ExactValue::parse(input).is_ok_and(|value| value.view().is_ok() && value.decode().is_ok())
     });
 }

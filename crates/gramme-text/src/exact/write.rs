@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 
 /// A collection as JSON.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'e> {
+pub struct View<'e> {
     pub(super) elements: &'e Elements,
     encoding: Encoding,
 }
@@ -26,14 +26,14 @@ enum Encoding {
 
 impl<'e> View<'e> {
     /// Returns the view that a plain GET shows, in which text stays readable.
-    pub(crate) fn new(elements: &'e Elements) -> View<'e> {
+    pub fn new(elements: &'e Elements) -> View<'e> {
         let is_text = all_strings(elements, |bytes| std::str::from_utf8(bytes).is_ok());
         View { elements, encoding: if is_text { Encoding::Text } else { Encoding::Escaped } }
     }
 
     /// Returns the view for the exact form. It uses base64 for invalid UTF-8, and also for control characters, since JSON takes six bytes
     /// for each.
-    pub(crate) fn exact(elements: &'e Elements) -> View<'e> {
+    pub fn exact(elements: &'e Elements) -> View<'e> {
         let is_printable = |byte: &u8| *byte >= b' ' || b"\t\n\r".contains(byte);
         let test = |bytes: &[u8]| bytes.iter().all(is_printable) && std::str::from_utf8(bytes).is_ok();
         let is_text = all_strings(elements, test)
@@ -41,15 +41,15 @@ impl<'e> View<'e> {
         View { elements, encoding: if is_text { Encoding::Text } else { Encoding::Base64 } }
     }
 
-    pub(crate) fn is_escaped(&self) -> bool {
+    pub fn is_escaped(&self) -> bool {
         self.encoding == Encoding::Escaped
     }
 
-    pub(crate) fn is_base64(&self) -> bool {
+    pub fn is_base64(&self) -> bool {
         self.encoding == Encoding::Base64
     }
 
-    pub(crate) fn to_bytes(self) -> Bytes {
+    pub fn to_bytes(self) -> Bytes {
         serde_json::to_vec(&self).expect("all names in the view are strings").into()
     }
 

@@ -6,6 +6,7 @@ use gramme_core::NodeId;
 use gramme_core::limits::{
     AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, REGION_AUDIT_MS, SCRIPT_MS, SCRUB_MS,
 };
+use gramme_node::Timeouts;
 use std::path::{Path, PathBuf};
 
 pub struct Key {
@@ -85,6 +86,9 @@ pub const KEYS: &[Key] = &[
     key("server.shards", Kind::Number, |d, v| number(&mut d.shards, v, 0, SHARDS_MAX)),
     key("server.drain_seconds", Kind::Number, |d, v| number(&mut d.drain_seconds, v, 0, DRAIN_SECONDS_MAX)),
     key("server.script_ms", Kind::Number, |d, v| number(&mut d.script_ms, v, 10, SCRIPT_MS as u32)),
+    key("server.timeout_factor", Kind::Number, |d, v| {
+        number(&mut d.timeout_factor, v, 1, Timeouts::FACTOR_MAX)
+    }),
     key("security.token", Kind::Text, |d, v| {
         let token = check_token(v)?;
         put(&mut d.token, Ok::<_, String>(token))
@@ -142,6 +146,7 @@ pub(super) struct Draft {
     reserve_mb: Option<u32>,
     hints_mb: Option<u32>,
     script_ms: Option<u32>,
+    timeout_factor: Option<u32>,
     obsolete_warning: Option<&'static str>,
     audit_seconds: Option<u32>,
     scrub_hours: Option<u32>,
@@ -187,6 +192,7 @@ impl Draft {
             reserve_mb: None,
             hints_mb: None,
             script_ms: None,
+            timeout_factor: None,
             obsolete_warning: None,
             audit_seconds: None,
             scrub_hours: None,
@@ -294,6 +300,7 @@ impl Draft {
             reserve_mb: self.reserve_mb.unwrap_or(RESERVE_MB),
             hints_mb: self.hints_mb.unwrap_or(HINTS_MB),
             script_ms: self.script_ms.unwrap_or(SCRIPT_MS as u32),
+            timeouts: self.timeout_factor.map(Timeouts::times).unwrap_or_default(),
             obsolete_warning: self.obsolete_warning,
             audit_seconds: self.audit_seconds.unwrap_or((AUDIT_MS / 1000) as u32),
             scrub_hours: self.scrub_hours.unwrap_or((SCRUB_MS / MS_PER_HOUR) as u32),

@@ -152,7 +152,7 @@ fn unknown(name: &str) -> String {
 }
 
 fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    match crate::text::nearest(name, known) {
+    match gramme_text::nearest(name, known) {
         Some(near) => format!(": did you mean {near}?"),
         None => ": docs/settings.md lists all keys".into(),
     }

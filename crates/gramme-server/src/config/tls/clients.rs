@@ -6,10 +6,10 @@
 
 use super::Tls;
 use crate::config::settings::ClientTls;
-use crate::text::canonical_address;
 use futures_util::FutureExt;
+use gramme_api::OWN_AUTHORITY;
 use gramme_core::limits::SILENT_MS;
-use gramme_wire::hello::OWN_AUTHORITY;
+use gramme_text::canonical_address;
 use rustls::server::{Acceptor, ClientHello};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;

@@ -6,10 +6,10 @@
 //! year 9999.
 
 use crate::config::settings::{ClientFiles, TlsFiles};
-use crate::text::numbers::span;
-use crate::text::time;
+use gramme_api::OWN_AUTHORITY;
 use gramme_core::limits::TLS_FILE_BYTES_MAX;
-use gramme_wire::hello::OWN_AUTHORITY;
+use gramme_text::figures::span;
+use gramme_text::time;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;

@@ -296,7 +296,7 @@ async fn clients_see_the_public_certificate_for_its_names_and_nodes_never() {
     assert_eq!(presented_expiry(&tls, "db.example", &[b"http/1.1"]).await, other);
     assert_eq!(presented_expiry(&tls, "n1.example", &[]).await, own, "it is not for this name");
     assert_eq!(presented_expiry(&tls, "127.0.0.1", &[]).await, own);
-    assert_eq!(presented_expiry(&tls, "db.example", &[gramme_wire::hello::OWN_AUTHORITY]).await, own);
+    assert_eq!(presented_expiry(&tls, "db.example", &[gramme_api::OWN_AUTHORITY]).await, own);
 
     write(60);
     let second = tls.second.clone().unwrap();

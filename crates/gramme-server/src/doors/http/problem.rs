@@ -1,6 +1,5 @@
 //! Errors as `application/problem+json`: a message, whether a retry can help, and the outcome of the write.
 
-use crate::text::options;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use gramme_api::problem as api;
@@ -8,6 +7,7 @@ use gramme_core::bucket::Level;
 use gramme_core::context::BadContext;
 use gramme_core::id::BadKey;
 use gramme_core::{Layout, Outcome};
+use gramme_text::options;
 use gramme_wire::{Failure, Reason};
 use serde_json::json;
 

@@ -173,3 +173,28 @@ pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
     let (key, _) = input::key_and_params(uri, prefix, parameters)?;
     Ok((key.bucket().to_owned(), key.key().to_vec()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::Value;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn openapi_describes_every_route_and_whether_it_needs_a_token() {
+        let openapi: Value =
+            serde_json::from_str(include_str!("../../../../gramme-api/openapi.json")).unwrap();
+        let mut described = BTreeSet::new();
+        for (path, operations) in openapi["paths"].as_object().unwrap() {
+            for (method, operation) in operations.as_object().unwrap() {
+                described.insert((path.clone(), method.to_uppercase(), operation.get("security").is_some()));
+            }
+        }
+        // The routes with a trailing slash only redirect, or refuse an empty key.
+        let routes = ROUTES.iter().filter(|route| route.path == "/" || !route.path.ends_with('/'));
+        let served: BTreeSet<_> = routes
+            .map(|route| (route.path.replace('*', ""), route.method.to_string(), route.needs == Nothing))
+            .collect();
+        assert_eq!(served.symmetric_difference(&described).next(), None);
+    }
+}

@@ -2,7 +2,6 @@
 
 pub(crate) mod command;
 pub(crate) mod handlers;
-pub(crate) mod legacy;
 pub(crate) mod parts;
 pub(crate) mod rounds;
 pub(crate) mod waiting;

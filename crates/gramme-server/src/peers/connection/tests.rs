@@ -2,7 +2,6 @@ use super::*;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use gramme_core::Key;
-use gramme_wire::hello::{COMMANDS, PUBSUB};
 
 fn ping() -> Message {
     Message {
@@ -39,8 +38,7 @@ fn what_was_queued_before_the_writer_came_leaves_together() {
 fn the_messages_of_rounds_do_not_wait_for_further_requests() {
     let check = Message { body: PeerRequest::Check { keys: Vec::new() }.into(), ..ping() };
     let polls_for = |message: &Message| {
-        let (connection, mut taken) =
-            (Connection::new(1, NodeId(1), COMMANDS, Default::default()), Outgoing::new());
+        let (connection, mut taken) = (Connection::new(1, NodeId(1), 0, Default::default()), Outgoing::new());
         assert!(connection.queue(&ping()) && connection.queue(message));
         let mut taking = std::pin::pin!(connection.take(&mut taken));
         (1..).find(|_| taking.as_mut().now_or_never().is_some())
@@ -66,21 +64,9 @@ fn a_peer_that_does_not_read_fills_its_queue_and_no_more() {
 }
 
 #[test]
-fn what_clients_publish_leaves_room_for_writes_and_goes_only_to_peers_that_know_it() {
+fn what_clients_publish_leaves_room_for_writes() {
     let frame = PubSub::Received { number: 1, clients: 1 };
-    assert!(
-        !Connection::new(1, NodeId(1), !PUBSUB, Default::default()).queue_pubsub(&frame),
-        "the peer would skip it"
-    );
-    let flush = PubSub::FlushScripts { number: 1 };
-    let is_queued =
-        |features| Connection::new(1, NodeId(1), features, Default::default()).queue_pubsub(&flush);
-    assert_eq!(
-        [PUBSUB, PUBSUB | COMMANDS].map(is_queued),
-        [false, true],
-        "earlier releases share no scripts"
-    );
-    let connection = Connection::new(2, NodeId(1), PUBSUB, Default::default());
+    let connection = Connection::new(2, NodeId(1), 0, Default::default());
     let queued = (0..).take_while(|_| connection.queue_pubsub(&frame)).count();
     assert_eq!(queued, PUBSUB_QUEUE_FRAMES_MAX);
     assert!(connection.queue(&ping()));

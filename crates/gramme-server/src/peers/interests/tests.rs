@@ -4,7 +4,7 @@ use super::*;
 use crate::peers::connection::Connection;
 use futures_util::FutureExt;
 use gramme_core::NodeId;
-use gramme_wire::hello::{FEATURES, PUBSUB};
+use gramme_wire::hello::FEATURES;
 use std::pin::pin;
 use std::rc::Rc;
 use tokio::task::LocalSet;
@@ -88,11 +88,8 @@ async fn an_announcement_is_repeated_until_it_is_acknowledged() {
 
 #[test]
 fn a_peer_gets_everything_until_it_has_sent_a_filter() {
-    let older = Connection::new(1, NodeId(1), PUBSUB, Default::default());
-    assert!(older.interests.peer_wants(&older, &slots("news")));
-    assert_eq!(older.waiting_bytes(), 0, "an earlier release is not asked");
-    let newer = Connection::new(2, NodeId(2), FEATURES, Default::default());
-    assert!(newer.interests.peer_wants(&newer, &slots("news")) && newer.waiting_bytes() > 0);
-    newer.interests.set_peer_filter(&[]);
-    assert!(!newer.interests.peer_wants(&newer, &slots("news")));
+    let connection = Connection::new(2, NodeId(2), FEATURES, Default::default());
+    assert!(connection.interests.peer_wants(&connection, &slots("news")) && connection.waiting_bytes() > 0);
+    connection.interests.set_peer_filter(&[]);
+    assert!(!connection.interests.peer_wants(&connection, &slots("news")));
 }

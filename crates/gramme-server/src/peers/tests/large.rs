@@ -5,7 +5,6 @@ use crate::peers::trunks::BUSY_MESSAGES;
 use bytes::Bytes;
 use gramme_core::PartitionId;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
-use gramme_wire::hello::IDLE_CLOSE;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::{Message, PeerRequest};
 use tokio::task::{AbortHandle, spawn_local};
@@ -20,10 +19,10 @@ struct Node {
 }
 
 impl Node {
-    async fn start(id: u64, features: u64) -> Node {
+    async fn start(id: u64) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (cluster, shards) = (cluster_state(id, 2, features, Vec::new()).await, Shards::new(2, 4));
+        let (cluster, shards) = (cluster_state(id, 2, FEATURES, Vec::new()).await, Shards::new(2, 4));
         let [first, second] =
             [0, 1].map(|shard| start_shard(cluster.clone(), shard, shards.clone(), address.clone()));
         for host in [&first, &second] {
@@ -112,8 +111,8 @@ async fn receive_loop(peers: Rc<Peers>) {
 }
 
 /// Returns two connected nodes of a large cluster. The second has these features.
-async fn pair(features: u64) -> (Node, Node) {
-    let (a, b) = (Node::start(4, FEATURES).await, Node::start(5, features).await);
+async fn pair() -> (Node, Node) {
+    let (a, b) = (Node::start(4).await, Node::start(5).await);
     a.ring(&b, SMALL_CLUSTER_PEERS_MAX);
     b.ring(&a, SMALL_CLUSTER_PEERS_MAX);
     until(|| a.second.sees(&b.first) && b.second.sees(&a.first)).await;
@@ -138,7 +137,7 @@ async fn until_only_the_trunk_is_left(a: &Node, b: &Node) {
 #[test]
 fn a_connection_opens_under_load_and_closes_when_idle_and_requests_arrive_all_along() {
     run(async {
-        let (a, b) = pair(FEATURES).await;
+        let (a, b) = pair().await;
         for _ in 0..2 {
             until_only_the_trunk_is_left(&a, &b).await;
             assert!(a.send(&b, 0) && b.send(&a, 0));
@@ -158,7 +157,7 @@ fn a_connection_opens_under_load_and_closes_when_idle_and_requests_arrive_all_al
 #[test]
 fn a_close_loses_nothing_that_either_side_sends_meanwhile() {
     run(async {
-        let (a, b) = pair(FEATURES).await;
+        let (a, b) = pair().await;
         // The connection closes after this many rounds of sending.
         for close_at in 0..10 {
             keep_busy(&a, &b).await;
@@ -181,7 +180,7 @@ fn a_close_loses_nothing_that_either_side_sends_meanwhile() {
 #[test]
 fn a_shard_without_a_connection_learns_that_a_peer_has_died() {
     run(async {
-        let (a, b) = pair(FEATURES).await;
+        let (a, b) = pair().await;
         until_only_the_trunk_is_left(&a, &b).await;
         b.listening.abort();
         b.first.ring(&[], &[&a.first]);
@@ -192,19 +191,9 @@ fn a_shard_without_a_connection_learns_that_a_peer_has_died() {
 }
 
 #[test]
-fn connections_to_an_earlier_release_stay_open() {
-    run(async {
-        let (a, b) = pair(FEATURES & !IDLE_CLOSE).await;
-        until(|| a.sockets(&b)[1] == 1).await;
-        a.close_idle();
-        assert_eq!(a.second.peers.links.best_connections().len(), 1);
-    });
-}
-
-#[test]
 fn a_cluster_that_becomes_large_drops_its_spare_connections() {
     run(async {
-        let (a, b) = (Node::start(4, FEATURES).await, Node::start(5, FEATURES).await);
+        let (a, b) = (Node::start(4).await, Node::start(5).await);
         a.ring(&b, SMALL_CLUSTER_PEERS_MAX - 1);
         b.ring(&a, SMALL_CLUSTER_PEERS_MAX - 1);
         until(|| a.sockets(&b) == [2, 2] && b.sockets(&a) == [2, 2]).await;
@@ -218,7 +207,7 @@ fn a_cluster_that_becomes_large_drops_its_spare_connections() {
 #[test]
 fn any_shard_knows_without_the_first_that_no_peer_wants_a_message_until_one_subscribes() {
     run(async {
-        let (a, b) = pair(FEATURES).await;
+        let (a, b) = pair().await;
         until_only_the_trunk_is_left(&a, &b).await;
         let (news, shard) = (Bytes::from_static(b"news"), &a.second.peers);
         let is_passed_on = async || {

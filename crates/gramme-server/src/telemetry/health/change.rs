@@ -1,10 +1,10 @@
 //! Finds what blocks a ring change, and suggests remedies.
 
 use super::problems::problem;
-use crate::text::numbers::counted;
 use gramme_api::layout::Layouts;
 use gramme_api::overview::{ChangeState, NodeTransfers, Problem};
 use gramme_api::status::{Health, Member};
+use gramme_text::figures::counted;
 use std::collections::BTreeSet;
 
 /// Returns the problems of a ring change, worst first. `described` lists the members as the queried node sees them.

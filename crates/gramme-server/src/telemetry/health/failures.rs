@@ -3,8 +3,8 @@
 use super::Member;
 use super::problems::problem;
 use crate::telemetry::recent::WINDOW;
-use crate::text::numbers::grouped;
 use gramme_api::overview::{Level, Problem, Verdict};
+use gramme_text::figures::grouped;
 
 /// The recent requests of all members that report them.
 pub(super) struct Failures<'a> {

@@ -1,9 +1,9 @@
 //! Finds problems in a node's memory report. Earlier releases send no such report.
 
 use super::problems::problem;
-use crate::text::numbers::bytes;
 use gramme_api::overview::Problem;
 use gramme_api::status::{Pressure, Status};
+use gramme_text::figures::bytes;
 
 /// Whether a node refuses writes for lack of memory.
 pub(super) fn is_full(status: &Status) -> bool {

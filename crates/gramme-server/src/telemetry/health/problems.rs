@@ -1,11 +1,11 @@
 //! Finds a node's problems, each with a remedy for the administrator. If a problem resolves itself, the text says so.
 
 use super::{Member, State, is_filling, memory};
-use crate::text::numbers::{bytes, counted, span};
 use gramme_api::overview::Problem;
 use gramme_api::status::{Status, Trust};
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::CLOCKS_AGREE_MS;
+use gramme_text::figures::{bytes, counted, span};
 use std::collections::BTreeSet;
 
 pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Problem {
@@ -39,7 +39,6 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
         found.extend(hints(status));
         found.extend(lag(status));
         found.extend(tombstones(status, &(cluster.leaving | cluster.in_outage)));
-        found.extend(keeps_tombstones(status));
         found.extend(audits(status));
         found.extend(crowded_keys(status));
     }
@@ -49,18 +48,10 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
 /// Finds what keeps the cluster from running Redis commands in rounds. The format level is cluster-wide, so it is reported only for the
 /// queried node.
 fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
-    const EFFECT: &str =
-        "so Redis scripts, transactions and commands over several keys are not atomic at any node";
-    if member.described.without_rounds {
-        return Some(problem(
-            format!("it runs an earlier release, {EFFECT}"),
-            "upgrade it: see docs/upgrade.md",
-        ));
-    }
     let level = member.status.as_ref().ok()?.node.level;
     (member.described.is_self && level < COUNTERS_FROM).then(|| {
         problem(
-            format!("the cluster uses the formats of an earlier release, {EFFECT}"),
+            "the cluster uses the formats of an earlier release, so Redis scripts, transactions and commands over several keys are not atomic at any node",
             "run gramme cluster upgrade once all nodes have this release",
         )
     })
@@ -303,16 +294,6 @@ fn tombstones(status: &Status, reported: &BTreeSet<&str>) -> Option<Problem> {
     ))
 }
 
-/// Finds a node of release 5feb7bb that never reclaims tombstones, because it has `storage.reclaim = false`.
-fn keeps_tombstones(status: &Status) -> Option<Problem> {
-    (status.store.reclaim == Some(false)).then(|| {
-        problem(
-            "it runs an earlier release that keeps tombstones for ever; newer nodes cannot compare their copies with its own",
-            "upgrade it: see docs/upgrade.md",
-        )
-    })
-}
-
 /// Finds audits that are long overdue. Audits run regularly, so this means that two homes cannot compare their replicas.
 fn audits(status: &Status) -> Option<Problem> {
     let oldest_ms = status.audits.oldest_ms;
@@ -406,9 +387,6 @@ mod tests {
                 state: State::Up,
             }))
         };
-        assert!(
-            found(json!({ "without_rounds": true }), 2).unwrap().starts_with("it runs an earlier release")
-        );
         assert!(found(json!({ "self": true }), 1).unwrap().starts_with("the cluster uses the formats"));
         assert_eq!((found(json!({ "self": true }), 2), found(json!({ "self": false }), 1)), (None, None));
     }

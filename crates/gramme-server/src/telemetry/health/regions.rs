@@ -3,11 +3,11 @@
 
 use super::Member;
 use super::problems::problem;
-use crate::text::numbers::{counted, span};
 use gramme_api::overview::Problem;
 use gramme_api::regions::{Link, Region, RegionOverview, State};
 use gramme_api::status::Status;
 use gramme_core::limits::REGION_SILENCE_MS;
+use gramme_text::figures::{counted, span};
 
 /// A node's name, and its view of a region.
 type View<'a> = (&'a str, &'a Region);

@@ -130,24 +130,6 @@ fn a_node_that_was_removed_says_so_instead_of_judging_the_others() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_that_keeps_tombstones_is_named() {
-    let with_reclaim = |reclaim: Json| -> StatusResult {
-        let mut status = status_with("continuous")?;
-        status["store"]["reclaim"] = reclaim;
-        Ok(status)
-    };
-    let problems = |statuses: [StatusResult; 3]| {
-        let overview = overview(local_status(["up"; 3]), &statuses, json!({}));
-        let nodes = overview["nodes"].as_array().unwrap().clone();
-        nodes.iter().map(|node| node["problems"].as_array().unwrap().len()).collect::<Vec<_>>()
-    };
-    assert_eq!(
-        problems([with_reclaim(true.into()), with_reclaim(false.into()), with_reclaim(true.into())]),
-        [0, 1, 0]
-    );
-}
-
-#[test]
 fn most_nodes_cannot_be_slower_than_their_neighbours() {
     let up = || status_with("continuous");
     let first_problem = |slow: usize| {

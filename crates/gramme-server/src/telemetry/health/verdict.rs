@@ -5,10 +5,10 @@
 //! reads, or so many nodes are full that too few remain to accept a write. Failing requests can lower it afterwards.
 
 use super::{Member, State};
-use crate::text::numbers::counted;
 use gramme_api::overview::{Level, Outage};
 use gramme_api::status::Health;
 use gramme_core::{Layout, NodeId, PartitionId};
+use gramme_text::figures::counted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layouts of the queried node.

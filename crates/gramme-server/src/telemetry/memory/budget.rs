@@ -2,12 +2,12 @@
 
 use super::allowance::{Allowance, Footprint, is_small_ulimit};
 use crate::config::settings::Settings;
-use crate::text::numbers::bytes;
 use gramme_core::limits::{
     ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX, PEER_QUEUE_BYTES_MAX, RESP_COMMAND_BYTES_MAX,
     RESTORE_BYTES_MAX, UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES, VALUE_BYTES_DEFAULT_MAX,
 };
 use gramme_node::{MemoryLimits, Pressure};
+use gramme_text::figures::bytes;
 
 /// How a node divides its memory.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! Collections and queues, with clients at different nodes.
 
 use super::{RACES, call, eventually, healthy_and_with_a_node_down, race, send, sorted};
-use crate::cluster::{Cluster, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, THREE};
+use gramme_testing::{Redis, until};
 
 fn push_jobs(client: &mut Redis, count: usize) -> Vec<String> {
     let jobs: Vec<String> = (0..count).map(|job| format!("job{job:03}")).collect();

@@ -1,8 +1,8 @@
 //! Strings, counters and their time to live, with clients at different nodes.
 
 use super::{RACES, call, eventually, healthy_and_with_a_node_down, race, sorted, stop_and_wait};
-use crate::cluster::{Cluster, ClusterConfig, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, ClusterConfig, THREE};
+use gramme_testing::{Redis, until};
 
 #[test]
 fn a_get_at_any_node_sees_the_last_set() {

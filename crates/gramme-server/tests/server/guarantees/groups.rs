@@ -5,7 +5,7 @@ use super::network::Network;
 use super::partitions::{clients, wait_replicated};
 use super::{RACES, call, healthy_and_with_a_node_down, race, sorted};
 use crate::cluster::{Cluster, ONE};
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 fn read(consumer: &str, options: &str) -> String {
     format!("XREADGROUP GROUP workers {consumer} {options} STREAMS jobs >")

@@ -2,7 +2,7 @@
 
 use super::{call, healthy_and_with_a_node_down, race, stop_and_wait};
 use crate::cluster::{Cluster, THREE};
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 /// Returns all keys that a full SCAN finds, sorted.
 pub(super) fn scan(client: &mut Redis) -> Vec<String> {

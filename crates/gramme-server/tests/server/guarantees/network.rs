@@ -30,7 +30,8 @@ const NODES: [usize; 4] = [0, 1, 2, 3];
 
 impl Network {
     pub(super) fn start() -> Network {
-        let shape = ClusterConfig { nodes: NODES.len(), shards: &[1], ..THREE };
+        // Every network partition has to outlast the timeouts.
+        let shape = ClusterConfig { nodes: NODES.len(), timeout_factor: "4", shards: &[1], ..THREE };
         let mut prepared = Cluster::prepare(&shape, |_| ());
         let ids: Arc<[NodeId]> = prepared.sockets.iter().map(|(settings, _)| settings.node_id).collect();
         let blocked = watch::channel(Blocked::new()).0;

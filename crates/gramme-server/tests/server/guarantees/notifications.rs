@@ -1,8 +1,8 @@
 //! Keyspace notifications. `scripts/beside-redis.py` compares the events of all commands with those of Redis.
 
 use super::{call, race, stop_and_wait};
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
+use gramme_testing::{Redis, until};
 use std::collections::BTreeMap;
 
 /// A client that has subscribed to all `__keyevent` channels.

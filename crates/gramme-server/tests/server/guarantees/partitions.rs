@@ -2,13 +2,13 @@
 
 mod bits;
 mod merges;
+mod retries;
 
 use super::keyspace::scan;
 use super::network::Network;
 use super::{call, eventually, race, send};
-use crate::cluster::until;
 use crate::pubsub::relayed_by;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 
 /// Returns one client for each half of the cluster.
 pub(super) fn clients(network: &Network) -> [Redis; 2] {

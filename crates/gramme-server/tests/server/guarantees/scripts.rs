@@ -1,7 +1,7 @@
 //! Scripts from clients at different nodes are serializable.
 
 use super::{RACES, call, eventually, healthy_and_with_a_node_down, race, receive, send, sorted};
-use crate::wire::Redis;
+use gramme_testing::Redis;
 
 /// Widens the gap between a script's read and its write.
 const PAUSE: &str = "for i = 1, 20000 do end";

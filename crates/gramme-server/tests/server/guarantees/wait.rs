@@ -1,9 +1,9 @@
 //! Tests of WAIT and WAITAOF.
 
 use super::{call, send, stop_and_wait};
-use crate::cluster::{Cluster, ClusterConfig, ONE, THREE, until};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::resp::transcript;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 
 const WRITES: [&str; 7] = [
     "SET a 1",

@@ -2,7 +2,7 @@
 
 use super::call_args;
 use crate::cluster::{Cluster, ONE, THREE};
-use crate::wire::Redis;
+use gramme_testing::Redis;
 use std::collections::BTreeSet;
 
 /// Sends a command that ends with many arguments.

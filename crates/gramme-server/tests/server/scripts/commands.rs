@@ -1,9 +1,9 @@
 //! Tests of keyless commands in scripts.
 
 use super::call_args;
-use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::cluster::{Cluster, ONE, THREE};
 use crate::users::add;
-use crate::wire::Redis;
+use gramme_testing::{Redis, until};
 
 fn eval(redis: &mut Redis, script: &str) -> String {
     call_args(redis, &["EVAL", script, "0"])

@@ -1,8 +1,8 @@
 //! Tests of the script cache, which all nodes share.
 
 use super::call_args;
-use crate::cluster::{Cluster, THREE, until};
-use crate::wire::Redis;
+use crate::cluster::{Cluster, THREE};
+use gramme_testing::{Redis, until};
 
 #[test]
 fn every_node_knows_a_loaded_script_until_it_is_flushed() {

@@ -2,9 +2,9 @@
 
 use super::{add, request_as, wait_for_status};
 use crate::cluster::{Cluster, ONE, THREE};
-use crate::wire::Redis;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use gramme_testing::Redis;
 use serde_json::{Value, json};
 
 #[test]

@@ -169,7 +169,7 @@ fn store_status(service: &Service, shards: &[Status]) -> api::Store {
         full: shards.iter().any(|shard| shard.full),
         damaged_rows: sum(shards, |shard| shard.damaged as u64),
         damaged_partitions: sum(shards, |shard| shard.damaged_partitions as u64),
-        // Kept for compatibility: nodes of release 5feb7bb compare this field with their own setting.
+        // Kept for clients that read it.
         reclaim: Some(true),
         tombstones: sum(shards, |shard| shard.tombstones),
         reclaim_blocked_by: blocking.into_iter().collect(),
@@ -243,7 +243,7 @@ fn member_status(service: &Service, ring: &Ring, shards: &[Status], member: &Mem
             .map(|relay| service.cluster.name_of(relay)),
         health,
         colour,
-        without_rounds: ring.without_rounds.contains(&member.id),
+        without_rounds: false,
         degraded: statuses.iter().any(|peer| peer.degraded),
         p50_us: statuses.iter().map(|peer| peer.p50_us).max().unwrap_or(0),
         p99_us: statuses.iter().map(|peer| peer.p99_us).max().unwrap_or(0),

@@ -7,7 +7,6 @@ use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
-use crate::text::numbers::bytes;
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -19,6 +18,7 @@ use gramme_core::paxos::Decree;
 use gramme_core::{Layout, NodeId};
 use gramme_node::request::{Planned, Request, Response, Status};
 use gramme_storage::Engine;
+use gramme_text::figures::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -5,10 +5,10 @@
 //! door, backups and older nodes handle them like other metadata.
 
 use crate::doors::http::problem::Problem;
-use crate::text::options;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use gramme_core::limits::PROXY_HEAD_BYTES;
+use gramme_text::options;
 
 /// Extracts a write's metadata from its headers, as pairs of name and value. Names are in lower case, without the prefix.
 pub(crate) fn read(headers: &HeaderMap) -> Result<Vec<(Bytes, Bytes)>, Problem> {

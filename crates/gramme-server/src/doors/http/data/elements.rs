@@ -95,7 +95,7 @@ fn prepare(
     if write.is_in(&got.record) {
         return Ok(put(Edits { kind: change.kind, clears: false, list: Vec::new() }, false));
     }
-    let (level, random) = (service.cluster.users.level(), crate::os::random::word());
+    let (level, random) = (service.cluster.users.level(), write.seed());
     let edits = change.edits(&Situation { key: &write.key, value, now_ms: got.now_ms, level, random })?;
     Ok(put(edits, change.appends_to_stream() || !write.conditions.is_empty()))
 }

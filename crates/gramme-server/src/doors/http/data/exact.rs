@@ -1,13 +1,10 @@
-//! Serves requests with `Gramme-Exact: 1`, which read and write values in the [exact form](crate::exact), a lossless JSON encoding. Other
+//! Serves requests with `Gramme-Exact: 1`, which read and write values in the [exact form](gramme_text::exact), a lossless JSON encoding. Other
 //! reads get a collection as JSON text, with a warning if that text cannot represent all its bytes.
 
 use super::kv::{Write, execute};
 use super::output;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
-use crate::exact::groups::StreamState;
-use crate::exact::write::View;
-use crate::exact::{BASE64, Data, ExactValue, JSON_BYTES_MAX, STRING};
 use crate::keys;
 use crate::service::Service;
 use axum::body::Body;
@@ -17,6 +14,9 @@ use gramme_core::collection::{self, Kind, elements_of, entries};
 use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, REQUEST_MS_MAX};
 use gramme_core::{Record, Sibling};
+use gramme_text::exact::groups::StreamState;
+use gramme_text::exact::write::View;
+use gramme_text::exact::{BASE64, Data, ExactValue, JSON_BYTES_MAX, STRING};
 use gramme_wire::Op;
 use serde::Serialize;
 use std::cell::Cell;
@@ -84,7 +84,7 @@ pub(crate) async fn put(
     let is_large = body.len() as u64 > COLLECTION_ROW_BYTES_MAX;
     let decode = move || {
         let exact = ExactValue::parse(&body)?;
-        Ok::<_, String>((exact.decode(crate::os::random::word())?, exact.needs_groups()))
+        Ok::<_, String>((exact.decode()?, exact.needs_groups()))
     };
     let value = match is_large {
         true => tokio::task::spawn_blocking(decode).await.map_err(|_| Problem::overloaded())?,

@@ -196,6 +196,11 @@ impl Write {
             .await
     }
 
+    /// Returns a random number that is the same for all attempts, so that they give a new list item the same name.
+    pub(super) fn seed(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.request.0.to_le_bytes())
+    }
+
     /// Whether a record has an earlier attempt with this write's request id.
     pub(super) fn is_in(&self, record: &Record) -> bool {
         record.sibling_of(self.request).is_some()

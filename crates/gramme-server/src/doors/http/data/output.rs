@@ -2,7 +2,6 @@
 
 use super::attributes;
 use crate::keys::written_at;
-use crate::text::time;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use base64::Engine as _;
@@ -10,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, BytesMut};
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, Record, Sibling, View};
+use gramme_text::time;
 use gramme_wire::Acks;
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -4,12 +4,12 @@ use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::word;
 use crate::keys::{Cursor, Listing, TimeSlice};
 use crate::service::Service;
-use crate::text::options;
 use bytes::Bytes;
 use gramme_commands::glob::{self, Pattern};
 use gramme_core::View;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_node::request::Listed;
+use gramme_text::options;
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 

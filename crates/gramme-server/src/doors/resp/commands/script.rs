@@ -13,7 +13,7 @@ use gramme_commands::are_flush_options;
 use gramme_commands::script::{self, Text};
 use gramme_commands::table::Entry;
 use gramme_core::gossip::user::Right;
-use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
+use gramme_core::limits::{SCRIPT_MS, SHARD_SCRIPT_MS};
 use gramme_wire::resp::Reply;
 pub(in crate::doors::resp) use queries::answer as answer_query;
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ pub(crate) async fn fetch(shard: &RespShard, names: &[Bytes]) {
         names.filter(|name| service.cluster.scripts.find(name).is_none()).map(Bytes::from).collect()
     };
     // A node that has just started may not have connected to the others yet.
-    let deadline = Instant::now() + Duration::from_millis(REQUEST_MS);
+    let deadline = Instant::now() + shard.service.cluster.timeouts.request();
     while Instant::now() < deadline && shard.redis.loading_reason(service).await.is_some() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -5,7 +5,7 @@ mod exec;
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
-use crate::doors::resp::dispatch::{legacy, rounds};
+use crate::doors::resp::dispatch::rounds;
 use crate::doors::resp::session::{Session, help};
 use bytes::Bytes;
 use gramme_commands::table::{self, Entry};
@@ -137,11 +137,7 @@ pub(crate) fn watch<'a>(
         if session.watched.len() + keys.len() > WATCHED_KEYS_MAX {
             return Reply::err(format_args!("a client may watch at most {WATCHED_KEYS_MAX} keys"));
         }
-        let seen = match shard.has_rounds(session.scope.bucket()) {
-            true => rounds::watch(shard, session.scope, &keys).await,
-            false => legacy::transaction::watch(&session.scope.client(shard, false), &keys).await,
-        };
-        match seen {
+        match rounds::watch(shard, session.scope, &keys).await {
             Ok(seen) => {
                 session.watched.extend(seen.into_iter().map(|seen| (seen.key.clone(), seen)));
                 Reply::Ok
@@ -160,12 +156,7 @@ pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a RespShard, _: &'a [B
             return Reply::Error("EXECABORT Transaction discarded because of previous errors.".into());
         }
         let before = session.scope;
-        let buckets = || watched.iter().map(|watched| watched.key.bucket()).chain([before.bucket()]);
-        let has_rounds = buckets().all(|bucket| shard.has_rounds(bucket));
-        let result = match has_rounds {
-            true => exec::run(session, shard, queue.commands, watched).await,
-            false => legacy::transaction::exec(session, shard, queue.commands, watched).await,
-        };
+        let result = exec::run(session, shard, queue.commands, watched).await;
         if result.is_err() {
             session.scope = before;
         }

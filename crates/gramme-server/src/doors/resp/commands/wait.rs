@@ -7,7 +7,6 @@ use crate::doors::resp::word;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::numbers::integer;
-use gramme_core::limits::REQUEST_MS;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::Receipt;
 use std::sync::Arc;
@@ -86,7 +85,7 @@ impl AwaitedCopies {
         let lacking = shard.receipts.borrow().to_confirm().into_iter().filter(is_lacking).collect::<Vec<_>>();
         let confirming = stream::iter(lacking)
             .for_each_concurrent(CONCURRENT_QUERIES, |receipt| shard.confirm(receipt, self.wanted));
-        let limit = Instant::now() + Duration::from_millis(REQUEST_MS);
+        let limit = Instant::now() + shard.service.cluster.timeouts.request();
         // On timeout, whatever has been confirmed so far counts.
         let _ = tokio::time::timeout_at(self.deadline.map_or(limit, |end| end.min(limit)), confirming).await;
         (self.next, self.pause) = (Instant::now() + self.pause, (2 * self.pause).min(PAUSE_MAX));

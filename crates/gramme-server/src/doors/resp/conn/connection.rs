@@ -4,10 +4,10 @@
 use crate::config::tls::ClientStream;
 use crate::net::emptied;
 use crate::net::sending::write_all;
-use crate::peers::Delivery;
 use bytes::{Buf, BufMut, BytesMut};
 use futures_util::FutureExt;
 use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_CONTENDED_MS};
+use gramme_node::Delivery;
 use gramme_wire::Outgoing;
 use std::future::poll_fn;
 use std::io;

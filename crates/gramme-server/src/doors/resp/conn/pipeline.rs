@@ -3,9 +3,9 @@
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{script, wait};
 use crate::doors::resp::dispatch::command::Command;
+use crate::doors::resp::dispatch::rounds;
 use crate::doors::resp::dispatch::waiting;
 use crate::doors::resp::dispatch::waiting::Started;
-use crate::doors::resp::dispatch::{legacy, rounds};
 use crate::doors::resp::session::blocked::Awaited;
 use crate::doors::resp::session::{Dispatched, Session};
 use crate::doors::resp::state::slow_log::{RunningCommand, SLOW};
@@ -166,9 +166,7 @@ impl Batch {
         has_capacity
             && match (first.for_round(), command.for_round()) {
                 (Some(_), Some(_)) => true,
-                (None, None) => {
-                    self.commands.iter().all(|(other, _)| legacy::are_independent(other, command))
-                }
+                (None, None) => self.commands.iter().all(|(other, _)| other.is_independent_of(command)),
                 _ => false,
             }
     }

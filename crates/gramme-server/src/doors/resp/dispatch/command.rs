@@ -1,22 +1,23 @@
 //! A key command with validated arguments, and the options of its connection.
 
 use super::handlers::{Handler, handler};
-use super::{legacy, rounds};
+use super::rounds;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::publish::Publish;
 use crate::doors::resp::commands::{gramme, script};
 use crate::doors::resp::conn::scope::Scope;
-use crate::keys::KeyClient;
-use crate::peers::Delivery;
+use crate::keys::{KeyClient, current};
 use crate::service::Service;
 use crate::telemetry::metrics::Op;
 use bytes::Bytes;
 use gramme_commands::table::{Entry, Run};
-use gramme_commands::{Access, Action, Expiry, KeyCommand};
+use gramme_commands::{Access, Action, Expiry, KeyCommand, get_reply};
+use gramme_core::limits::REQUEST_MS;
 use gramme_core::notifications::Event;
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, Outcome};
+use gramme_node::Delivery;
 use gramme_node::request::{Get, Request};
 use gramme_wire::resp::Reply;
 use gramme_wire::{Failure, Put, Reason, transact};
@@ -26,12 +27,11 @@ pub(crate) struct Command {
     kind: CommandKind,
     pub(crate) scope: Scope,
     explain: bool,
-    /// The command in the form that is sent to an executor, or `None` if it runs at this door.
-    for_round: Option<transact::Command>,
 }
 
 enum CommandKind {
-    Keys(KeyCommand),
+    /// A key command, also in the form that is sent to an executor.
+    Keys(KeyCommand, transact::Command),
     Gramme(Box<gramme::Command>),
     Publish(Box<Publish>),
 }
@@ -44,13 +44,15 @@ impl Command {
         shard: &RespShard,
         scope: Scope,
     ) -> Option<Result<Command, Reply>> {
-        let (bucket, mut text) = (scope.bucket(), None);
+        let bucket = scope.bucket();
+        let keys = |command, text| CommandKind::Keys(command, rounds::command(entry, args, text, scope));
         let kind = match entry.run {
-            Run::Keys(_) | Run::Strings(_) => KeyCommand::parse(entry, bucket, args)?.map(CommandKind::Keys),
-            Run::Script => script::text_of(entry, args, &shard.service).and_then(|found| {
-                let found = text.insert(found).clone();
-                gramme_commands::script::parse(entry, args, found, bucket, scope.has_limits)
-                    .map(CommandKind::Keys)
+            Run::Keys(_) | Run::Strings(_) => {
+                KeyCommand::parse(entry, bucket, args)?.map(|command| keys(command, None))
+            }
+            Run::Script => script::text_of(entry, args, &shard.service).and_then(|text| {
+                gramme_commands::script::parse(entry, args, text.clone(), bucket, scope.has_limits)
+                    .map(|command| keys(command, Some(text)))
             }),
             Run::Door => match handler(entry)? {
                 Handler::Gramme(parse) => {
@@ -60,16 +62,15 @@ impl Command {
                 _ => return None,
             },
         };
-        Some(kind.map(|kind| {
-            let has_round = matches!(kind, CommandKind::Keys(_)) && shard.has_rounds(bucket);
-            let for_round = has_round.then(|| rounds::command(entry, args, text, scope));
-            Command { kind, scope, explain: false, for_round }
-        }))
+        Some(kind.map(|kind| Command { kind, scope, explain: false }))
     }
 
     /// Returns the command in the form that is sent to an executor, if it can share a round with others.
     pub(crate) fn for_round(&self) -> Option<&transact::Command> {
-        self.for_round.as_ref().filter(|_| !self.explain)
+        match &self.kind {
+            CommandKind::Keys(_, for_round) if !self.explain => Some(for_round),
+            _ => None,
+        }
     }
 
     /// Counts the command in the load of its keys' partitions.
@@ -83,18 +84,10 @@ impl Command {
         Command { explain: true, ..self }
     }
 
-    /// Returns the command if it can run together with others of a transaction.
-    pub(super) fn for_transaction(&self) -> Option<&KeyCommand> {
-        match &self.kind {
-            CommandKind::Keys(command) if !self.explain => Some(command),
-            _ => None,
-        }
-    }
-
     /// Returns the keys, in the order of the arguments.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         let (several, one) = match &self.kind {
-            CommandKind::Keys(command) => (Some(command.keys()), None),
+            CommandKind::Keys(command, _) => (Some(command.keys()), None),
             CommandKind::Gramme(command) => (None, Some(command.key())),
             CommandKind::Publish(_) => (None, None),
         };
@@ -108,7 +101,7 @@ impl Command {
     /// Returns how long the client blocks if the reply is null: `None` if the command never blocks, and `Some(None)` if it blocks forever.
     pub(crate) fn block_timeout(&self) -> Option<Option<Duration>> {
         match &self.kind {
-            CommandKind::Keys(KeyCommand { action: Action::Wait(timeout, _), .. }) if !self.explain => {
+            CommandKind::Keys(KeyCommand { action: Action::Wait(timeout, _), .. }, _) if !self.explain => {
                 Some(*timeout)
             }
             _ => None,
@@ -118,7 +111,7 @@ impl Command {
     /// Returns the command's operation label in the metrics.
     pub(crate) fn op(&self) -> Op {
         match &self.kind {
-            CommandKind::Keys(command) => match command.access() {
+            CommandKind::Keys(command, _) => match command.access() {
                 Access::Read => Op::Get,
                 Access::Write => Op::Put,
                 Access::Delete => Op::Delete,
@@ -128,9 +121,12 @@ impl Command {
         }
     }
 
-    /// Returns whether the command may use keys that its arguments do not name.
-    pub(super) fn may_use_any_key(&self) -> bool {
-        matches!(&self.kind, CommandKind::Keys(command) if command.may_use_any_key())
+    /// Whether two adjacent commands of a pipeline, which share no round, may run concurrently.
+    pub(crate) fn is_independent_of(&self, other: &Command) -> bool {
+        let shares_a_key = || self.keys().any(|key| other.keys().any(|theirs| theirs == key));
+        !(self.explain || other.explain)
+            && self.publishes() == other.publishes()
+            && !((self.writes() || other.writes()) && shares_a_key())
     }
 
     /// Returns whether the command publishes a message. Subscribers may then read keys that were written before it.
@@ -152,28 +148,16 @@ impl Command {
 
     /// Runs a blocking command. Also returns the deliveries of the elements that it popped.
     pub(super) async fn run_waiting(&self, shard: &RespShard) -> (Reply, Vec<Delivery>) {
-        if let Some(command) = self.for_round.clone().filter(|_| shard.has_rounds(self.scope.bucket())) {
-            self.count_load(&shard.service);
-            return rounds::run_blocking(shard, self.scope, command).await;
-        }
-        let client = self.scope.client(shard, false).waiting();
-        let CommandKind::Keys(command) = &self.kind else {
-            return (self.execute(shard, &client).await, Vec::new());
-        };
-        (
-            legacy::run_alone(shard, command, &client, self.scope).await.unwrap_or_else(failed),
-            client.take_deliveries(),
-        )
+        let command = self.for_round().expect("a command that blocks runs in a round").clone();
+        self.count_load(&shard.service);
+        rounds::run_blocking(shard, self.scope, command).await
     }
 
     async fn execute(&self, shard: &RespShard, client: &KeyClient<'_>) -> Reply {
-        let done = match (&self.kind, &self.for_round) {
-            (CommandKind::Keys(command), Some(for_round)) => {
-                self.run_alone(shard, command, for_round, client).await
-            }
-            (CommandKind::Keys(command), None) => legacy::run_alone(shard, command, client, self.scope).await,
-            (CommandKind::Gramme(command), _) => command.run(client).await,
-            (CommandKind::Publish(message), _) => Ok(message.run(shard).await),
+        let done = match &self.kind {
+            CommandKind::Keys(command, for_round) => self.run_alone(shard, command, for_round, client).await,
+            CommandKind::Gramme(command) => command.run(client).await,
+            CommandKind::Publish(message) => Ok(message.run(shard).await),
         };
         done.unwrap_or_else(failed)
     }
@@ -189,10 +173,13 @@ impl Command {
         let Scope { r, w, .. } = self.scope;
         let is_past =
             |expiry: &Expiry| matches!(expiry, Expiry::At(at) if *at <= shard.service.cluster.time_ms());
+        // GRAMME.EXPLAIN shows the steps of an ordinary get or put. A put that adds a sibling overwrites nothing, and needs no lock.
+        let skips_primary = || self.explain || shard.node.keeps_siblings(self.scope.bucket());
         match (&command.action, command.keys().next()) {
-            // For these commands, GRAMME.EXPLAIN shows the steps of a get or a put.
-            (Action::Get | Action::Set(..), _) if self.explain => {
-                legacy::run_alone(shard, command, client, self.scope).await
+            (Action::Get, Some(key)) if skips_primary() => Ok(get_reply(current(&client.read(key).await?))),
+            (Action::Set(value, expiry), Some(key)) if skips_primary() => {
+                let content = expiry.content(value.clone(), shard.service.cluster.time_ms());
+                client.write_as(client.put_until(key, content, *expiry), REQUEST_MS).await.map(|_| Reply::Ok)
             }
             // Only a round publishes the `keymiss` event, so GET skips the fast path while that is enabled.
             (Action::Get, Some(key))

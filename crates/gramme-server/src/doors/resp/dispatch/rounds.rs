@@ -1,14 +1,16 @@
-//! Submits key commands to the node, which runs them in rounds (`docs/commands.md`).
+//! Submits key commands to the node, which runs them in rounds (`docs/rounds.md`).
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
 use crate::net::emptied;
-use crate::peers::Delivery;
 use bytes::Bytes;
+use gramme_commands::errors::NEEDS_FORMAT_2;
 use gramme_commands::script::Text;
 use gramme_commands::table::Entry;
 use gramme_core::Key;
+use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_node::Delivery;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Watched};
 use gramme_wire::{Failure, Reason};
@@ -58,7 +60,26 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result
 }
 
 async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
-    confirm(shard, shard.node.submit(run, emptied::last()).await?).await
+    let result = match run.level < COUNTERS_FROM {
+        true => Box::pin(submit_before_format_2(shard, run)).await,
+        false => shard.node.submit(run, emptied::last()).await,
+    };
+    confirm(shard, result?).await
+}
+
+/// Submits a run again if only the format level refused it, and this node was about to learn of an upgrade.
+async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Failure> {
+    let result = shard.node.submit(run.clone(), emptied::last()).await;
+    let needs_upgrade =
+        |failure: &Failure| matches!(&failure.reason, Reason::Invalid(why) if why == NEEDS_FORMAT_2);
+    let is_refused = match &result {
+        Ok(ran) => matches!(&ran.replies[..], [Reply::Failed(failure)] if needs_upgrade(failure)),
+        Err(failure) => needs_upgrade(failure),
+    };
+    if !(is_refused && shard.service.reaches_level(COUNTERS_FROM).await) {
+        return result;
+    }
+    shard.node.submit(Run { level: shard.service.cluster.users.level(), ..run }, emptied::last()).await
 }
 
 /// Records a run's writes for WAIT, and waits for the regions that must have them.
@@ -88,7 +109,7 @@ pub(super) async fn run_blocking(
         let blocking = pipeline(shard, scope, vec![command]);
         let (ran, delivery) = shard.node.submit_blocking(blocking, emptied::last()).await?;
         let reply = only_reply(confirm(shard, ran).await?.replies)?;
-        Ok((reply, delivery.into_iter().map(Delivery::Guarded).collect()))
+        Ok((reply, delivery.into_iter().collect()))
     };
     attempt.await.unwrap_or_else(|failure| (Reply::Failed(failure), Vec::new()))
 }

@@ -6,11 +6,11 @@ use crate::doors::resp::conn::scope::Scope;
 use crate::keys::databases;
 use crate::service::Service;
 use crate::telemetry::tally::RedisTally;
-use gramme_core::limits::{DATABASES, REQUEST_MS};
+use gramme_core::limits::DATABASES;
 use gramme_wire::Failure;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -49,7 +49,7 @@ impl InfoStats {
             async move { shard.redis.stats.recount(&shard.service).await }
         });
         // On timeout, the count continues in the background for later callers.
-        let _ = timeout(Duration::from_millis(REQUEST_MS), counting).await;
+        let _ = timeout(shard.service.cluster.timeouts.request(), counting).await;
         shard.redis.stats.cached_sizes().clone()
     }
 

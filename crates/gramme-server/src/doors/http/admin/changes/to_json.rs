@@ -88,7 +88,7 @@ fn staged_change(item: &StagedItem) -> StagedChange {
         node: item.node.to_string(),
         name: item.name.clone(),
         what: item.description.clone(),
-        at: crate::text::time::iso(item.at_ms),
+        at: gramme_text::time::iso(item.at_ms),
         by: item.by.clone(),
     }
 }

@@ -3,7 +3,6 @@
 
 use super::element::{Element, Id};
 use crate::doors::http::problem::Problem;
-use crate::exact::BASE64;
 use crate::os::script_timer;
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -12,6 +11,7 @@ use bytes::Bytes;
 use gramme_commands::{Draft, KeyCommand, Source, numbers, script, table};
 use gramme_core::collection::{Edit, EditOp, Edits, Elements, Kind, elements_of, items};
 use gramme_core::{Key, Sibling};
+use gramme_text::exact::BASE64;
 use gramme_wire::resp::{Reply, double_text};
 use serde::Deserialize;
 
@@ -150,7 +150,7 @@ impl Change {
         if let Some(limit) = draft.budget.exceeded() {
             return Err(Problem::bad_request(limit.to_string()));
         }
-        let change = draft.into_changes().ok().and_then(|mut changes| changes.remove(situation.key));
+        let change = draft.into_changes().remove(situation.key);
         Ok(change.and_then(|change| change.edits).expect("the commands have changed the stream").0)
     }
 }

@@ -103,7 +103,7 @@ impl Element {
             name: self.name.as_ref().map(string),
             value: self.value.as_ref().map(string),
             fields: self.fields.iter().map(string).collect(),
-            encoding: (!is_text).then_some(crate::exact::BASE64),
+            encoding: (!is_text).then_some(gramme_text::exact::BASE64),
         }
     }
 }

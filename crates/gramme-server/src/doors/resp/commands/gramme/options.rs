@@ -2,7 +2,6 @@
 
 use crate::doors::resp::word;
 use crate::service::Service;
-use crate::text::options;
 use bytes::Bytes;
 use gramme_commands::numbers::time_ms;
 use gramme_core::bucket::Level;
@@ -10,6 +9,7 @@ use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, RequestId};
 use gramme_node::request::Get;
+use gramme_text::options;
 use gramme_wire::resp::Reply;
 use gramme_wire::{Expect, Put};
 

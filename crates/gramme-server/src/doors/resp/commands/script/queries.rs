@@ -59,8 +59,8 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         if !scope.may_use_all_databases {
             return Reply::Unsupported("the user needs permission to read and write all databases".into());
         }
-        if !shard.has_rounds(scope.bucket()) {
-            let reason = "a script can use other databases only when all nodes are upgraded, and its own database has mode lww";
+        if shard.node.keeps_siblings(scope.bucket()) {
+            let reason = "a script can use other databases only if its own database has mode lww";
             return Reply::Unsupported(reason.into());
         }
     }
