@@ -6,6 +6,7 @@ use std::fmt;
 
 /// `GET /v1/cluster/layout`, and the response to staging, unstaging and aborting.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Layouts {
     pub node: String,
@@ -55,6 +56,7 @@ string_enum! {
 
 /// The position of a layout in the history. Each forced commit starts a new lineage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LayoutNumber {
     pub version: u64,
@@ -84,6 +86,7 @@ impl fmt::Display for LayoutNumber {
 
 /// A layout's number and hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LayoutId {
     #[serde(flatten)]
@@ -93,6 +96,7 @@ pub struct LayoutId {
 
 /// A node's id and name. If the name is not known, the id takes its place.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeName {
     pub node: String,
@@ -101,6 +105,7 @@ pub struct NodeName {
 
 /// A node, and its HTTP address if that is known.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeAddress {
     pub node: String,
@@ -110,6 +115,7 @@ pub struct NodeAddress {
 
 /// The newest layout for which a node has completed each step.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Progress {
     #[serde(flatten)]
@@ -125,6 +131,7 @@ pub struct Progress {
 
 /// A change that has not been committed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct StagedChange {
     pub node: String,
@@ -138,6 +145,7 @@ pub struct StagedChange {
 
 /// A node that asks to join.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JoinRequest {
     pub node: String,
@@ -152,6 +160,7 @@ pub struct JoinRequest {
 
 /// `POST /v1/cluster/commit`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Committed {
     /// The new layouts, in order.
@@ -160,6 +169,7 @@ pub struct Committed {
 
 /// `GET /v1/cluster/history`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct History {
     /// Oldest first.
@@ -168,6 +178,7 @@ pub struct History {
 
 /// A committed layout, and how it differs from the previous one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct HistoryEntry {
     #[serde(flatten)]

@@ -1,5 +1,5 @@
 //! The requests and responses of the admin API, as types that the server and the command line share. docs/http-operators.md and
-//! docs/http-ring.md describe the JSON, and `tests/golden/` has recorded responses.
+//! docs/http-ring.md describe the JSON, and `tests/golden/` has recorded responses. The schemas of `openapi.json` come from these types.
 //!
 //! Nodes of different releases read each other's responses, so parsing is lenient: a missing field gets its default, an unknown field is
 //! ignored, and an unknown enum value becomes `Unknown`. To pass a response on unchanged, wrap it in [`Verbatim`].
@@ -48,6 +48,22 @@ macro_rules! string_enum {
             }
         }
 
+        #[cfg(test)]
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn schema_id() -> std::borrow::Cow<'static, str> {
+                concat!(module_path!(), stringify!($name)).into()
+            }
+
+            // Not an enum, since later releases may add values.
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({ "type": "string", "examples": [$($text),+] })
+            }
+        }
+
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_str(self.as_str())
@@ -63,6 +79,8 @@ macro_rules! string_enum {
 }
 
 pub mod layout;
+#[cfg(test)]
+mod openapi;
 pub mod overview;
 pub mod plan;
 pub mod problem;
@@ -79,3 +97,7 @@ pub mod transfers;
 mod verbatim;
 
 pub use verbatim::Verbatim;
+
+/// An ALPN protocol name that asks a node for its certificate from the cluster's own certificate authority, even if it has a second
+/// certificate for clients. It is offered by nodes, and by clients that trust only that authority.
+pub const OWN_AUTHORITY: &[u8] = b"gramme-own-authority";

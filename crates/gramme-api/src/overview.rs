@@ -11,6 +11,7 @@ use std::fmt;
 
 /// `GET /v1/cluster/overview`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Overview {
     pub verdict: Verdict,
@@ -33,6 +34,7 @@ pub struct Overview {
 
 /// The cluster's health in one line.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Verdict {
     pub level: Level,
@@ -50,6 +52,7 @@ string_enum! {
 
 /// One member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeOverview {
     pub name: String,
@@ -113,6 +116,7 @@ impl State {
 
 /// What is wrong, and what an operator can do about it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "HealthProblem"))]
 #[serde(default)]
 pub struct Problem {
     pub what: String,
@@ -127,6 +131,7 @@ impl fmt::Display for Problem {
 
 /// Several nodes that are down together.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Outage {
     pub subject: String,
@@ -139,6 +144,7 @@ pub struct Outage {
 
 /// The ring change that is staged or in progress, if any.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Change {
     /// `None` if there is an `error`.
@@ -154,6 +160,7 @@ pub struct Change {
 
 /// The layouts, and the nodes' progress in moving between them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ChangeState {
     pub layout: Layouts,
     /// Empty unless data is moving or about to move.
@@ -179,6 +186,7 @@ impl ChangeState {
 
 /// A node's transfers, or why they could not be fetched.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum NodeTransfers {
     Failed { node: String, name: String, error: String },
@@ -187,6 +195,7 @@ pub enum NodeTransfers {
 
 /// The plan for the staged changes, or why there is none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum PlanResult {
     Failed { error: String },

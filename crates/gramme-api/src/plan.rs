@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /v1/cluster/plan`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Plan {
     pub hash: String,
@@ -33,6 +34,7 @@ pub struct Plan {
 
 /// A layout that the commit creates.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PlannedLayout {
     #[serde(flatten)]
@@ -43,6 +45,7 @@ pub struct PlannedLayout {
 
 /// How many replicas a node stores before and after the change. `zone` and `weight` are `None` if the node leaves.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Share {
     pub node: String,
@@ -57,6 +60,7 @@ pub struct Share {
 
 /// The replicas that move between two nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Move {
     pub from: NodeName,
@@ -66,6 +70,7 @@ pub struct Move {
 
 /// The cost of the change, extrapolated from the responding node's data. Values that cannot be estimated are `None`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Estimate {
     pub bytes: Option<u64>,
@@ -77,6 +82,7 @@ pub struct Estimate {
 
 /// The fewest zones that any partition spans.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Zones {
     pub before: usize,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The body of an error response, or the reason why one row of a restore failed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Problem {
     /// A URN that starts with `urn:gramme:problem:`.
@@ -26,6 +27,7 @@ pub struct Problem {
 
 /// How many nodes acknowledged a request, and how many had to.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Acks {
     #[serde(rename = "acks")]
     pub total: u8,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// One node's view of another region. Each partition is counted by one node, so the counts add up over the nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Region {
     pub id: String,
@@ -58,6 +59,7 @@ string_enum! {
 
 /// Another region, as all responding nodes see it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RegionOverview {
     #[serde(flatten)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /v1/cluster/repair`, and the response to starting a repair.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Repair {
     pub node: String,
@@ -35,6 +36,7 @@ impl Repair {
 
 /// The progress of a scrub, which rereads one bucket or all data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Verification {
     pub bucket: Option<String>,
@@ -54,6 +56,7 @@ pub struct Verification {
 
 /// This node's replica of a partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Partition {
     pub partition: u16,
@@ -68,6 +71,7 @@ pub struct Partition {
 
 /// How a replica compares with that of another home.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Comparison {
     pub node: String,

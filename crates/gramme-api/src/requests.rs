@@ -6,6 +6,7 @@ use serde::Serialize;
 
 /// `POST /v1/cluster/staged`. Nodes are given by name or id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "change", rename_all = "lowercase")]
 pub enum RingChange {
     Join {
@@ -50,6 +51,7 @@ pub enum RingChange {
 
 /// What a [`RingChange::Region`] does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RegionAction {
     Add,
@@ -72,6 +74,7 @@ impl RingChange {
 
 /// `POST /v1/cluster/commit`.
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Commit {
     /// The hash of the plan.
     pub hash: String,
@@ -81,12 +84,14 @@ pub struct Commit {
 
 /// `POST /v1/cluster/transfers`.
 #[derive(Clone, Copy, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PauseTransfers {
     pub paused: bool,
 }
 
 /// `PUT /v1/buckets/{bucket}`. An option that is `None` keeps its value.
 #[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub r: Option<Quorum>,
@@ -122,6 +127,7 @@ impl BucketChange {
 
 /// `POST /v1/users/{user}`. `P` is a permission: text in the request, and parsed in the server.
 #[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UserChange<P = String> {
     /// Whether the user must not exist yet. Otherwise it must.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -144,6 +150,7 @@ pub mod restore_users {
 
     /// The users of a backup. The client passes them on as raw JSON.
     #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SavedUsers"))]
     #[serde(deny_unknown_fields)]
     pub struct Body<U = SavedUser> {
         pub users: Vec<U>,
@@ -151,6 +158,7 @@ pub mod restore_users {
 
     /// A user with the full hashes of its tokens.
     #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
     #[serde(deny_unknown_fields)]
     pub struct SavedUser {
         pub user: String,

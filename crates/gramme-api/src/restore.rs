@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// What happened to the rows of one request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RestoreReport {
     pub stored: u64,
@@ -31,6 +32,7 @@ impl RestoreReport {
 
 /// A row that could not be stored.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct FailedRow {
     #[serde(flatten)]

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /v1/cluster/ring`. The optional fields need the `metrics` permission.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Ring {
     pub version: u64,
@@ -20,6 +21,7 @@ pub struct Ring {
 
 /// A member of the ring.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RingMember {
     pub id: String,
@@ -31,6 +33,7 @@ pub struct RingMember {
 
 /// A member's share of the replicas.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MemberShare {
     pub name: String,
     pub zone: String,
@@ -43,6 +46,7 @@ pub struct MemberShare {
 
 /// A bucket and a key. The key is in `key` if it is UTF-8, and in `key_base64` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct KeyName {
     pub bucket: String,
@@ -54,6 +58,7 @@ pub struct KeyName {
 
 /// `GET /v1/ring/{bucket}/{key}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Placement {
     #[serde(flatten)]
@@ -65,6 +70,7 @@ pub struct Placement {
 
 /// A home of a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Home {
     pub node: String,
     pub name: String,
@@ -84,6 +90,7 @@ impl Home {
 
 /// What a home stores under a key, or why that is not known.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum HomeReply {
     Holds(Option<Record>),
@@ -92,6 +99,7 @@ pub enum HomeReply {
 
 /// One home's version of a key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Record {
     pub etag: String,
@@ -100,6 +108,7 @@ pub struct Record {
 
 /// A value or a tombstone.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Sibling {
     pub id: String,

@@ -5,6 +5,7 @@ use std::fmt;
 
 /// `GET /v1/buckets`: the buckets that have their own settings. A backup reads them as raw JSON, to keep the fields of other releases.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "B: schemars::JsonSchema + Default"))]
 #[serde(default)]
 pub struct Buckets<B = Bucket> {
     pub buckets: Vec<B>,
@@ -12,6 +13,7 @@ pub struct Buckets<B = Bucket> {
 
 /// `GET /v1/kv`: the names of all buckets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketNames {
     pub buckets: Vec<String>,
@@ -19,6 +21,7 @@ pub struct BucketNames {
 
 /// `POST /v1/buckets/{bucket}/remove`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RemovedKeys {
     /// How many keys this call deleted.
@@ -29,6 +32,7 @@ pub struct RemovedKeys {
 
 /// `GET` and `PUT /v1/buckets/{bucket}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Bucket {
     pub bucket: String,
@@ -62,6 +66,7 @@ impl Bucket {
 
 /// How many nodes must respond: a number, or `one`, `quorum` or `all`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum Quorum {
     Count(u64),
@@ -85,6 +90,7 @@ impl fmt::Display for Quorum {
 
 /// `GET /v1/users`. A backup reads the users as raw JSON, to keep the fields of other releases.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "U: schemars::JsonSchema + Default"))]
 #[serde(default)]
 pub struct Users<U = User> {
     pub users: Vec<U>,
@@ -94,6 +100,7 @@ pub struct Users<U = User> {
 
 /// `GET` and `POST /v1/users/{user}`.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct User {
     #[serde(rename = "user")]
@@ -123,6 +130,7 @@ impl fmt::Debug for User {
 
 /// `POST /v1/users/{user}/remove`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RemovedUser {
     pub user: String,
@@ -131,6 +139,7 @@ pub struct RemovedUser {
 
 /// `POST /v1/users`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RestoredUsers {
     pub added: Vec<String>,
@@ -140,6 +149,7 @@ pub struct RestoredUsers {
 
 /// `GET` and `POST /v1/cluster/upgrade`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Upgrade {
     /// The format level that the cluster uses.
@@ -151,6 +161,7 @@ pub struct Upgrade {
 
 /// A member's release, and the newest format level that it supports. Both are `None` until it has reported them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeRelease {
     pub node: String,

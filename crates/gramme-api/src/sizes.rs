@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// `GET /v1/sizes`: the sizes of the cluster's buckets, with each key counted once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Sizes {
     /// The buckets that have keys or their own settings, sorted by name. Empty if the sizes are incomplete.
@@ -14,6 +15,7 @@ pub struct Sizes {
 
 /// `GET /v1/cluster/sizes`: the sizes of the buckets in one node's replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeSizes {
     pub id: String,
@@ -25,6 +27,7 @@ pub struct NodeSizes {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketSize {
     pub bucket: String,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 /// `GET /v1/cluster/status`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Status {
     pub cluster: String,
@@ -46,6 +47,7 @@ pub struct Status {
 
 /// The status that a user without the `metrics` permission gets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Addresses {
     pub cluster: String,
@@ -55,6 +57,7 @@ pub struct Addresses {
 
 /// Where clients reach a member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct MemberAddress {
     pub id: String,
@@ -65,6 +68,7 @@ pub struct MemberAddress {
 
 /// The layout that the node uses for reads.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LayoutSummary {
     pub version: u64,
@@ -77,6 +81,7 @@ pub struct LayoutSummary {
 
 /// How a layout spreads replicas over zones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ZoneSpread {
     pub zones: u64,
@@ -88,6 +93,7 @@ pub struct ZoneSpread {
 
 /// The state of the responding node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Node {
     pub id: String,
@@ -146,6 +152,7 @@ string_enum! {
 
 /// The offset of the system clock from cluster time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Clock {
     pub sure: bool,
@@ -154,6 +161,7 @@ pub struct Clock {
 
 /// The throttling of background work. Rates are summed over the shards; times are the maximum of all shards.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Background {
     pub budget_bytes_per_s: u64,
@@ -166,6 +174,7 @@ pub struct Background {
 
 /// The number of client connections.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Clients {
     pub http: usize,
@@ -174,6 +183,7 @@ pub struct Clients {
 
 /// A partition that is being refilled after data loss.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Refill {
     pub partition: u16,
@@ -183,6 +193,7 @@ pub struct Refill {
 
 /// Writes to a partition that a peer had, and this node lacked, at their last comparison.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Lag {
     pub partition: u16,
@@ -193,6 +204,7 @@ pub struct Lag {
 
 /// A member, as the responding node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Member {
     pub id: String,
@@ -212,7 +224,7 @@ pub struct Member {
     pub relayed_by: Option<String>,
     pub health: Health,
     pub colour: Colour,
-    /// Whether the member runs an old release that executes Redis commands without locks.
+    /// Always `false` since 0.3.0. Earlier releases set it for a member that executes Redis commands without locks.
     pub without_rounds: bool,
     /// Whether the member is much slower than its peers.
     pub degraded: bool,
@@ -240,6 +252,7 @@ string_enum! {
 
 /// The storage engine and its contents.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Store {
     pub engine: String,
@@ -265,6 +278,7 @@ pub struct Store {
 
 /// The memory use of the process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Memory {
     pub used_bytes: u64,
@@ -298,6 +312,7 @@ string_enum! {
 
 /// The Merkle tree comparisons of this node's replicas with those of the other homes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Audits {
     /// Like `verified_ms`, but includes the pairs of replicas that were never compared. Their age is the node's uptime.
@@ -315,6 +330,7 @@ pub struct Audits {
 
 /// The node's host. Values that the system does not provide are `None`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Machine {
     pub disk_bytes: Option<u64>,
@@ -330,6 +346,7 @@ pub struct Machine {
 
 /// The node's TLS certificate.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Certificate {
     /// Its expiry, in Unix milliseconds.

@@ -9,6 +9,7 @@ pub type Histogram = Vec<(u64, u64)>;
 
 /// Latencies since the node started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Latency {
     pub get: Histogram,
@@ -24,6 +25,7 @@ pub struct Latency {
 
 /// Redis commands and HTTP requests for data since the node started.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RequestCounts {
     pub total: u64,
@@ -33,6 +35,7 @@ pub struct RequestCounts {
 
 /// A node's activity in the last half minute.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Recent {
     pub window_ms: u64,
@@ -45,6 +48,7 @@ pub struct Recent {
 
 /// An earlier snapshot of [`Latency`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LatencySample {
     pub ms_ago: u64,
@@ -56,6 +60,7 @@ pub struct LatencySample {
 
 /// `GET /v1/cluster/latency`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LatencyHistory {
     pub id: String,
@@ -67,6 +72,7 @@ pub struct LatencyHistory {
 
 /// `GET /v1/cluster/overview/latency`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterLatency {
     /// The members that responded.
@@ -75,6 +81,7 @@ pub struct ClusterLatency {
 
 /// Counts of concurrent values since the node started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Conflicts {
     /// Reads that found one, two, three, or more values.
@@ -90,6 +97,7 @@ pub struct Conflicts {
 
 /// The keys of a bucket that have siblings now.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketConflicts {
     pub bucket: String,
@@ -100,6 +108,7 @@ pub struct BucketConflicts {
 
 /// A summary of [`Load`], for the status.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LoadSummary {
     pub requests: u64,
@@ -111,6 +120,7 @@ pub struct LoadSummary {
 
 /// One of the partitions with the most requests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct HotPartition {
     pub partition: u16,
@@ -120,6 +130,7 @@ pub struct HotPartition {
 
 /// `GET /v1/cluster/load`: the requests of this node's clients within the last `window_ms`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Load {
     pub node: String,
@@ -133,6 +144,7 @@ pub struct Load {
 
 /// The requests to one partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PartitionLoad {
     pub partition: u16,
@@ -143,6 +155,7 @@ pub struct PartitionLoad {
 
 /// A large collection that changes often.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BusyCollection {
     #[serde(flatten)]

@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 
 /// `GET` and `POST /v1/cluster/transfers`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Transfers {
     pub node: String,
@@ -61,6 +62,7 @@ impl Transfers {
 
 /// [`Transfers`] with counts instead of the lists of partitions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TransferSummary {
     pub node: String,
@@ -81,6 +83,7 @@ pub struct TransferSummary {
 
 /// A peer, and the number of partitions that still have to be fetched from it or handed over to it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Pending {
     pub node: String,
@@ -90,6 +93,7 @@ pub struct Pending {
 
 /// A partition that is being fetched from each of its old homes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Incoming {
     pub partition: u16,
@@ -102,6 +106,7 @@ pub struct Incoming {
 
 /// A partition that this node keeps as a former home, until the `pending` homes have it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Outgoing {
     pub partition: u16,

@@ -9,6 +9,7 @@ use std::ops::Deref;
 /// A parsed response together with its original JSON. It dereferences to `T` and serializes as the original, so it neither drops the fields
 /// of a newer release, nor adds those that an older one lacks.
 #[derive(Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(with = "T", inline))]
 pub struct Verbatim<T> {
     parsed: T,
     json: Value,

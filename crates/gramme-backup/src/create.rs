@@ -6,13 +6,13 @@ use super::location::Location;
 use super::manifest::{Manifest, UsersFile, format_of};
 use super::save::{Saved, Target};
 use super::users;
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, print_json, print_text};
-use crate::support::progress::Progress;
 use clap::Args;
 use gramme_api::settings::Buckets;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, print_json, print_text};
+use gramme_cli::progress::Progress;
 use gramme_client::{Client, Records};
 use gramme_core::ClusterId;
 use gramme_core::backup::Rows;
@@ -197,7 +197,7 @@ async fn read(client: &Client, partition: u16, after: Option<&str>) -> Result<Re
 /// Returns the time as the name of a backup, such as `20261122T080000Z`. Such names sort by time.
 fn name_of(now: SystemTime) -> String {
     let ms = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-    gramme_server::time::compact(u64::try_from(ms).unwrap_or(u64::MAX))
+    gramme_text::time::compact(u64::try_from(ms).unwrap_or(u64::MAX))
 }
 
 /// The number of partitions that are copied at the same time.

@@ -6,9 +6,9 @@ use super::manifest::Manifest;
 use super::notice::Notices;
 use super::s3::S3;
 use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage};
-use crate::support::failure::Failure;
-use crate::support::output::counted;
 use bytes::Bytes;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::counted;
 use std::sync::Arc;
 
 /// A directory or an S3 prefix that holds backups.
@@ -137,14 +137,14 @@ const CLAIMS_MAX: usize = 100;
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::backup::manifest::tests::manifest;
+    use crate::manifest::tests::manifest;
 
-    pub(in crate::backup) fn in_dir(dir: &std::path::Path) -> BackupDir {
+    pub(crate) fn in_dir(dir: &std::path::Path) -> BackupDir {
         BackupDir::open(&Location::Local(dir.to_path_buf())).unwrap()
     }
 
     /// Stores a backup whose second partition is its own, and whose first is that of 2025, as earlier releases did.
-    pub(in crate::backup) fn store(backup_dir: &BackupDir, time: &str, cluster: &str) {
+    pub(crate) fn store(backup_dir: &BackupDir, time: &str, cluster: &str) {
         let name = backup_dir.begin(time).unwrap();
         for file in ["p0000.rows", "p0001.rows"] {
             backup_dir.storage.write(&name, file, Bytes::new()).unwrap();

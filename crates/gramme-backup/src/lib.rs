@@ -6,6 +6,7 @@
 //! the bucket settings, and the users with the hashes of their tokens.
 //!
 //! Invariant: a backup with a manifest and without the suffix `.partial` is complete. A local one needs no file of another backup.
+#![forbid(unsafe_code)]
 
 mod changes;
 mod create;
@@ -25,13 +26,13 @@ mod storage;
 mod users;
 mod verify;
 
-pub(crate) use restore::Restore;
+pub use restore::Restore;
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
 use clap::{Args, Subcommand};
 use dir::BackupDir;
 use gramme_api::status::Status;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
 use gramme_client::Client;
 use location::Location;
 use manifest::Manifest;
@@ -40,7 +41,7 @@ use manifest::Manifest;
 #[command(
     after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup list /backups/shop\n  gramme backup verify /backups/shop\n  gramme restore /backups/shop"
 )]
-pub(crate) struct Backup {
+pub struct Backup {
     #[command(subcommand)]
     action: Action,
 }
@@ -66,7 +67,7 @@ enum Action {
 }
 
 impl Backup {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Create(create) => create.run(),
             Action::List(list) => list.run(),

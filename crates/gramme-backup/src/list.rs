@@ -5,9 +5,9 @@ use super::dir::{BackupDir, names};
 use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
-use crate::support::failure::Failure;
-use crate::support::output::{grouped, lines_hiding, print_json, print_line, remark, table};
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{grouped, lines_hiding, print_json, print_line, remark, table};
 use serde_json::json;
 
 #[derive(Args)]

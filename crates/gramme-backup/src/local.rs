@@ -1,8 +1,8 @@
 //! Stores backups in a local directory. A backup is written to `NAME.partial`, and renamed when it is complete.
 
 use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage};
-use crate::support::failure::Failure;
 use bytes::Bytes;
+use gramme_cli::failure::Failure;
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! The argument that says where backups are: a directory, or `s3://BUCKET/PREFIX`.
 
-use crate::support::paths;
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use gramme_cli::paths;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -179,7 +179,7 @@ pub(super) mod tests {
     use super::*;
     use gramme_damage::Samples;
 
-    pub(in crate::backup) fn manifest(name: &str) -> Manifest {
+    pub(crate) fn manifest(name: &str) -> Manifest {
         let part = |partition, file: Option<String>| Part {
             partition,
             records: u64::from(file.is_some()),

@@ -8,7 +8,7 @@
 
 use super::dir::BackupDir;
 use super::storage::Listing;
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,7 +87,7 @@ const FORMAT: u32 = 1;
 mod tests {
     use super::*;
 
-    const GOLDEN: &str = include_str!("../../tests/golden/backup-notice-1.json");
+    const GOLDEN: &str = include_str!("../tests/golden/backup-notice-1.json");
 
     #[test]
     fn a_notice_has_its_golden_bytes_and_damage_or_a_newer_format_is_noticed() {

@@ -9,10 +9,10 @@ use super::manifest::Manifest;
 use super::no_backup_in;
 use super::notice::{self, Notices};
 use super::storage::{MANIFEST, STARTED};
-use crate::support::failure::Failure;
-use crate::support::output::{counted, print_json, print_text};
-use crate::support::progress::Steps;
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{counted, print_json, print_text};
+use gramme_cli::progress::Steps;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,7 +166,7 @@ fn is_backup_file(file: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::dir::tests::{in_dir, store};
+    use crate::dir::tests::{in_dir, store};
     use bytes::Bytes;
 
     const NAMES: [&str; 4] = ["20250101T000000Z", "20260102T000000Z", "20260103T000000Z", "20260104T000000Z"];

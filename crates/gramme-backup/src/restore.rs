@@ -13,16 +13,16 @@ use super::BackupSelector;
 use super::manifest::Manifest;
 use super::users::{self, RestoredUsers};
 use super::verify::rows_of;
-use crate::data::keys::{Notation, key_name, readable};
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, print_json, print_text, remark};
-use crate::support::progress::Progress;
 use clap::Args;
 use gramme_api::regions::{Link, Region};
 use gramme_api::restore::RestoreReport;
 use gramme_api::settings::{Bucket, Buckets};
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::{Notation, key_name, readable};
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
+use gramme_cli::progress::Progress;
 use gramme_client::{Back, Client, Kind, Restoring};
 use gramme_core::Key;
 use gramme_core::backup::write_row;
@@ -34,7 +34,7 @@ use std::ffi::OsString;
 #[command(
     after_help = "Examples:\n  gramme restore /backups/shop\n  gramme restore /backups/shop --backup 20261122T080000Z --bucket carts\n  gramme restore /backups/shop --anew --node http://other:7400\n  gramme restore /backups/shop --overwrite --bucket carts --prefix user/\n  gramme restore /backups/shop --overwrite --bucket carts --prefix user/ --yes\n\nWithout --anew or --overwrite nothing comes back that was overwritten or deleted since the backup."
 )]
-pub(crate) struct Restore {
+pub struct Restore {
     #[command(flatten)]
     which: BackupSelector,
     /// Only this bucket; repeat it for more [default: all]
@@ -77,7 +77,7 @@ struct Count {
 }
 
 impl Restore {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move { self.restore(&client).await })
     }
 

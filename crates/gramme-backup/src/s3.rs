@@ -5,8 +5,8 @@ mod http;
 mod settings;
 
 use super::storage::{Listing, MANIFEST, STARTED, Storage};
-use crate::support::failure::Failure;
 use bytes::Bytes;
+use gramme_cli::failure::Failure;
 use http::{Error, Http, Request, Response};
 use hyper::{Method, StatusCode};
 use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};

@@ -5,7 +5,7 @@ use super::dir::BackupDir;
 use super::manifest::{ChangeFile, Changes, Manifest, Part, Summary};
 use super::notice::Notices;
 use super::verify::rows_of;
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use gramme_core::backup::Head;
 use gramme_core::{ClusterId, PartitionId};
 

@@ -1,7 +1,7 @@
 //! What backups need from the place that stores them. Files are named `BACKUP/FILE`. All calls block.
 
-use crate::support::failure::Failure;
 use bytes::Bytes;
+use gramme_cli::failure::Failure;
 use std::collections::BTreeMap;
 
 /// The name and size of every file.

@@ -6,12 +6,12 @@
 
 use super::dir::BackupDir;
 use super::manifest::{Manifest, UsersFile};
-use crate::support::api;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, remark};
 use gramme_api::settings::{self, Upgrade, Users};
 use gramme_api::status::Status;
+use gramme_cli::api;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, remark};
 use gramme_client::{Client, Kind};
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
@@ -225,11 +225,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::dir::tests::in_dir;
+    use crate::dir::tests::in_dir;
     use gramme_damage::Samples;
 
     /// A users file as written by the first release that backed up users.
-    const GOLDEN: &[u8] = include_bytes!("../../tests/golden/backup-users-1.json");
+    const GOLDEN: &[u8] = include_bytes!("../tests/golden/backup-users-1.json");
 
     fn shelf_with(
         users: Option<UsersFile>,

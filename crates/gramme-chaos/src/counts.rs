@@ -2,9 +2,9 @@
 //! increments, and at most that plus the number whose outcome is unknown.
 
 use super::load::place;
-use crate::support::failure::Failure;
 use fastrand::Rng;
 use gramme_check::{Key, Promise, Violation};
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, Got, RequestId, Write};
 use gramme_core::Outcome;
 use std::collections::BTreeMap;

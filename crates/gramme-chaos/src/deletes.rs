@@ -7,11 +7,11 @@
 use super::foreground::{Foreground, Latencies, each_key};
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
-use crate::support::api::{Responses, parse};
-use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_text};
 use gramme_api::ring::Placement;
 use gramme_api::status::Status;
+use gramme_cli::api::{Responses, parse};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{counted, grouped, print_json, print_text};
 use gramme_client::{Client, Options, Write};
 use serde_json::json;
 use std::time::{Duration, Instant};

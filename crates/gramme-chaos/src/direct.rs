@@ -9,9 +9,9 @@
 use super::proxy::Link;
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
-use crate::support::failure::Failure;
-use crate::support::output::{lines, print_json, print_line, print_text, table};
 use gramme_bench::processor_time;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{lines, print_json, print_line, print_text, table};
 use gramme_client::{Client, Write};
 use serde_json::{Value as Json, json};
 use std::cell::{Cell, RefCell};

@@ -3,9 +3,9 @@
 use super::proxy::Link;
 use super::regions::Topology;
 use super::test_cluster::{TestCluster, copy_dir, remove_dir};
-use crate::support::failure::Failure;
 use clap::ValueEnum;
 use fastrand::Rng;
+use gramme_cli::failure::Failure;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 //! Two kinds of clients for the scenarios. Foreground clients read and write their own keys at a steady rate during a scenario, and measure
 //! their latency. Bulk clients send one request for each of many keys, as fast as they can.
 
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, Options};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -6,6 +6,7 @@
 //! all rounds are checked once more.
 //!
 //! This module treats nodes as black boxes. It uses only their ports, processes, directories and links.
+#![forbid(unsafe_code)]
 
 mod catch_up;
 mod counts;
@@ -25,11 +26,11 @@ mod settle;
 mod test_cluster;
 mod verdict;
 
-use crate::support::failure::Failure;
-use crate::support::nodes::runtime;
-use crate::support::output::remark;
 use clap::{Args, ValueEnum};
 use faults::{Fault, Times};
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::runtime;
+use gramme_cli::output::remark;
 use regions::Topology;
 use report::Round;
 use run::Run;
@@ -44,7 +45,7 @@ use verdict::Grade;
 #[command(
     after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --faults ocean,kill,wipe    two regions\n  gramme chaos --scenario events   what ordinary faults cost clients\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
 )]
-pub(crate) struct Chaos {
+pub struct Chaos {
     /// The initial number of nodes [default: 5, 3 for ring, 9 for direct, 3 in each region for ocean]
     #[arg(long, value_parser = clap::value_parser!(u16).range(3..=9))]
     nodes: Option<u16>,
@@ -97,7 +98,7 @@ pub(crate) struct Chaos {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// The directory of the cluster [default: a new one, which is removed if all went well]
-    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = gramme_cli::paths::whole())]
     dir: Option<PathBuf>,
     /// Print the results as JSON
     #[arg(long)]
@@ -128,7 +129,7 @@ enum Scenario {
 }
 
 impl Chaos {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         if self.keep_tombstones {
             remark(
                 "gramme: --keep-tombstones has no effect: nodes always remove tombstones that all homes have seen",

@@ -5,9 +5,9 @@
 //! follow.
 
 use super::counts::Counts;
-use crate::support::failure::Failure;
 use fastrand::Rng;
 use gramme_check::{Effect, FinalState, Key, Kind, Read, Write, WriteId};
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, ContextToken, Error, Got, Options, Sibling};
 use gramme_core::Outcome;
 use std::cell::{Cell, RefCell};

@@ -6,8 +6,8 @@
 //!
 //! Invariant: the proxy delivers the bytes of a connection in order, and drops none while the connection is open.
 
-use crate::support::failure::Failure;
 use bytes::BytesMut;
+use gramme_cli::failure::Failure;
 use gramme_core::NodeId;
 use gramme_wire::FrameReader;
 use gramme_wire::hello::{HELLO_BYTES_MAX, Hello};

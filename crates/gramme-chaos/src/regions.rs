@@ -1,10 +1,10 @@
 //! The regions of a run. With the fault `ocean` there are two, linked from the start; otherwise all nodes form one cluster.
 
 use super::proxy::Link;
-use crate::cluster::CLUSTER_FILE;
-use crate::dev::regions::write_cluster_files;
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::CLUSTER_FILE;
 use gramme_core::{Layout, Member};
+use gramme_dev::regions::write_cluster_files;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;

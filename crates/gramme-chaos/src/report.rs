@@ -3,9 +3,9 @@
 use super::load::{Class, ClientLog};
 use super::settle::Settled;
 use super::verdict::{Grade, Verdict};
-use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, lines, print_json, print_line, print_text, table};
 use gramme_check::{Promise, Violation};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{counted, grouped, lines, print_json, print_line, print_text, table};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -7,12 +7,12 @@
 
 use super::load::{place, values_of};
 use super::test_cluster::TestCluster;
-use crate::support::api::{Responses, parse};
-use crate::support::failure::Failure;
 use gramme_api::repair::Repair;
 use gramme_api::ring::{Home, HomeReply, Placement};
 use gramme_api::status::{Health, Standing, Status};
 use gramme_check::{FinalState, Key};
+use gramme_cli::api::{Responses, parse};
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, Error, Options};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,11 +6,11 @@
 
 use super::proxy::{Link, Network};
 use super::regions::{self, Topology};
-use crate::cluster::{SETTINGS_FILE, random_node_id};
-use crate::dev::process::{LOG, Process, last_words};
-use crate::dev::ready::ready_or_joining;
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::{SETTINGS_FILE, random_node_id};
 use gramme_core::Member;
+use gramme_dev::process::{LOG, Process, last_words};
+use gramme_dev::ready::ready_or_joining;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,12 +1,12 @@
 //! Parses the admin API's responses, which the client returns as JSON, into the types of [`gramme_api`]. `--json` prints the original JSON
 //! instead, so that it keeps any fields that only another release knows.
 
-use crate::support::failure::Failure;
+use crate::failure::Failure;
 use gramme_client::Error;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
-pub(crate) fn parse<T: DeserializeOwned>(json: &Json) -> Result<T, Failure> {
+pub fn parse<T: DeserializeOwned>(json: &Json) -> Result<T, Failure> {
     T::deserialize(json).map_err(|error| {
         Failure::failed(format!(
             "the node's response cannot be parsed ({error}): is it a Gramme node of this release?"
@@ -15,15 +15,15 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &Json) -> Result<T, Failure> {
 }
 
 /// The responses of several nodes to the same request.
-pub(crate) struct Responses<T> {
-    pub(crate) nodes: Vec<T>,
+pub struct Responses<T> {
+    pub nodes: Vec<T>,
     /// The addresses of the nodes that gave no usable response, each with the reason.
-    pub(crate) silent: Vec<(String, String)>,
+    pub silent: Vec<(String, String)>,
     first_failure: Option<Failure>,
 }
 
 impl<T: DeserializeOwned> Responses<T> {
-    pub(crate) fn parse(results: Vec<(String, Result<Json, Error>)>) -> Responses<T> {
+    pub fn parse(results: Vec<(String, Result<Json, Error>)>) -> Responses<T> {
         let mut responses = Responses { nodes: Vec::new(), silent: Vec::new(), first_failure: None };
         for (address, result) in results {
             let (reason, failure) = match result.map(|json| parse(&json)) {
@@ -41,7 +41,7 @@ impl<T: DeserializeOwned> Responses<T> {
     }
 
     /// Fails with the first error if no node responded.
-    pub(crate) fn at_least_one(mut self) -> Result<Responses<T>, Failure> {
+    pub fn at_least_one(mut self) -> Result<Responses<T>, Failure> {
         match self.first_failure.take() {
             Some(failure) if self.nodes.is_empty() => Err(failure),
             _ => Ok(self),
@@ -50,12 +50,11 @@ impl<T: DeserializeOwned> Responses<T> {
 }
 
 /// Formats [`Responses::silent`] for `--json`.
-pub(crate) fn silent_json(silent: &[(String, String)]) -> Json {
+pub fn silent_json(silent: &[(String, String)]) -> Json {
     silent.iter().map(|(node, reason)| json!({ "node": node, "why": reason })).collect()
 }
 
 /// Parses a test's JSON, in which missing fields get their defaults.
-#[cfg(test)]
-pub(crate) fn fixture<T: DeserializeOwned>(json: &Json) -> T {
-    parse(json).unwrap()
+pub fn fixture<T: DeserializeOwned>(json: &Json) -> T {
+    parse(json).expect("the fixture has this type")
 }

@@ -1,12 +1,12 @@
 //! The failure of a command: one clear sentence on stderr, and an exit code that tells scripts what happened
 //! (docs/cli.md).
 
-use crate::support::output::remark;
+use crate::output::remark;
 use std::process::ExitCode;
 
 /// Why a command failed.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     exit: u8,
     /// Empty if nothing should be printed, which is the case after a broken pipe on stdout.
     message: String,
@@ -14,44 +14,44 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// A general failure.
-    pub(crate) fn failed(message: impl Into<String>) -> Failure {
+    pub fn failed(message: impl Into<String>) -> Failure {
         Failure { exit: 1, message: message.into() }
     }
 
     /// A usage error.
-    pub(crate) fn usage(message: impl Into<String>) -> Failure {
+    pub fn usage(message: impl Into<String>) -> Failure {
         Failure { exit: 2, message: message.into() }
     }
 
     /// The command needs one value, but the key has siblings.
-    pub(crate) fn conflict(message: impl Into<String>) -> Failure {
+    pub fn conflict(message: impl Into<String>) -> Failure {
         Failure { exit: 3, message: message.into() }
     }
 
     /// The key does not exist.
-    pub(crate) fn missing(message: impl Into<String>) -> Failure {
+    pub fn missing(message: impl Into<String>) -> Failure {
         Failure { exit: 4, message: message.into() }
     }
 
-    /// The storage of a running node failed.
-    pub(crate) fn store(message: impl Into<String>) -> Failure {
-        Failure { exit: gramme_server::run::STORE_FAILED_EXIT as u8, message: message.into() }
+    /// A failure with an exit code of its own.
+    pub fn with_exit_code(exit: u8, message: impl Into<String>) -> Failure {
+        Failure { exit, message: message.into() }
     }
 
     /// Prints the message, and returns the exit code.
-    pub(crate) fn report(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             remark(&format!("gramme: {}", self.message));
         }
         ExitCode::from(self.exit)
     }
 
-    pub(crate) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         &self.message
     }
 
     /// An I/O error on a file or directory, with its path.
-    pub(crate) fn io(context: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
+    pub fn io(context: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
         Failure::failed(format!("{context} {}: {error}", path.display()))
     }
 }
@@ -64,7 +64,7 @@ impl From<gramme_client::Error> for Failure {
                 "the cluster needs a token, and got none or a wrong one: give it with --token or GRAMME_TOKEN",
             );
         }
-        if error.status() == Some(crate::data::put::CONTEXT_REQUIRED) {
+        if error.status() == Some(crate::put::CONTEXT_REQUIRED) {
             return Failure::failed(
                 "this bucket requires a context with every put and delete: put with --replace, which reads the key first and also creates a missing key, and delete with the --context that `gramme get --context` prints",
             );

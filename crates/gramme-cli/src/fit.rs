@@ -1,7 +1,7 @@
 //! Fits a table into the width of a terminal, without breaking a word. It wraps headers and long cells. If that is not enough, it hides
 //! the optional columns, and then continues with the remaining columns in another table below.
 
-use crate::support::wrap::{phrase_width, sentence_lines, width};
+use crate::wrap::{phrase_width, sentence_lines, width};
 use comfy_table::{Cell, Row, Table, presets};
 
 /// Renders a table in at most `columns` columns. `optional` has the headers of the columns to hide if necessary, least important first.
@@ -88,7 +88,7 @@ const PHRASE_MAX: usize = 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::output::table;
+    use crate::output::table;
 
     fn sample() -> Table {
         let mut rows = table(["NODE", "STORED", "IN FLIGHT", "WAITING FOR"]);

@@ -1,21 +1,21 @@
 //! Command-line arguments for a bucket and a key, and how keys are printed. A key may contain any bytes; `--percent` lets the user type
 //! those that a shell cannot pass.
 
-use crate::support::failure::Failure;
+use crate::failure::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use gramme_api::ring::KeyName;
-use gramme_server::escapes::needs_escape;
+use gramme_text::escapes::needs_escape;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 /// One key of one bucket.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct KeyArguments {
+pub struct KeyArguments {
     /// The bucket; it does not have to exist yet
-    pub(crate) bucket: String,
+    pub bucket: String,
     /// The key
     #[arg(allow_negative_numbers = true)]
     key: OsString,
@@ -25,7 +25,7 @@ pub(crate) struct KeyArguments {
 
 /// How the user types keys, and how the command prints them.
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Notation {
+pub struct Notation {
     /// Percent-encode keys in arguments and output, so that they can contain any byte: %00, %FF, %25
     #[arg(long)]
     percent: bool,
@@ -33,17 +33,17 @@ pub(crate) struct Notation {
 
 impl KeyArguments {
     /// Returns the bytes of the key.
-    pub(crate) fn key(&self) -> Vec<u8> {
+    pub fn key(&self) -> Vec<u8> {
         self.notation.decode(&self.key)
     }
 
     /// Returns `bucket/key`, as messages show it.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}/{}", self.bucket, readable(&self.key()))
     }
 
     /// Fails if no node would accept the bucket or the key.
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    pub fn check(&self) -> Result<(), Failure> {
         gramme_core::Key::new(&self.bucket, &self.key())
             .map_err(|error| Failure::usage(error.to_string()))?;
         Ok(())
@@ -52,7 +52,7 @@ impl KeyArguments {
 
 impl Notation {
     /// Returns the bytes of a key that the user typed.
-    pub(crate) fn decode(self, argument: &OsString) -> Vec<u8> {
+    pub fn decode(self, argument: &OsString) -> Vec<u8> {
         match self.percent {
             true => percent_decode(argument.as_bytes()).collect(),
             false => argument.as_bytes().to_vec(),
@@ -60,7 +60,7 @@ impl Notation {
     }
 
     /// Formats a key so that another command can read it back. For a terminal, a key with control characters is percent-encoded.
-    pub(crate) fn encode(self, key: &[u8], to_terminal: bool) -> Vec<u8> {
+    pub fn encode(self, key: &[u8], to_terminal: bool) -> Vec<u8> {
         match (self.percent, to_terminal) {
             (true, _) => percent_encode(key, ESCAPED).to_string().into_bytes(),
             (false, true) => readable(key).into_bytes(),
@@ -70,7 +70,7 @@ impl Notation {
 }
 
 /// Returns a key in human-readable form.
-pub(crate) fn readable(key: &[u8]) -> String {
+pub fn readable(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains(needs_escape) => text.to_string(),
         _ => percent_encode(key, ESCAPED).to_string(),
@@ -78,14 +78,14 @@ pub(crate) fn readable(key: &[u8]) -> String {
 }
 
 /// Returns a human-readable `bucket/key` from a JSON object in a node's response.
-pub(crate) fn key_name(name: &KeyName) -> String {
+pub fn key_name(name: &KeyName) -> String {
     let text = name.key.clone().map(String::into_bytes);
     let key = text.or_else(|| STANDARD.decode(name.key_base64.as_ref()?).ok());
     format!("{}/{}", name.bucket, readable(&key.unwrap_or_default()))
 }
 
 /// Formats a bucket and a key as shell arguments, ready to paste after a command's flags.
-pub(crate) fn shell_arguments(bucket: &str, key: &[u8]) -> String {
+pub fn shell_arguments(bucket: &str, key: &[u8]) -> String {
     let shown = readable(key);
     let percent = if shown.as_bytes() == key { "" } else { "--percent " };
     let end = if bucket.starts_with('-') || key.starts_with(b"-") { "-- " } else { "" };
@@ -104,7 +104,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use crate::api::fixture;
     use serde_json::json;
 
     #[test]

@@ -1,19 +1,19 @@
 //! Sorts names as people do: `node-2` comes before `node-10`. JSON output keeps the order of the API.
 
 /// Returns the items in the natural order of their names.
-pub(crate) fn sorted<T>(items: impl IntoIterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
+pub fn sorted<T>(items: impl IntoIterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
     let mut items: Vec<T> = items.into_iter().collect();
     items.sort_by_cached_key(|item| key(name(item)));
     items
 }
 
 /// Returns the names in natural order, separated by commas.
-pub(crate) fn joined<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+pub fn joined<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     sorted(names.into_iter().map(String::as_str), |name| name).join(", ")
 }
 
 /// Returns a key to sort a name by: the name with its numbers padded to the same length, and then the name itself to break ties.
-pub(crate) fn key(name: &str) -> (Vec<u8>, String) {
+pub fn key(name: &str) -> (Vec<u8>, String) {
     let mut padded = Vec::new();
     for run in name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()) {
         if run[0].is_ascii_digit() {

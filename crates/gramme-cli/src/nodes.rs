@@ -1,6 +1,6 @@
 //! How the commands find the nodes of their cluster.
 
-use crate::support::failure::Failure;
+use crate::failure::Failure;
 use clap::Args;
 use gramme_client::{Builder, Client, Error, Kind};
 use std::ffi::OsString;
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 /// The nodes to contact. Clap does not read the environment variables itself, because it would then show `--node` in every usage line, as
 /// if it were required.
 #[derive(Args, Clone)]
-pub(crate) struct Nodes {
+pub struct Nodes {
     /// A node's HTTP address, with https:// if it uses TLS; may be repeated. The other members are discovered from the first node that
     /// responds [default: http://127.0.0.1:7400] [env: GRAMME_NODE]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
@@ -28,7 +28,7 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     /// Runs `command` with a client that knows the cluster's nodes.
-    pub(crate) fn with_client<F: Future<Output = Result<(), Failure>>>(
+    pub fn with_client<F: Future<Output = Result<(), Failure>>>(
         &self,
         command: impl FnOnce(Client) -> F,
     ) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ impl Nodes {
     }
 
     /// Like `with_client`, but spreads requests over the nodes if the user gave several.
-    pub(crate) fn with_spread_client<F: Future<Output = Result<(), Failure>>>(
+    pub fn with_spread_client<F: Future<Output = Result<(), Failure>>>(
         &self,
         command: impl FnOnce(Client) -> F,
     ) -> Result<(), Failure> {
@@ -44,7 +44,7 @@ impl Nodes {
     }
 
     /// Like `with_client`, for a command that has something to print even if no node responds.
-    pub(crate) fn try_with_client<F: Future<Output = Result<(), Failure>>>(
+    pub fn try_with_client<F: Future<Output = Result<(), Failure>>>(
         &self,
         command: impl FnOnce(Result<Client, Error>) -> F,
     ) -> Result<(), Failure> {
@@ -71,7 +71,7 @@ impl Nodes {
     }
 
     /// Returns whether the user gave an https:// address or a CA.
-    pub(crate) fn uses_tls(&self) -> bool {
+    pub fn uses_tls(&self) -> bool {
         self.ca().is_some() || self.addresses().iter().any(|node| node.trim_start().starts_with("https://"))
     }
 
@@ -84,7 +84,7 @@ impl Nodes {
         list.split(',').filter(|node| !node.is_empty()).map(str::to_string).collect()
     }
 
-    pub(crate) fn ca(&self) -> Option<PathBuf> {
+    pub fn ca(&self) -> Option<PathBuf> {
         self.ca.clone().or_else(|| variable("GRAMME_CA").map(PathBuf::from))
     }
 
@@ -96,7 +96,7 @@ impl Nodes {
     }
 
     /// Returns a client for a single node, given its advertised HTTP address.
-    pub(crate) fn single_node_client(&self, address: &str) -> Result<Client, Failure> {
+    pub fn single_node_client(&self, address: &str) -> Result<Client, Failure> {
         let scheme = if self.uses_tls() { "https" } else { "http" };
         Ok(self.builder()?.without_asking(&[format!("{scheme}://{address}")])?)
     }
@@ -113,7 +113,7 @@ impl Nodes {
     }
 
     /// Returns the token from the flags, the environment or a token file.
-    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
+    pub fn token(&self) -> Result<Option<String>, Failure> {
         let given = match (&self.token, &self.token_file) {
             (None, None) => (text_variable("GRAMME_TOKEN"), variable("GRAMME_TOKEN_FILE").map(PathBuf::from)),
             flags => (flags.0.clone(), flags.1.clone()),
@@ -144,7 +144,7 @@ fn text_variable(name: &str) -> Option<String> {
 }
 
 /// Builds a command's runtime. It has one thread, since commands mostly wait for I/O.
-pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

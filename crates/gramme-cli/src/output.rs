@@ -1,23 +1,23 @@
 //! The output of commands: results go to stdout, and diagnostics to stderr. Text for people is fitted to the terminal. Files and pipes get
 //! whole lines, for `grep`.
 
-use crate::support::failure::Failure;
-use crate::support::{fit, wrap};
+use crate::failure::Failure;
+use crate::{fit, wrap};
 use comfy_table::{Table, presets};
-use gramme_server::escapes::{self, Escaping};
-pub(crate) use gramme_server::figures::{counted, grouped};
+use gramme_text::escapes::{self, Escaping};
+pub use gramme_text::figures::{counted, grouped};
 use serde_json::Value as Json;
 use std::io::{IsTerminal, Write};
 use std::os::fd::AsFd;
 
 /// Returns stdout. Files and pipes get the bytes unchanged. On a terminal, control characters are escaped.
-pub(crate) fn stdout() -> Box<dyn Write> {
+pub fn stdout() -> Box<dyn Write> {
     let out = std::io::stdout().lock();
     if out.is_terminal() { Box::new(Escaping::new(out)) } else { Box::new(out) }
 }
 
 /// Prints a message to stderr. Control characters are escaped, since it may quote keys, values or files.
-pub(crate) fn remark(text: &str) {
+pub fn remark(text: &str) {
     eprintln!("{}", wrap::text(&escapes::lines(text.as_bytes()), stderr_columns()));
 }
 
@@ -32,7 +32,7 @@ fn stdout_columns() -> Option<usize> {
 }
 
 /// Returns the width of the terminal on stderr, which is unlimited if there is none.
-pub(crate) fn stderr_columns() -> usize {
+pub fn stderr_columns() -> usize {
     terminal_columns(std::io::stderr()).unwrap_or(usize::MAX)
 }
 
@@ -45,25 +45,25 @@ fn terminal_columns(stream: impl AsFd) -> Option<usize> {
 const COLUMNS_MIN: usize = 20;
 
 /// Pretty-prints a JSON document.
-pub(crate) fn print_json(json: &Json) -> Result<(), Failure> {
+pub fn print_json(json: &Json) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(json).map_err(std::io::Error::from)?;
     print_line(&text)
 }
 
 /// Prints text for people, wrapped to the width of the terminal.
-pub(crate) fn print_text(text: &str) -> Result<(), Failure> {
+pub fn print_text(text: &str) -> Result<(), Failure> {
     print_line(&wrap::text(text, stdout_columns().unwrap_or(usize::MAX)))
 }
 
 /// Prints a line without wrapping it, as keys, tokens and JSON need.
-pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
+pub fn print_line(text: &str) -> Result<(), Failure> {
     let mut out = stdout();
     writeln!(out, "{text}")?;
     Ok(out.flush()?)
 }
 
 /// Prints a value. On a terminal it adds a missing final newline, so that the prompt starts on its own line.
-pub(crate) fn print_value(bytes: &[u8]) -> Result<(), Failure> {
+pub fn print_value(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = stdout();
     out.write_all(bytes)?;
     if std::io::stdout().is_terminal() && !bytes.ends_with(b"\n") {
@@ -73,24 +73,24 @@ pub(crate) fn print_value(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Returns a table without borders, as wide as its text.
-pub(crate) fn table<S: ToString>(header: impl IntoIterator<Item = S>) -> Table {
+pub fn table<S: ToString>(header: impl IntoIterator<Item = S>) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header.into_iter().map(|word| word.to_string()));
     table
 }
 
 /// Renders a table, fitted to the width of the terminal.
-pub(crate) fn lines(table: &Table) -> String {
+pub fn lines(table: &Table) -> String {
     lines_hiding(table, &[])
 }
 
 /// Like [`lines`], but a narrow terminal hides the `optional` columns, in this order.
-pub(crate) fn lines_hiding(table: &Table, optional: &[&str]) -> String {
+pub fn lines_hiding(table: &Table, optional: &[&str]) -> String {
     stdout_columns().map_or_else(|| fit::unfitted(table), |columns| fit::fitted(table, optional, columns))
 }
 
 /// Prints to stderr which nodes were contacted, and which replied.
-pub(crate) fn print_explanation(via: &gramme_client::Via) {
+pub fn print_explanation(via: &gramme_client::Via) {
     if via.retried {
         eprintln!("a first attempt on another node got no response");
     }

@@ -1,13 +1,13 @@
 //! Shows the progress of long commands: a bar with the rate on a terminal, and an occasional line otherwise.
 
-use crate::support::output::{grouped, remark, stderr_columns};
-use crate::support::wrap::sentence_lines;
+use crate::output::{grouped, remark, stderr_columns};
+use crate::wrap::sentence_lines;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// The progress of one import or export, on stderr.
-pub(crate) struct Progress {
+pub struct Progress {
     bar: Option<ProgressBar>,
     quiet: bool,
     started: Instant,
@@ -18,14 +18,14 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Starts showing progress. `bytes` is the total size, if known. With `quiet`, nothing is printed.
-    pub(crate) fn begin(bytes: Option<u64>, quiet: bool) -> Progress {
+    pub fn begin(bytes: Option<u64>, quiet: bool) -> Progress {
         let bar = (!quiet && std::io::stderr().is_terminal()).then(|| bar(bytes));
         let now = Instant::now();
         Progress { bar, quiet, started: now, last_printed: now, rows: 0 }
     }
 
     /// Records that `rows` rows are done, and `bytes` bytes have been read.
-    pub(crate) fn at(&mut self, rows: u64, bytes: u64) {
+    pub fn at(&mut self, rows: u64, bytes: u64) {
         // Reading the clock for every row would be too slow.
         if self.quiet || rows.abs_diff(self.rows) < ROWS_PER_UPDATE {
             return;
@@ -45,7 +45,7 @@ impl Progress {
     }
 
     /// Removes the bar, and returns the elapsed time.
-    pub(crate) fn end(self) -> Duration {
+    pub fn end(self) -> Duration {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
@@ -53,7 +53,7 @@ impl Progress {
     }
 
     /// Prints a line above the bar.
-    pub(crate) fn remark(&self, text: &str) {
+    pub fn remark(&self, text: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| remark(text)),
             None => remark(text),
@@ -66,7 +66,7 @@ impl Progress {
 }
 
 /// The progress of a command that describes each step with a message, on stderr.
-pub(crate) struct Steps {
+pub struct Steps {
     bar: Option<ProgressBar>,
     quiet: bool,
     started: Instant,
@@ -75,7 +75,7 @@ pub(crate) struct Steps {
 
 impl Steps {
     /// Starts showing progress towards `steps` steps. With `quiet`, nothing is printed.
-    pub(crate) fn begin(steps: u64, quiet: bool) -> Steps {
+    pub fn begin(steps: u64, quiet: bool) -> Steps {
         let bar = (!quiet && std::io::stderr().is_terminal()).then(|| {
             let style = ProgressStyle::with_template("{bar:16} {percent:>3}%  {msg}");
             ProgressBar::new(steps).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
@@ -84,7 +84,7 @@ impl Steps {
     }
 
     /// Records how many steps are done, and what is happening now. Without a terminal, the message is printed only when it changes.
-    pub(crate) fn at(&mut self, steps: u64, message: &str) {
+    pub fn at(&mut self, steps: u64, message: &str) {
         match &self.bar {
             Some(bar) => {
                 bar.set_position(steps);
@@ -99,7 +99,7 @@ impl Steps {
     }
 
     /// Removes the bar, and returns the elapsed time.
-    pub(crate) fn end(self) -> Duration {
+    pub fn end(self) -> Duration {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
@@ -108,13 +108,13 @@ impl Steps {
 }
 
 /// Wraps a message into the space to the right of a bar that takes `bar_columns`.
-pub(crate) fn beside_bar(message: &str, bar_columns: usize) -> String {
+pub fn beside_bar(message: &str, bar_columns: usize) -> String {
     let lines = sentence_lines(message, stderr_columns().saturating_sub(bar_columns));
     lines.join(&format!("\n{}", " ".repeat(bar_columns)))
 }
 
 /// Returns the rows per second as text.
-pub(crate) fn rate(rows: u64, elapsed: Duration) -> String {
+pub fn rate(rows: u64, elapsed: Duration) -> String {
     format!("{}/s", grouped((rows as f64 / elapsed.as_secs_f64().max(0.001)) as u64))
 }
 

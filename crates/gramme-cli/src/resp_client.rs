@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-pub(crate) type Command<'a> = Vec<&'a [u8]>;
+pub type Command<'a> = Vec<&'a [u8]>;
 
 /// A reply from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RespReply {
+pub enum RespReply {
     Text(Bytes),
     Number(i64),
     List(Vec<RespReply>),
@@ -23,36 +23,36 @@ pub(crate) enum RespReply {
 }
 
 impl RespReply {
-    pub(crate) fn text(self) -> Option<Bytes> {
+    pub fn text(self) -> Option<Bytes> {
         if let RespReply::Text(text) = self { Some(text) } else { None }
     }
 
-    pub(crate) fn list(self) -> Option<Vec<RespReply>> {
+    pub fn list(self) -> Option<Vec<RespReply>> {
         if let RespReply::List(list) = self { Some(list) } else { None }
     }
 
-    pub(crate) fn number(&self) -> Option<i64> {
+    pub fn number(&self) -> Option<i64> {
         if let RespReply::Number(number) = self { Some(*number) } else { None }
     }
 
     /// Returns the strings of an array, or `None` if it contains anything else.
-    pub(crate) fn texts(self) -> Option<Vec<Bytes>> {
+    pub fn texts(self) -> Option<Vec<Bytes>> {
         self.list()?.into_iter().map(RespReply::text).collect()
     }
 
     /// Looks up a value in an array of alternating names and values.
-    pub(crate) fn field(&self, name: &str) -> Option<&RespReply> {
+    pub fn field(&self, name: &str) -> Option<&RespReply> {
         let RespReply::List(list) = self else { return None };
         let is_named = |pair: &&[RespReply]| matches!(&pair[0], RespReply::Text(text) if text == name);
         list.chunks_exact(2).find(is_named).map(|pair| &pair[1])
     }
 
-    pub(crate) fn error(&self) -> Option<&str> {
+    pub fn error(&self) -> Option<&str> {
         if let RespReply::Error(message) = self { Some(message) } else { None }
     }
 
     /// Describes a reply that is not what `command` should return.
-    pub(crate) fn describe_unexpected(&self, command: &str) -> String {
+    pub fn describe_unexpected(&self, command: &str) -> String {
         match self.error() {
             Some(message) => format!("the server refuses {command} ({})", message.trim_end()),
             None => format!("the server does not answer {command} as Redis does"),
@@ -60,22 +60,22 @@ impl RespReply {
     }
 }
 
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-pub(crate) struct Connection {
+pub struct Connection {
     stream: BufReader<Box<dyn Stream>>,
     /// How many more bytes the current reply may have. `None` once it is too large.
     budget: Option<usize>,
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Box<dyn Stream>) -> Connection {
+    pub fn new(stream: Box<dyn Stream>) -> Connection {
         Connection { stream: BufReader::with_capacity(BUFFER_BYTES, stream), budget: None }
     }
 
     /// Sends a pipeline. Returns one reply for each command.
-    pub(crate) async fn exchange(&mut self, commands: &[Command<'_>]) -> io::Result<Vec<RespReply>> {
+    pub async fn exchange(&mut self, commands: &[Command<'_>]) -> io::Result<Vec<RespReply>> {
         let mut request = Vec::new();
         for command in commands {
             request.extend(format!("*{}\r\n", command.len()).into_bytes());
@@ -94,7 +94,7 @@ impl Connection {
         Ok(replies)
     }
 
-    pub(crate) async fn read_reply(&mut self) -> io::Result<RespReply> {
+    pub async fn read_reply(&mut self) -> io::Result<RespReply> {
         self.budget = Some(REPLY_BYTES_MAX);
         let reply = self.element(0).await?;
         Ok(if self.budget.is_some() { reply } else { RespReply::TooLarge })

@@ -1,27 +1,27 @@
 //! Describes a ring change in words, based on what the nodes report (`/v1/cluster/layout`, `/v1/cluster/transfers`).
 
-use crate::support::api::Responses;
-use crate::support::natural;
-use crate::support::output::counted;
-use gramme_api::layout::Layouts;
+use crate::api::Responses;
+use crate::natural;
+use crate::output::counted;
+use gramme_api::layout::{LayoutNumber, Layouts};
 use gramme_api::transfers::{TransferSummary, Transfers};
 use gramme_client::Client;
 use std::collections::BTreeSet;
 
 /// Fetches the transfers of all nodes that respond.
-pub(crate) async fn fetch_transfers(client: &Client) -> Vec<TransferSummary> {
+pub async fn fetch_transfers(client: &Client) -> Vec<TransferSummary> {
     Responses::parse(client.transfers().await).nodes.into_iter().map(Transfers::summary).collect()
 }
 
 /// Describes the change in progress, given one node's layout and the transfers of the nodes that responded. Returns `None` if the ring is
 /// not changing.
-pub(crate) fn describe_change(layout: &Layouts, transfers: &[TransferSummary]) -> Option<String> {
+pub fn describe_change(layout: &Layouts, transfers: &[TransferSummary]) -> Option<String> {
     Some(change_parts(layout, transfers)?.join(", "))
 }
 
 /// Like [`describe_change`], but returns separate parts: first the layouts, then the partitions transferred so far (if any must move), then
 /// anything else.
-pub(crate) fn change_parts(layout: &Layouts, transfers: &[TransferSummary]) -> Option<Vec<String>> {
+pub fn change_parts(layout: &Layouts, transfers: &[TransferSummary]) -> Option<Vec<String>> {
     if !layout.changing {
         return None;
     }
@@ -64,7 +64,7 @@ fn silent_sources(transfers: &[TransferSummary]) -> BTreeSet<&String> {
 }
 
 /// Returns suggestions for what the operator may want to do about the ring.
-pub(crate) fn remarks(layout: &Layouts) -> Vec<String> {
+pub fn remarks(layout: &Layouts) -> Vec<String> {
     let mut remarks: Vec<String> = natural::sorted(layout.unstaged_joins(), |node| &node.name)
         .into_iter()
         .map(|node| format!("{0} asks to join: gramme cluster join {0}", node.name))
@@ -84,7 +84,7 @@ pub(crate) fn remarks(layout: &Layouts) -> Vec<String> {
 }
 
 /// Returns a message if the node that reported this layout is not a member.
-pub(crate) fn non_member_notice(layout: &Layouts) -> Option<String> {
+pub fn non_member_notice(layout: &Layouts) -> Option<String> {
     let name = &layout.name;
     if layout.is_gone {
         return Some(format!("{name} was removed and has handed over all its data: it may be stopped"));
@@ -93,7 +93,7 @@ pub(crate) fn non_member_notice(layout: &Layouts) -> Option<String> {
 }
 
 /// Returns how many partitions have arrived at their new homes, and how many must move in total, over all nodes.
-pub(crate) fn partitions(transfers: &[TransferSummary]) -> (u64, u64) {
+pub fn partitions(transfers: &[TransferSummary]) -> (u64, u64) {
     let received: u64 = transfers.iter().map(|node| node.arrived).sum();
     (received, received + transfers.iter().map(|node| node.incoming).sum::<u64>())
 }
@@ -102,10 +102,22 @@ fn join<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node. If no member
+/// responds, it is enough that a removed node has handed over everything.
+pub fn is_done(layouts: &[Layouts], last: LayoutNumber) -> bool {
+    let is_settled =
+        |layout: &Layouts| !layout.changing && layout.waiting == 0 && layout.reads.number >= last;
+    let mut members = layouts.iter().filter(|layout| layout.is_member).peekable();
+    match members.peek() {
+        Some(_) => members.all(is_settled),
+        None => layouts.iter().any(|layout| layout.is_gone),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use crate::api::fixture;
     use serde_json::json;
 
     fn layout(reads: u64, target: u64, head: u64) -> Layouts {

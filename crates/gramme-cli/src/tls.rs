@@ -1,6 +1,6 @@
 //! TLS for CLI connections that bypass the Rust client library: connections to a Redis server, and those opened by `gramme bench`.
 
-use crate::support::failure::Failure;
+use crate::failure::Failure;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Returns a client configuration that trusts the CA in the PEM file `authority`, or the system's CAs if no file is given.
-pub(crate) fn client_config(authority: Option<&Path>) -> Result<ClientConfig, Failure> {
+pub fn client_config(authority: Option<&Path>) -> Result<ClientConfig, Failure> {
     let certs = match authority {
         None => rustls_native_certs::load_native_certs().certs,
         Some(file) => CertificateDer::pem_file_iter(file)

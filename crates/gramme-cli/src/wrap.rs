@@ -2,7 +2,7 @@
 
 /// Wraps each line of a text that is wider than `columns`, and indents its continuation. An indented command is continued with a
 /// backslash, outside its quotes, so that it can still be pasted into a shell.
-pub(crate) fn text(text: &str, columns: usize) -> String {
+pub fn text(text: &str, columns: usize) -> String {
     let lines: Vec<String> = text.split('\n').map(|line| hanging(line, columns)).collect();
     lines.join("\n")
 }
@@ -44,7 +44,7 @@ fn split_label(line: &str) -> Option<(&str, &str)> {
 }
 
 /// Breaks a sentence into lines of at most `columns` characters.
-pub(crate) fn sentence_lines(sentence: &str, columns: usize) -> Vec<String> {
+pub fn sentence_lines(sentence: &str, columns: usize) -> Vec<String> {
     fill(sentence, columns, columns)
 }
 
@@ -97,11 +97,11 @@ fn belong_together(word: &str, next: &str) -> bool {
 }
 
 /// Returns the width of the longest part of a sentence that should stay on one line.
-pub(crate) fn phrase_width(sentence: &str) -> usize {
+pub fn phrase_width(sentence: &str) -> usize {
     phrases(sentence).iter().map(|phrase| width(phrase)).max().unwrap_or(0)
 }
 
-pub(crate) fn width(text: &str) -> usize {
+pub fn width(text: &str) -> usize {
     text.chars().count()
 }
 

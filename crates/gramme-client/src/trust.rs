@@ -2,7 +2,7 @@
 
 use crate::address::Scheme;
 use crate::error::Error;
-use gramme_wire::hello::OWN_AUTHORITY;
+use gramme_api::OWN_AUTHORITY;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{CertificateError, ClientConfig, RootCertStore};

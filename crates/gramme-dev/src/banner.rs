@@ -2,7 +2,7 @@
 
 use super::control::node_table;
 use super::directory::DevCluster;
-use crate::support::output::{counted, lines};
+use gramme_cli::output::{counted, lines};
 use serde_json::Value as Json;
 use std::time::Duration;
 

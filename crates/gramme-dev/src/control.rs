@@ -5,10 +5,10 @@
 
 use super::GlobalOptions;
 use super::directory::DevCluster;
-use crate::support::failure::Failure;
-use crate::support::nodes::runtime;
-use crate::support::output::{lines_hiding, print_json, print_text, table};
 use comfy_table::Table;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::runtime;
+use gramme_cli::output::{lines_hiding, print_json, print_text, table};
 use serde_json::{Value as Json, json};
 use std::fmt;
 use std::io::ErrorKind;

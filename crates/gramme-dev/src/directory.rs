@@ -13,8 +13,8 @@
 //! ```
 
 use super::{Engine, Start, files, regions};
-use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
 use gramme_core::limits::PARTITIONS_DEFAULT;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
@@ -375,10 +375,10 @@ const LINK: usize = 3;
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::dev::GlobalOptions;
+    use crate::GlobalOptions;
     use gramme_server::settings::Settings;
 
-    pub(in crate::dev) fn start(dir: &Path, nodes: Option<u16>, port: Option<u16>) -> Start {
+    pub(crate) fn start(dir: &Path, nodes: Option<u16>, port: Option<u16>) -> Start {
         Start {
             nodes,
             port,
@@ -394,7 +394,7 @@ pub(super) mod tests {
     }
 
     /// Returns a port well below the ephemeral range, which differs for each process and test.
-    pub(in crate::dev) fn free_port(test: u16) -> u16 {
+    pub(crate) fn free_port(test: u16) -> u16 {
         10_000 + (std::process::id() % 200) as u16 * 100 + test * 20
     }
 

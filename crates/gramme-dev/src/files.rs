@@ -1,7 +1,7 @@
 //! Makes sure that a development cluster can open enough files. The parent process has a few descriptors for each node, and so does each
 //! node for each of its peers.
 
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises this process's open file limit if it is too low for `nodes` nodes. Fails if the hard limit is too low.

@@ -6,8 +6,8 @@
 
 use super::NODES_MAX;
 use super::directory::{ClusterSpec, DEV_FILE, DevCluster, JoinSettings, check_port_range, settings, write};
-use crate::cluster::{SETTINGS_FILE, random_node_id};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::{SETTINGS_FILE, random_node_id};
 use gramme_core::limits::MEMBER_TEXT_BYTES_MAX;
 use std::fs::{self, File};
 

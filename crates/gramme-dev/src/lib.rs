@@ -5,6 +5,7 @@
 //! use a directory. Commands in other terminals kill, start, pause, resume, add and remove nodes through a socket in it.
 //!
 //! Before it starts any node, the command checks everything that it can: the directory, its lock, every port, and the open file limit.
+#![forbid(unsafe_code)]
 
 mod banner;
 mod control;
@@ -13,14 +14,14 @@ mod files;
 mod grow;
 mod link;
 mod membership;
-pub(crate) mod process;
-pub(crate) mod ready;
-pub(crate) mod regions;
+pub mod process;
+pub mod ready;
+pub mod regions;
 mod supervisor;
 
-use crate::support::failure::Failure;
-use crate::support::nodes::runtime;
 use clap::{Args, Subcommand, ValueEnum};
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::runtime;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -28,7 +29,7 @@ use std::path::PathBuf;
 #[command(
     after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n  gramme dev --regions us,eu --region-delay 100ms\n  gramme dev cut; gramme dev restore        the link between the regions\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that. Ctrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
 )]
-pub(crate) struct Dev {
+pub struct Dev {
     #[command(subcommand)]
     order: Option<DevCommand>,
     #[command(flatten)]
@@ -60,7 +61,7 @@ struct Start {
 #[derive(Args, Clone, Debug)]
 struct GlobalOptions {
     /// The cluster's directory
-    #[arg(long, global = true, value_name = "DIR", default_value = "gramme-dev", value_parser = crate::support::paths::whole())]
+    #[arg(long, global = true, value_name = "DIR", default_value = "gramme-dev", value_parser = gramme_cli::paths::whole())]
     dir: PathBuf,
     /// Print JSON: one object when the cluster is ready, and one per event
     #[arg(long, global = true)]
@@ -142,7 +143,7 @@ impl Engine {
 }
 
 impl Dev {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         use control::{Request, send_and_print};
         let Some(command) = self.order else { return self.start.run() };
         if self.start.has_creation_flags() {

@@ -3,8 +3,8 @@
 //!
 //! Invariant: the proxy connects only to the peer ports of nodes that this process has started.
 
-use crate::support::failure::Failure;
 use bytes::BytesMut;
+use gramme_cli::failure::Failure;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;

@@ -4,9 +4,8 @@
 //! reason, the pipe closes and the server stops. The child has its own process group, so that Ctrl-C reaches only this process, which then
 //! stops the nodes cleanly.
 
-use crate::cluster::SETTINGS_FILE;
-use crate::node::server::DELAY_SYNCS;
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::SETTINGS_FILE;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -17,7 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 
 /// The running process of a node.
-pub(crate) struct Process {
+pub struct Process {
     pid: Pid,
     /// The pipe to the server. When it is dropped, the server stops.
     stdin: ChildStdin,
@@ -26,7 +25,7 @@ pub(crate) struct Process {
 impl Process {
     /// Starts the node whose settings and log are in `dir`, as one of `nodes` that share this machine's memory. The caller waits on the
     /// returned [`Child`] to learn when it exits.
-    pub(crate) fn start(dir: &Path, node: usize, nodes: usize) -> Result<(Process, Child), Failure> {
+    pub fn start(dir: &Path, node: usize, nodes: usize) -> Result<(Process, Child), Failure> {
         let log = open_log(&dir.join(LOG))?;
         let errors = log.try_clone().map_err(|e| Failure::io("cannot write", &dir.join(LOG), &e))?;
         let binary = own_binary()?;
@@ -53,17 +52,17 @@ impl Process {
         Ok((Process { pid, stdin }, child))
     }
 
-    pub(crate) fn pid(&self) -> i32 {
+    pub fn pid(&self) -> i32 {
         self.pid.as_raw_nonzero().get()
     }
 
     /// Makes the server simulate a slow disk.
-    pub(crate) async fn delay_syncs(&mut self, delay: Duration) -> std::io::Result<()> {
+    pub async fn delay_syncs(&mut self, delay: Duration) -> std::io::Result<()> {
         self.stdin.write_all(format!("{DELAY_SYNCS}{}\n", delay.as_millis()).as_bytes()).await
     }
 
     /// Sends a signal. Errors are ignored: they mean that the process has exited, which its [`Child`] reports.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let _gone = kill_process(self.pid, signal);
     }
 }
@@ -78,7 +77,7 @@ fn own_binary() -> Result<PathBuf, Failure> {
 }
 
 /// Returns the last lines of a node's log, to report why it exited.
-pub(crate) fn last_words(dir: &Path) -> Vec<String> {
+pub fn last_words(dir: &Path) -> Vec<String> {
     let tail = || -> std::io::Result<String> {
         let mut file = File::open(dir.join(LOG))?;
         let length = file.metadata()?.len();
@@ -100,7 +99,7 @@ fn open_log(path: &Path) -> Result<File, Failure> {
 }
 
 /// The name of a node's log file.
-pub(crate) const LOG: &str = "log";
+pub const LOG: &str = "log";
 /// A log longer than this is truncated when its node starts.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 const TAIL_BYTES: u64 = 4 << 10;
@@ -113,3 +112,5 @@ const PER_NODE_VARIABLES: &[&str] = &[
     "GRAMME_STORAGE__DATA_DIR",
     "GRAMME_STORAGE__ENGINE",
 ];
+/// The start of the line with which `gramme chaos` slows down the disk of a node that it has started. The milliseconds follow.
+pub const DELAY_SYNCS: &str = "delay-syncs ";

@@ -1,8 +1,8 @@
 //! Waits for a node to start, by polling its `/readyz` until it returns 200. A starting node is not listening yet, or returns 503.
 //! Meanwhile the caller watches the node's process. A node that is asking to join serves no requests yet, but counts as started.
 
-use crate::support::api::parse;
 use gramme_api::layout::Layouts;
+use gramme_cli::api::parse;
 use gramme_client::{Client, Options};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// Waits until the node at `http` (host:port) serves requests.
-pub(crate) async fn ready(http: &str) {
+pub async fn ready(http: &str) {
     let started = Instant::now();
     while !timeout(RESPONSE_TIMEOUT, check_ready(http))
         .await
@@ -22,7 +22,7 @@ pub(crate) async fn ready(http: &str) {
 }
 
 /// Waits until the node serves requests, or is asking to join.
-pub(crate) async fn ready_or_joining(http: &str) {
+pub async fn ready_or_joining(http: &str) {
     let joining = async {
         while fetch_layout(http).await.is_none_or(|layout| layout.is_member) {
             sleep(LAYOUT_POLL_INTERVAL).await;

@@ -3,8 +3,8 @@
 
 use super::NODES_MAX;
 use super::directory::ClusterSpec;
-use crate::cluster::{CLUSTER_FILE, linked_region};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::{CLUSTER_FILE, linked_region};
 use gramme_core::Layout;
 use gramme_core::limits::REGIONS_MAX;
 use gramme_core::region::{BadRegion, Regions, check_name};
@@ -69,7 +69,7 @@ pub(super) fn check(names: &[String], nodes: u16) -> Result<(), Failure> {
 }
 
 /// Writes a cluster file for each of these first layouts, to `path` of its index. The regions are linked, and share a secret.
-pub(crate) fn write_cluster_files(
+pub fn write_cluster_files(
     names: &[String],
     layouts: &[Layout],
     path: impl Fn(usize) -> PathBuf,

@@ -6,14 +6,14 @@
 
 mod sink;
 
-use crate::data::import::reject_duplicate_columns;
-use crate::data::keys::readable;
-use crate::data::rows::{Format, Writer};
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, remark, stdout};
-use crate::support::progress::{Progress, rate};
+use crate::import::reject_duplicate_columns;
+use crate::rows::{Format, Writer};
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::readable;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, remark, stdout};
+use gramme_cli::progress::{Progress, rate};
 use gramme_client::{Client, Entry, Listing};
 use serde_json::json;
 use sink::{Outcome, Sink};
@@ -27,14 +27,14 @@ use std::path::{Path, PathBuf};
 #[command(
     after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > all.jsonl    import restores all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects, hashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with --format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be written."
 )]
-pub(crate) struct Export {
+pub struct Export {
     /// The bucket
     bucket: String,
     /// The output format [default: from the extension of --out, else jsonl]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
     /// The output file, which appears only once it is complete [default: stdout]
-    #[arg(long, value_name = "FILE", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "FILE", value_parser = gramme_cli::paths::whole())]
     out: Option<PathBuf>,
     /// Only keys with this prefix
     #[arg(long, value_name = "TEXT")]
@@ -74,7 +74,7 @@ struct Totals {
 }
 
 impl Export {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         self.check()?;
         self.nodes.clone().with_client(|client| async move { self.export(&client).await })
     }

@@ -10,14 +10,14 @@ mod store;
 mod target;
 mod totals;
 
-use crate::data::rows;
-use crate::data::rows::{Format, Options, Reader, RowValue};
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::paths;
-use crate::support::progress::Progress;
+use crate::rows;
+use crate::rows::{Format, Options, Reader, RowValue};
 use clap::Args;
 use encoding_rs::Encoding;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::paths;
+use gramme_cli::progress::Progress;
 use gramme_client::Client;
 use gramme_core::limits::IMPORT_BYTES_MAX;
 use input::Input;
@@ -36,7 +36,7 @@ use totals::Totals;
     override_usage = "gramme import [OPTIONS] --bucket <BUCKET> --key <COLUMN> <FILE>\n       gramme import [OPTIONS] redis://<HOST>:<PORT>\n       gramme import [OPTIONS] <DUMP>.rdb",
     after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import headerless.csv --bucket users --columns id,name,mail --key id\n  gramme import all.jsonl --bucket carts     from `export --format entries`\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a Redis dump\n\nEach row is stored as a JSON object, with its columns in order. It replaces the current value, so importing twice leaves one version. The exit code is 1 if any row failed; import the file again to store what is missing.\n\nFor Redis, the exit code is 0 only if both sides are equal, apart from what --accept allows."
 )]
-pub(crate) struct Import {
+pub struct Import {
     /// The file, - for stdin, or the address of a Redis server to copy
     file: PathBuf,
     /// The bucket; it does not have to exist yet
@@ -82,7 +82,7 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         if self.parse_dump {
             return redis::parser::parse(&self.file);
         }

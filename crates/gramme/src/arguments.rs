@@ -1,11 +1,14 @@
 //! The subcommands of `gramme`, and their dispatch.
 
-use crate::data::{bucket, del, export, get, import, ls, put};
+pub(crate) mod paths;
+pub(crate) mod verbs;
+
+use crate::data::{bucket, del, get, ls, put};
 use crate::node::{config, convert, server};
 use crate::ops::{bench, doctor, repair, ring, status, top, transfers, user};
-use crate::support::failure::Failure;
-use crate::{backup, chaos, cluster, completions, dev, version};
+use crate::{cluster, completions, version};
 use clap::{Parser, Subcommand};
+use gramme_cli::failure::Failure;
 
 /// A leaderless, always-writeable key-value store.
 #[derive(Parser)]
@@ -23,7 +26,7 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Start a cluster of several nodes on this machine
-    Dev(dev::Dev),
+    Dev(gramme_dev::Dev),
     /// Start one node
     Server(server::Server),
     /// Create a cluster; change its members and what each stores
@@ -44,13 +47,13 @@ enum Command {
     #[command(visible_alias = "list")]
     Ls(ls::Ls),
     /// Store the rows of a TSV, CSV or JSON lines file, or the keys of a Redis
-    Import(import::Import),
+    Import(gramme_import::Import),
     /// Write the rows of a bucket to a file
-    Export(export::Export),
+    Export(gramme_import::Export),
     /// Copy the records of a running cluster to a directory or S3, and manage such copies
-    Backup(backup::Backup),
+    Backup(gramme_backup::Backup),
     /// Restore a backup
-    Restore(backup::Restore),
+    Restore(gramme_backup::Restore),
     /// Show the state of the cluster on one screen
     Status(status::Status),
     /// Watch the cluster at work: rates, latencies and background work, updated every second
@@ -68,7 +71,7 @@ enum Command {
     /// Show, add, change and remove users
     User(user::User),
     /// Inject faults into a cluster of real processes, and check the responses that its clients got
-    Chaos(chaos::Chaos),
+    Chaos(gramme_chaos::Chaos),
     /// Measure the throughput and latency of a cluster, or of any Redis server
     Bench(bench::Bench),
     /// Print completions for a shell

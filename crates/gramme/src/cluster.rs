@@ -12,14 +12,12 @@ mod show;
 mod stage;
 mod upgrade;
 
-use crate::support::failure::Failure;
 use cert::Cert;
 use clap::{Args, Subcommand};
 use commit::{Commit, ForceCommit};
-pub(crate) use follow::is_done;
+use gramme_cli::failure::Failure;
 use history::History;
 use init::Init;
-pub(crate) use init::{linked_region, random_node_id};
 use plan::Plan;
 use region::Region;
 use show::Show;
@@ -96,8 +94,3 @@ impl Cluster {
         }
     }
 }
-
-/// The name of the cluster file in a node's directory.
-pub(crate) const CLUSTER_FILE: &str = "cluster.gramme";
-/// The name of the settings file in a node's directory.
-pub(crate) const SETTINGS_FILE: &str = "gramme.toml";

@@ -2,10 +2,10 @@
 //! command definitions.
 
 use crate::arguments::Arguments;
-use crate::support::failure::Failure;
-use crate::support::output::print_value;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::print_value;
 use std::path::PathBuf;
 
 #[derive(Args)]
@@ -17,7 +17,7 @@ pub(crate) struct Completions {
     #[arg(required_unless_present = "manual", ignore_case = true)]
     shell: Option<Shell>,
     /// Write a man page for each command to this directory
-    #[arg(long, value_name = "DIR", conflicts_with = "shell", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "DIR", conflicts_with = "shell", value_parser = gramme_cli::paths::whole())]
     manual: Option<PathBuf>,
 }
 

@@ -1,28 +1,23 @@
 //! The `gramme` binary. It runs a node or a local cluster, and has the commands for using and operating any cluster.
 //!
-//! Each command has its own file, with its arguments first and then its implementation. All commands share [`support::failure`] (one clear
-//! sentence and an exit code), [`support::nodes`] (how to find the cluster) and [`support::output`]. A node's code is in `gramme-server`,
-//! and the client is in `gramme-client`.
+//! Each command has its own file, with its arguments first and then its implementation. All commands share [`gramme_cli`]. The largest
+//! have their own crates: [`gramme_dev`], [`gramme_import`], [`gramme_backup`] and [`gramme_chaos`].
 #![forbid(unsafe_code)]
 
 mod arguments;
-mod backup;
-mod chaos;
 mod cluster;
 mod completions;
 mod data;
-mod dev;
 mod node;
 mod ops;
-mod support;
 mod version;
 
-use arguments::Arguments;
+use arguments::{Arguments, paths, verbs};
 use clap::{CommandFactory, FromArgMatches};
 use gramme_alloc as _; // sets the allocator
+use gramme_cli::output::{remark, stderr_columns};
+use gramme_cli::wrap;
 use std::process::ExitCode;
-use support::output::{remark, stderr_columns};
-use support::{paths, verbs, wrap};
 
 fn main() -> ExitCode {
     let command = paths::check_all(Arguments::command());

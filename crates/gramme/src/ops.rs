@@ -4,7 +4,6 @@ pub(crate) mod bench;
 pub(crate) mod doctor;
 pub(crate) mod repair;
 pub(crate) mod ring;
-pub(crate) mod ring_change;
 pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod transfers;

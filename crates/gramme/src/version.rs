@@ -1,8 +1,8 @@
 //! `gramme version`: prints the version.
 
-use crate::support::failure::Failure;
-use crate::support::output::{print_json, print_line};
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{print_json, print_line};
 use serde_json::json;
 
 #[derive(Args)]
@@ -16,7 +16,7 @@ pub(crate) struct Version {
 impl Version {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.json {
-            true => print_json(&json!({ "version": VERSION })),
+            true => print_json(&json!({ "version": VERSION, "commit": option_env!("GRAMME_COMMIT") })),
             false => print_line(&format!("gramme {VERSION}")),
         }
     }

@@ -2,11 +2,11 @@
 //!
 //! Invariant: no error contains a request's URL, because its signature grants access.
 
-use crate::support::failure::Failure;
-use crate::support::tls;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use gramme_cli::failure::Failure;
+use gramme_cli::tls;
 use http_body_util::{BodyExt, Full};
 use hyper::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH};
 use hyper::{Method, StatusCode};

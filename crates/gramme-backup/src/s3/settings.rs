@@ -1,6 +1,6 @@
 //! Reads the `AWS_*` environment variables.
 
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use std::path::PathBuf;
 

@@ -1,9 +1,9 @@
 //! The events, how they are injected, and what must hold during each.
 
-use crate::chaos::proxy::Link;
-use crate::chaos::test_cluster::TestCluster;
-use crate::support::failure::Failure;
+use crate::proxy::Link;
+use crate::test_cluster::TestCluster;
 use clap::ValueEnum;
+use gramme_cli::failure::Failure;
 use rustix::process::Signal;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 /// The help text of an event is also the label of its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(in crate::chaos) enum Event {
+pub(crate) enum Event {
     /// no fault
     Healthy,
     /// restart of 1 node

@@ -1,13 +1,13 @@
 //! One row for each event, with its verdict, as a Markdown table or as JSON.
 
 use super::Event;
-use crate::chaos::redis::clients::History;
-use crate::chaos::report::Round;
-use crate::chaos::verdict::{Grade, Verdict};
-use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::redis::clients::History;
+use crate::report::Round;
+use crate::verdict::{Grade, Verdict};
 use gramme_check::Violation;
 use gramme_check::redis::{AnomalyKind, Mix};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{counted, grouped, print_json, print_line};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;

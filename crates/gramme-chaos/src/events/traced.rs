@@ -2,9 +2,9 @@
 //! conflict explains a missing one. Producers push unique jobs, and workers take them with blocking pops.
 
 use super::report::{Finding, Kind};
-use crate::chaos::redis::clients::{Client, History};
-use crate::support::failure::Failure;
+use crate::redis::clients::{Client, History};
 use gramme_check::redis::{Operation, Reply, Request};
+use gramme_cli::failure::Failure;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,9 +1,9 @@
 //! The Redis clients of a phase. Each has a preferred node, fails over to the next one if its connection breaks, and returns soon
 //! afterwards. No request is sent twice.
 
-use crate::support::failure::Failure;
-use crate::support::resp_client::{Command, Connection, RespReply};
 use gramme_check::redis::{Mix, Operation, Reply, Request, Words, Workload};
+use gramme_cli::failure::Failure;
+use gramme_cli::resp_client::{Command, Connection, RespReply};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
@@ -21,18 +21,18 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(10);
 
 /// What the clients of a phase sent and received.
 #[derive(Default)]
-pub(in crate::chaos) struct History {
-    pub(in crate::chaos) operations: Vec<Operation>,
+pub(crate) struct History {
+    pub(crate) operations: Vec<Operation>,
     /// For each node, the longest time that a request to it took.
-    pub(in crate::chaos) longest_waits: Vec<Duration>,
+    pub(crate) longest_waits: Vec<Duration>,
     /// How many requests got no reply, because the connection broke or timed out.
-    pub(in crate::chaos) unanswered: usize,
+    pub(crate) unanswered: usize,
     /// How many requests got `not_applied` or `maybe_applied` as their reply.
-    pub(in crate::chaos) failed: usize,
-    pub(in crate::chaos) first_failure: Option<String>,
+    pub(crate) failed: usize,
+    pub(crate) first_failure: Option<String>,
 }
 
-pub(in crate::chaos) struct Clients {
+pub(crate) struct Clients {
     shared: Rc<Shared>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -50,7 +50,7 @@ struct Shared {
 
 impl Clients {
     /// Starts the clients. The rotation of mixes continues from where the `earlier_requests` of previous phases left it.
-    pub(in crate::chaos) fn start(
+    pub(crate) fn start(
         nodes: &[String],
         count: usize,
         seed: u64,
@@ -73,7 +73,7 @@ impl Clients {
     }
 
     /// Stops the clients after their current requests.
-    pub(in crate::chaos) async fn stop(self) -> Result<History, Failure> {
+    pub(crate) async fn stop(self) -> Result<History, Failure> {
         self.shared.is_stopped.set(true);
         for task in self.tasks {
             task.await.map_err(|e| Failure::failed(format!("a client of the run crashed: {e}")))?;
@@ -83,7 +83,7 @@ impl Clients {
 }
 
 /// Sends each read until it succeeds.
-pub(in crate::chaos) async fn read(
+pub(crate) async fn read(
     nodes: &[String],
     reads: Vec<Request>,
     deadline: Instant,
@@ -105,7 +105,7 @@ pub(in crate::chaos) async fn read(
 }
 
 /// Fails unless the server at this address accepts commands.
-pub(in crate::chaos) async fn ping(address: &str) -> Result<(), Failure> {
+pub(crate) async fn ping(address: &str) -> Result<(), Failure> {
     let ping = Request::Command(vec!["PING".into()]);
     let problem = match Client::new(&[address.to_owned()], 0).send(&ping).await {
         Ok(replies) => replies.iter().find_map(RespReply::error).map(str::to_owned),
@@ -115,7 +115,7 @@ pub(in crate::chaos) async fn ping(address: &str) -> Result<(), Failure> {
         .map_or(Ok(()), |problem| Err(Failure::failed(format!("{address} does not answer PING: {problem}"))))
 }
 
-pub(in crate::chaos) struct Client {
+pub(crate) struct Client {
     index: usize,
     nodes: Vec<String>,
     node: usize,
@@ -124,7 +124,7 @@ pub(in crate::chaos) struct Client {
     left_at: Option<Instant>,
     /// Whether the current connection watches keys.
     is_watching: bool,
-    pub(in crate::chaos) reply_timeout: Duration,
+    pub(crate) reply_timeout: Duration,
 }
 
 enum Unanswered {
@@ -133,7 +133,7 @@ enum Unanswered {
 }
 
 impl Client {
-    pub(in crate::chaos) fn new(nodes: &[String], index: usize) -> Client {
+    pub(crate) fn new(nodes: &[String], index: usize) -> Client {
         let node = index % nodes.len();
         Client {
             index,
@@ -173,7 +173,7 @@ impl Client {
     }
 
     /// Sends a request, adds it to a history that began at `started`, and returns its replies.
-    pub(in crate::chaos) async fn record(
+    pub(crate) async fn record(
         &mut self,
         request: Request,
         started: Instant,
@@ -220,7 +220,7 @@ impl Client {
 }
 
 impl History {
-    pub(in crate::chaos) fn new(nodes: usize) -> History {
+    pub(crate) fn new(nodes: usize) -> History {
         History { longest_waits: vec![Duration::ZERO; nodes], ..History::default() }
     }
 

@@ -1,9 +1,9 @@
 //! The statistics and the verdict of a run with Redis clients, as a table or as JSON.
 
 use super::clients::History;
-use crate::chaos::verdict::{Grade, Verdict};
-use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, lines, print_json, print_text, table};
+use crate::verdict::{Grade, Verdict};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{counted, grouped, lines, print_json, print_text, table};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Writes one key in the chosen format, or reports why the format cannot represent it.
 
-use crate::data::rows::{Writer, entry_values, may_be_collection};
-use crate::support::failure::Failure;
+use crate::rows::{Writer, entry_values, may_be_collection};
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, Entry};
-use gramme_server::exact::ExactValue;
+use gramme_text::exact::ExactValue;
 use std::io::{self, Write};
 
 /// The output, with or without columns.

@@ -1,6 +1,6 @@
 //! The import's input, a file or stdin, which counts the bytes read.
 
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};

@@ -1,6 +1,6 @@
 //! Counts the rows or keys that were not stored, and keeps the first few reasons.
 
-use crate::support::output::{grouped, remark};
+use gramme_cli::output::{grouped, remark};
 
 #[derive(Debug, Default)]
 pub(super) struct Reasons {

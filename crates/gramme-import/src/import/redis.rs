@@ -18,14 +18,14 @@ mod stream;
 mod topology;
 mod upload;
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::progress::Progress;
 pub(super) use address::Address;
 use clap::Args;
 use copy::Value;
 use gramme_api::requests::BucketChange;
 use gramme_api::settings::Bucket;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::progress::Progress;
 use gramme_client::{Client, Listing};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;

@@ -1,10 +1,10 @@
 //! Stores one row in the cluster, replacing its key's previous value.
 
-use crate::data::put::{CONTEXT_REQUIRED, put_replacing};
-use crate::data::rows::{Expiry, Row, RowValue};
-use crate::support::api::parse;
-use crate::support::clock::now_ms;
+use crate::rows::{Expiry, Row, RowValue};
 use gramme_api::settings::Bucket;
+use gramme_cli::api::parse;
+use gramme_cli::clock::now_ms;
+use gramme_cli::put::{CONTEXT_REQUIRED, put_replacing};
 use gramme_client::{Client, ContextToken, Error, Expected, Got, Read, Write, Written};
 use gramme_core::limits::REQUEST_MS_MAX;
 use std::slice::Iter;

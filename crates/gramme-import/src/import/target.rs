@@ -1,9 +1,9 @@
 //! Prepares the bucket that a file is imported into.
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
 use gramme_api::requests::BucketChange;
 use gramme_api::settings::Bucket;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, Listing};
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use serde_json::json;

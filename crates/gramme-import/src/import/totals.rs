@@ -1,10 +1,10 @@
 //! Counts and reports the results of an import. A row counts as stored only once the cluster has acknowledged it.
 
-use crate::data::keys::readable;
-use crate::data::rows::BadRow;
-use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_text, remark};
-use crate::support::progress::rate;
+use crate::rows::BadRow;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::readable;
+use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
+use gramme_cli::progress::rate;
 use serde_json::json;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::{Exact, Expiry, RowValue, object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use gramme_server::exact::{Data, ExactValue};
+use gramme_text::exact::{Data, ExactValue};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ pub(super) fn is_entry(text: &[u8]) -> bool {
 
 fn parse_value(json: &RawValue) -> Result<RowValue, String> {
     let parsed = ExactValue::parse(json.get().as_bytes())?;
-    let value = parsed.decode(0)?;
+    let value = parsed.decode()?;
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).ok();
     let content_type = text(&value.content_type);
     let meta: BTreeMap<String, String> =

@@ -1,26 +1,9 @@
-//! Validates path arguments. Taken literally, a URL such as `s3://shop/backups` would create a directory named `s3:`. `--dir=~/shop` would
-//! create one named `~`, since a shell expands `~` only at the start of a word.
+//! Validates all path arguments.
 
 use clap::Command;
-use clap::builder::{PathBufValueParser, TypedValueParser};
+use gramme_cli::paths::whole;
 use std::any::TypeId;
-use std::path::{Path, PathBuf};
-
-/// Returns a path parser that rejects URLs and an unexpanded `~`.
-pub(crate) fn whole() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(checked)
-}
-
-/// Rejects URLs and an unexpanded `~`.
-pub(crate) fn checked(path: PathBuf) -> Result<PathBuf, &'static str> {
-    match &path {
-        url if is_url(url) => Err(NO_URL),
-        home if home.starts_with("~") => {
-            Err("the shell did not expand the ~: use a space instead of the =, or the full path")
-        }
-        _ => Ok(path),
-    }
-}
+use std::path::PathBuf;
 
 /// Installs the parser [`whole`] on every path argument of a command and its subcommands, so that none is missed. The exception is the
 /// source of `import`, which may be a Redis URL, and which `import` checks itself.
@@ -33,13 +16,6 @@ pub(crate) fn check_all(command: Command) -> Command {
     });
     command.mut_subcommands(check_all)
 }
-
-/// Whether a path begins with a URL scheme and `://`.
-pub(crate) fn is_url(path: &Path) -> bool {
-    path.to_string_lossy().split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'))
-}
-
-const NO_URL: &str = "this is a URL, and only local paths work here: use a local or mounted path, and copy to or from remote storage with a tool such as rclone";
 
 #[cfg(test)]
 mod tests {

@@ -8,12 +8,12 @@ mod info;
 pub(crate) use authority::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_DAYS, NODE_KEY};
 pub(crate) use files::{Secrecy, write_new};
 
-use crate::support::failure::Failure;
-use crate::support::output::{lines, print_json, print_line, print_text, table};
 use authority::{DAY, now};
 use clap::{Args, Subcommand};
-use gramme_server::figures::span;
-use gramme_server::time::iso;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{lines, print_json, print_line, print_text, table};
+use gramme_text::figures::span;
+use gramme_text::time::iso;
 use info::CertInfo;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -46,13 +46,13 @@ enum Action {
 )]
 struct Issue {
     /// The directory with ca.pem and ca.key
-    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = gramme_cli::paths::whole())]
     ca: PathBuf,
     /// A name or IP address by which other nodes or clients reach the node; may be repeated
     #[arg(long, value_name = "HOST", required = true)]
     host: Vec<String>,
     /// Where to write the files
-    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = gramme_cli::paths::whole())]
     out: PathBuf,
     /// How many days the certificate is valid
     #[arg(long, default_value_t = NODE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
@@ -65,7 +65,7 @@ struct Issue {
 )]
 struct Renew {
     /// The directory with ca.pem and ca.key
-    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = gramme_cli::paths::whole())]
     ca: PathBuf,
     /// Directories with a node.pem [default: all next to the --ca directory]
     #[arg(value_name = "DIR")]

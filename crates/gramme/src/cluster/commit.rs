@@ -3,13 +3,13 @@
 //! A prefix of the hash is enough. It must match the current plan, so the commit is refused if the plan has changed since the user saw it.
 
 use super::follow::Follow;
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{print_json, print_text};
 use clap::Args;
 use gramme_api::layout::{Committed, History};
 use gramme_api::plan::Plan;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{print_json, print_text};
 use gramme_client::{Client, Error};
 use gramme_core::Outcome;
 use serde_json::Value as Json;
@@ -163,7 +163,7 @@ const DIGITS_MAX: usize = 32;
 #[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::json;
 
     #[test]

@@ -1,11 +1,11 @@
 //! Polls all nodes until a ring change is complete. Nodes that do not respond are skipped: the others know whether the change has to wait
 //! for them.
 
-use crate::ops::ring_change::{describe_change, fetch_transfers};
-use crate::support::api::Responses;
-use crate::support::progress::Steps;
 use gramme_api::layout::{Committed, LayoutNumber, Layouts, Progress};
 use gramme_api::transfers::TransferSummary;
+use gramme_cli::api::Responses;
+use gramme_cli::progress::Steps;
+use gramme_cli::ring_change::{describe_change, fetch_transfers, is_done};
 use gramme_client::Client;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -102,18 +102,6 @@ fn leaving(layouts: &[Layouts]) -> (Vec<String>, Vec<String>) {
     all.into_iter().partition(|name| layouts.iter().any(|layout| layout.name == *name))
 }
 
-/// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node. If no member
-/// responds, it is enough that a removed node has handed over everything.
-pub(crate) fn is_done(layouts: &[Layouts], last: LayoutNumber) -> bool {
-    let is_settled =
-        |layout: &Layouts| !layout.changing && layout.waiting == 0 && layout.reads.number >= last;
-    let mut members = layouts.iter().filter(|layout| layout.is_member).peekable();
-    match members.peek() {
-        Some(_) => members.all(is_settled),
-        None => layouts.iter().any(|layout| layout.is_gone),
-    }
-}
-
 /// Returns the combined progress of all members, from 0 to [`PROGRESS_MAX`]. Receiving data is nearly all of the work.
 fn total_progress(layouts: &[Layouts], transfers: &[TransferSummary], versions: &[LayoutNumber]) -> u64 {
     let (mut done, mut total) = (0.0, 0.0);
@@ -148,7 +136,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::{Value as Json, json};
 
     fn decree(version: u64) -> LayoutNumber {

@@ -1,12 +1,12 @@
 //! `gramme cluster history`: lists all committed layouts.
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{lines_hiding, print_json, print_text, table};
 use clap::Args;
 use gramme_api::layout;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{lines_hiding, print_json, print_text, table};
 
 #[derive(Args)]
 #[command(after_help = "Example:\n  gramme cluster history")]
@@ -47,7 +47,7 @@ fn render(history: &layout::History) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::json;
 
     #[test]

@@ -10,13 +10,13 @@ mod operator;
 mod region;
 mod steps;
 
-use super::SETTINGS_FILE;
 use super::cert::{check_hosts, merge_hosts, shared_hosts};
 use super::show::{as_json, print};
-use crate::support::failure::Failure;
-use crate::support::output::{counted, print_json, print_text, remark};
 use clap::Args;
 use directory::Directory;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::{CLUSTER_FILE, SETTINGS_FILE, random_node_id};
+use gramme_cli::output::{counted, print_json, print_text, remark};
 use gramme_core::layout::BadLayout;
 use gramme_core::limits::MEMBERS_MAX;
 use gramme_core::{Layout, NodeId};
@@ -25,7 +25,6 @@ use gramme_server::partitions::ClusterSize;
 use list::{NodeSpec, check_reachable, from_hosts, host_of, read_list, shares_a_machine};
 use operator::{OPERATOR, Operator, add_to_profile};
 use region::RegionFlags;
-pub(crate) use region::linked_region;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -62,7 +61,7 @@ pub(super) struct Init {
     #[command(flatten)]
     region: RegionFlags,
     /// Where to write a directory for each node
-    #[arg(long, value_name = "DIR", default_value = ".", value_parser = crate::support::paths::whole())]
+    #[arg(long, value_name = "DIR", default_value = ".", value_parser = gramme_cli::paths::whole())]
     out: PathBuf,
     /// Print the cluster as JSON
     #[arg(long)]
@@ -245,14 +244,5 @@ const CORES_DEFAULT: u16 = 8;
 const SHARDS_MAX: u16 = 128;
 
 fn is_cluster(out: &Path) -> bool {
-    out.join(OPERATOR).join(super::CLUSTER_FILE).exists()
-}
-
-/// Returns a random id for a new member.
-pub(crate) fn random_node_id() -> Result<NodeId, Failure> {
-    getrandom::u64().map(NodeId).map_err(|e| {
-        Failure::failed(format!(
-            "no node id could be generated: the system's random number generator failed ({e})"
-        ))
-    })
+    out.join(OPERATOR).join(CLUSTER_FILE).exists()
 }

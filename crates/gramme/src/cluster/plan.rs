@@ -1,13 +1,13 @@
 //! `gramme cluster plan`: summarizes what committing the staged changes would do.
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, lines, print_json, print_text, table};
 use clap::Args;
 use gramme_api::plan;
-use gramme_server::figures::{bytes, span};
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, lines, print_json, print_text, table};
+use gramme_text::figures::{bytes, span};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
@@ -172,7 +172,7 @@ const ROWS_MAX: usize = 12;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::{Value as Json, json};
 
     fn plan() -> plan::Plan {

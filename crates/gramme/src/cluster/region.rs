@@ -2,9 +2,9 @@
 //! change of the ring.
 
 use super::stage::StageOptions;
-use crate::support::failure::Failure;
 use clap::{Args, Subcommand};
 use gramme_api::requests::{RegionAction, RingChange};
+use gramme_cli::failure::Failure;
 
 #[derive(Args)]
 #[command(

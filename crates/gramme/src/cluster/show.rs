@@ -1,9 +1,9 @@
 //! `gramme cluster show`: prints the contents of a cluster file.
 
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::output::{counted, lines, print_json, print_text, table};
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::output::{counted, lines, print_json, print_text, table};
 use gramme_core::{Layout, Member};
 use gramme_server::cluster_file::ClusterFile;
 use serde_json::{Value as Json, json};

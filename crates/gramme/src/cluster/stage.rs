@@ -1,14 +1,14 @@
 //! `gramme cluster join`, `leave`, `replace`, `weight`, `zone`, `copies` and `clear`: edit the staged changes. A staged change reaches
 //! all nodes within moments, but takes effect only after `gramme cluster commit`. `abort` returns to the layout before a committed change.
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, lines, print_json, print_text, table};
 use clap::Args;
 use gramme_api::layout::Layouts;
 use gramme_api::requests::RingChange;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, lines, print_json, print_text, table};
 use gramme_client::{Client, Error};
 use gramme_core::limits::N_MAX;
 use serde_json::{Value as Json, json};
@@ -231,7 +231,7 @@ fn render_abort(layout: &Layouts) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
 
     #[test]
     fn what_is_staged_is_told_with_the_next_step() {

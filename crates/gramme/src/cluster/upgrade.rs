@@ -1,12 +1,12 @@
 //! `gramme cluster upgrade`: shows which release each node runs, and enables the newest release's formats.
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{lines, print_json, print_text, table};
 use clap::Args;
 use gramme_api::settings::{self, NodeRelease};
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{lines, print_json, print_text, table};
 use std::io::{BufRead, IsTerminal};
 
 #[derive(Args)]
@@ -75,7 +75,7 @@ fn confirm() -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::{Value as Json, json};
 
     #[test]

@@ -3,10 +3,10 @@
 
 mod list;
 
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, print_json, print_line, print_text};
 use clap::{Args, Subcommand};
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, print_json, print_line, print_text};
 use gramme_client::{Client, Listing};
 use serde_json::{Map, Value as Json, json};
 

@@ -1,11 +1,11 @@
 //! `gramme del`: deletes a key. A delete is itself a write, which later writers see.
 
-use crate::data::keys::KeyArguments;
 use crate::data::put::as_json;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{print_explanation, print_json};
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::KeyArguments;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{print_explanation, print_json};
 use gramme_client::{ContextToken, Write};
 use serde_json::json;
 

@@ -1,13 +1,13 @@
 //! `gramme get`: prints the value of a key to stdout, byte for byte. If the key has several siblings, it shows them on
 //! stderr instead, and the exit code says so.
 
-use crate::data::keys::KeyArguments;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{print_explanation, print_json, print_line, print_value, remark};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::KeyArguments;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{print_explanation, print_json, print_line, print_value, remark};
 use gramme_client::{Client, ContextToken, Got, Read, Sibling, Siblings};
 use serde_json::{Value as Json, json};
 

@@ -1,10 +1,10 @@
 //! `gramme ls`: streams the keys of a bucket, one per line. Without a bucket, it lists the buckets.
 
-use crate::data::keys::{Notation, shell_arguments};
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, print_line, remark, stdout};
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::{Notation, shell_arguments};
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, print_line, remark, stdout};
 use gramme_client::{Client, Listing};
 use serde_json::json;
 use std::ffi::OsString;

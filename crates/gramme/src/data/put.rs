@@ -1,15 +1,14 @@
 //! `gramme put`: writes a value from the command line or from stdin, byte for byte.
 
-use crate::data::keys::KeyArguments;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{print_explanation, print_json, remark};
-use bytes::Bytes;
 use clap::Args;
-use gramme_client::{Client, ContextToken, Error, Expected, Write, Written};
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::KeyArguments;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{print_explanation, print_json, remark};
+use gramme_cli::put::put_replacing;
+use gramme_client::{Client, ContextToken, Expected, Write, Written};
 use gramme_core::limits::VALUE_BYTES_MAX;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{IsTerminal, Read};
@@ -117,25 +116,6 @@ impl Put {
     }
 }
 
-/// Writes a value that replaces what a read returned. A read of a key that was never written has no context, and some buckets reject writes
-/// without one. In that case the write is resent, on condition that the key is still absent.
-pub(crate) async fn put_replacing(
-    client: &Client,
-    bucket: &str,
-    key: &[u8],
-    value: Bytes,
-    write: &Write,
-    meta: &BTreeMap<String, String>,
-) -> Result<Written, Error> {
-    match client.put_with_meta(bucket, key, value.clone(), write, meta).await {
-        Err(error) if error.status() == Some(CONTEXT_REQUIRED) => {
-            let if_absent = Write { expect: Some(Expected::Absent), ..write.clone() };
-            client.put_with_meta(bucket, key, value, &if_absent, meta).await
-        }
-        result => result,
-    }
-}
-
 /// Warns that `-` and `@FILE` are stored literally, for users of tools that treat them specially.
 fn warn_if_literal(value: &OsStr) {
     if value == "-" {
@@ -169,9 +149,6 @@ fn parse_meta(argument: &str) -> Result<(String, String), String> {
     let (name, text) = argument.split_once('=').ok_or("write NAME=TEXT, such as by=ann")?;
     Ok((name.to_string(), text.to_string()))
 }
-
-/// The HTTP status for a write without a context to a bucket that requires one.
-pub(crate) const CONTEXT_REQUIRED: u16 = 428;
 
 /// Reads the value from stdin, up to the size that a node accepts. Fails if stdin is `/dev/null`, as in cron jobs, because an empty value
 /// is then not intended.

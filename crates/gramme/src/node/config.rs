@@ -1,8 +1,8 @@
 //! `gramme config check`: reports all errors in a settings file, without starting a node.
 
-use crate::support::failure::Failure;
-use crate::support::output::{print_json, print_text};
 use clap::{Args, Subcommand};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{print_json, print_text};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::settings::Settings;
 use serde_json::json;

@@ -1,10 +1,10 @@
 //! `gramme convert`: converts a stopped node's store to another storage engine.
 
-use crate::support::failure::Failure;
-use crate::support::nodes::runtime;
-use crate::support::output::{counted, print_json, print_text};
-use crate::support::progress::Progress;
 use clap::{Args, ValueEnum};
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::runtime;
+use gramme_cli::output::{counted, print_json, print_text};
+use gramme_cli::progress::Progress;
 use gramme_server::convert::{Converted, Kind, convert};
 use serde_json::json;
 use std::path::PathBuf;

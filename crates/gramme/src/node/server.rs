@@ -1,8 +1,9 @@
 //! `gramme server`: runs one node. Flags override the environment, which overrides the settings file.
 
-use crate::support::failure::Failure;
-use crate::support::output::remark;
 use clap::Args;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::remark;
+use gramme_dev::process::DELAY_SYNCS;
 use gramme_server::run::{Heap, RunError};
 use gramme_server::settings::{Settings, SettingsError};
 use std::io::{BufRead, Read};
@@ -83,7 +84,9 @@ impl Server {
         }
         gramme_server::logs::start(&settings).map_err(Failure::usage)?;
         gramme_server::run::run(settings, Some(Arc::new(Allocator)), |_| {}).map_err(|e| match e {
-            RunError::StoreFailed(..) => Failure::store(e.to_string()),
+            RunError::StoreFailed(..) => {
+                Failure::with_exit_code(gramme_server::run::STORE_FAILED_EXIT as u8, e.to_string())
+            }
             e => Failure::failed(e.to_string()),
         })
     }
@@ -111,8 +114,6 @@ pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-/// The start of the line with which `gramme chaos` slows down the disk of a node that it has started. The milliseconds follow.
-pub(crate) const DELAY_SYNCS: &str = "delay-syncs ";
 const LINE_BYTES_MAX: u64 = 64;
 
 /// Sends this process SIGTERM when stdin closes, so that it shuts down normally. Until then, obeys [`DELAY_SYNCS`].

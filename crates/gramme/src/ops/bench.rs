@@ -2,18 +2,18 @@
 
 mod commands;
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, lines, print_json, print_text, remark, table};
-use crate::support::progress::Steps;
 use clap::{Args, ValueEnum};
+use gramme_api::OWN_AUTHORITY;
 use gramme_api::status::{Addresses, MemberAddress};
 use gramme_bench::{
     CHECKED_SIZE_MIN, CommandWorkload, Door, Latency, Load, Mix, Pace, Report, Spread, Stage, Tls, Workload,
     plot,
 };
-use gramme_wire::hello::OWN_AUTHORITY;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, lines, print_json, print_text, remark, table};
+use gramme_cli::progress::Steps;
 use serde_json::Value as Json;
 use std::fs;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -229,7 +229,7 @@ impl Bench {
             return Ok(None);
         }
         let authority = self.nodes.ca();
-        let mut config = crate::support::tls::client_config(authority.as_deref())?;
+        let mut config = gramme_cli::tls::client_config(authority.as_deref())?;
         if is_cluster && authority.is_some() {
             config.alpn_protocols = vec![OWN_AUTHORITY.to_vec()];
         }

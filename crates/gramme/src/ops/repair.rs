@@ -1,16 +1,16 @@
 //! `gramme repair`: shows whether the replicas of each partition agree, and starts audits manually. It queries every member about its own
 //! replicas. The nodes do the work, so an audit continues if the command exits.
 
-use crate::data::keys::key_name;
-use crate::support::api::{Responses, silent_json};
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, grouped, lines, print_json, print_line, print_text, table};
 use clap::{Args, Subcommand};
 use gramme_api::Verbatim;
 use gramme_api::repair::{self, Comparison, Partition, Verification};
 use gramme_api::status::Standing;
+use gramme_cli::api::{Responses, silent_json};
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::key_name;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, lines, print_json, print_line, print_text, table};
 use gramme_client::{Client, Error};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! `gramme ring`: shows a key's homes, and what each of them stores. Homes that show the same version store the same data.
 
-use crate::data::keys::{Notation, readable};
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, lines, print_json, print_text, table};
 use clap::Args;
 use gramme_api::ring::{Home, HomeReply, Placement};
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::{Notation, readable};
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, lines, print_json, print_text, table};
 use std::ffi::OsString;
 
 #[derive(Args)]
@@ -101,7 +101,7 @@ fn holds(home: &Home) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::json;
 
     #[test]

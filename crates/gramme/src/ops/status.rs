@@ -4,21 +4,22 @@
 pub(crate) mod load;
 pub(crate) mod regions;
 
-use crate::ops::ring_change::{describe_change, fetch_transfers, non_member_notice, partitions, remarks};
 use crate::ops::top::latency::Histogram;
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{counted, lines_hiding, print_json, print_text, table};
 use clap::Args;
 use gramme_api::Verbatim;
 use gramme_api::layout::Layouts;
 use gramme_api::overview::{NodeOverview, Overview, Problem, State};
 use gramme_api::status::Status as NodeStatus;
 use gramme_api::transfers::TransferSummary;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, lines_hiding, print_json, print_text, table};
+use gramme_cli::overview::{statuses, versions};
+use gramme_cli::ring_change::{describe_change, fetch_transfers, non_member_notice, partitions, remarks};
 use gramme_client::Client;
-use gramme_server::figures::{bytes, span};
+use gramme_text::figures::{bytes, span};
 use load::Load;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -230,11 +231,6 @@ pub(crate) fn node_problems(overview: &Overview) -> Vec<NodeProblem<'_>> {
     outages.chain(nodes).collect()
 }
 
-/// Returns the statuses of the nodes that responded.
-pub(crate) fn statuses(nodes: &[NodeOverview]) -> impl Iterator<Item = &NodeStatus> + Clone {
-    nodes.iter().filter_map(|node| node.status.as_deref())
-}
-
 /// Returns the number of keys with several values, for each bucket that has any.
 pub(crate) fn conflicts(nodes: &[NodeOverview]) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
@@ -242,23 +238,6 @@ pub(crate) fn conflicts(nodes: &[NodeOverview]) -> BTreeMap<String, u64> {
         *counts.entry(report.bucket.clone()).or_default() += report.keys;
     }
     counts
-}
-
-/// Describes how many siblings reads have found (section 6.3 of the paper), if there were any reads.
-pub(crate) fn versions(nodes: &[NodeOverview]) -> Option<String> {
-    let reads =
-        |index: usize| -> u64 { statuses(nodes).map(|status| status.conflicts.versions[index]).sum() };
-    let (one, two, more) = (reads(0), reads(1), reads(2) + reads(3));
-    let total = one + two + more;
-    let percent = |part: u64| 100.0 * part as f64 / total as f64;
-    (total > 0).then(|| {
-        format!(
-            "{:.2}% of reads found one value, {:.2}% two and {:.2}% more since the nodes started",
-            percent(one),
-            percent(two),
-            percent(more)
-        )
-    })
 }
 
 /// Describes the window in which a crash could lose a buffered write, if there were any such writes.
@@ -278,7 +257,7 @@ fn micros(us: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
 
     #[test]
     fn a_healthy_cluster_fits_one_screen() {

@@ -1,19 +1,17 @@
 //! `gramme transfers`: shows the data that nodes receive and hand over during a ring change, and pauses or resumes these transfers.
 
-use crate::support::api::{Responses, parse, silent_json};
-use crate::support::failure::Failure;
-use crate::support::natural;
-use crate::support::nodes::Nodes;
-use crate::support::output::{
-    counted, grouped, lines_hiding, print_json, print_line, print_text, remark, table,
-};
-use crate::support::progress::beside_bar;
 use clap::{Args, Subcommand};
 use gramme_api::layout::Layouts;
 use gramme_api::status::Status;
 use gramme_api::transfers::{self, Pending};
+use gramme_cli::api::{Responses, parse, silent_json};
+use gramme_cli::failure::Failure;
+use gramme_cli::natural;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{counted, grouped, lines_hiding, print_json, print_line, print_text, remark, table};
+use gramme_cli::progress::beside_bar;
 use gramme_client::{Client, Error};
-use gramme_server::figures::{bytes, span};
+use gramme_text::figures::{bytes, span};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -383,7 +381,7 @@ mod tests {
     fn of_many_nodes_those_with_the_most_partitions_are_named() {
         let nodes = [("n10", 2), ("n1", 1), ("n2", 2), ("n3", 1)]
             .map(|(name, count)| json!({ "name": name, "partitions": count }));
-        let nodes: Vec<Pending> = crate::support::api::fixture(&json!(nodes));
+        let nodes: Vec<Pending> = gramme_cli::api::fixture(&json!(nodes));
         assert_eq!(awaited(&nodes), "n2 (2), n10 (2), 2 more");
         assert_eq!(awaited(&nodes[..3]), "n2 (2), n10 (2), n1 (1)");
     }

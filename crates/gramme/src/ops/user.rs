@@ -1,12 +1,12 @@
 //! `gramme user`: shows, adds, changes and removes users.
 
-use crate::support::api::parse;
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{lines, print_json, print_line, print_text, remark, table};
 use clap::{Args, Subcommand};
 use gramme_api::requests::UserChange;
 use gramme_api::settings::{self, Users};
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{lines, print_json, print_line, print_text, remark, table};
 use gramme_client::Client;
 use serde_json::{Value as Json, json};
 

@@ -5,7 +5,7 @@ mod servers;
 
 use crate::local::{Local, output_text};
 use serde_json::{Value as Json, json};
-use servers::{Connection, Redis, Scripted};
+use servers::{Connection, RedisServer, Scripted, skips_without_redis_server};
 
 /// Runs an import that must exit with this code, and returns its report.
 fn import(gramme: &Local, arguments: &[&str], code: i32) -> Json {
@@ -40,7 +40,10 @@ fn documented_permissions() -> &'static str {
 
 #[test]
 fn a_refused_command_is_either_not_needed_or_reported_in_the_words_of_the_server() {
-    let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(1), RedisServer::start(&[]));
     redis.client.run("SELECT 9; SET text 1; HSET hash f v; XADD stream 1-1 f v");
     let url = redis.url().replace("//", "//import:pw@");
     let mut allow = |rules: &str| {
@@ -74,8 +77,11 @@ fn a_refused_command_is_either_not_needed_or_reported_in_the_words_of_the_server
 
 #[test]
 fn databases_that_gramme_lacks_are_reported_also_without_info() {
+    if skips_without_redis_server() {
+        return;
+    }
     let gramme = Local::start(1);
-    let mut redis = Redis::start(&["--databases", "20", "--rename-command", "INFO", ""]);
+    let mut redis = RedisServer::start(&["--databases", "20", "--rename-command", "INFO", ""]);
     redis.client.run("SET near 1; SELECT 18; SET far 1; CONFIG SET requirepass a/b=");
     let report = import(&gramme, &[&redis.url().replace("redis://", "valkey://a/b=@")], 1);
     assert_eq!(report["brought"], 1);
@@ -113,7 +119,10 @@ fn hashes_whose_fields_expire_are_named() {
 
 #[test]
 fn keys_that_are_too_large_are_named_and_the_others_come() {
-    let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(1), RedisServer::start(&[]));
     redis.client.run(&format!("SETBIT bitmap 600000000 1; SET {} 1; MSET a 1 b 2 c 3", "k".repeat(5000)));
     let errors = import_errors(&gramme, &[&redis.url()]);
     assert!(errors.contains("bitmap: it exceeds") && errors.contains("this one has 5000"), "{errors}");
@@ -123,7 +132,10 @@ fn keys_that_are_too_large_are_named_and_the_others_come() {
 
 #[test]
 fn streams_keep_their_last_id_and_their_groups_from_a_server_and_from_its_dump() {
-    let mut redis = Redis::start(&[]);
+    if skips_without_redis_server() {
+        return;
+    }
+    let mut redis = RedisServer::start(&[]);
     redis.client.run("XADD cut 5-0 f 1; XADD cut 9-0 f 2; XDEL cut 9-0; XADD empty MAXLEN 0 9-0 f 1");
     redis
         .client
@@ -153,7 +165,10 @@ fn streams_keep_their_last_id_and_their_groups_from_a_server_and_from_its_dump()
 
 #[test]
 fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decides() {
-    let (gramme, mut redis) = (Local::start(3), Redis::start(&[]));
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(3), RedisServer::start(&[]));
     let url = redis.url();
     redis.client.run("SET shared there; SELECT 1; RPUSH jobs pay-1");
     import(&gramme, &[&url], 0);
@@ -178,7 +193,10 @@ fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decid
 
 #[test]
 fn after_a_failover_the_earlier_address_hands_its_keys_on() {
-    let (gramme, mut old, mut new) = (Local::start(1), Redis::start(&[]), Redis::start(&[]));
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut old, mut new) = (Local::start(1), RedisServer::start(&[]), RedisServer::start(&[]));
     old.client.run("MSET changed old deleted old");
     new.client.run("SET changed new");
     let [old_url, new_url] = [&old, &new].map(|redis| format!("{}/0", redis.url()));

@@ -1,6 +1,7 @@
 //! A real local cluster for a test: processes of this build, with their own directory and ports.
 #![allow(dead_code, reason = "each file of tests uses its own part")]
 
+use gramme_testing::{Redis, TIMEOUT_FACTOR};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 use std::io::{BufRead, BufReader, Write};
@@ -21,6 +22,11 @@ impl Local {
     /// Starts a new cluster, and waits until it reports that it is ready.
     pub(crate) fn start(nodes: u16) -> Local {
         Local::start_with(nodes, &[])
+    }
+
+    /// Like `start`, for a test in which nodes must notice a pause as quickly as in production.
+    pub(crate) fn start_with_default_timeouts(nodes: u16) -> Local {
+        Local::start_with(nodes, &[(FACTOR_VARIABLE.to_owned(), "1".to_owned())])
     }
 
     /// Like `start`, with these environment variables for every node.
@@ -60,7 +66,8 @@ impl Local {
         );
         let mut command = Command::new("sh");
         command.args(["-c", &script, env!("CARGO_BIN_EXE_gramme")]).arg(dir.path().join("dev"));
-        let (child, events) = spawn_until_ready(command.env("GRAMME_SERVER__SHARDS", "1"));
+        let (child, events) =
+            spawn_until_ready(command.env("GRAMME_SERVER__SHARDS", "1").env(FACTOR_VARIABLE, TIMEOUT_FACTOR));
         Local { child, events, dir, port }
     }
 
@@ -116,21 +123,16 @@ impl Local {
         format!("127.0.0.1:{}", self.port + 10 * node)
     }
 
-    /// Runs a client command against `node`. Retries if the nodes refuse it because they were frozen, which happens on a busy machine.
+    /// Connects a Redis client to `node`.
+    pub(crate) fn redis(&self, node: u16) -> Redis {
+        Redis::connect(([127, 0, 0, 1], self.port + 10 * node + 1).into())
+    }
+
+    /// Runs a client command against `node`.
     pub(crate) fn run(&self, node: u16, arguments: &[&str], stdin: &[u8]) -> Output {
-        let mut attempts = 0;
-        loop {
-            let mut child = self.begin(node, arguments);
-            child.stdin.take().unwrap().write_all(stdin).unwrap();
-            let output = child.wait_with_output().unwrap();
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            let frozen = stderr.contains(FROZEN) && stderr.contains("nothing was written");
-            attempts += 1;
-            if output.status.success() || !frozen || attempts == FROZEN_RETRIES_MAX {
-                return output;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(50));
-        }
+        let mut child = self.begin(node, arguments);
+        child.stdin.take().unwrap().write_all(stdin).unwrap();
+        child.wait_with_output().unwrap()
     }
 
     /// Like `run`, for a command that must succeed. Returns its stdout.
@@ -200,9 +202,7 @@ fn with_long_timeout(arguments: &[&str]) -> Vec<String> {
     extended
 }
 
-/// Part of the error from a node that was stalled, and refuses the requests that may have been waiting meanwhile.
-pub(crate) const FROZEN: &str = "was frozen";
-pub(crate) const FROZEN_RETRIES_MAX: usize = 200;
+const FACTOR_VARIABLE: &str = "GRAMME_SERVER__TIMEOUT_FACTOR";
 /// The timeout for a test's own requests.
 pub(crate) const LONG_TIMEOUT: &str = "timeout=20s";
 
@@ -225,7 +225,9 @@ pub(crate) fn shim(dir: &Path, name: &str) -> PathBuf {
 
 fn spawn(dir: &Path, flags: &[String], environment: &[(String, String)]) -> (Child, BufReader<ChildStdout>) {
     let mut command = gramme(&["dev", "--json", "--dir"]);
-    spawn_until_ready(command.arg(dir).args(flags).envs(environment.iter().cloned()))
+    spawn_until_ready(
+        command.arg(dir).args(flags).env(FACTOR_VARIABLE, TIMEOUT_FACTOR).envs(environment.iter().cloned()),
+    )
 }
 
 fn spawn_until_ready(command: &mut Command) -> (Child, BufReader<ChildStdout>) {

@@ -6,21 +6,17 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
 
 /// Repeats `observe` until its text contains all of `expected`.
 pub(crate) fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    loop {
-        let text = observe();
-        if expected.iter().all(|part| text.contains(part)) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{expected:?} never appeared: {text}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let mut text = String::new();
+    let waited = gramme_testing::until(|| {
+        text = observe();
+        expected.iter().all(|part| text.contains(part))
+    });
+    assert!(waited.is_ok(), "{expected:?} never appeared: {text}");
 }
 
 /// Runs a command against the node with this HTTP port, and returns all its output.

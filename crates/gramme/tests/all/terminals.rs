@@ -1,6 +1,6 @@
 //! Output for people on a terminal of 80 columns, and the keyboard of `gramme top`.
 use crate::local::{Local, gramme};
-use crate::skip::skip;
+use gramme_testing::skip;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
 

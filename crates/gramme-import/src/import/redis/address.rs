@@ -1,6 +1,6 @@
 //! Parses a Redis URL, in the form that `redis-cli -u` accepts.
 
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use percent_encoding::percent_decode_str;
 use std::fmt;
 

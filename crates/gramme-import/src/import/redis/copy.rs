@@ -2,9 +2,9 @@
 
 use super::report::Difference;
 use super::source::RespReply;
-use crate::data::keys::readable;
-use crate::support::clock::now_ms;
 use bytes::Bytes;
+use gramme_cli::clock::now_ms;
+use gramme_cli::keys::readable;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
 use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};

@@ -6,9 +6,9 @@ use super::report::Difference;
 use super::source::{Command, RespReply, Source};
 use super::stream;
 use super::topology::Redirect;
-use crate::support::clock::now_ms;
-use crate::support::failure::Failure;
 use bytes::Bytes;
+use gramme_cli::clock::now_ms;
+use gramme_cli::failure::Failure;
 use gramme_core::record::Content;
 
 /// Why a key has no value.

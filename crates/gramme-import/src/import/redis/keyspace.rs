@@ -2,7 +2,7 @@
 //! does for users without `@dangerous`, the databases are probed one by one.
 
 use super::source::{RespReply, Source};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use gramme_core::limits::DATABASES;
 use std::collections::BTreeMap;
 

@@ -12,8 +12,8 @@
 mod stream;
 
 use super::copy::TOO_LARGE;
-use crate::support::clock::now_ms;
-use crate::support::failure::Failure;
+use gramme_cli::clock::now_ms;
+use gramme_cli::failure::Failure;
 use gramme_core::limits::COLLECTION_BYTES_MAX;
 use librdb::{
     DataType, KeyInfo, Parser, RdbError, RdbHandlers, Result, StreamConsumerMeta, StreamGroupMeta, StreamId,

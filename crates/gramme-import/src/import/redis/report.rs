@@ -1,12 +1,12 @@
 //! The report of a Redis import: what happened to the source's keys, and which keys still differ between the two sides.
 
-use crate::data::keys::readable;
-use crate::support::failure::Failure;
-use crate::support::output::{counted, grouped, print_json, print_text, remark};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::ValueEnum;
+use gramme_cli::failure::Failure;
+use gramme_cli::keys::readable;
+use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use indexmap::IndexMap;
 use serde_json::{Value as Json, json};

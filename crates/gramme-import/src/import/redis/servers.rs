@@ -5,7 +5,7 @@ use super::keyspace::{FieldTtls, Keyspace};
 use super::report::Report;
 use super::source::{PERMISSIONS, RespReply, Source};
 use super::topology::Topology;
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use std::collections::BTreeMap;
 
 pub(super) struct Servers {

@@ -1,9 +1,9 @@
 //! A connection to the server being imported. It speaks RESP2, which Redis, Valkey, KeyDB and Dragonfly all support.
 
 use super::Address;
-use crate::support::failure::Failure;
-pub(super) use crate::support::resp_client::{Command, RespReply};
-use crate::support::resp_client::{Connection, Stream};
+use gramme_cli::failure::Failure;
+pub(super) use gramme_cli::resp_client::{Command, RespReply};
+use gramme_cli::resp_client::{Connection, Stream};
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
         return Ok(Box::new(socket));
     }
     let host = ServerName::try_from(address.host.clone()).map_err(|e| unreachable(e.to_string()))?;
-    let tls = TlsConnector::from(Arc::new(crate::support::tls::client_config(None)?));
+    let tls = TlsConnector::from(Arc::new(gramme_cli::tls::client_config(None)?));
     let connected = timeout(DIAL_TIMEOUT, tls.connect(host, socket)).await;
     let connected = connected.map_err(|_| unreachable("it does not speak TLS: write redis://".into()))?;
     Ok(Box::new(connected.map_err(|e| unreachable(format!("{e}; SSL_CERT_FILE can name other CAs")))?))

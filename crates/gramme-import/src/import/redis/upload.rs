@@ -4,14 +4,14 @@
 
 use super::copy::{Value, encode_row};
 use super::report::{Difference, KeyName, Report};
-use crate::data::import::store::Backoff;
-use crate::support::api::parse;
-use crate::support::failure::Failure;
+use crate::import::store::Backoff;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_api::restore::RestoreReport;
 use gramme_api::ring;
+use gramme_cli::api::parse;
+use gramme_cli::failure::Failure;
 use gramme_client::{Client, Error, Restoring};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
@@ -204,7 +204,7 @@ const IN_FLIGHT_MAX: usize = 4;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::json;
 
     #[test]

@@ -4,7 +4,7 @@
 use super::files::{Secrecy, write_new};
 use super::info::CertInfo;
 use super::{merge_hosts, normalize_host};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,
@@ -95,7 +95,7 @@ impl Authority {
         if now >= self.not_after {
             return Err(Failure::failed(format!(
                 "the CA expired at {}: create a new one, and put both in every node's ca.pem before you install certificates from the new one",
-                gramme_server::time::iso(self.not_after * 1000)
+                gramme_text::time::iso(self.not_after * 1000)
             )));
         }
         let hosts = hosts.iter().fold(Vec::new(), |all, host| merge_hosts(&all, &[normalize_host(host)]));

@@ -1,6 +1,6 @@
 //! Writes keys and certificates durably, and with the right file permissions.
 
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

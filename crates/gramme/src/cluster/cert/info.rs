@@ -1,8 +1,8 @@
 //! Parses the certificate fields that the commands need: hosts, expiry, subject and public key. [RFC
 //! 5280](https://www.rfc-editor.org/rfc/rfc5280#section-4.1) defines the structure.
 
-use crate::support::failure::Failure;
 use data_encoding::HEXLOWER;
+use gramme_cli::failure::Failure;
 use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

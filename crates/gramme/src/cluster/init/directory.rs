@@ -5,8 +5,8 @@ use super::operator::{Operator, TOKEN};
 use crate::cluster::cert::{
     CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, merge_hosts, normalize_host, write_new,
 };
-use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::{CLUSTER_FILE, SETTINGS_FILE};
 use gramme_core::NodeId;
 use gramme_server::cluster_file::ClusterFile;
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 
 use super::{OPERATOR, random_node_id};
 use crate::cluster::cert::{for_scp, is_host, normalize_host};
-use crate::support::failure::Failure;
+use gramme_cli::failure::Failure;
 use gramme_core::Member;
 use serde::Deserialize;
 use std::path::Path;

@@ -2,11 +2,11 @@
 //! points `gramme` at the cluster.
 
 use super::list::NodeSpec;
-use crate::cluster::CLUSTER_FILE;
 use crate::cluster::cert::{Authority, CA_CERT, Secrecy, write_new};
-use crate::support::failure::Failure;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::CLUSTER_FILE;
 use gramme_server::cluster_file::ClusterFile;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};

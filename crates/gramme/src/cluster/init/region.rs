@@ -3,13 +3,12 @@
 
 use super::list::{NodeSpec, port_of};
 use super::operator::{OPERATOR, PROFILE, profile_path, shell_quote};
-use crate::cluster::CLUSTER_FILE;
 use crate::cluster::cert::CA_KEY;
-use crate::support::failure::Failure;
 use clap::Args;
-use gramme_core::Layout;
-use gramme_core::limits::REGION_ADDRESSES_MAX;
-use gramme_core::region::{LinkState, Region, Regions, check_name};
+use gramme_cli::failure::Failure;
+use gramme_cli::new_cluster::CLUSTER_FILE;
+use gramme_cli::new_cluster::linked_region;
+use gramme_core::region::{Regions, check_name};
 use gramme_server::cluster_file::ClusterFile;
 use std::path::{Path, PathBuf};
 
@@ -71,17 +70,6 @@ impl RegionFlags {
             Regions::default().with(own_name, region).map_err(|bad| Failure::usage(bad.to_string()))?;
         let operator = directory.join(CA_KEY).exists().then_some(directory);
         Ok(Some(Origin { name: name.to_string(), file, operator, regions }))
-    }
-}
-
-/// Returns the entry with which a layout links the region that has this first layout.
-pub(crate) fn linked_region(name: &str, first: &Layout) -> Region {
-    let addresses = first.members().iter().take(REGION_ADDRESSES_MAX).map(|member| member.address.clone());
-    Region {
-        id: first.region_id(),
-        name: name.to_string(),
-        state: LinkState::Linked,
-        addresses: addresses.collect(),
     }
 }
 

@@ -1,13 +1,13 @@
 //! `gramme bucket ls`: lists the buckets with their sizes. Pipes and `--json` get only the names unless they ask for `--sizes`, because
 //! scripts loop over that output.
 
-use crate::support::failure::Failure;
-use crate::support::nodes::Nodes;
-use crate::support::output::{grouped, lines, print_json, print_line, remark, table};
 use clap::Args;
 use gramme_api::sizes::{BucketSize, Sizes};
+use gramme_cli::failure::Failure;
+use gramme_cli::nodes::Nodes;
+use gramme_cli::output::{grouped, lines, print_json, print_line, remark, table};
 use gramme_client::Client;
-use gramme_server::figures;
+use gramme_text::figures;
 use serde_json::json;
 use std::io::IsTerminal;
 
@@ -56,7 +56,7 @@ async fn sizes(client: &Client) -> Result<Sizes, Failure> {
             let reason = "this node runs an older release, which does not know the sizes of buckets";
             Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason.to_owned()) })
         }
-        result => crate::support::api::parse(&result?),
+        result => gramme_cli::api::parse(&result?),
     }
 }
 

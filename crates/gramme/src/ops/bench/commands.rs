@@ -1,11 +1,11 @@
 //! `gramme bench --commands`: runs workloads of Redis commands, and prints a row for each.
 
 use super::millis;
-use crate::support::failure::Failure;
-use crate::support::output::{grouped, lines, print_json, print_line, remark, table};
-use crate::support::progress::Steps;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use gramme_bench::{CommandReport, CommandWorkload, Load};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{grouped, lines, print_json, print_line, remark, table};
+use gramme_cli::progress::Steps;
 
 /// Returns the parser of a workload's name.
 pub(super) fn workload_parser() -> impl TypedValueParser<Value = CommandWorkload> {

@@ -3,13 +3,14 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, node_problems, regions, statuses};
+use crate::ops::status::{NodeProblem, node_problems, regions};
 use gramme_api::overview::{self, NodeOverview, Overview, State};
 use gramme_api::settings::{Buckets, Quorum};
 use gramme_api::status::{Colour, Health, Pressure, Status};
+use gramme_cli::overview::statuses;
 use gramme_core::bucket::Level;
-use gramme_server::figures::{bytes, counted};
 use gramme_server::partitions::ClusterSize;
+use gramme_text::figures::{bytes, counted};
 use std::collections::{BTreeMap, BTreeSet};
 
 use Verdict::{Bad, Ok as Fine, Warn};
@@ -288,7 +289,7 @@ const SYNC_BAD_US: u64 = 500_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::{Value as Json, json};
 
     fn status(index: usize) -> Json {

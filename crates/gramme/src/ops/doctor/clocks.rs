@@ -2,8 +2,8 @@
 //! half the round trip.
 
 use super::Verdict;
-use crate::support::api::parse;
 use gramme_api::status::Status;
+use gramme_cli::api::parse;
 use gramme_client::Client;
 use gramme_core::limits::CLOCK_AHEAD_MS_MAX;
 use std::collections::BTreeMap;

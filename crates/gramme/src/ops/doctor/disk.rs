@@ -1,9 +1,9 @@
 //! Checks a data directory on this machine: its sync latency, its free space, and the open file limit of a node started from this shell.
 
 use super::{Finding, Verdict};
-use crate::support::failure::Failure;
-use crate::support::output::remark;
-use gramme_server::figures::bytes as size;
+use gramme_cli::failure::Failure;
+use gramme_cli::output::remark;
+use gramme_text::figures::bytes as size;
 use rustix::process::{Resource, getrlimit};
 use std::fs::{File, OpenOptions};
 use std::io::Write;

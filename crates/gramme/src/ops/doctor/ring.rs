@@ -4,7 +4,7 @@ use super::Verdict;
 use super::checks::CheckResults;
 use gramme_api::layout::{JoinRequest, Layouts};
 use gramme_api::overview::{Change, PlanResult};
-use gramme_server::figures::span;
+use gramme_text::figures::span;
 
 use Verdict::{Bad, Warn};
 
@@ -78,7 +78,7 @@ const JOIN_WAIT_WARN_MS: u64 = 600_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::{Value as Json, json};
 
     fn change(json: &Json) -> CheckResults {

@@ -1,14 +1,14 @@
 //! `gramme status --load`: shows where client requests go. Each node reports its own clients' requests per partition. Every request is
 //! counted by exactly one node, so the reports can be summed.
 
-use crate::support::api::{Responses, silent_json};
-use crate::support::failure::Failure;
-use crate::support::output::{lines, table};
 use gramme_api::overview::NodeOverview;
 use gramme_api::traffic::{self, BusyCollection};
+use gramme_cli::api::{Responses, silent_json};
+use gramme_cli::failure::Failure;
+use gramme_cli::output::{lines, table};
 use gramme_client::Error;
-use gramme_server::figures::grouped;
 use gramme_server::load::imbalance;
+use gramme_text::figures::grouped;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
@@ -200,7 +200,7 @@ const HOTTEST: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
 
     #[test]
     fn what_nodes_tell_is_added_up_to_each_nodes_share_and_the_hottest_partitions() {

@@ -1,9 +1,9 @@
 //! The regions in `gramme status`, `gramme top` and `gramme doctor`.
 
-use crate::support::output::{grouped, lines_hiding, table};
 use gramme_api::overview::{Overview, Problem};
 use gramme_api::regions::{Link, RegionOverview};
-use gramme_server::figures::span;
+use gramme_cli::output::{grouped, lines_hiding, table};
+use gramme_text::figures::span;
 
 /// Returns a table with this region and the others, or `None` if there are no others.
 pub(super) fn render(overview: &Overview) -> Option<String> {
@@ -51,7 +51,7 @@ fn lag(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::json;
 
     #[test]

@@ -2,10 +2,10 @@
 
 use super::view::View;
 use crate::ops::status::load::Load;
-use crate::ops::status::statuses;
 use gramme_api::overview::NodeOverview;
 use gramme_api::status::Status;
-use gramme_server::figures::{counted, grouped, span};
+use gramme_cli::overview::statuses;
+use gramme_text::figures::{counted, grouped, span};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
@@ -135,7 +135,7 @@ pub(super) fn load_sentence(load: &Load, members: &[NodeOverview]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use std::time::Duration;
 
     fn activity_with(status: Json) -> Activity {

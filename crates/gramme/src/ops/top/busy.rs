@@ -1,9 +1,9 @@
 //! Describes the large collections that change often.
 
-use crate::data::keys::key_name;
 use crate::ops::status::load::Load;
 use gramme_api::traffic::BusyCollection;
-use gramme_server::figures::{bytes, counted};
+use gramme_cli::keys::key_name;
+use gramme_text::figures::{bytes, counted};
 
 /// Returns a line for each of the busiest collections. Only the first has a label.
 pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {

@@ -5,7 +5,7 @@ use super::ring;
 use super::view::{Rate, View};
 use crate::ops::status::load::Load;
 use gramme_api::overview::NodeOverview;
-use gramme_server::time::iso;
+use gramme_text::time::iso;
 use serde_json::{Value as Json, json};
 
 /// Returns the line for a response that arrived at `time_ms`.

@@ -1,11 +1,11 @@
 //! Describes a ring change that is in progress, or is waiting for a node or an operator, based on the overview's `change` field.
 
-use crate::ops::ring_change::{change_parts, partitions, remarks};
-use crate::support::natural;
-use crate::support::output::counted;
 use gramme_api::overview::Change;
 use gramme_api::transfers::TransferSummary;
-use gramme_server::figures::bytes;
+use gramme_cli::natural;
+use gramme_cli::output::counted;
+use gramme_cli::ring_change::{change_parts, partitions, remarks};
+use gramme_text::figures::bytes;
 use serde_json::{Value as Json, json};
 
 /// Returns pairs of a label and a sentence. Empty if nothing is changing and no node is asking to join.
@@ -71,7 +71,7 @@ const NAMED_MAX: usize = 3;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
 
     fn change(changing: bool, transfers: Json) -> Change {
         let number = |version: u64| json!({ "version": version, "lineage": 0 });

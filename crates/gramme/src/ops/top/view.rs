@@ -130,7 +130,7 @@ const STALE_MS_MAX: u64 = 3000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::api::fixture;
+    use gramme_cli::api::fixture;
     use serde_json::{Value as Json, json};
 
     fn node_status(uptime_ms: u64, gets: Json, puts: Json) -> Json {

@@ -1,15 +1,18 @@
 //! Imports from a Redis Cluster during resharding and failover.
 
-use super::servers::Redis;
+use super::servers::{RedisServer, skips_without_redis_server};
 use super::{connect, documented_permissions, import, import_errors};
 use crate::local::Local;
 use serde_json::json;
 
 #[test]
 fn keys_follow_their_slots_through_resharding_and_failover() {
+    if skips_without_redis_server() {
+        return;
+    }
     let gramme = Local::start(1);
     let options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "2000"];
-    let [mut one, mut two, mut replica] = [(); 3].map(|()| Redis::start(&options));
+    let [mut one, mut two, mut replica] = [(); 3].map(|()| RedisServer::start(&options));
     // The slot of {a} is 15495, and that of b is 3300.
     one.client.run("CLUSTER SET-CONFIG-EPOCH 1; CLUSTER ADDSLOTSRANGE 4000 16383");
     two.client.run("CLUSTER SET-CONFIG-EPOCH 2; CLUSTER ADDSLOTSRANGE 0 3999");
@@ -22,7 +25,7 @@ fn keys_follow_their_slots_through_resharding_and_failover() {
         node.wait_for("CLUSTER INFO", "cluster_state:ok");
         node.client.run(&format!("ACL SETUSER import on >pw {}", documented_permissions()));
     }
-    let url = |node: &Redis| node.url().replace("//", "//import:pw@") + "/0";
+    let url = |node: &RedisServer| node.url().replace("//", "//import:pw@") + "/0";
     let values = || connect(&gramme, 0).call("MGET {a}changed {a}deleted b");
     one.client.run("MSET {a}changed old {a}deleted old");
     two.client.run("SET b old");

@@ -49,8 +49,17 @@ fn read(stream: &mut impl BufRead) -> Option<Json> {
     })
 }
 
+/// Reports the current test as skipped if there is no redis-server.
+pub(super) fn skips_without_redis_server() -> bool {
+    let is_missing = Command::new("redis-server").arg("--version").output().is_err();
+    if is_missing {
+        gramme_testing::skip("there is no redis-server");
+    }
+    is_missing
+}
+
 /// A running redis-server.
-pub(super) struct Redis {
+pub(super) struct RedisServer {
     process: Child,
     pub(super) port: u16,
     /// The port of its cluster bus.
@@ -59,8 +68,8 @@ pub(super) struct Redis {
     pub(super) dir: tempfile::TempDir,
 }
 
-impl Redis {
-    pub(super) fn start(options: &[&str]) -> Redis {
+impl RedisServer {
+    pub(super) fn start(options: &[&str]) -> RedisServer {
         // Another process may take a port between the check and the start.
         for _ in 0..5 {
             let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -73,11 +82,11 @@ impl Redis {
                 .current_dir(dir.path())
                 .stdout(Stdio::piped())
                 .spawn()
-                .expect("these tests need redis-server 7 or later: install it");
+                .expect("redis-server starts");
             let mut log = BufReader::new(process.stdout.take().unwrap()).lines().map_while(Result::ok);
             if log.any(|line| line.contains("Ready to accept connections")) {
                 std::thread::spawn(move || log.count());
-                return Redis { process, port, bus, client: Connection::open(port), dir };
+                return RedisServer { process, port, bus, client: Connection::open(port), dir };
             }
             process.wait().unwrap();
         }
@@ -89,7 +98,7 @@ impl Redis {
     }
 
     /// Joins the Redis Cluster of another server, and waits until both know each other.
-    pub(super) fn meet(&mut self, other: &mut Redis) {
+    pub(super) fn meet(&mut self, other: &mut RedisServer) {
         self.client.run(&format!("CLUSTER MEET 127.0.0.1 {} {}", other.port, other.bus));
         let (own_id, other_id) = (self.id(), other.id());
         self.wait_for("CLUSTER NODES", &other_id);
@@ -102,17 +111,12 @@ impl Redis {
 
     /// Repeats a command until its reply contains `wanted`.
     pub(super) fn wait_for(&mut self, command: &str, wanted: &str) {
-        for _ in 0..3000 {
-            if self.client.text(command).contains(wanted) {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        panic!("{command} never says {wanted}: {}", self.client.text(command));
+        let waited = gramme_testing::until(|| self.client.text(command).contains(wanted));
+        assert!(waited.is_ok(), "{command} never says {wanted}: {}", self.client.text(command));
     }
 }
 
-impl Drop for Redis {
+impl Drop for RedisServer {
     fn drop(&mut self) {
         drop(self.process.kill());
         drop(self.process.wait());

@@ -1,11 +1,10 @@
 //! Keys of every type go through `export --format entries` and `import`, and through backup and restore.
 
 mod earlier_release;
-mod redis;
 mod round_trip;
 
 use crate::local::{Local, output_text};
-use redis::Redis;
+use gramme_testing::Redis;
 
 const IMPORT: [&str; 5] = ["import", "-", "--format", "entries", "--bucket"];
 /// The example of docs/format/entries.md.
@@ -20,7 +19,7 @@ fn the_documented_format_imports_and_rows_leave_out_what_they_would_change() {
     let cluster = Local::start(1);
     let imported = import(&cluster, "default", GOLDEN);
     assert!(imported.status.success() && imported.stderr.is_empty(), "{}", output_text(&imported));
-    let mut redis = Redis::connect(&cluster, 0, 0);
+    let mut redis = connect(&cluster, 0, 0);
     for (command, reply) in [
         ("PEXPIRETIME session", ":4102444800123"),
         ("HGETALL cart", "[pen 2]"),
@@ -31,7 +30,7 @@ fn the_documented_format_imports_and_rows_leave_out_what_they_would_change() {
         ("XRANGE log - +", "[[5-0 [f v]]]"),
         ("XADD log 9-* f v", "9-1"),
     ] {
-        assert_eq!(redis.text(command), reply, "{command}");
+        assert_eq!(redis.call(command), reply, "{command}");
     }
 
     for (format, row) in [("jsonl", r#"{"ann":"inf"}"#), ("csv", "inf"), ("tsv", "inf")] {
@@ -74,8 +73,15 @@ fn a_bucket_that_cannot_hold_collections_gets_nothing_of_the_file() {
 
     // Importing ordinary rows also leaves a bucket that Redis clients can select.
     cluster.ok(0, &["import", "-", "--format", "csv", "--key", "id", "--bucket", "redis-db-5"], b"id\n7\n");
-    assert_eq!(Redis::connect(&cluster, 0, 5).text("GET 7"), r#"{\"id\":\"7\"}"#);
+    assert_eq!(connect(&cluster, 0, 5).call("GET 7"), r#"{\"id\":\"7\"}"#);
 
     let url = cluster.run(0, &["import", "s3://shop/all.jsonl", "--bucket", "copy"], b"");
     assert!(url.status.code() == Some(2) && output_text(&url).contains("URL"), "{}", output_text(&url));
+}
+
+/// Connects a client that keeps every byte of a reply.
+fn connect(cluster: &Local, node: u16, database: u8) -> Redis {
+    let mut redis = cluster.redis(node).escaping();
+    assert_eq!(redis.call(&format!("SELECT {database}")), "+OK");
+    redis
 }

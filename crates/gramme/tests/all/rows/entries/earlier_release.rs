@@ -1,6 +1,6 @@
 //! Release 5ab0ddf3 exported collections as JSON text without a type, and its nodes list them the same way.
 
-use super::redis::Redis;
+use super::connect;
 use super::{GOLDEN, IMPORT, import};
 use crate::local::{Local, gramme, output_text};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,8 +12,8 @@ const FILE: &str = include_str!("../../../golden/entries-5ab0ddf3.jsonl");
 #[test]
 fn its_files_import_and_do_not_turn_live_collections_into_strings() {
     let cluster = Local::start(1);
-    let mut redis = Redis::connect(&cluster, 0, 0);
-    redis.text("HSET cart ink 1");
+    let mut redis = connect(&cluster, 0, 0);
+    assert_eq!(redis.call("HSET cart ink 1"), ":1");
     let output = import(&cluster, "default", FILE);
     let printed = output_text(&output);
     assert_eq!(output.status.code(), Some(1), "{printed}");
@@ -22,12 +22,12 @@ fn its_files_import_and_do_not_turn_live_collections_into_strings() {
         "{printed}"
     );
     assert!(printed.contains("JSON without a type is imported as a string"), "{printed}");
-    assert_eq!(redis.text("HGETALL cart"), "[ink 1]");
-    assert_eq!(redis.text("INCR hits"), ":6");
-    assert_eq!(redis.text("PEXPIRETIME session"), ":4102444800123");
-    assert_eq!(redis.call(&[b"GET".to_vec(), b"key\xff".to_vec()]), r"\xfe\x01");
+    assert_eq!(redis.call("HGETALL cart"), "[ink 1]");
+    assert_eq!(redis.call("INCR hits"), ":6");
+    assert_eq!(redis.call("PEXPIRETIME session"), ":4102444800123");
+    assert_eq!(redis.call_words(&[b"GET".to_vec(), b"key\xff".to_vec()]), r"\xfe\x01");
 
-    redis.text("DEL cart");
+    assert_eq!(redis.call("DEL cart"), ":1");
     assert!(import(&cluster, "default", FILE).status.success());
     assert_eq!(cluster.ok(0, &["get", "default", "cart"], b""), r#"{"pen":"2"}"#);
 }

@@ -1,7 +1,8 @@
 //! Property test: whatever Redis clients have stored reads back unchanged after an export and import, and after a backup and restore.
 
-use super::redis::Redis;
+use super::connect;
 use crate::local::Local;
+use gramme_testing::Redis;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -89,14 +90,17 @@ fn keys() -> Keys {
 }
 
 fn call(redis: &mut Redis, key: &[u8], (name, arguments): &Command) -> String {
-    redis.call(
+    let reply = redis.call_words(
         &name.split(' ').map(Vec::from).chain([key.to_vec()]).chain(arguments.clone()).collect::<Vec<_>>(),
-    )
+    );
+    // Only GET returns a bare value, which may look like an error.
+    assert!(*name == "GET" || !reply.starts_with('-'), "{name}: {reply}");
+    reply
 }
 
 /// Returns the type, expiry and content of each key.
 fn read_all(cluster: &Local, node: u16, database: u8, keys: &Keys) -> Vec<[String; 3]> {
-    let mut redis = Redis::connect(cluster, node, database);
+    let mut redis = connect(cluster, node, database);
     let read = |key: &Vec<u8>| {
         let mut query = |name, arguments: &[&str]| {
             call(&mut redis, key, &(name, arguments.iter().copied().map(Vec::from).collect()))
@@ -139,14 +143,14 @@ fn write_siblings(cluster: &Local) {
             [b"BUCKET", b"carts", b"TYPE", b"a/\xff", b"META", b"by", b"\xfe", b"META", b"by", b"ann"];
         let options = options[..[2, 4, 7, 10][number % 4]].iter().map(|option| option.to_vec());
         let command = ("GRAMME.PUT", [value].into_iter().chain(options).collect());
-        call(&mut Redis::connect(cluster, number as u16 % 3, 0), &[0xff, number as u8 % 5], &command);
+        call(&mut connect(cluster, number as u16 % 3, 0), &[0xff, number as u8 % 5], &command);
     }
 }
 
 #[test]
 fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
     let (source, keys) = (Local::start(3), keys());
-    let mut clients = [0, 1, 2].map(|node| Redis::connect(&source, node, 0));
+    let mut clients = [0, 1, 2].map(|node| connect(&source, node, 0));
     for (number, (key, commands)) in keys.iter().enumerate() {
         commands.iter().for_each(|command| drop(call(&mut clients[number % 3], key, command)));
     }
@@ -171,7 +175,7 @@ fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
     let target = Local::start(3);
     target.ok(0, &["import", &path("default.jsonl"), "--bucket", "redis-db-3"], b"");
     // The second import replaces the keys' values, whatever their type.
-    let mut redis = Redis::connect(&target, 1, 3);
+    let mut redis = connect(&target, 1, 3);
     for key in keys.keys().step_by(4) {
         call(&mut redis, key, &("DEL", Vec::new()));
         call(&mut redis, key, &("RPUSH", vec![b"in the way".to_vec()]));
