@@ -33,7 +33,7 @@ def parts(first, scale):
     build = ["cargo", "build", "--quiet", "--release", "-p", "gramme"]
     # Without --release, since only then does the code check its sums for overflow.
     damaged = ["cargo", "test"]
-    for crate in ["gramme-core", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme"]:
+    for crate in ["gramme-core", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
         damaged += ["-p", crate]
     return {
         "seeds": [[SIM, "run", "--first", str(first), "--seeds", runs(30_000)]],
