@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Lints the Python, JavaScript, Go and shell files, tests too, and checks the types of those that are not tests.
+"""Lints the Python, JavaScript, Go and shell files, tests too, checks the types of those that are not tests, and validates
+the OpenAPI description.
 
 The files in exempt.txt are older than these checks, and no tool runs on them. The tools for Python and JavaScript are
 installed into target/lint; go and shellcheck must be on PATH. The exit code is 1 if a tool has found something.
@@ -19,6 +20,7 @@ SUFFIXES = {
     "javascript": [".js", ".mjs", ".cjs"],
     "go": [".go"],
     "shell": [".sh"],
+    "openapi": ["/openapi.json"],
 }
 INTERPRETERS = {"python3": "python", "node": "javascript", "bash": "shell", "sh": "shell"}
 
@@ -26,7 +28,7 @@ INTERPRETERS = {"python3": "python", "node": "javascript", "bash": "shell", "sh"
 def language(path: Path) -> str | None:
     """Returns the language of a file, by its suffix or its first line."""
     if path.suffix:
-        return next((name for name, suffixes in SUFFIXES.items() if path.suffix in suffixes), None)
+        return next((name for name, suffixes in SUFFIXES.items() if str(path).endswith(tuple(suffixes))), None)
     with path.open(errors="replace") as file:
         interpreter = re.match(r"#!\S*?(?:env )?(\w+)(?: -\S+)?$", file.readline())
     return INTERPRETERS.get(interpreter[1]) if interpreter else None
@@ -96,6 +98,10 @@ def check_shell(files: list[str]) -> list[bool]:
     return [passes("shellcheck", *files)]
 
 
+def check_openapi(files: list[str]) -> list[bool]:
+    return [passes(TOOLS / "python/bin/openapi-spec-validator", *files)]
+
+
 def main() -> int:
     listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.run(listing, cwd=ROOT, check=True, capture_output=True, text=True).stdout.split("\0")
@@ -103,6 +109,7 @@ def main() -> int:
     languages = {name: language(ROOT / name) for name in names if name not in exempt and (ROOT / name).is_file()}
     checks = [
         ("python", "python3", check_python),
+        ("openapi", "python3", check_openapi),
         ("javascript", "npm", check_javascript),
         ("go", "go", check_go),
         ("shell", "shellcheck", check_shell),
