@@ -152,11 +152,11 @@ pub struct Retention<'f> {
     /// How many runs a counter or an incremented element may have before they are folded into one value. It is `None` if some home may not
     /// have seen them all, so that they cannot be folded.
     pub runs: Option<usize>,
-    /// `None` before formats 4.
+    /// `None` before format level 4.
     pub timed: Option<Horizon<'f>>,
 }
 
-/// Decides when metadata of formats 4 is dropped: once the frontier covers the write that stored it.
+/// Decides when metadata of format level 4 is dropped: once the frontier covers the write that stored it.
 #[derive(Clone, Copy, Debug)]
 pub struct Horizon<'f> {
     /// What all homes have seen.
@@ -252,7 +252,7 @@ pub fn write(
 }
 
 /// Fills in the history of the tombstone that replaces an expired value. Another home may have extended the TTL, so it removes a
-/// collection's elements only in formats 4, where that can be undone. The elements that an expired string
+/// collection's elements only in format level 4, where that can be undone. The elements that an expired string
 /// had replaced always stay replaced.
 pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, timed: Option<Horizon<'_>>) {
     let merged = Merged::from_record(record, 0);

@@ -1,7 +1,7 @@
 //! Completes the new sibling of a write in an `lww` bucket, and decides what it replaces.
 //!
 //! A key that is or was a counter, a collection or a HyperLogLog carries metadata for merging. Every write updates that metadata, even a
-//! plain SET. From formats 4 on, it also records the key's lifetime.
+//! plain SET. From format level 4 on, it also records the key's lifetime.
 
 use crate::bucket::Mode;
 use crate::collection::{self, EditError, Edits, Horizon, Retention};
@@ -213,7 +213,7 @@ pub fn includes(sibling: &Sibling, change_dot: Dot) -> bool {
     counter::includes(sibling, change_dot) || collection::includes(sibling, change_dot)
 }
 
-/// Whether a record has metadata of formats 4. All nodes can then read these formats, and further writes must use them too.
+/// Whether a record has metadata of format level 4. All nodes can then read these formats, and further writes must use them too.
 pub fn has_timed_formats(record: &Record) -> bool {
     lifetime::is_stored_in(record) || collection::has_removed_totals(record)
 }

@@ -1,4 +1,4 @@
-//! The laws by which concurrent writes merge in formats 4, for every type (`docs/protocol.md#ttls`, `#incremented-elements`).
+//! The laws by which concurrent writes merge in format level 4, for every type (`docs/protocol.md#ttls`, `#incremented-elements`).
 
 mod site;
 mod totals;
@@ -8,7 +8,7 @@ use gramme_core::collection::{EditOp, Kind};
 use gramme_core::{Record, lww};
 use site::{Site, TYPES, Type, merged};
 
-/// Returns the records of a hash and of a counter with every field of formats 4.
+/// Returns the records of a hash and of a counter with every field of format level 4.
 pub(crate) fn records_with_all_fields() -> [Record; 2] {
     [Type::Totals(Kind::Hash), Type::Counter].map(|kind| {
         let [mut us, mut eu, _] = Site::sharing(kind, |site| {

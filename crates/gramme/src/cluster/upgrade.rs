@@ -54,8 +54,8 @@ fn render(status: &settings::Upgrade) -> String {
     }
     let (level, newest) = (status.level, status.newest);
     let summary = match level >= newest {
-        true => format!("The cluster uses formats {level}, the newest that this release knows."),
-        false => format!("The cluster uses formats {level}, and this release knows {newest}."),
+        true => format!("The cluster uses format level {level}, the newest that this release knows."),
+        false => format!("The cluster uses format level {level}, and this release knows {newest}."),
     };
     format!("{}\n\n{summary}", lines(&rows))
 }
@@ -85,6 +85,6 @@ mod tests {
         let screen = render(&fixture(&json!({ "level": 0, "newest": 1, "nodes": nodes })));
         let rows = "n1    0.1.0    1        up\nn2    0.1.0    unknown  down\n";
         assert!(screen.contains(rows), "{screen}");
-        assert!(screen.ends_with("uses formats 0, and this release knows 1."), "{screen}");
+        assert!(screen.ends_with("uses format level 0, and this release knows 1."), "{screen}");
     }
 }

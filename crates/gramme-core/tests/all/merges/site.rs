@@ -51,7 +51,7 @@ pub(super) struct Site {
     incarnation: u64,
     n: u64,
     pub(super) record: Record,
-    /// `None` before formats 4.
+    /// `None` before format level 4.
     pub(super) frontier: Option<Frontier>,
 }
 
