@@ -90,11 +90,17 @@ fn sources(directory: &Path) -> String {
 
 #[test]
 fn each_guarantee_names_a_test_that_exists() {
+    assert!(count_named_tests("docs/guarantees.md") > 30);
+    assert!(count_named_tests("SECURITY.md") > 10);
+}
+
+/// Panics unless the last column of each table in a page names tests or scenarios that exist.
+fn count_named_tests(page: &str) -> usize {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let page = std::fs::read_to_string(root.join("docs/guarantees.md")).unwrap();
+    let page = std::fs::read_to_string(root.join(page)).unwrap();
     let scenarios: String =
         sources(&root.join("crates/gramme-sim/src/scenarios")).split_whitespace().collect();
-    let sources = sources(&root.join("crates"));
+    let sources = sources(&root.join("crates")).replace("\n    fn ", "\nfn ");
     let rows = page.lines().skip_while(|line| !line.starts_with("## "));
     let is_header = |line: &str| line.ends_with("| test |") || line.ends_with("| scenario |");
     let rows = rows.filter(|line| line.starts_with("| ") && !is_header(line));
@@ -110,5 +116,5 @@ fn each_guarantee_names_a_test_that_exists() {
             count += 1;
         }
     }
-    assert!(count > 30, "the page names only {count} tests");
+    count
 }
