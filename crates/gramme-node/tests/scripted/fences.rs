@@ -9,7 +9,7 @@ use gramme_core::locks::Owner;
 use gramme_core::{Context, Dot, Incarnation, Outcome, Record, RequestId, Sibling, Stamp, lww};
 use gramme_wire::hello::FEATURES;
 use gramme_wire::transact::{Change, ChangeId, Insist, Latest, Read, Transact};
-use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest};
+use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Put};
 use std::sync::Arc;
 
 /// Resends a commit whose round has read an empty key.
@@ -126,7 +126,9 @@ fn a_change_that_waits_for_a_lock_does_not_keep_its_holder_from_passing() {
     let harness = Harness::at_home();
     let holder = round(&harness);
     request_lock(&harness, holder, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
-    resend(&harness, Owner { round: 2, ..holder }, |change| change.put = put("k", "waiting", 2));
+    resend(&harness, Owner { round: 2, ..holder }, |change| {
+        change.put = Put { context: Some(Context::blind()), ..put("k", "waiting", 2) }
+    });
     harness.pass_ms(5);
     resend(&harness, holder, |_| {});
     first_result(&harness, &Record::new()).unwrap();
