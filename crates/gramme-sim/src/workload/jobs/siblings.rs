@@ -30,7 +30,7 @@ pub(super) async fn run(clients: &JobClients, options: &SiblingOptions) -> Resul
     try_join_all((0..CLIENTS).map(|client| produce(clients, options, client))).await?;
     clients.sleep_until(READ_MS).await;
     for number in 0..KEYS {
-        let key = Key::new(BUCKET, format!("inbox:{number}").as_bytes()).expect("the key is valid");
+        let key = Key::new(BUCKET, format!("inbox/{number}").as_bytes()).expect("the key is valid");
         let Response::Got(got) = call(clients, options, Request::Get(Get::new(key))).await? else {
             return Err("a get returned no record".to_owned());
         };
@@ -45,9 +45,9 @@ async fn produce(clients: &JobClients, options: &SiblingOptions, client: u64) ->
     for request in 0..REQUESTS {
         let (job, key) = (2 * (client * REQUESTS + request), clients.below(KEYS));
         let (line, count) = match clients.below(3) {
-            0 => (format!("GET inbox:{key}"), 0),
-            1 => (format!("SET inbox:{key} {job}"), 1),
-            _ => (format!("MSET inbox:{key} {job} inbox:{} {}", (key + 1) % KEYS, job + 1), 2),
+            0 => (format!("GET inbox/{key}"), 0),
+            1 => (format!("SET inbox/{key} {job}"), 1),
+            _ => (format!("MSET inbox/{key} {job} inbox/{} {}", (key + 1) % KEYS, job + 1), 2),
         };
         match clients.transact(survivor(clients, options), DATABASE, &[&line]).await {
             Ok(_) => clients.history.borrow_mut().pushed.extend(job..job + count),
