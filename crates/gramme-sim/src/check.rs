@@ -141,14 +141,22 @@ impl<'a> Writes<'a> {
         self.buries && sibling.content == Content::Tombstone && !is_known
     }
 
-    /// Whether `record` is a possible state of a node that has merged the write. It is if the record has the write or covers its dot.
-    /// Because nodes remove tombstones and prune clocks, it is also possible if the write is a delete, may have expired, or may have been
-    /// replaced.
+    /// Whether `record` is a possible state of a node that has merged the write.
     fn may_know(&self, record: &Record, op: &PutOp) -> bool {
-        let known = record.sibling_of(op.request).is_some()
-            || self.dots(op.request).iter().any(|&dot| record.clock.covers(dot));
+        self.is_known_to(record, op) || self.may_leave_no_trace(op)
+    }
+
+    /// Whether a record has the write, or covers its dot.
+    fn is_known_to(&self, record: &Record, op: &PutOp) -> bool {
+        record.sibling_of(op.request).is_some()
+            || self.dots(op.request).iter().any(|&dot| record.clock.covers(dot))
+    }
+
+    /// Whether the write is a delete, may have expired, or may have been replaced. Nodes remove tombstones and prune clocks, so a record
+    /// may then show nothing of it.
+    fn may_leave_no_trace(&self, op: &PutOp) -> bool {
         let replaced = || self.for_key(&op.key).iter().any(|by| self.may_replace(by, op));
-        known || op.is_delete() || self.may_be_buried(op) || replaced()
+        op.is_delete() || self.may_be_buried(op) || replaced()
     }
 }
 

@@ -7,21 +7,21 @@
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::history::PutOp;
-use gramme_core::{Clock, Dot, Key, Record, RequestId};
+use gramme_core::{Clock, Dot, Key, Record};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const RULE: &str = "coverage";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let dots = evidence.dots();
-    let mut by_key: BTreeMap<&Key, Vec<&PutOp>> = BTreeMap::new();
+    let mut by_key: BTreeMap<&Key, Vec<(&PutOp, &BTreeSet<Dot>)>> = BTreeMap::new();
     for op in evidence.history.puts.iter().filter(|op| op.sent.is_some()) {
-        by_key.entry(&op.key).or_default().push(op);
+        by_key.entry(&op.key).or_default().extend(dots.get(&op.request).map(|dots| (op, dots)));
     }
     let mut violations = Vec::new();
     for (place, key, record) in evidence.home_observations() {
         let ops = by_key.get(key).map(Vec::as_slice).unwrap_or_default();
-        violations.extend(resurrected(evidence, &place, record, ops, &dots));
+        violations.extend(resurrected(evidence, &place, record, ops));
     }
     violations.extend(evidence.history.puts.iter().filter_map(check_put_context));
     violations.extend(check_get_contexts(evidence));
@@ -32,13 +32,10 @@ fn resurrected(
     evidence: &Evidence,
     place: &str,
     record: &Record,
-    ops: &[&PutOp],
-    dots: &BTreeMap<RequestId, BTreeSet<Dot>>,
+    ops: &[(&PutOp, &BTreeSet<Dot>)],
 ) -> Option<Violation> {
-    for op in ops {
-        let is_past =
-            dots.get(&op.request).is_some_and(|dots| dots.iter().any(|&dot| record.clock.covers(dot)));
-        if !is_past {
+    for (op, dots) in ops {
+        if !dots.iter().any(|&dot| record.clock.covers(dot)) {
             continue;
         }
         let replaced = record

@@ -10,49 +10,48 @@
 //! the checker ignores the requests that it coordinates.
 
 use crate::check::evidence::{Evidence, Violation, describe};
-use crate::check::history::{GetOp, GetResponse, PutOp};
+use crate::check::history::{GetResponse, PutOp};
 use crate::check::{Writes, replaced_by};
+use gramme_core::{Key, NodeId, Sibling};
+use std::collections::BTreeMap;
 
 pub const RULE: &str = "strict reads";
 
+/// An acknowledged write, with all that does not depend on the read. Long runs compare millions of pairs.
+struct Acknowledged<'a> {
+    op: &'a PutOp,
+    returned: u64,
+    /// How many homes have acknowledged it.
+    homes: usize,
+    /// How many of them may have forgotten it, or may not show it yet; see `Evidence::forgotten_by`.
+    forgotten: usize,
+    has_fallbacks: bool,
+    may_leave_no_trace: bool,
+}
+
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let n = evidence.layout.n();
     let writes = Writes::new(evidence);
+    let mut by_key: BTreeMap<&Key, Vec<Acknowledged<'_>>> = BTreeMap::new();
+    for write in writes.by_key.values().flatten().filter_map(|op| Acknowledged::new(evidence, &writes, op)) {
+        by_key.entry(&write.op.key).or_default().push(write);
+    }
     let mut violations = Vec::new();
     for get in &evidence.history.gets {
         let Some(found) = &get.found else { continue };
         // The quorums of different regions never overlap.
-        if found
-            .coordinator
-            .map_or(evidence.claims.has_regions, |(node, ..)| evidence.remote_nodes.contains(&node))
-        {
+        let is_exempt = |node| evidence.remote_nodes.contains(&node) || is_lost(evidence, node);
+        if found.coordinator.map_or(evidence.claims.has_regions, |(node, ..)| is_exempt(node)) {
             continue;
         }
-        for op in writes.for_key(&get.key).iter().filter(|op| evidence.is_local(op)) {
-            let (Some(_), Some(done), Some(returned)) = (op.reported_dot(), &op.done, op.returned) else {
-                continue;
-            };
-            if has_lost_coordinator(evidence, op, get) || evidence.lost_in_memory.contains(&op.request) {
-                continue;
-            }
-            // If only one home had the write, that home may have lost its disk and refilled its data from the others.
-            // Or it was declared lost, and its successor got its data from the others.
-            if (evidence.claims.disk_lost || evidence.claims.node_lost) && done.acks.homes < 2 {
-                continue;
-            }
-            // Homes that may have forgotten the write, or may not show it yet, do not count; see
-            // `Evidence::forgotten_by`.
-            let forgotten = evidence.forgotten_by.get(&op.request).copied().unwrap_or_default();
-            let homes = usize::from(done.acks.homes).saturating_sub(forgotten);
-            let overlap = match evidence.ring.changes_n {
-                true => forgotten == 0 && done.acks.fallbacks == 0 && found.acks.fallbacks == 0,
-                false => homes + usize::from(found.acks.homes) > n,
-            };
-            if overlap && returned <= get.invoked && !shows(&writes, found, op) {
+        for write in by_key.get(&get.key).into_iter().flatten() {
+            if write.returned <= get.invoked
+                && write.overlaps(evidence, found)
+                && !write.is_shown(&writes, found)
+            {
                 let text = format!(
                     "{} was acknowledged by {} homes; a read by client {} from {} to {} ms, answered by {}, shows {}",
-                    op.name(),
-                    done.acks.homes,
+                    write.op.name(),
+                    write.homes,
                     get.client,
                     get.invoked / 1_000_000,
                     get.returned / 1_000_000,
@@ -66,17 +65,49 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     violations
 }
 
-/// Whether the read or the write was coordinated by a node that was declared lost or is not a member. Until such a node hears of the ring
-/// change, it keeps using its old ring with whichever nodes it can reach.
-fn has_lost_coordinator(evidence: &Evidence, op: &PutOp, get: &GetOp) -> bool {
-    let reader = get.found.as_ref().and_then(|found| found.coordinator).map(|(node, ..)| node);
-    let writers = op.attempts.iter().map(|attempt| attempt.node);
-    let is_outside = |node| evidence.ring.lost.contains(&node) || evidence.layout.member(node).is_none();
-    evidence.claims.node_lost && writers.chain(reader).any(is_outside)
+impl<'a> Acknowledged<'a> {
+    /// Returns `None` if the rule does not apply to the write.
+    fn new(evidence: &Evidence, writes: &Writes<'_>, op: &'a PutOp) -> Option<Acknowledged<'a>> {
+        let (_, done, returned) = (op.reported_dot()?, op.done.as_ref()?, op.returned?);
+        // If only one home had the write, that home may have lost its disk and refilled its data from the others.
+        // Or it was declared lost, and its successor got its data from the others.
+        let had_lone_copy = (evidence.claims.disk_lost || evidence.claims.node_lost) && done.acks.homes < 2;
+        let is_exempt = !evidence.is_local(op)
+            || op.attempts.iter().any(|attempt| is_lost(evidence, attempt.node))
+            || evidence.lost_in_memory.contains(&op.request)
+            || had_lone_copy;
+        (!is_exempt).then(|| Acknowledged {
+            op,
+            returned,
+            homes: done.acks.homes.into(),
+            forgotten: evidence.forgotten_by.get(&op.request).copied().unwrap_or_default(),
+            has_fallbacks: done.acks.fallbacks > 0,
+            may_leave_no_trace: writes.may_leave_no_trace(op),
+        })
+    }
+
+    fn overlaps(&self, evidence: &Evidence, found: &GetResponse) -> bool {
+        match evidence.ring.changes_n {
+            true => self.forgotten == 0 && !self.has_fallbacks && found.acks.fallbacks == 0,
+            false => {
+                self.homes.saturating_sub(self.forgotten) + usize::from(found.acks.homes)
+                    > evidence.layout.n()
+            }
+        }
+    }
+
+    /// Whether a read shows the write, or another write that may have replaced it, but nothing that the write had replaced.
+    fn is_shown(&self, writes: &Writes<'_>, found: &GetResponse) -> bool {
+        let is_back =
+            |sibling: &Sibling| sibling.request != self.op.request && replaced_by(self.op, sibling.dot);
+        (self.may_leave_no_trace || writes.is_known_to(&found.record, self.op))
+            && !found.record.siblings().iter().any(is_back)
+    }
 }
 
-/// Whether a read shows the write, or another write that may have replaced it, but nothing that the write had replaced.
-fn shows(writes: &Writes<'_>, found: &GetResponse, op: &PutOp) -> bool {
-    let back = |s: &gramme_core::record::Sibling| s.request != op.request && replaced_by(op, s.dot);
-    writes.may_know(&found.record, op) && !found.record.siblings().iter().any(back)
+/// Whether a coordinator was declared lost, or is not a member. Until such a node hears of the ring change, it keeps using its old ring
+/// with whichever nodes it can reach.
+fn is_lost(evidence: &Evidence, node: NodeId) -> bool {
+    evidence.claims.node_lost
+        && (evidence.ring.lost.contains(&node) || evidence.layout.member(node).is_none())
 }
