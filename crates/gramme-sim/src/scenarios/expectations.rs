@@ -64,7 +64,7 @@ pub fn slow_node(evidence: &Evidence, facts: &Facts, slow: NodeId, slow_ms: u64)
 }
 
 /// D23: checks that throughput recovers within five seconds after an overload. The steady clients must then complete at least 95 % as many
-/// operations as before the overload, minus three standard deviations. Without this margin, one correct run in fourteen would fail.
+/// operations as before the overload.
 pub fn goodput(evidence: &Evidence, overload_ms: Range<u64>) -> Vec<Violation> {
     let sample = collect_samples(evidence);
     let successes = |within: Range<u64>| {
@@ -76,7 +76,7 @@ pub fn goodput(evidence: &Evidence, overload_ms: Range<u64>) -> Vec<Violation> {
     let lasts_ms = BEFORE_MS.end - BEFORE_MS.start;
     let before = successes(BEFORE_MS);
     let after = successes(began..began + lasts_ms);
-    if after >= 0.95 * before - 3.0 * before.sqrt() {
+    if after >= 0.95 * before {
         return Vec::new();
     }
     let (before, after) = (before / lasts_ms as f64, after / lasts_ms as f64);

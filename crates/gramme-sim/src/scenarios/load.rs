@@ -30,6 +30,8 @@ pub(super) const D23: Scenario = Scenario {
     set: |options, _| {
         (options.clients, options.think_ms, options.length_ms) = (14, 20, 24_000);
         (options.disk.sync_us, options.keys, options.siblings_max) = (15_000, 4, 8);
+        // Frames are late only during the overload. At other times, a few of them would outweigh the 5 % that are measured.
+        options.net.straggler_permille = 0;
     },
     shape: |_, clients| {
         // Most clients send requests only during the overload.
@@ -50,6 +52,8 @@ pub(super) const D23: Scenario = Scenario {
     extra_check: |evidence, _| expectations::goodput(evidence, OVERLOAD_MS),
     must_cover: &["slice", "pull whole"],
     ..scenario("D23", "three times the load on slow disks, then an ordinary one", |s| {
+        s.at(OVERLOAD_MS.start, Fault::Hold { permille: 8, up_to_ms: 700 });
+        s.at(OVERLOAD_MS.end, Fault::Hold { permille: 0, up_to_ms: 700 });
         for host in 0..s.hosts {
             s.at(OVERLOAD_MS.start, Fault::SlowDisk { host, factor: 5 });
             s.at(OVERLOAD_MS.end, Fault::SlowDisk { host, factor: 1 });
