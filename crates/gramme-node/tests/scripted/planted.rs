@@ -22,9 +22,12 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::RefilledByOne, REFILLED),
     (
         Bug::RefillNotPurged,
-        "exchange::a_refill_drops_what_a_member_has_reclaimed_and_keeps_what_it_cannot_know",
+        "exchange::refill::a_refill_drops_what_a_member_has_reclaimed_and_keeps_what_it_cannot_know",
     ),
-    (Bug::LateWhileFilling, "exchange::what_is_late_for_a_member_is_not_taken_while_that_refills_a_home"),
+    (
+        Bug::LateWhileFilling,
+        "exchange::refill::what_is_late_for_a_member_is_not_taken_while_that_refills_a_home",
+    ),
     (
         Bug::HintDroppedAfterOne,
         "handoff::hints_are_offered_at_once_when_their_home_is_back_and_destroyed_once_every_home_has_them",
@@ -119,8 +122,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
     ),
 ];
 
-const REFILLED: &str =
-    "exchange::a_home_of_which_others_remember_more_begins_a_new_generation_and_is_refilled_by_all_of_them";
+const REFILLED: &str = "exchange::refill::a_home_of_which_others_remember_more_begins_a_new_generation_and_is_refilled_by_all_of_them";
 
 /// Plants the fault that the environment names, if any.
 pub fn plant_what_is_asked_for() {

@@ -5,11 +5,13 @@ mod disk;
 mod messages;
 mod runtime;
 mod shards;
+mod state;
 
 pub use disk::*;
 pub use messages::*;
 use runtime::ScriptEnv;
 pub use shards::TwoShards;
+pub use state::World;
 
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::NodeFact;
@@ -382,149 +384,5 @@ impl Pending {
             Response::Failed(failure) => *failure,
             other => panic!("it should have failed: {other:?}"),
         }
-    }
-}
-
-/// The node's scripted environment.
-pub struct World {
-    /// How slow the peers' clocks run, in parts per million.
-    pub peers_slow_ppm: Cell<u64>,
-    /// How far the peers' clocks are ahead because this node's were paused.
-    pub peers_ahead_ms: Cell<u64>,
-    /// By how much the node's wall clock is ahead.
-    pub wall_ahead_ms: Cell<u64>,
-    now: Cell<u64>,
-    seed: Cell<u64>,
-    timers: RefCell<Vec<(u64, Waker)>>,
-    tasks: RefCell<BTreeMap<u64, Task>>,
-    spawned: Cell<u64>,
-    ready: Arc<Mutex<Vec<u64>>>,
-    inbox: RefCell<VecDeque<Event>>,
-    reader: RefCell<Option<Waker>>,
-    sent: RefCell<Vec<Sent>>,
-    /// What the node has sent to its other shards.
-    facts: RefCell<Vec<Fact>>,
-    pub unreachable: RefCell<BTreeSet<NodeId>>,
-    /// The features that all peers report.
-    pub peer_features: Cell<u64>,
-    /// Peers that do not reply to pings. Ignoring their other requests is up to the test.
-    pub frozen: RefCell<BTreeSet<NodeId>>,
-    pub probes: RefCell<Vec<Probe>>,
-    /// The ring states that the node has published.
-    pub rings: RefCell<Vec<Arc<gramme_node::Ring>>>,
-    pub disk: ScriptEngine,
-    pub memory: Cell<Memory>,
-}
-
-struct TaskWaker {
-    id: u64,
-    ready: Arc<Mutex<Vec<u64>>>,
-}
-
-impl Wake for TaskWaker {
-    fn wake(self: Arc<Self>) {
-        self.ready.lock().unwrap().push(self.id);
-    }
-}
-
-impl World {
-    fn new(memory: MemoryEngine, seed: u64) -> Rc<World> {
-        Rc::new(World {
-            peer_features: Cell::new(0),
-            peers_slow_ppm: Cell::new(0),
-            peers_ahead_ms: Cell::new(0),
-            wall_ahead_ms: Cell::new(0),
-            now: Cell::new(1_000_000_000),
-            seed: Cell::new(seed),
-            timers: RefCell::default(),
-            tasks: RefCell::default(),
-            spawned: Cell::new(0),
-            ready: Arc::default(),
-            inbox: RefCell::default(),
-            reader: RefCell::default(),
-            facts: RefCell::default(),
-            sent: RefCell::default(),
-            unreachable: RefCell::default(),
-            frozen: RefCell::default(),
-            probes: RefCell::default(),
-            rings: RefCell::default(),
-            disk: ScriptEngine::new(memory),
-            memory: Cell::new(Memory::UNLIMITED),
-        })
-    }
-
-    /// The test's monotonic clock.
-    pub fn now_ms(&self) -> u64 {
-        self.now.get() / 1_000_000
-    }
-
-    /// The monotonic clock of the peers.
-    pub fn peers_now(&self) -> u64 {
-        let now = self.now.get();
-        now - now / 1_000_000 * self.peers_slow_ppm.get() + self.peers_ahead_ms.get() * 1_000_000
-    }
-
-    /// Sets the clock, and wakes the timers that are due without running their tasks.
-    pub fn set_now_ms(&self, ms: u64) {
-        self.now.set(ms * 1_000_000);
-        self.fire_timers();
-    }
-
-    /// Adds a task.
-    pub fn spawn_task(&self, work: impl Future<Output = ()> + 'static) {
-        self.spawn(Box::pin(work));
-    }
-
-    /// How often the node has reported this probe.
-    pub fn probed(&self, probe: Probe) -> usize {
-        self.probes.borrow().iter().filter(|&&seen| seen == probe).count()
-    }
-
-    /// How many tasks have not ended.
-    pub fn tasks_alive(&self) -> usize {
-        self.tasks.borrow().len()
-    }
-
-    /// Polls woken tasks until none are left.
-    pub fn run(&self) {
-        loop {
-            let ready = std::mem::take(&mut *self.ready.lock().unwrap());
-            if ready.is_empty() {
-                return;
-            }
-            for id in ready {
-                let Some(mut work) = self.tasks.borrow_mut().remove(&id) else { continue };
-                let waker = Waker::from(Arc::new(TaskWaker { id, ready: self.ready.clone() }));
-                if work.as_mut().poll(&mut Cx::from_waker(&waker)).is_pending() {
-                    self.tasks.borrow_mut().insert(id, work);
-                }
-            }
-        }
-    }
-
-    fn spawn(&self, work: Task) {
-        let id = self.spawned.get() + 1;
-        self.spawned.set(id);
-        self.tasks.borrow_mut().insert(id, work);
-        self.ready.lock().unwrap().push(id);
-    }
-
-    fn post(&self, event: Event) {
-        self.inbox.borrow_mut().push_back(event);
-        if let Some(reader) = self.reader.take() {
-            reader.wake();
-        }
-    }
-
-    fn next_timer(&self) -> Option<u64> {
-        self.timers.borrow().iter().map(|timer| timer.0).min()
-    }
-
-    fn fire_timers(&self) {
-        let now = self.now.get();
-        let (due, later) = self.timers.take().into_iter().partition(|timer| timer.0 <= now);
-        *self.timers.borrow_mut() = later;
-        let due: Vec<(u64, Waker)> = due;
-        due.into_iter().for_each(|timer| timer.1.wake());
     }
 }
