@@ -13,13 +13,18 @@ found a fault. `docs/simulator.md` says how to look into a failed seed.
 
 import argparse
 import json
+import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
+PREVIOUS = "0.2.0"
+# The programs that a part needs. Without them, it is skipped by name.
+NEEDS = {"statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
 
@@ -31,6 +36,7 @@ def parts(first, scale):
     walk = [SIM, "walk", "--steps", "160", "--first-seed", str(first)]
     planted = ["cargo", "planted", "test", "--release", "-p"]
     build = ["cargo", "build", "--quiet", "--release", "-p", "gramme"]
+    previous = str(ROOT / f"target/releases/{PREVIOUS}/bin/gramme")
     # Without --release, since only then does the code check its sums for overflow.
     damaged = ["cargo", "test"]
     for crate in ["gramme-core", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
@@ -67,12 +73,19 @@ def parts(first, scale):
         "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],
         "regions": [build, ["scripts/region-faults.py", "--rounds", runs(30)]]
         + [["target/release/gramme", "chaos", "--rounds", runs(200), *REGION_CHAOS.split()]],
+        "upgrade": [build, ["scripts/build-release", PREVIOUS], ["scripts/rolling.sh", previous], ["scripts/region-upgrade.py", previous]],
+        "statefulset": [build, ["env", "GRAMME=target/release/gramme", "scripts/statefulset.py"]],
+        "package": [["scripts/package"]],
+        "machines": [["scripts/package"], ["sh", "-c", 'scripts/three-machines "$(ls -t target/package/*.deb | head -n 1)"']],
         "libraries": [build, ["scripts/works-with/run"]],
     }
 
 
 def run(name, commands):
     """Runs a part. Returns whether it found nothing, its seconds, and what it said last."""
+    missing = [need for need in NEEDS.get(name, []) if (os.geteuid() != 0 if need == "root" else not shutil.which(need))]
+    if missing:
+        return {"part": name, "good": True, "seconds": 0, "said": [], "missing": missing}
     began, is_good, said = time.monotonic(), True, []
     for command in commands:
         shown = " ".join(command).replace(f"{ROOT}/", "")
@@ -109,7 +122,10 @@ def main():
     else:
         print(f"\nThe campaign from seed {given.first}:")
         for part in found:
-            print(f"  {part['part']:13} {part['seconds']:>5} s  {'nothing found' if part['good'] else 'FAILED'}")
+            result = "nothing found" if part["good"] else "FAILED"
+            if "missing" in part:
+                result = f"skipped, since it needs {', '.join(part['missing'])}"
+            print(f"  {part['part']:13} {part['seconds']:>5} s  {result}")
             for line in [] if part["good"] else part["said"][-8:]:
                 print(f"      {line}")
     sys.exit(any(not part["good"] for part in found))

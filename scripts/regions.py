@@ -1,4 +1,4 @@
-"""Two regions of three nodes on this machine, 100 ms apart, for region-faults.py and region-costs.py."""
+"""Two regions of three nodes on this machine, 100 ms apart, for the scripts region-*.py."""
 
 import json
 import re
