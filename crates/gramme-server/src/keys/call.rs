@@ -13,7 +13,7 @@ use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::Receipt;
-use gramme_wire::{Done, Failure, Put};
+use gramme_wire::{Done, Failure, Put, Reason};
 use std::cell::RefCell;
 use std::future::Future;
 use std::rc::Rc;
@@ -136,5 +136,30 @@ pub(crate) async fn put_in_regions(
     match route.send(Call { regions, ..Call::new(timeout_ms, Request::Put(Box::new(put))) }).await {
         Response::Done(done) => Ok(*done),
         other => Err(failure_of(other)),
+    }
+}
+
+/// Returns `None` if a put's condition has failed, and the put has certainly had no effect.
+pub(crate) fn unless_condition_failed<T>(result: Result<T, Box<Failure>>) -> Result<Option<T>, Box<Failure>> {
+    match result {
+        Ok(done) => Ok(Some(done)),
+        Err(failure) if failure.reason != Reason::Unexpected => Err(failure),
+        Err(failure) if failure.outcome == Outcome::NotApplied => Ok(None),
+        // The write that broke the condition may be this one, applied by a home that replied too late.
+        Err(failure) => Err(Box::new(Failure { reason: Reason::Unavailable, ..*failure })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: such a write got status 412 and `not_applied`, or a null reply.
+    #[test]
+    fn a_write_that_may_have_been_applied_is_no_failed_condition() {
+        let result = |failure| unless_condition_failed::<()>(Err(Box::new(failure)));
+        assert!(matches!(result(Failure::not_applied(Reason::Unexpected)), Ok(None)));
+        let failure = result(Failure::maybe_applied(Reason::Unexpected)).unwrap_err();
+        assert_eq!((failure.reason, failure.outcome), (Reason::Unavailable, Outcome::MaybeApplied));
     }
 }

@@ -70,7 +70,8 @@ pub(crate) async fn post(
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let change = Change::parse(&body)?;
     require_collections(&service, write.key.bucket()).await?;
-    kv::read_modify_write(&service, &write, |got| prepare(&service, &write, got, &change, ttl_ms)).await
+    let prepare = |got: &Got| prepare(&service, &write, got, &change, ttl_ms);
+    kv::read_modify_write(&service, &write, |record| write.is_in(record), prepare).await
 }
 
 /// Returns the conditional put that applies the change to what was read.

@@ -21,7 +21,7 @@ pub(super) async fn set(service: &Service, write: &Write, seconds: &[u8]) -> Res
             u32::MAX
         ))
     })?;
-    read_modify_write(service, write, |got| prepare(write, got, ttl_ms)).await
+    read_modify_write(service, write, |record| write.is_in(record), |got| prepare(write, got, ttl_ms)).await
 }
 
 fn prepare(write: &Write, got: &Got, ttl_ms: u64) -> Result<Put, Problem> {

@@ -22,7 +22,7 @@ use gramme_core::bucket::{Level, Mode};
 use gramme_core::collection::{self, elements_of};
 use gramme_core::counter;
 use gramme_core::limits::CONDITION_ATTEMPTS_MAX;
-use gramme_core::{Context, Key, Outcome, Record, RequestId, View};
+use gramme_core::{Context, Key, Record, RequestId, View};
 use gramme_node::request::{self, Got};
 use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::sync::Arc;
@@ -186,8 +186,10 @@ impl Write {
         })
     }
 
-    async fn send(&self, service: &Service, put: Put) -> Result<Done, Box<Failure>> {
-        keys::put_in_regions(service, self.consistency.timeout_ms, put, self.consistency.regions).await
+    /// Returns `None` if the key does not meet the put's condition.
+    async fn send(&self, service: &Service, put: Put) -> Result<Option<Done>, Box<Failure>> {
+        let Consistency { timeout_ms, regions, .. } = self.consistency;
+        keys::unless_condition_failed(keys::put_in_regions(service, timeout_ms, put, regions).await)
     }
 
     /// Reads the key from a majority, as a write must that depends on its state.
@@ -244,78 +246,44 @@ pub(super) async fn read(
 }
 
 pub(crate) async fn execute(service: &Service, write: &Write, put: Put) -> Result<Response<Body>, Problem> {
-    let response = if write.conditions.is_empty() || put.expect.is_some() {
-        send(service, write, put).await?
-    } else {
-        check_and_send(service, write, put).await?
+    if write.conditions.is_empty() || put.expect.is_some() {
+        return match write.send(service, put).await? {
+            Some(done) => Ok(write_response(service, write, &done)),
+            None => Ok(precondition_failed(service, write).await),
+        };
+    }
+    // The coordinator cannot check these conditions alone. So they are checked here, and it checks that the key has not changed since.
+    let if_unchanged = |got: &Got| {
+        Ok(Put { expect: Some(KeyState::from_record(&got.record, got.now_ms).exactly()), ..put.clone() })
     };
-    match response {
-        Some(response) => Ok(response),
-        None => {
-            Ok(precondition_failed(service, write, Failure::not_applied(Reason::Unexpected).into()).await)
-        }
-    }
-}
-
-/// Sends a write to the coordinator. Returns `None` if the key does not meet the condition of the write.
-async fn send(service: &Service, write: &Write, put: Put) -> Result<Option<Response<Body>>, Problem> {
-    match write.send(service, put).await {
-        Ok(done) => Ok(Some(write_response(service, write, &done))),
-        Err(failure) if failure.reason == Reason::Unexpected => Ok(None),
-        Err(failure) => Err(failure.into()),
-    }
-}
-
-/// Sends a write whose conditions the coordinator cannot check alone. Reads the key and checks them here, then writes on the condition that
-/// the key has not changed since. Retries if another client wrote in between.
-async fn check_and_send(
-    service: &Service,
-    write: &Write,
-    put: Put,
-) -> Result<Option<Response<Body>>, Problem> {
-    for _ in 0..CONDITION_ATTEMPTS_MAX {
-        let got = write.read_quorum(service).await?;
-        let state = KeyState::from_record(&got.record, got.now_ms);
-        if !write.conditions.hold(state) && put.find_in(&got.record).is_none() {
-            return Ok(None);
-        }
-        let put = Put { expect: Some(state.exactly()), ..put.clone() };
-        if let Some(response) = send(service, write, put).await? {
-            return Ok(Some(response));
-        }
-    }
-    Ok(None)
+    read_modify_write(service, write, |record| put.find_in(record).is_some(), if_unchanged).await
 }
 
 /// Reads the key, and sends the put that `prepare` derives from it. Starts again if the put's condition fails because another client wrote
-/// in between.
+/// in between. The client's conditions do not apply if the record `has_earlier_attempt`, which may itself have broken them.
 pub(super) async fn read_modify_write(
     service: &Service,
     write: &Write,
+    has_earlier_attempt: impl Fn(&Record) -> bool,
     prepare: impl Fn(&Got) -> Result<Put, Problem>,
 ) -> Result<Response<Body>, Problem> {
     for _ in 0..CONDITION_ATTEMPTS_MAX {
         let got = write.read_quorum(service).await?;
-        if !write.conditions.hold(KeyState::from_record(&got.record, got.now_ms)) && !write.is_in(&got.record)
+        if !write.conditions.hold(KeyState::from_record(&got.record, got.now_ms))
+            && !has_earlier_attempt(&got.record)
         {
-            return Ok(
-                precondition_failed(service, write, Failure::not_applied(Reason::Unexpected).into()).await
-            );
+            return Ok(precondition_failed(service, write).await);
         }
-        match write.send(service, prepare(&got)?).await {
-            Ok(done) => return Ok(write_response(service, write, &done)),
-            Err(failure) if failure.reason != Reason::Unexpected => return Err(failure.into()),
-            Err(failure) if failure.outcome == Outcome::NotApplied => {}
-            // The write that broke the condition may be this one, applied by a home that replied too late.
-            Err(failure) => return Err(Failure { reason: Reason::Unavailable, ..*failure }.into()),
+        if let Some(done) = write.send(service, prepare(&got)?).await? {
+            return Ok(write_response(service, write, &done));
         }
     }
     Err(Problem::contended())
 }
 
 /// Builds the response for a failed condition. It includes the key's ETag and context, so that the writer can decide again.
-async fn precondition_failed(service: &Service, write: &Write, problem: Problem) -> Response<Body> {
-    let mut response = problem.into_response();
+async fn precondition_failed(service: &Service, write: &Write) -> Response<Body> {
+    let mut response = Problem::from(Failure::not_applied(Reason::Unexpected)).into_response();
     // If the key cannot be read, the response has no ETag or context.
     let Ok(mut got) = read(service, &write.key, write.consistency, None, false).await else {
         return response;

@@ -3,7 +3,7 @@
 mod options;
 
 use crate::doors::resp::word;
-use crate::keys::{KeyClient, written_at};
+use crate::keys::{KeyClient, unless_condition_failed, written_at};
 use crate::service::Service;
 use crate::telemetry::metrics;
 use crate::telemetry::metrics::Op;
@@ -13,7 +13,7 @@ use gramme_core::{Context, Key, RequestId, Sibling, View};
 use gramme_node::request::{Get, Got};
 use gramme_text::time;
 use gramme_wire::resp::Reply;
-use gramme_wire::{Done, Failure, Put, Reason};
+use gramme_wire::{Done, Failure, Put};
 use options::{DEL_OPTIONS, GET_OPTIONS, Options, PUT_OPTIONS};
 
 /// A command with validated arguments.
@@ -79,11 +79,8 @@ impl Command {
         let request =
             if put.request == RequestId::default() { client.shard.random.request_id() } else { put.request };
         let put = Put { context, request, ..put.clone() };
-        match client.write_as(put, self.timeout_ms).await {
-            Ok(done) => Ok(write_reply(&client.shard.service, &self.key, request, &done)),
-            Err(failure) if failure.reason == Reason::Unexpected => Ok(Reply::Null),
-            Err(failure) => Err(failure),
-        }
+        let done = unless_condition_failed(client.write_as(put, self.timeout_ms).await)?;
+        Ok(done.map_or(Reply::Null, |done| write_reply(&client.shard.service, &self.key, request, &done)))
     }
 }
 
