@@ -324,6 +324,10 @@ impl Buckets {
             .map_or_else(|| BucketSettings::default_for(bucket), |fact| fact.settings.clone())
     }
 
+    pub fn is_configured(&self, bucket: &str) -> bool {
+        self.facts.contains_key(bucket)
+    }
+
     /// Stores a fact if it wins over the current one, and returns whether it did.
     pub fn merge_one(&mut self, bucket: &str, fact: BucketFact) -> bool {
         match self.facts.get(bucket) {
@@ -350,7 +354,7 @@ impl Buckets {
 
     /// Whether this bucket can be given its own settings: either it already has them, or fewer than [`BUCKETS_MAX`] buckets do.
     pub fn has_capacity_for(&self, bucket: &str) -> bool {
-        self.facts.len() < BUCKETS_MAX || self.facts.contains_key(bucket)
+        self.facts.len() < BUCKETS_MAX || self.is_configured(bucket)
     }
 
     /// Returns a hash of the whole map. Peers whose hashes are equal need not send each other their maps.

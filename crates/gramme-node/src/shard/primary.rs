@@ -5,7 +5,7 @@ use super::state::{LocalLock, Tenure};
 use crate::env::Mono;
 use crate::live::fence_of;
 use crate::memory::Pressure;
-use gramme_core::bucket::Mode;
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::limits::PING_MS;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, NodeId, PartitionId, Stamp};
@@ -28,8 +28,18 @@ impl Node {
         node == self.id() || self.0.env.has_failover(node)
     }
 
+    /// The settings under which Redis commands run. A door opens a database by giving its bucket the mode `lww`, and its commands can
+    /// arrive here before those settings.
+    pub(crate) fn database_settings(&self, bucket: &str) -> BucketSettings {
+        let settings = self.settings(bucket);
+        let is_opening = settings.mode == Mode::Siblings
+            && BUCKETS_OF_DATABASES.contains(&bucket)
+            && !self.0.buckets.borrow().is_configured(bucket);
+        if is_opening { BucketSettings { mode: Mode::Lww, ..settings } } else { settings }
+    }
+
     pub fn keeps_siblings(&self, bucket: &str) -> bool {
-        self.settings(bucket).mode == Mode::Siblings
+        self.database_settings(bucket).mode == Mode::Siblings
     }
 
     /// Checks whether a peer that this shard has been waiting for still replies.

@@ -333,7 +333,7 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
 pub(super) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
-    let settings = node.settings(key.bucket());
+    let settings = node.database_settings(key.bucket());
     let visible = |record: &Record| Current::from_record(record, settings.mode, now_ms).sibling().cloned();
     let mut value = if record.siblings().len() > 1 {
         let mut merged = record.clone();

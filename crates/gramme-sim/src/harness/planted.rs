@@ -125,6 +125,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::UndeclaredKeyUnchecked, "jobs-caps", 200),
     within(Bug::ReserveNotAsked, "jobs-caps", 200),
     within(Bug::FullStreamNotConsumed, "jobs-caps", 50),
+    within(Bug::OpeningKeepsSiblings, "jobs-caps", 5),
     within(Bug::SiblingsCollapsed, "jobs-siblings", 20),
     within(Bug::ReadOfAnother, "jobs-siblings", 20),
     within(Bug::DeadDoorIgnored, "jobs-death", 100),

@@ -41,11 +41,11 @@ impl Round {
     fn conditions(&self, now_ms: u64) -> Conditions {
         let mut settings = BTreeMap::new();
         for command in self.jobs.iter().flat_map(|job| &job.program.run().commands) {
-            settings.entry(command.database).or_insert_with(|| self.node.settings(command.bucket()));
+            settings.entry(command.database).or_insert_with(|| self.node.database_settings(command.bucket()));
             // A script queries its door before it uses another database, so its queries name all other databases that it needs.
             for query in command.query_replies.iter().filter_map(|(query, _)| Query::decode(query.clone())) {
                 let bucket = BUCKETS_OF_DATABASES[usize::from(query.database)];
-                settings.entry(query.database).or_insert_with(|| self.node.settings(bucket));
+                settings.entry(query.database).or_insert_with(|| self.node.database_settings(bucket));
             }
         }
         let are_limits_final = self.placement != Placement::Shard;
