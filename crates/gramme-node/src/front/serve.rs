@@ -195,9 +195,6 @@ pub(crate) fn serve(
         PeerRequest::Paxos(message) => {
             now_or_later(node, "paxos", async move |node| respond(commit::vote(&node, &message).await))
         }
-        // The Merkle trees of a node that runs release 5feb7bb with `storage.reclaim = false` include tombstones, so they cannot be
-        // compared with this node's.
-        PeerRequest::TreeRoots { skips_tombstones: false, .. } => {}
         PeerRequest::TreeRoots { reply, roots, .. } => {
             let roots: Arc<[TreeRoot]> = roots.into();
             node.0.env.notify_shards(Fact::Roots { from, reply, roots: roots.clone() });

@@ -29,7 +29,7 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     let copies = cluster.copies;
     let mut found: Vec<Problem> = state_problem(member, cluster).into_iter().collect();
     found.extend(member.status.as_ref().ok().and_then(|status| certificate(status)));
-    found.extend(prevents_rounds(member));
+    found.extend(lacks_counters(member));
     // Skip the other problems if the member is not serving, because they would only be consequences of that.
     if let (true, Ok(status)) = (member.state.serves(), member.status) {
         found.extend(memory::find(status));
@@ -45,13 +45,12 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     found
 }
 
-/// Finds what keeps the cluster from running Redis commands in rounds. The format level is cluster-wide, so it is reported only for the
-/// queried node.
-fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
+/// Reports a format level without counters and collections. It is cluster-wide, so it is reported only for the queried node.
+fn lacks_counters(member: &Member<'_>) -> Option<Problem> {
     let level = member.status.as_ref().ok()?.node.level;
     (member.described.is_self && level < COUNTERS_FROM).then(|| {
         problem(
-            "the cluster uses the formats of an earlier release, so Redis scripts, transactions and commands over several keys are not atomic at any node",
+            "the cluster uses the formats of an earlier release, so it refuses counters and collections",
             "run gramme cluster upgrade once all nodes have this release",
         )
     })
@@ -377,10 +376,10 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_scripts_from_being_atomic_is_named() {
+    fn a_format_level_without_counters_is_named() {
         let found = |described: Json, level: u64| {
             let status = Ok(fixture(json!({ "node": { "level": level } })));
-            what(prevents_rounds(&Member {
+            what(lacks_counters(&Member {
                 name: "n",
                 described: &fixture(described),
                 status: &status,
