@@ -1,4 +1,4 @@
-# A daily backup to S3 of the cluster in gramme.yaml. docs/operations.md says how to create the two Secrets.
+# A daily backup to S3 of the cluster in gramme.yaml. docs/backups.md says how to create the two Secrets.
 apiVersion: batch/v1
 kind: CronJob
 metadata:

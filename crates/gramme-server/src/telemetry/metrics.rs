@@ -1,4 +1,4 @@
-//! A node's metrics, served in the Prometheus text format at `/metrics`. `docs/http-operators.md` lists them. Their names begin with
+//! A node's metrics, served in the Prometheus text format at `/metrics`. `docs/metrics.md` lists them. Their names begin with
 //! `gramme_`, and the store's keys never appear in labels. All metrics use base units, except one that has already shipped in milliseconds.
 //!
 //! A counter that an alert depends on is created at startup. Prometheus sees only increases between samples, so it would miss any events

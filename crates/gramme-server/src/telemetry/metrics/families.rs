@@ -86,7 +86,7 @@ impl Families {
             "Time from the start of a coordinated operation to its response",
             f.coordinated.clone(),
         );
-        registry.register("events", "Internal events, by name; see docs/http-operators.md", f.events.clone());
+        registry.register("events", "Internal events, by name; see docs/metrics.md", f.events.clone());
         registry.register(
             "messages_dropped",
             "Messages between nodes or shards that found a queue full",
