@@ -65,11 +65,12 @@ def check_python(files: list[str]) -> list[bool]:
     mypy = [str(tools / "mypy"), "--strict", "--follow-imports=silent", f"--cache-dir={TOOLS / 'mypy'}"]
     # These modules are exempt, so their functions have no types.
     mypy += ["--untyped-calls-exclude=local", "--untyped-calls-exclude=scripts.beside_redis"]
-    # One by one, since scripts in different folders may have the same name.
+    # Folder by folder, since scripts in different folders may have the same name.
     typed = []
-    for file in sources(files):
-        is_in_package = file.startswith("scripts/beside_redis/")
-        typed.append(passes(*mypy, *(["--explicit-package-bases"] if is_in_package else []), file))
+    for folder in sorted({Path(file).parent for file in sources(files)}):
+        in_folder = [file for file in sources(files) if Path(file).parent == folder]
+        is_package = folder.is_relative_to("scripts/beside_redis")
+        typed.append(passes(*mypy, *(["--explicit-package-bases"] if is_package else []), *in_folder))
     return [passes(tools / "ruff", "check", "--no-cache", *files), *typed]
 
 
