@@ -325,6 +325,7 @@ impl World {
     /// Sends a frame; returns `false` if it did not leave the sender.
     pub(crate) fn send(&self, from: usize, to: NodeId, message: &Message) -> bool {
         let Some(to) = host_of(to).filter(|&to| to < self.host_count()) else { return false };
+        self.record_truth(|truth, _| truth.record_replication(from, message));
         let sent = self.net.borrow_mut().send(from, to);
         let stall = self.net.borrow_mut().remaining_stall(from, to, self.now());
         let first_arrival = sent.as_ref().and_then(|(_, arrivals)| arrivals.iter().min());

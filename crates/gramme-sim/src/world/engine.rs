@@ -32,6 +32,7 @@ impl SimEngine {
         if self.is_closed() {
             return Err(EngineError::Closed);
         }
+        self.world.record_truth(|truth, _| truth.record_batch(self.host, &batch));
         let (sender, receiver) = oneshot::channel();
         if let Some(delay) = self.world.with_disk(self.host, |disk| disk.append(batch, sender))? {
             self.world.sync_ends(delay, self.host, self.boot);

@@ -4,7 +4,8 @@
 use super::World;
 use bytes::Bytes;
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
-use gramme_storage::Change;
+use gramme_storage::{Batch, Change};
+use gramme_wire::{Body, Message, PeerRequest, Relayed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -65,6 +66,8 @@ pub struct GroundTruth {
     pub outages: Vec<Outage>,
     /// The copies of each write, oldest first.
     pub copies: BTreeMap<Token, Vec<StoredCopy>>,
+    /// The host that first handed each write to its disk or to a replica. If its disk is slow, another host has the first copy.
+    pub first_writers: BTreeMap<Token, usize>,
     /// The host and the time of each loss of a data directory.
     pub wipes: Vec<(usize, u64)>,
     /// For each host and row, its writes and their positions in `copies`.
@@ -88,6 +91,36 @@ impl GroundTruth {
     pub fn record_wipe(&mut self, host: usize, now: u64) {
         self.wipes.push((host, now));
         self.rows.retain(|(owner, _), _| *owner != host);
+    }
+
+    pub(super) fn record_batch(&mut self, host: usize, batch: &Batch) {
+        for change in batch.changes.iter().filter(|change| is_traced(change.key())) {
+            if let Change::Set(row, value) = change {
+                self.record_writer(host, &[row, value]);
+            }
+        }
+    }
+
+    pub(super) fn record_replication(&mut self, host: usize, message: &Message) {
+        match &message.body {
+            Body::Request(
+                PeerRequest::Merge { record, changes, .. }
+                | PeerRequest::MergeCommitted { record, changes, .. },
+            ) => self.record_writer(host, &[record, changes]),
+            Body::Request(PeerRequest::MergeBatch { records, .. }) => {
+                records.iter().for_each(|one| self.record_writer(host, &[&one.record]))
+            }
+            Body::Request(PeerRequest::Relay(relay)) if let Relayed::Message(message) = &relay.content => {
+                self.record_replication(host, message)
+            }
+            _ => {}
+        }
+    }
+
+    fn record_writer(&mut self, host: usize, parts: &[&Bytes]) {
+        for token in parts.iter().flat_map(|part| Token::find_all(part)) {
+            self.first_writers.entry(token).or_insert(host);
+        }
     }
 
     fn record_change(&mut self, host: usize, change: Change, now: u64) {

@@ -57,8 +57,8 @@ impl KeyHistory<'_> {
             }
     }
 
-    /// Whether a write was first stored after the command began, at a running node that the command's door could not reach. A one-way cut lets its copies
-    /// arrive, but the command may have read before that, at another primary.
+    /// Whether a write was first stored after the command began, at a running node that the command's door could not reach. A one-way cut
+    /// lets its copies arrive, but the command may have read before that, at another primary.
     fn came_later_across_a_cut(&self, command: &TracedCommand, token: Token) -> bool {
         let RedisHistory { truth, hosts, .. } = self.history;
         let is_cut_off = |copy: &StoredCopy| {
@@ -107,9 +107,11 @@ impl KeyHistory<'_> {
             }
             _ => write.returned,
         };
-        // A command that failed may have lost touch with its door, so it is judged from the node that stored it first.
-        let (node, ended) = match command.written.and_then(|written| self.first_copy(written)) {
-            Some(copy) if command.operation.has_failed() => (copy.host, copy.span.start),
+        // A command that failed may have lost touch with its door, so it is judged from the node that wrote it first.
+        let writer_and_copy =
+            |written| Some((*truth.first_writers.get(&written)?, self.first_copy(written)?));
+        let (node, ended) = match command.written.and_then(writer_and_copy) {
+            Some((writer, copy)) if command.operation.has_failed() => (writer, copy.span.start),
             _ => (command.door, command.operation.returned),
         };
         !self.history.is_strict()
