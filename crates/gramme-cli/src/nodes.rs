@@ -6,6 +6,8 @@ use gramme_client::{Builder, Client, Error, Kind};
 use std::ffi::OsString;
 use std::future::Future;
 use std::path::PathBuf;
+use std::pin::{Pin, pin};
+use tokio::runtime::Runtime;
 
 /// The nodes to contact. Clap does not read the environment variables itself, because it would then show `--node` in every usage line, as
 /// if it were required.
@@ -48,8 +50,8 @@ impl Nodes {
         &self,
         command: impl FnOnce(Result<Client, Error>) -> F,
     ) -> Result<(), Failure> {
-        let builder = self.builder()?;
-        runtime()?.block_on(async { command(self.connect(builder).await).await })
+        let (runtime, client) = self.start(false)?;
+        block_on(&runtime, pin!(async { command(client).await }))
     }
 
     fn run<F: Future<Output = Result<(), Failure>>>(
@@ -57,17 +59,24 @@ impl Nodes {
         spread: bool,
         command: impl FnOnce(Client) -> F,
     ) -> Result<(), Failure> {
-        let builder = self.builder()?.spread(spread);
-        runtime()?.block_on(async {
-            match self.connect(builder).await {
-                Ok(client) => command(client).await,
-                // The user named TLS nodes explicitly, so omit the usual advice on how to start or specify a node.
-                Err(e) if e.kind() == Kind::Unreachable && self.uses_tls() => {
-                    Err(Failure::failed(e.to_string()))
-                }
-                Err(e) => Err(e.into()),
-            }
-        })
+        let (runtime, client) = self.start(spread)?;
+        let client = client.map_err(|e| self.connection_failure(e))?;
+        block_on(&runtime, pin!(async { command(client).await }))
+    }
+
+    fn start(&self, spread: bool) -> Result<(Runtime, Result<Client, Error>), Failure> {
+        let (builder, runtime) = (self.builder()?.spread(spread), runtime()?);
+        let client = runtime.block_on(self.connect(builder));
+        Ok((runtime, client))
+    }
+
+    fn connection_failure(&self, error: Error) -> Failure {
+        // If the user named TLS nodes explicitly, omit the usual advice on how to start or specify a node.
+        if error.kind() == Kind::Unreachable && self.uses_tls() {
+            Failure::failed(error.to_string())
+        } else {
+            error.into()
+        }
     }
 
     /// Returns whether the user gave an https:// address or a CA.
@@ -143,8 +152,16 @@ fn text_variable(name: &str) -> Option<String> {
     variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 
+/// Takes a trait object, so that the runtime's loop is not compiled again for each command.
+fn block_on(
+    runtime: &Runtime,
+    command: Pin<&mut dyn Future<Output = Result<(), Failure>>>,
+) -> Result<(), Failure> {
+    runtime.block_on(command)
+}
+
 /// Builds a command's runtime. It has one thread, since commands mostly wait for I/O.
-pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+pub fn runtime() -> Result<Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
