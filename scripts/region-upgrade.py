@@ -16,7 +16,6 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import Any
 
 from local import program
 from region_clients import clients_at, running, settle
@@ -46,13 +45,13 @@ class Deployment:
         self.directory = directory
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
 
-    def command(self, gramme: str, *words: str, node: int = 0) -> Any:
+    def command(self, gramme: str, *words: str, node: int = 0) -> str:
         environment = {**os.environ, "GRAMME_NODE": url(node)}
         command = [gramme, *words, "--json"]
         done = subprocess.run(command, check=False, cwd=self.directory, env=environment, capture_output=True, text=True)
         if done.returncode:
             sys.exit(f"gramme {' '.join(words)} failed: {done.stdout}{done.stderr}")
-        return json.loads(done.stdout.splitlines()[-1])
+        return done.stdout
 
     def create(self, gramme: str) -> None:
         for name, nodes in REGIONS.items():
@@ -66,7 +65,8 @@ class Deployment:
         wait_until("both regions are healthy", lambda: all(map(is_healthy, US + EU)))
         wait_until("eu asks to be linked", lambda: other_region(url(0)).get("state") == "asking")
         self.command(gramme, "cluster", "region", "add", "eu")
-        self.command(gramme, "cluster", "commit", self.command(gramme, "cluster", "plan")["hash"], "--wait")
+        plan = json.loads(self.command(gramme, "cluster", "plan"))
+        self.command(gramme, "cluster", "commit", plan["hash"], "--wait")
         wait_until("the link is up", lambda: all(other_region(url(node)).get("state") == "up" for node in US + EU))
 
     def start(self, node: int, gramme: str) -> None:
@@ -101,7 +101,7 @@ def upgrade(deployment: Deployment, old: str, new: str) -> list[str]:
         print(f"{region} runs {gramme}: all agree after {settle(REDIS_PORTS, clients):.1f} s", flush=True)
 
     def levels() -> list[int]:
-        return [deployment.command(new, "cluster", "upgrade", node=nodes[0])["level"] for nodes in REGIONS.values()]
+        return [json.loads(deployment.command(new, "cluster", "upgrade", node=nodes[0]))["level"] for nodes in REGIONS.values()]
 
     old_level = max(levels())
     with running(clients):
