@@ -6,18 +6,21 @@
 use super::deposed;
 use super::strings::begin_as_primary;
 use super::watch::unless_lost;
-use crate::coordinate::{confirm, within};
+use crate::coordinate::{self, confirm, within};
 use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
+use crate::request::Get;
 use crate::shard::Node;
+use gramme_core::bucket::Level;
 use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, SILENCE_MS};
-use gramme_core::{Dot, Key, NodeId, PartitionId};
+use gramme_core::{Dot, Key, NodeId, PartitionId, Record};
 use gramme_wire::transact::Receipt;
-use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Expect, Failure, PeerReply, PeerRequest, Put, Reason};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The door's side: sends the SET to the primary, and waits until W nodes have it.
 pub(super) async fn forward(
@@ -41,7 +44,8 @@ pub(super) async fn forward(
     let mut gather = node.0.routes.open(partition, begin_by);
     gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
     let reply = std::future::poll_fn(|cx| gather.poll_reply(cx));
-    match unless_lost(node, primary, deadline + node.timeouts().silence(), reply).await {
+    let reply = unless_lost(node, primary, deadline + node.timeouts().silence(), reply).await;
+    match reply {
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Stored { dot }))) => {
             // If the primary's sync was slow, this node's probably is too.
             let timeout = OWN_COPY_TIMEOUT_MIN.max(node.0.env.now().since(sent_at));
@@ -57,7 +61,35 @@ pub(super) async fn forward(
         }
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))) => Err(*failure),
         Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Failure::not_applied(Reason::Locked)),
-        _ => Err(Failure::maybe_applied(Reason::Locked)),
+        _ => {
+            drop(gather);
+            Box::pin(finish_unanswered(node, partition, put)).await
+        }
+    }
+}
+
+/// Completes a SET whose primary has not replied, if other clients may have seen it. Running it again would undo the writes that have built
+/// on it. Otherwise fails as `Locked`, so that the door runs it in a round.
+async fn finish_unanswered(node: &Node, partition: PartitionId, put: &Put) -> Result<Receipt, Failure> {
+    let env = &node.0.env;
+    let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
+    let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
+    let has_taken_effect = |record: &Record| {
+        let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
+        put.find_in(record).is_some_and(|dot| dot == Dot::default() || is_current(dot))
+    };
+    if !got.is_ok_and(|got| has_taken_effect(&got.record)) {
+        return Err(Failure::maybe_applied(Reason::Locked));
+    }
+    // The condition never holds, so a coordinator can only adopt the first attempt, and replicate it to W nodes.
+    let retry = Put { retry: true, expect: Some(Expect::Tag(0)), ..put.clone() };
+    let ((sender, receiver), now) = (oneshot::channel(), env.now());
+    let deadline = now + node.timeouts().request();
+    let remainder = coordinate::put(node, partition, retry, Arrival::from_here(now), deadline, sender).await;
+    node.spawn("put", async move |_| remainder.finish().await);
+    match receiver.await {
+        Ok(Ok(done)) => Ok(Receipt::new(partition, &done)),
+        _ => Err(Failure::maybe_applied(Reason::Unavailable)),
     }
 }
 

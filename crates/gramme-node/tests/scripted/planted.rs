@@ -66,6 +66,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
         Bug::BatchAckedInPart,
         "batches::a_home_replies_to_a_batch_once_it_has_synced_all_records_also_those_that_it_had_to_join",
     ),
+    (Bug::UnansweredSetRepeated, "sets::an_unanswered_set_runs_again_only_if_it_has_not_taken_effect"),
     (Bug::DoorCopyUnsynced, "sets::a_door_counts_its_own_copy_only_once_that_is_durable"),
     (
         Bug::DoorCopyUncompared,

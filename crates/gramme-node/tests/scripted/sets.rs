@@ -3,8 +3,9 @@
 use crate::batches::redis_key;
 use crate::rounds::{exchange, request_lock, round, wanted};
 use crate::world::*;
+use gramme_core::bucket::Mode;
 use gramme_core::codec::encode_record;
-use gramme_core::{Frontier, Outcome, Record, Stamp};
+use gramme_core::{Context, Frontier, Outcome, Record, Sibling, Stamp};
 use gramme_node::request::{Request, Response};
 use gramme_wire::transact::{Latest, Read, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
@@ -80,6 +81,44 @@ fn a_door_without_its_own_copy_succeeds_only_if_two_other_homes_confirm_theirs()
         if let Response::Failed(failure) = pending.response() { Some(failure.outcome) } else { None }
     };
     assert_eq!((outcome(2), outcome(1)), (None, Some(Outcome::MaybeApplied)));
+}
+
+/// Regression test: the second attempt undid a GETSET that had replaced the first.
+#[test]
+fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
+    // `at_homes` turns the primary's record into that of the homes.
+    let runs_again = |at_homes: fn(Record) -> Record| {
+        let harness = Harness::at_second_home();
+        let _pending = harness.request(Request::SetString(Box::new(set("k"))));
+        let Body::Request(PeerRequest::Set { put: first }) = harness.take_sent().remove(0).body else {
+            panic!()
+        };
+        let stored = Sibling { request: first.request, ..foreign(7, 1, VALUE).siblings()[0].clone() };
+        let record = at_homes(Record::new().put(&Context::blind(), stored));
+        for _ in 0..300 {
+            harness.pass_ms(10);
+            for one in harness.take_sent() {
+                match &one.body {
+                    Body::Request(PeerRequest::Read { .. }) => harness.reply(&one, read_reply(&record)),
+                    Body::Request(PeerRequest::Transact { .. }) => return true,
+                    Body::Request(PeerRequest::Forward { put }) => {
+                        assert_eq!(put.request, first.request);
+                        assert!(!put.condition_holds(&record, Mode::Lww, 0), "it must not be stored again");
+                        return false;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        panic!("the door did nothing")
+    };
+    fn later_write() -> Sibling {
+        foreign(8, 2, "later").siblings()[0].clone()
+    }
+    assert!(!runs_again(|record| record));
+    assert!(!runs_again(|record| record.put(&Context::from_record(&record, None), later_write())));
+    assert!(runs_again(|record| record.put(&Context::blind(), later_write())), "a concurrent write hides it");
+    assert!(runs_again(|_| Record::new()));
 }
 
 #[test]
