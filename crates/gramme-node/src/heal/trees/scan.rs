@@ -104,6 +104,8 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
         // The old tree was wrong, so the results of all audits that used it are dropped.
         node.0.env.probe(Probe::TreeMismatch);
         trees.with(partition, |watched| watched.audits.clear());
+        // The cache may have rows that the disk has lost. Another home's audit would read them, and find nothing to repair.
+        node.0.store.forget_all_cached(&rows::row(partition.0, KIND_DATA, &[]));
     }
     Ok(())
 }
