@@ -98,7 +98,10 @@ impl KeyHistory<'_> {
         let copies: Vec<_> =
             truth.copies.get(&token).into_iter().flatten().filter(|copy| counts(copy)).collect();
         let merges = matches!(command.key.kind, KeyKind::Set | KeyKind::List);
-        let stored_before = copies.iter().filter(|copy| copy.span.start < command.operation.invoked).count();
+        // A command that waits for a failover runs long after it was sent.
+        let own_copy = command.written.and_then(|written| self.first_copy(written));
+        let ran = own_copy.map_or(command.operation.invoked, |copy| copy.span.start);
+        let stored_before = copies.iter().filter(|copy| copy.span.start < ran).count();
         let completed = match self.first_copy(token) {
             Some(copy) if write.has_failed() => copy.span.start,
             // Its reply may wait until a network partition has healed. A string must have had its quorum before, or else get an error.
@@ -108,10 +111,9 @@ impl KeyHistory<'_> {
             _ => write.returned,
         };
         // A command that failed may have lost touch with its door, so it is judged from the node that wrote it first.
-        let writer_and_copy =
-            |written| Some((*truth.first_writers.get(&written)?, self.first_copy(written)?));
-        let (node, ended) = match command.written.and_then(writer_and_copy) {
-            Some((writer, copy)) if command.operation.has_failed() => (writer, copy.span.start),
+        let writer = command.written.and_then(|written| truth.first_writers.get(&written));
+        let (node, ended) = match writer.zip(own_copy) {
+            Some((&writer, _)) if command.operation.has_failed() => (writer, ran),
             _ => (command.door, command.operation.returned),
         };
         !self.history.is_strict()
@@ -265,6 +267,20 @@ mod tests {
         assert_eq!(late_reply(KeyKind::Set, &ISOLATED[..2], 1), 1, "host 3 can relay");
         assert_eq!(late_reply(KeyKind::Log, &ISOLATED, 2), 0);
         assert_eq!(late_reply(KeyKind::Log, &ISOLATED, 1), 1, "it had no quorum");
+    }
+
+    #[test]
+    fn a_string_with_a_late_reply_needs_its_quorum_before_the_command_that_missed_it_has_run() {
+        let quorum_at = |at| {
+            let mut history = history(KeyKind::Log, &ISOLATED, &[(3 * SECOND, Some(1), &[1])]);
+            (history.traced[0].operation.returned, history.traced[0].door) = (5 * SECOND, 1);
+            history.truth.copies.entry(Token(0)).or_default()[1].span.start = at;
+            let copy =
+                StoredCopy { host: 3, is_hint: false, is_prefix: false, span: 3 * SECOND + 5..FOREVER };
+            history.truth.copies.insert(Token(1), vec![copy]);
+            check(&history).len()
+        };
+        assert_eq!((quorum_at(3 * SECOND + 4), quorum_at(3 * SECOND + 6)), (0, 1));
     }
 
     #[test]
