@@ -57,6 +57,11 @@ impl Seats {
         }
     }
 
+    /// Forgets that `node` was asked as a fallback, and returns whether it was.
+    pub(crate) fn forget_fallback(&mut self, node: NodeId) -> bool {
+        self.0.extract_if(.., |holder| holder.node == node && holder.home != node).count() > 0
+    }
+
     /// Whether `node` was asked.
     pub(crate) fn was_asked(&self, node: NodeId) -> bool {
         self.asked().any(|asked| asked == node)

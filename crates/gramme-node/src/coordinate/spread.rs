@@ -157,19 +157,22 @@ impl Spread {
         if !live.is_same(&self.live) {
             self.quorum.follow(&live);
             self.live = live;
-            for home in self.live.homes(self.partition) {
-                if !self.seats.was_asked(home) {
-                    self.ask_home(home);
-                }
+        }
+        for id in std::mem::take(&mut self.stale) {
+            if self.seats.forget_fallback(id) {
+                // It can now be asked anew: below if it has become a home, or else for a vacant seat.
+                self.quorum.fail(id);
+            } else if self.live.is_home(self.partition, id) {
+                self.gather.ask(id, self.merge(None, self.sender_frontier.clone()));
+            } else {
+                self.quorum.fail(id);
+                // The node is no longer a home, so no fallback needs to take its place.
+                self.seats.ack(id);
             }
         }
-        for home in std::mem::take(&mut self.stale) {
-            if self.live.is_home(self.partition, home) {
-                self.gather.ask(home, self.merge(None, self.sender_frontier.clone()));
-            } else {
-                self.quorum.fail(home);
-                // The node is no longer a home, so no fallback needs to take its place.
-                self.seats.ack(home);
+        for home in self.live.homes(self.partition) {
+            if !self.seats.was_asked(home) {
+                self.ask_home(home);
             }
         }
     }
@@ -265,11 +268,11 @@ impl Spread {
         }
     }
 
-    /// Whether a home has refused because of its layouts: it has adopted a later one, or is not a home in those that it uses.
+    /// Whether a node has refused because of its layouts: it has adopted a later one, or it is a home but not in those that it uses.
     fn is_stale(&self, from: NodeId, reply: &PeerOutcome) -> bool {
         let PeerOutcome::Replied(PeerReply::Refused { failure }) = reply else { return false };
-        let is_other = matches!(failure.reason, Reason::StaleLayout | Reason::Unsuitable);
-        is_other && !self.replied_to_client && self.live.is_home(self.partition, from)
+        let is_new_home = failure.reason == Reason::Unsuitable && self.live.is_home(self.partition, from);
+        !self.replied_to_client && (failure.reason == Reason::StaleLayout || is_new_home)
     }
 
     /// Called when a node has not replied in time. Finds out which of the asked nodes are silent. If the others are too few for the quorum,

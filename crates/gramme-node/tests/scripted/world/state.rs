@@ -40,7 +40,11 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.ready.lock().unwrap().push(self.id);
+        // Each poll has a new waker, so duplicates would multiply with every notification.
+        let mut ready = self.ready.lock().unwrap();
+        if !ready.contains(&self.id) {
+            ready.push(self.id);
+        }
     }
 }
 
