@@ -2,9 +2,8 @@
 //! have sent their records of the key. Then it overwrites the row with the join of those records.
 //!
 //! Invariant: a damaged row is overwritten only after all other members have replied, and the new row includes everything that they hold.
-//! The other homes that clients read from must have complete replicas. A new home that is still filling is exempt, since it may be waiting
-//! for this very row. Writes that only the damaged row had are lost, but an acknowledged write is durable on W nodes, so its other copies
-//! remain.
+//! One of the other homes that clients read from must have a complete replica. The rest may be filling, and so waiting for this very row.
+//! Writes that only the damaged row had are lost, but an acknowledged write is durable on W nodes, so its other copies remain.
 //!
 //! A write from another region may have reached only this home so far, which counts it as seen. So each linked region must reply too.
 //!
@@ -67,11 +66,11 @@ async fn repair_row(node: &Node, row: &Bytes) -> bool {
     }
 }
 
-/// Joins the records that all other members hold for a key, as a read does. Returns `None` unless all have replied and the homes that
-/// clients read from have complete replicas.
+/// Joins the records that all other members hold for a key, as a read does. Returns `None` unless all have replied, and a home that
+/// clients read from has a complete replica.
 ///
-/// Fallbacks must reply too, because the only other copy of an acknowledged write may be a hint. A home that is still filling is treated
-/// like a fallback. Fallbacks are asked before homes, so that a hint that is handed off in the meantime shows up in the home's reply.
+/// Fallbacks must reply too, because the only other copy of an acknowledged write may be a hint. They are asked before the homes, so that
+/// a hint that is handed off in the meantime shows up in the home's reply.
 async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Option<Record> {
     let (homes, fallbacks): (Vec<NodeId>, Vec<NodeId>) =
         node.peers().partition(|&peer| node.layout().is_home(partition, peer));
@@ -115,14 +114,14 @@ async fn read_from_lost(node: &Node, partition: PartitionId, key: &Key) -> Optio
     all
 }
 
-/// Reads a key from these peers, and returns their records and frontiers. Returns `None` unless all reply. If `complete` is set, each must
-/// also have a complete replica.
+/// Reads a key from these peers, and returns their records and frontiers. Returns `None` unless all reply and, if `needs_complete` is
+/// set, one of them has a complete replica.
 async fn read_from(
     node: &Node,
     partition: PartitionId,
     key: &Key,
     peers: &[NodeId],
-    complete: bool,
+    mut needs_complete: bool,
 ) -> Option<Vec<(Record, Frontier)>> {
     let deadline = node.0.env.now() + node.timeouts().request();
     let mut gather = node.0.routes.fan_out(peers, partition, PeerRequest::read(key.clone()), deadline);
@@ -131,13 +130,11 @@ async fn read_from(
         let Step::Outcome(from, PeerOutcome::Replied(reply)) = gather.next(deadline).await else {
             return None;
         };
-        let PeerReply::Read { complete: is_complete, record, frontier } = reply else { return None };
-        if complete && !is_complete {
-            return None;
-        }
+        let PeerReply::Read { complete, record, frontier } = reply else { return None };
+        needs_complete &= !complete;
         all.push((decode(node, from.into(), partition, key, record).await?, frontier));
     }
-    Some(all)
+    (!needs_complete).then_some(all)
 }
 
 /// Decodes the record in a reply, and fetches its large collections. Returns `None` if it is damaged too.

@@ -274,6 +274,21 @@ fn the_only_copy_of_a_key_is_refused_until_it_is_written_again() {
     assert_eq!(values_of(&harness.request(read_one("k")).got().record), ["new"]);
 }
 
+/// Regression test: the repair waited for the refill, and the refill for the row, forever.
+#[test]
+fn a_damaged_row_is_repaired_while_a_home_refills_if_another_is_complete() {
+    let damaged_after = |replies: [PeerReply; 2]| {
+        let harness = with_an_old_value().restarted();
+        corrupt_reads(&harness);
+        harness.receive(harness.list[1], 5, 500_000, PeerRequest::read(key("k")));
+        repair_reads(&harness).iter().for_each(|fallback| harness.reply(fallback, unproven_nothing()));
+        repair_reads(&harness).iter().zip(replies).for_each(|(home, reply)| harness.reply(home, reply));
+        harness.node.status().damaged
+    };
+    assert_eq!(damaged_after([unproven_nothing(), read_reply(&foreign(77, 1, "theirs"))]), 0);
+    assert_eq!(damaged_after([unproven_nothing(), unproven_nothing()]), 1);
+}
+
 #[test]
 fn an_unproven_or_silent_home_leaves_a_damaged_row_refused() {
     let harness = with_an_old_value().restarted();

@@ -106,6 +106,11 @@ const FOUND_BY: &[(Bug, &str)] = &[
         "grants::a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has",
     ),
     (Bug::RelayedPauseTrusted, "clocks::a_relayed_message_from_an_earlier_process_of_a_peer_is_no_pause"),
+    (
+        Bug::FencedFallbackDropped,
+        "ring::a_new_home_that_refused_a_hint_for_its_old_layout_is_asked_again_as_a_home",
+    ),
+    (Bug::RepairAwaitsRefill, "disks::a_damaged_row_is_repaired_while_a_home_refills_if_another_is_complete"),
     (Bug::FormerHomeHidden, "ring::moves::a_former_home_that_keeps_hints_too_shows_both"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
