@@ -108,7 +108,8 @@ impl Node {
         if call.request.accesses_data() {
             self.admit().map_err(Failure::not_applied)?;
         }
-        let deadline = self.0.env.now() + self.timeouts().scale_request(call.timeout_ms);
+        let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
+        let deadline = arrival.at + self.timeouts().scale_request(call.timeout_ms);
         let is_write = matches!(call.request, Request::Put(_) | Request::SetString(_) | Request::Restore(_));
         if is_write && self.is_eviction_behind() {
             Box::pin(self.wait_for_eviction(deadline)).await;
@@ -128,7 +129,6 @@ impl Node {
             }
             Request::Put(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
-                let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
                 let key = self.has_regions().then(|| put.key.clone());
                 let mut done = self.put(partition, *put, arrival, deadline).await?;
                 if let Some(key) = key.filter(|key| self.regions_needed(key, call.regions) > 0) {
@@ -146,7 +146,6 @@ impl Node {
             }
             Request::SetString(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
-                let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
                 let key = (self.regions_needed(&put.key, None) > 0).then(|| put.key.clone());
                 let receipt = transact::set(self, partition, *put, arrival, deadline).await?;
                 if let Some(key) = key {
