@@ -57,10 +57,9 @@ pub(crate) async fn run_loop(node: Node) {
 
 /// Whether the node needs the memory of its tombstones for new keys.
 pub(super) fn is_urgent(node: &Node) -> bool {
-    let has_tombstones = |home: &Rc<Replica>| home.with_lru(|lru| lru.tombstones() > 0) == Some(true);
     node.0.eviction.is_enabled()
         && caches::is_near_target(&node.0.env.memory())
-        && node.0.homes.borrow().values().any(has_tombstones)
+        && node.0.homes.borrow().values().any(|home| home.tombstones() > 0)
 }
 
 /// Spends the time between two rounds. While reclaiming is urgent, asks for the other homes' reports and checks all partitions several

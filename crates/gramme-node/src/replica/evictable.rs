@@ -23,6 +23,12 @@ impl Replica {
         self.lru.borrow_mut().as_deref_mut().map(f)
     }
 
+    /// Estimates how many tombstones a home with an index has. The index misses those from before it was created, as after a restart, and
+    /// the reclaim queue those since its last round.
+    pub(crate) fn tombstones(&self) -> u64 {
+        self.with_lru(|lru| lru.tombstones().max(self.due().tombstones())).unwrap_or(0)
+    }
+
     /// Records that a client reads a key now.
     pub(crate) fn touch(&self, key: &Key) {
         self.with_lru(|lru| lru.touch(key, self.env.time_ms()));

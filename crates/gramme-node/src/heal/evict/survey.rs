@@ -36,15 +36,14 @@ impl Survey {
         let hints = CacheUsage { stored_bytes: node.0.hints.bytes(), ..CacheUsage::default() };
         let mut survey = Survey { usage: hints, is_complete: true, partitions: Vec::new() };
         for (partition, home) in node.homes() {
-            let Some(((keys, bytes), tombstones, is_complete)) =
-                home.with_lru(|lru| (lru.size(), lru.tombstones(), lru.is_complete()))
+            let Some(((keys, bytes), is_complete)) = home.with_lru(|lru| (lru.size(), lru.is_complete()))
             else {
                 continue;
             };
             let is_blocked =
                 !node.is_complete(&home) || !reclaim::blocked_by(node, partition, &home).is_empty();
             let evictable = freed_by(node, keys, bytes, is_blocked);
-            let tombstone_bytes = if is_blocked { 0 } else { tombstone_memory(node, tombstones) };
+            let tombstone_bytes = if is_blocked { 0 } else { tombstone_memory(node, home.tombstones()) };
             let usage = CacheUsage {
                 partitions: 1,
                 evictable,
