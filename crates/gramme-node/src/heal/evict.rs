@@ -85,7 +85,7 @@ impl Evictor {
         }
     }
 
-    /// Returns whether any primary was asked to evict keys, and has done so.
+    /// Returns whether any key may have been evicted.
     async fn evict(&mut self, node: &Node, survey: Survey, wanted: Space) -> bool {
         let candidates = survey.candidates(node, wanted, self.next);
         self.next = candidates.last().map_or(self.next, |last| last.home.partition().0.wrapping_add(1));
@@ -119,8 +119,8 @@ fn follow_settings(node: &Node) -> bool {
     state.is_enabled()
 }
 
-/// Has the primary evict those candidates that no home has seen used since the cutoff. Returns whether there were any, or `None` if the
-/// primary has failed.
+/// Has the primary evict those candidates that no home has seen used since the cutoff. Returns whether that may have freed anything, or
+/// `None` if the primary has failed.
 async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candidates) -> Option<bool> {
     let (partition, cutoff_ms) = (home.partition(), *cutoff_ms);
     learn_last_uses(node, home, keys).await;
@@ -134,22 +134,20 @@ async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candid
         return Some(false);
     }
     let keys: Vec<Key> = unused.iter().copied().cloned().collect();
-    match primary(node, partition)? {
-        primary if primary == node.id() => transact::evict(node, partition, &keys, cutoff_ms).await.ok()?,
-        primary => {
-            let (request, timeout) = (PeerRequest::Evict { keys, cutoff_ms }, node.timeouts().request());
-            node.0
-                .routes
-                .ask(primary, partition, request, timeout)
-                .await
-                .filter(|reply| *reply == PeerReply::Evicted)?;
-        }
+    let (primary, asked) = (primary(node, partition)?, keys.len());
+    if primary == node.id() {
+        transact::evict(node, partition, &keys, cutoff_ms).await.ok()?;
+    } else {
+        let (request, timeout) = (PeerRequest::Evict { keys, cutoff_ms }, node.timeouts().request());
+        let reply = node.0.routes.ask(primary, partition, request, timeout).await;
+        reply.filter(|reply| *reply == PeerReply::Evicted)?;
     }
     // A key that is still here was locked, is unreadable, or differs at the primary. It must not keep its place as the oldest.
     let remaining: Vec<&Key> = unused.into_iter().filter(|key| last_used_ms(key).is_some()).collect();
     join_all(remaining.iter().map(|key| home.reindex(key))).await;
-    remaining.into_iter().for_each(|key| home.touch(key));
-    Some(true)
+    remaining.iter().for_each(|key| home.touch(key));
+    // The tombstones of another primary may still be on their way.
+    Some(remaining.len() < asked || primary != node.id())
 }
 
 /// Asks the other homes when they last saw these keys used, and records their replies in the index.
