@@ -27,8 +27,7 @@ mod watch;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
 pub(crate) use fast_path::{
-    BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, put as fast_put, restore_batch,
-    timeout_loop,
+    BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, restore_batch, timeout_loop,
 };
 pub(crate) use list::list;
 pub(crate) use locate::locate;
@@ -36,7 +35,7 @@ pub(crate) use primary::{
     PendingWrite, begin_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
     tombstone_expired_as_primary,
 };
-pub(crate) use put::{Origin, Remainder, merge_siblings, put_here, tombstone_expired};
+pub(crate) use put::{Origin, merge_siblings, put_here, tombstone_expired};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};
 
@@ -45,7 +44,7 @@ use crate::peers::Arrival;
 use crate::shard::Node;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
-use gramme_wire::{Acks, Done, Failure, Put};
+use gramme_wire::{Acks, Done, Failure, Put, Reason};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
@@ -76,18 +75,29 @@ fn acks(quorum: &Quorum) -> Acks {
     Acks { homes: quorum.homes() as u8, fallbacks: quorum.fallbacks() as u8 }
 }
 
-/// Coordinates a put here or forwards it, and sends the result to `reply`. Returns the work that remains after the reply, which the caller
-/// must run with [`Remainder::finish`].
+/// Writes a key. Off the fast path, the put has its own task, so it finishes even if the caller drops the future.
 pub(crate) async fn put(
     node: &Node,
     partition: PartitionId,
     put: Put,
     arrival: Arrival,
     deadline: Mono,
-    reply: oneshot::Sender<Result<Done, Failure>>,
-) -> Remainder {
-    let (result, remainder) = forward::put_or_forward(node, partition, put, arrival, deadline).await;
-    // Sending fails if the client has disconnected. The remaining work is done even so.
-    let _ = reply.send(result);
-    remainder
+) -> Result<Done, Failure> {
+    {
+        let _counted = node.track_in_flight();
+        if let Some(result) = fast_path::put(node, partition, &put, arrival, deadline).await {
+            return result;
+        }
+    }
+    let (sender, receiver) = oneshot::channel();
+    node.enter();
+    node.spawn("put", async move |node| {
+        let (result, remainder) = forward::put_or_forward(&node, partition, put, arrival, deadline).await;
+        // Sending fails if the client has disconnected. The remaining work is done even so.
+        let _ = sender.send(result);
+        node.leave();
+        remainder.finish().await;
+    });
+    // The put's task always sends a result, unless the shard itself stops.
+    receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
 }

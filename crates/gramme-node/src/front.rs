@@ -32,9 +32,8 @@ use crate::transact::{self, Popped};
 use gramme_core::{Frontier, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
-use gramme_wire::{Done, Failure, PeerReply, Put, Reason};
+use gramme_wire::{Failure, PeerReply, Put};
 use std::pin::Pin;
-use tokio::sync::oneshot;
 
 /// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -130,7 +129,7 @@ impl Node {
             Request::Put(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
                 let key = self.has_regions().then(|| put.key.clone());
-                let mut done = self.put(partition, *put, arrival, deadline).await?;
+                let mut done = coordinate::put(self, partition, *put, arrival, deadline).await?;
                 if let Some(key) = key.filter(|key| self.regions_needed(key, call.regions) > 0) {
                     done.regions =
                         Box::pin(requests::replicate(self, key, done.dot, call.regions, deadline)).await?;
@@ -295,31 +294,6 @@ impl Node {
             node.leave();
             remainder.finish().await;
         });
-    }
-
-    /// Writes a key; see [`crate::coordinate`].
-    async fn put(
-        &self,
-        partition: PartitionId,
-        put: Put,
-        arrival: Arrival,
-        deadline: Mono,
-    ) -> Result<Done, Failure> {
-        {
-            let _counted = self.track_in_flight();
-            if let Some(result) = coordinate::fast_put(self, partition, &put, arrival, deadline).await {
-                return result;
-            }
-        }
-        let (sender, receiver) = oneshot::channel();
-        self.enter();
-        self.spawn("put", async move |node| {
-            let remainder = coordinate::put(&node, partition, put, arrival, deadline, sender).await;
-            node.leave();
-            remainder.finish().await;
-        });
-        // The put's task always sends a result, unless the shard itself stops.
-        receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
     }
 
     /// Refuses new calls, and resolves once those in flight have completed and everything is durable.

@@ -20,7 +20,6 @@ use gramme_wire::{Expect, Failure, PeerReply, PeerRequest, Put, Reason};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// The door's side: sends the SET to the primary, and waits until W nodes have it.
 pub(super) async fn forward(
@@ -83,14 +82,12 @@ async fn finish_unanswered(node: &Node, partition: PartitionId, put: &Put) -> Re
     }
     // The condition never holds, so a coordinator can only adopt the first attempt, and replicate it to W nodes.
     let retry = Put { retry: true, expect: Some(Expect::Tag(0)), ..put.clone() };
-    let ((sender, receiver), now) = (oneshot::channel(), env.now());
-    let deadline = now + node.timeouts().request();
-    let remainder = coordinate::put(node, partition, retry, Arrival::from_here(now), deadline, sender).await;
-    node.spawn("put", async move |_| remainder.finish().await);
-    match receiver.await {
-        Ok(Ok(done)) => Ok(Receipt::new(partition, &done)),
-        _ => Err(Failure::maybe_applied(Reason::Unavailable)),
-    }
+    let now = env.now();
+    let done =
+        coordinate::put(node, partition, retry, Arrival::from_here(now), now + node.timeouts().request());
+    done.await
+        .map(|done| Receipt::new(partition, &done))
+        .map_err(|_| Failure::maybe_applied(Reason::Unavailable))
 }
 
 /// Waits until a home other than the primary has the write on disk. That is nearly always this node. If its copy is late, asks the others.
