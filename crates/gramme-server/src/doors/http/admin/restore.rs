@@ -31,7 +31,6 @@ use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms
 use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, hyperloglog, lww, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
-use gramme_wire::Reason;
 use gramme_wire::{Expect, Op, Put};
 use std::sync::Arc;
 
@@ -189,9 +188,8 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowR
         } else {
             put.context = Some(Context::blind());
         }
-        match keys::put(service, timeout_for(row), put).await {
-            Err(failure) if failure.reason == Reason::Unexpected => return Ok(RowResult::Kept),
-            written => _ = written?,
+        if keys::unless_condition_failed(keys::put(service, timeout_for(row), put).await)?.is_none() {
+            return Ok(RowResult::Kept);
         }
     }
     Ok(if values.is_empty() { RowResult::Same } else { RowResult::Changed })
@@ -249,19 +247,9 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
         Some(sibling) => Put { request, ..build_put(service, key, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
-    match keys::put(
-        service,
-        timeout_for(row),
-        Put { expect: Some(keys::unchanged(&got)), retry: true, ..put },
-    )
-    .await
-    {
-        Err(failure) if failure.reason == Reason::Unexpected => Ok(RowResult::Kept),
-        written => {
-            written?;
-            Ok(RowResult::Changed)
-        }
-    }
+    let put = Put { expect: Some(keys::unchanged(&got)), retry: true, ..put };
+    let written = keys::unless_condition_failed(keys::put(service, timeout_for(row), put).await)?;
+    Ok(if written.is_some() { RowResult::Changed } else { RowResult::Kept })
 }
 
 /// Returns whether readers see no difference between the values of two records.
