@@ -36,7 +36,7 @@ impl OtherHome {
 
     fn roots(&self) -> PeerRequest {
         let root = TreeRoot { partition: PARTITION, root: self.tree().root() };
-        PeerRequest::TreeRoots { skips_tombstones: true, reply: false, roots: vec![root] }
+        PeerRequest::TreeRoots { reply: false, roots: vec![root] }
     }
 
     fn reply_to(&mut self, body: &Body) -> Option<PeerReply> {

@@ -128,8 +128,6 @@ pub enum PeerRequest {
     /// Every few minutes, a shard sends each peer the Merkle roots of the partitions that both nodes store. The message names no partition:
     /// each shard of the receiver compares the roots of its own partitions.
     TreeRoots {
-        /// Whether the trees omit records that contain only tombstones. Nodes compare trees only if they agree on this.
-        skips_tombstones: bool,
         /// Whether the receiver should send back its own roots immediately.
         reply: bool,
         /// One per shared partition whose tree has been built.

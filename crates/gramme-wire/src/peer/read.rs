@@ -96,11 +96,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             for _ in 0..count {
                 roots.push(TreeRoot { partition: PartitionId(r.u16()?), root: r.r.u128()? });
             }
-            PeerRequest::TreeRoots {
-                skips_tombstones: flags & ROOTS_SKIP_TOMBSTONES != 0,
-                reply: flags & ROOTS_REPLY != 0,
-                roots,
-            }
+            PeerRequest::TreeRoots { reply: flags & ROOTS_REPLY != 0, roots }
         }
         TREE_NODES => PeerRequest::TreeNodes { level: r.r.u8()?, nodes: read_numbers(r, TREE_NODES_MAX)? },
         TREE_KEYS => PeerRequest::TreeKeys {

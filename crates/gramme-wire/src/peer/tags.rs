@@ -63,6 +63,7 @@ pub(super) const TREE_KEYS: u8 = 29;
 pub(super) const TREE_KEYS_REPLY: u8 = 30;
 pub(super) const AUDIT_DONE: u8 = 31;
 
+/// Always set: release 0.2.0 compares trees only if it is.
 pub(super) const ROOTS_SKIP_TOMBSTONES: u8 = 1;
 pub(super) const ROOTS_REPLY: u8 = 2;
 

@@ -190,8 +190,8 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             w.core(|w| facts.iter().for_each(|(name, fact)| write_bucket_fact(w, name, fact)));
         }
         PeerRequest::Reconcile(step) => write_reconcile(w, step),
-        PeerRequest::TreeRoots { skips_tombstones, reply, roots } => {
-            w.u8(flags([(ROOTS_SKIP_TOMBSTONES, *skips_tombstones), (ROOTS_REPLY, *reply)]));
+        PeerRequest::TreeRoots { reply, roots } => {
+            w.u8(flags([(ROOTS_SKIP_TOMBSTONES, true), (ROOTS_REPLY, *reply)]));
             w.varint(roots.len() as u64);
             for root in roots {
                 w.u16(root.partition.0);

@@ -22,7 +22,7 @@ pub(crate) fn send_roots(node: &Node, peer: NodeId, reply: bool) {
     if roots.is_empty() {
         return;
     }
-    let body = PeerRequest::TreeRoots { skips_tombstones: true, reply, roots };
+    let body = PeerRequest::TreeRoots { reply, roots };
     // A peer that is not connected gets the roots in the next round.
     let _ = node.0.routes.send(peer, Message::NO_PARTITION, body, node.0.env.now() + AUDIT_TIMEOUT);
 }

@@ -107,16 +107,10 @@ fn body() -> impl Strategy<Value = Body> {
                 Body::Reply(PeerReply::Copy { complete, entries, more, frontier, seen })
             }
         ),
-        (any::<bool>(), any::<bool>(), vec((any::<u16>(), any::<u128>()), 0..9)).prop_map(
-            |(skips_tombstones, reply, roots)| {
-                let root = |(p, root)| TreeRoot { partition: PartitionId(p), root };
-                Body::Request(PeerRequest::TreeRoots {
-                    skips_tombstones,
-                    reply,
-                    roots: roots.into_iter().map(root).collect(),
-                })
-            }
-        ),
+        (any::<bool>(), vec((any::<u16>(), any::<u128>()), 0..9)).prop_map(|(reply, roots)| {
+            let root = |(p, root)| TreeRoot { partition: PartitionId(p), root };
+            Body::Request(PeerRequest::TreeRoots { reply, roots: roots.into_iter().map(root).collect() })
+        }),
         (any::<u8>(), vec(any::<u32>(), 0..9))
             .prop_map(|(level, nodes)| Body::Request(PeerRequest::TreeNodes { level, nodes })),
         (any::<u8>(), vec(any::<u128>(), 0..40))

@@ -303,7 +303,6 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         (
             "tree_roots",
             Body::Request(PeerRequest::TreeRoots {
-                skips_tombstones: true,
                 reply: true,
                 roots: vec![
                     TreeRoot { partition: PartitionId(3), root: 0 },
