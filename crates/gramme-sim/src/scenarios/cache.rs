@@ -71,6 +71,7 @@ pub(super) fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bo
         think_us: rng.pick(&[5_000, 20_000]),
         scarce,
         room: (0..options.machines()).map(|_| room * rng.pick(&[1, 1, 1, 3])).collect(),
+        scale_bits: 6,
         is_healthy,
         may_be_full: false,
     });

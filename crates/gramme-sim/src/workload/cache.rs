@@ -32,6 +32,9 @@ pub struct CacheOptions {
     pub scarce: Scarce,
     /// About how many keys each host has room for.
     pub room: Vec<u64>,
+    /// See `HostMemory::scale_bits`.
+    #[serde(default)]
+    pub scale_bits: u32,
     /// Whether nodes can reach each other throughout. Then no request may fail, and every read must be current.
     pub is_healthy: bool,
     /// Whether a healthy cluster may still refuse writes for lack of memory.
@@ -84,7 +87,8 @@ impl CacheOptions {
     pub fn apply(&self, cluster: &Cluster) {
         for (host, keys) in cluster.world().hosts.borrow_mut().iter_mut().zip(&self.room) {
             let memory = &mut host.memory;
-            memory.holds_values = self.scarce == Scarce::MemoryForValues;
+            (memory.holds_values, memory.scale_bits) =
+                (self.scarce == Scarce::MemoryForValues, self.scale_bits);
             let bytes = keys * (VALUE_BYTES as u64 + 150);
             match self.scarce {
                 Scarce::Disk => memory.usable_disk_bytes = Some(bytes),

@@ -2,7 +2,7 @@
 //! of a run need no room of their own.
 
 use crate::world::disk::Disk;
-use gramme_node::rows::{self, KIND_DATA, KIND_DUE, KIND_HINT};
+use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_HINT};
 use gramme_node::{CacheUsage, Memory, MemoryLimits, Pressure};
 use std::collections::BTreeMap;
 
@@ -15,6 +15,9 @@ pub(crate) struct HostMemory {
     pub(crate) limit_bytes: Option<u64>,
     /// Whether values take memory, as with the engine `memory`, or only keys, as with `log`.
     pub(crate) holds_values: bool,
+    /// Rows take two to the power of this times their size. A node with room for a hundred rows would otherwise be too small for the
+    /// collections of other clients.
+    pub(crate) scale_bits: u32,
     /// The disk space that the store may fill, if that is limited.
     pub(crate) usable_disk_bytes: Option<u64>,
     /// The latest report of each shard, and the boot of the process that made it.
@@ -25,7 +28,7 @@ pub(crate) struct HostMemory {
 impl HostMemory {
     /// See [`gramme_storage::Engine::memory_bytes`].
     pub(crate) fn row_bytes(&self, rows: u64, bytes: u64) -> u64 {
-        rows * ROW_BYTES + if self.holds_values { bytes } else { 0 }
+        (rows * ROW_BYTES + if self.holds_values { bytes } else { 0 }) << self.scale_bits
     }
 
     pub(crate) fn read(&mut self, disk: &Disk, boot: u32) -> Memory {
@@ -52,8 +55,9 @@ impl HostMemory {
 fn is_cache_row(row: &bytes::Bytes) -> bool {
     let is_cache = |bucket: &[u8]| CACHE_BUCKETS.iter().any(|name| name.as_bytes() == bucket);
     match row[2..] {
-        [KIND_DATA | KIND_HINT, len, ref rest @ ..] => rest.get(..usize::from(len)).is_some_and(is_cache),
-        [KIND_DUE, ..] => rows::parse_due_row(row).is_some_and(|(_, key)| is_cache(key.bucket().as_bytes())),
+        [KIND_DATA | KIND_HINT, len, ref rest @ ..] | [KIND_DUE, _, _, _, _, len, ref rest @ ..] => {
+            rest.get(..usize::from(len)).is_some_and(is_cache)
+        }
         _ => false,
     }
 }
