@@ -476,7 +476,8 @@ pub const ALL: [Scenario; 101] = [
 
 /// Returns a violation unless at least `percent` % of the clients' writes were acknowledged.
 fn acknowledged_at_least(evidence: &Evidence, percent: usize) -> Vec<Violation> {
-    let puts = &evidence.history.puts;
+    // A write whose condition did not hold got the right answer, and says nothing about availability.
+    let puts: Vec<_> = evidence.history.puts.iter().filter(|op| !op.failed_condition()).collect();
     let acknowledged = puts.iter().filter(|op| op.outcome == Outcome::Applied).count();
     if acknowledged * 100 >= puts.len() * percent {
         return Vec::new();

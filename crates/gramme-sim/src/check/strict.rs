@@ -46,7 +46,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         for write in by_key.get(&get.key).into_iter().flatten() {
             if write.returned <= get.invoked
                 && write.overlaps(evidence, found)
-                && !write.is_shown(&writes, found)
+                && !write.is_shown(evidence, &writes, found)
             {
                 let text = format!(
                     "{} was acknowledged by {} homes; a read by client {} from {} to {} ms, answered by {}, shows {}",
@@ -97,11 +97,16 @@ impl<'a> Acknowledged<'a> {
     }
 
     /// Whether a read shows the write, or another write that may have replaced it, but nothing that the write had replaced.
-    fn is_shown(&self, writes: &Writes<'_>, found: &GetResponse) -> bool {
-        let is_back =
-            |sibling: &Sibling| sibling.request != self.op.request && replaced_by(self.op, sibling.dot);
+    fn is_shown(&self, evidence: &Evidence, writes: &Writes<'_>, found: &GetResponse) -> bool {
+        // A region that was restored from old disks keeps its old tombstones until it reclaims them itself.
+        let must_be_gone = |sibling| evidence.claims.forbids_return_of(sibling) || !evidence.claims.disk_lost;
+        let is_back = |sibling| must_be_gone(sibling) && self.replaces(sibling);
         (self.may_leave_no_trace || writes.is_known_to(&found.record, self.op))
             && !found.record.siblings().iter().any(is_back)
+    }
+
+    fn replaces(&self, sibling: &Sibling) -> bool {
+        sibling.request != self.op.request && replaced_by(self.op, sibling.dot)
     }
 }
 

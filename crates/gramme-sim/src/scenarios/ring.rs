@@ -256,10 +256,11 @@ pub(super) const LONE_COPY: Scenario = Scenario {
 };
 
 /// A former home deletes its data only after the leases of its pull sessions have expired. The scenario keeps the new home cut off from the
-/// remaining homes until then, and wipes its disk. Clients stop early, so that this disk never gets the only copy of a new write.
+/// remaining homes until then, and wipes its disk. Clients stop early, so that this disk never gets the only copy of a new write. The former
+/// home returns first: it was declared lost, so a complete ring would not wait for it before closing its incarnation.
 pub(super) const LONE_LEFT: Scenario = Scenario {
     set: |options, rng| {
-        (options.hosts, options.w, options.r, options.length_ms) = (3, 1, 1, 20_000);
+        (options.hosts, options.w, options.r, options.length_ms) = (3, 1, 1, 26_000);
         (options.classes, options.mix) = (vec![FaultClass::Wipe], Mix::Blind);
         (options.buffered, options.conditions, options.writes_until_ms) = (false, false, Some(1_000));
         ring(options, rng, 1);
@@ -283,7 +284,7 @@ pub(super) const LONE_LEFT: Scenario = Scenario {
             );
             let stays = |host: usize| host < 3 && host != leaving;
             s.cut(BEGIN_MS..20_000, |a, b| (a == leaving && stays(b)) || (stays(a) && b == leaving));
-            s.cut(apart_ms..20_000, |a, b| (a == 3 && stays(b)) || (stays(a) && b == 3));
+            s.cut(apart_ms..26_000, |a, b| (a == 3 && stays(b)) || (stays(a) && b == 3));
             s.at(lost_ms, Fault::Wipe { host: 3 });
             s.at(lost_ms + 300, Fault::Start { host: 3 });
         },

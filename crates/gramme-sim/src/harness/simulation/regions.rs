@@ -9,6 +9,7 @@ use crate::workload::{LWW, active_active};
 use crate::world::timer::Sleep;
 use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
+use gramme_core::limits::{RECLAIM_MS, RECLAIM_QUIET_ROUNDS};
 use gramme_core::region::LinkState;
 use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen, Sibling};
 use gramme_node::request::{Call, Request};
@@ -53,7 +54,7 @@ impl Simulation<'_> {
         self.advance(began + if self.claims().clocks { POLL_MS } else { PULLS_DONE_MS });
         let mut remaining = differences();
         while !remaining.is_empty()
-            && self.now_ms() < began + CONVERGE_MS
+            && self.now_ms() < began + CONVERGE_MS + QUIET_FRONTIER_MS
             && self.world.fatal_error().is_none()
         {
             self.advance(
@@ -239,3 +240,7 @@ const SETTINGS_MS: u64 = 1_000;
 const PULLS_DONE_MS: u64 = 90_000;
 const PUSHED: &str = "region push confirmed";
 const RULE: &str = "regions";
+
+/// How long the frontier of an idle partition may lag: two of its rare reclaim passes. Until then, an audit cannot even out a tombstone
+/// that only some homes have reclaimed.
+const QUIET_FRONTIER_MS: u64 = 2 * RECLAIM_QUIET_ROUNDS as u64 * RECLAIM_MS * 5 / 4;
