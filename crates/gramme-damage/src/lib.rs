@@ -11,6 +11,14 @@ mod random;
 
 use random::Random;
 
+/// Returns the length of a file's contents without the preallocated zeros at their end, where damage would have no effect.
+pub fn written_len(mut bytes: &[u8]) -> usize {
+    while let Some(rest) = bytes.strip_suffix(&[0; 4096]).or_else(|| bytes.strip_suffix(&[0])) {
+        bytes = rest;
+    }
+    bytes.len()
+}
+
 /// Inputs of one kind, and what is needed to fuzz their parser.
 #[derive(Clone, Copy, Debug)]
 pub struct Samples<'a> {

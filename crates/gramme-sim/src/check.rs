@@ -155,7 +155,7 @@ impl<'a> Writes<'a> {
     /// Whether the write is a delete, may have expired, or may have been replaced. Nodes remove tombstones and prune clocks, so a record
     /// may then show nothing of it.
     fn may_leave_no_trace(&self, op: &PutOp) -> bool {
-        let replaced = || self.for_key(&op.key).iter().any(|by| self.may_replace(by, op));
+        let replaced = || self.for_key(&op.key).iter().rev().any(|by| self.may_replace(by, op));
         op.is_delete() || self.may_be_buried(op) || replaced()
     }
 }

@@ -41,7 +41,7 @@ fn journal(path: &Path) -> PathBuf {
 
 /// The offset of the journal's last nonzero byte.
 fn journal_end(path: &Path) -> usize {
-    fs::read(journal(path)).unwrap().iter().rposition(|byte| *byte != 0).unwrap()
+    gramme_damage::written_len(&fs::read(journal(path)).unwrap()) - 1
 }
 
 /// Leaves only a little of the zeros after the groups, which saves most of the test's time.

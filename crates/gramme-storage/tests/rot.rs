@@ -72,7 +72,7 @@ fn copy(from: &Path, to: &Path) {
         // The journal ends with preallocated zeros, most of which need not be copied.
         let mut bytes = fs::read(&file).unwrap();
         if file.extension().is_some_and(|extension| extension == "jnl") {
-            let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+            let end = gramme_damage::written_len(&bytes);
             bytes.truncate(end + 4096);
         }
         fs::write(copied, bytes).unwrap();
@@ -210,7 +210,7 @@ impl Damage {
     fn apply(self, path: &Path, random: u64) -> bool {
         let mut bytes = fs::read(path).unwrap();
         let before = bytes.clone();
-        let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+        let end = gramme_damage::written_len(&bytes);
         if end == 0 {
             return false;
         }

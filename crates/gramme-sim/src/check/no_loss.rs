@@ -36,8 +36,10 @@ fn check_key(record: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Ev
     // Start with the writes that the homes have. Then repeatedly add the writes that those replaced, until the set stops growing.
     loop {
         let before = accounted.len();
-        for op in ops {
-            if ops.iter().any(|by| accounted.contains(&by.request) && writes.may_replace(by, op)) {
+        // Later writes replace earlier ones, so the search runs backwards.
+        for op in ops.iter().rev() {
+            let replaces = |by: &&PutOp| accounted.contains(&by.request) && writes.may_replace(by, op);
+            if !accounted.contains(&op.request) && ops.iter().rev().any(replaces) {
                 accounted.insert(op.request);
             }
         }

@@ -291,14 +291,17 @@ fn has_intact_group(path: &Path, from: u64) -> io::Result<bool> {
 /// Returns the number of bytes from `from` up to and including the file's last byte that is not zero.
 fn length_without_zeros(file: &mut File, from: u64) -> io::Result<u64> {
     file.seek(SeekFrom::Start(from))?;
-    let mut chunk = vec![0; READ_BYTES];
+    let (mut chunk, zeros) = (vec![0; READ_BYTES], vec![0; READ_BYTES]);
     let (mut at, mut length) = (0, 0);
     loop {
         let read = file.read(&mut chunk)?;
         if read == 0 {
             return Ok(length);
         }
-        if let Some(last) = chunk[..read].iter().rposition(|byte| *byte != 0) {
+        // Most of a journal is preallocated zeros, and comparing is much faster than searching.
+        if chunk[..read] != zeros[..read]
+            && let Some(last) = chunk[..read].iter().rposition(|byte| *byte != 0)
+        {
             length = at + last as u64 + 1;
         }
         at += read as u64;

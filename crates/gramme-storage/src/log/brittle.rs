@@ -218,14 +218,10 @@ impl Brittle {
 
     /// Returns how many bytes may still be written, if there is a limit.
     fn remaining_bytes(&self) -> Option<u64> {
-        let size = self.size.load(Relaxed);
-        let used: u64 = self
-            .files()
-            .values()
-            .filter(|state| !state.is_removed)
-            .map(|state| state.visible.len() as u64)
-            .sum();
-        (size > 0).then(|| size.saturating_sub(used))
+        let size = Some(self.size.load(Relaxed)).filter(|&size| size > 0)?;
+        let files = self.files();
+        let used = files.values().filter(|state| !state.is_removed).map(|state| state.visible.len() as u64);
+        Some(size.saturating_sub(used.sum()))
     }
 
     /// Simulates a power failure: each unsynced sector may be left in any of its versions.
