@@ -38,8 +38,7 @@ pub(super) async fn catch_up(
 ) -> Result<Grade, Failure> {
     let client = Client::without_asking(&cluster.urls(), Options::default())?;
     let foreground = Foreground::begin(&cluster.urls())?;
-    sleep(WARM_UP).await;
-    foreground.take();
+    foreground.warm_up().await;
     sleep(BASELINE).await;
     let before = foreground.take();
     cluster.kill(DOWN).await;
@@ -50,8 +49,7 @@ pub(super) async fn catch_up(
     .await?;
     let wrote_in = begun.elapsed();
     // Wait before restarting the node, so that the load from the writes does not affect the measured latency.
-    sleep(WARM_UP).await;
-    foreground.take();
+    foreground.warm_up().await;
     let begun = Instant::now();
     let served_after = cluster.restart(DOWN).await?;
     let (converged_after, problems) = loop {
@@ -156,7 +154,6 @@ fn key(number: u32) -> String {
 const DOWN: usize = 1;
 const BUCKET: &str = "catch-up";
 const VALUE_BYTES: usize = 100;
-const WARM_UP: Duration = Duration::from_secs(3);
 const BASELINE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE: u32 = 2_000;

@@ -65,8 +65,7 @@ pub(super) async fn deletes(
 ) -> Result<Grade, Failure> {
     let client = Client::without_asking(&cluster.urls(), Options::default())?;
     let foreground = Foreground::begin(&cluster.urls())?;
-    sleep(WARM_UP).await;
-    foreground.take();
+    foreground.warm_up().await;
     let mut results = Results { deletes, ..Results::default() };
 
     results.failed += write_and_delete(cluster, "up", deletes).await?;
@@ -246,6 +245,5 @@ fn key(phase: &str, number: u32) -> String {
 const DOWN: usize = 1;
 const BUCKET: &str = "deletes";
 const VALUE_BYTES: usize = 100;
-const WARM_UP: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE: u32 = 500;

@@ -66,6 +66,12 @@ impl Foreground {
         Latencies::new(self.latencies.take())
     }
 
+    /// Waits a few seconds, and discards the latencies so far.
+    pub(super) async fn warm_up(&self) {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        self.take();
+    }
+
     /// Stops the clients after their current requests.
     pub(super) fn stop(&self) {
         self.stop.set(true);

@@ -60,12 +60,12 @@ use tokio::time::timeout;
 /// The peer connections of one shard.
 pub(crate) struct Peers {
     cluster: Arc<ClusterState>,
-    shard: usize,
+    pub(crate) shard: usize,
     shards: Shards,
-    links: Rc<Links>,
-    relay: Rc<Relay>,
-    inbox: Rc<Inbox>,
-    metrics: Rc<ShardMetrics>,
+    pub(crate) links: Rc<Links>,
+    pub(crate) relay: Rc<Relay>,
+    pub(crate) inbox: Rc<Inbox>,
+    pub(crate) metrics: Rc<ShardMetrics>,
     logged_errors: RefCell<BTreeMap<String, (String, Instant)>>,
 }
 

@@ -79,25 +79,21 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     let shards = service.shards.clone();
     let metrics = Rc::new(ShardMetrics::new(&service.metrics, index));
     let inbox = Rc::new(Inbox::default());
-    let store = service.store.clone();
     let cluster = service.cluster.clone();
     let links = Links::new(inbox.clone(), index, shards.clone(), (index == 0).then(|| cluster.clone()));
     links.limit_queues(service.memory.budget.peer_queue_bytes());
     let (overdue, put_back) = mpsc::unbounded_channel();
     let relay = Relay::new(cluster.clone(), index, links.clone(), metrics.clone(), overdue);
-    let env = TokioEnv::new(
-        start,
+    let peers = Peers::new(
+        cluster.clone(),
         index,
         shards.clone(),
-        cluster.clone(),
-        inbox.clone(),
         links.clone(),
         relay.clone(),
-        store,
-        service.memory.clone(),
+        inbox.clone(),
         metrics.clone(),
-        script_ms,
     );
+    let env = TokioEnv::new(&service, &peers, start, script_ms);
     let (store, directory) = {
         let identity = service.cluster.identity.lock().await;
         (identity.store(), identity.state())
@@ -125,15 +121,6 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         }
     };
     spawn_local(node.clone().run());
-    let peers = Peers::new(
-        cluster,
-        index,
-        shards.clone(),
-        links.clone(),
-        relay.clone(),
-        inbox.clone(),
-        metrics.clone(),
-    );
     spawn_local(peers.clone().dial_loop());
     spawn_local(measure(node.clone(), service.clone(), index, links.clone(), inbox.clone(), metrics.clone()));
     if index == 0 {

@@ -6,9 +6,10 @@ use crate::config::store::Store;
 use crate::os::clock::{boot_time, mono, wall_ms};
 use crate::os::random::Random;
 use crate::os::script_timer;
-use crate::peers::{ClusterState, Links, RegionSender, Relay};
+use crate::peers::{ClusterState, Links, Peers, RegionSender, Relay};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mailbox::{Envelope, Shards};
+use crate::service::Service;
 use crate::telemetry::memory::MemoryGauge;
 use crate::telemetry::metrics::ShardMetrics;
 use bytes::Bytes;
@@ -47,33 +48,20 @@ pub(crate) struct TokioEnv {
 }
 
 impl TokioEnv {
-    /// Creates the environment of shard `shard`.
-    #[expect(clippy::too_many_arguments, reason = "the parts of a shard, named once")]
-    pub(crate) fn new(
-        start: Duration,
-        shard: usize,
-        shards: Shards,
-        cluster: Arc<ClusterState>,
-        inbox: Rc<Inbox>,
-        links: Rc<Links>,
-        relay: Rc<Relay>,
-        store: Store,
-        memory: Arc<MemoryGauge>,
-        metrics: Rc<ShardMetrics>,
-        script_ms: u64,
-    ) -> TokioEnv {
+    /// Creates the environment of the shard that has these peer connections.
+    pub(crate) fn new(service: &Service, peers: &Peers, start: Duration, script_ms: u64) -> TokioEnv {
         TokioEnv {
             start,
-            shard,
-            shards,
-            regions: RegionSender::new(cluster.clone(), inbox.clone()),
-            cluster,
-            inbox,
-            links,
-            relay,
-            store,
-            memory,
-            metrics,
+            shard: peers.shard,
+            shards: service.shards.clone(),
+            cluster: service.cluster.clone(),
+            inbox: peers.inbox.clone(),
+            links: peers.links.clone(),
+            relay: peers.relay.clone(),
+            regions: RegionSender::new(service.cluster.clone(), peers.inbox.clone()),
+            store: service.store.clone(),
+            memory: service.memory.clone(),
+            metrics: peers.metrics.clone(),
             random: Random::default(),
             script_ms,
         }
