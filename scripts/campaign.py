@@ -42,6 +42,11 @@ def parts(first, scale):
     for crate in ["gramme-core", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
         damaged += ["-p", crate]
     return {
+        "compiler": [
+            ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--all-features"],
+            ["cargo", "check", "--quiet", "-p", "gramme-node"],
+            ["cargo", "planted", "clippy", "--quiet", "-p", "gramme-node", "-p", "gramme-sim", "--all-targets", "--", "-D", "warnings"],
+        ],
         "seeds": [[SIM, "run", "--first", str(first), "--seeds", runs(30_000)]],
         "repeat": [[SIM, "meta", "--first", str(first), "--seeds", runs(100)]],
         "scenarios": [[SIM, "scenario", "all", "--first", str(first), "--seeds", runs(50)]],

@@ -117,7 +117,7 @@ impl Large {
 }
 
 fn hint_row(row: &Bytes) -> Bytes {
-    debug_assert_eq!(row[2], KIND_DATA);
+    assert_eq!(row[2], KIND_DATA);
     [&row[..2], &[KIND_HINT], &row[3..]].concat().into()
 }
 
