@@ -179,7 +179,7 @@ impl Node {
             }
             Request::Restore(restore) => {
                 let restored = async move |node: &Node| {
-                    coordinate::restore(node, *restore, &Frontier::none(), deadline).await
+                    coordinate::restore(node, *restore, None, &Frontier::none(), deadline).await
                 };
                 Response::Restored(self.task("restore", restored).await?)
             }

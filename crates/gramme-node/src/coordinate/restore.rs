@@ -13,23 +13,25 @@ use crate::request::Restore;
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
+use gramme_core::bucket::Level;
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Outcome, Verdict};
 use gramme_wire::{Acks, Failure, Reason};
 
-/// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once the bucket's W nodes have
-/// the record. `sender_frontier` is the frontier that the record is sent with.
+/// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once `w` nodes have the record,
+/// by default the bucket's W. `sender_frontier` is the frontier that the record is sent with.
 pub(crate) async fn restore(
     node: &Node,
     restore: Restore,
+    w: Option<Level>,
     sender_frontier: &Frontier,
     deadline: Mono,
 ) -> Result<Acks, Failure> {
-    let settings = node.settings(restore.key.bucket());
+    let w = w.unwrap_or_else(|| node.settings(restore.key.bucket()).w);
     let live = node.live();
     let partition = node.partition_of(&restore.key);
     let gather = node.0.routes.open(partition, deadline);
-    let quorum = Quorums::new(&live, partition, Need { nodes: settings.w, homes: 0 });
+    let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: 0 });
     for elements in restore.record.large_collections().filter(|elements| !elements.is_summary()) {
         node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
     }

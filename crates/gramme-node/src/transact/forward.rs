@@ -10,13 +10,13 @@ use crate::coordinate::{self, confirm, within};
 use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
-use crate::request::Get;
+use crate::request::{Get, Restore};
 use crate::shard::Node;
 use gramme_core::bucket::Level;
 use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, SILENCE_MS};
-use gramme_core::{Dot, Key, NodeId, PartitionId, Record};
+use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId};
 use gramme_wire::transact::Receipt;
-use gramme_wire::{Expect, Failure, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -73,21 +73,23 @@ async fn finish_unanswered(node: &Node, partition: PartitionId, put: &Put) -> Re
     let env = &node.0.env;
     let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
     let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
-    let has_taken_effect = |record: &Record| {
-        let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
-        put.find_in(record).is_some_and(|dot| dot == Dot::default() || is_current(dot))
-    };
-    if !got.is_ok_and(|got| has_taken_effect(&got.record)) {
-        return Err(Failure::maybe_applied(Reason::Locked));
-    }
-    // The condition never holds, so a coordinator can only adopt the first attempt, and replicate it to W nodes.
-    let retry = Put { retry: true, expect: Some(Expect::Tag(0)), ..put.clone() };
-    let now = env.now();
-    let done =
-        coordinate::put(node, partition, retry, Arrival::from_here(now), now + node.timeouts().request());
-    done.await
-        .map(|done| Receipt::new(partition, &done))
-        .map_err(|_| Failure::maybe_applied(Reason::Unavailable))
+    let locked = || Failure::maybe_applied(Reason::Locked);
+    let record = got.map_err(|_| locked())?.record;
+    let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
+    let dot =
+        put.find_in(&record).filter(|&dot| dot == Dot::default() || is_current(dot)).ok_or_else(locked)?;
+    let (restore, deadline) =
+        (Restore { key: put.key.clone(), record }, env.now() + node.timeouts().request());
+    let acks = coordinate::restore(node, restore, put.w, &Frontier::none(), deadline).await;
+    let copies = acks.map_err(|_| Failure::maybe_applied(Reason::Unavailable))?.total();
+    Ok(Receipt {
+        partition,
+        incarnation: dot.incarnation,
+        first: dot.n,
+        last: dot.n,
+        copies,
+        durable: copies,
+    })
 }
 
 /// Waits until a home other than the primary has the write on disk. That is nearly always this node. If its copy is late, asks the others.

@@ -3,7 +3,6 @@
 use crate::batches::redis_key;
 use crate::rounds::{exchange, request_lock, round, wanted};
 use crate::world::*;
-use gramme_core::bucket::Mode;
 use gramme_core::codec::encode_record;
 use gramme_core::{Context, Frontier, Outcome, Record, Sibling, Stamp};
 use gramme_node::request::{Request, Response};
@@ -101,9 +100,12 @@ fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
                 match &one.body {
                     Body::Request(PeerRequest::Read { .. }) => harness.reply(&one, read_reply(&record)),
                     Body::Request(PeerRequest::Transact { .. }) => return true,
-                    Body::Request(PeerRequest::Forward { put }) => {
-                        assert_eq!(put.request, first.request);
-                        assert!(!put.condition_holds(&record, Mode::Lww, 0), "it must not be stored again");
+                    Body::Request(PeerRequest::Merge { record: sent, .. }) => {
+                        assert_eq!(
+                            *sent,
+                            gramme_core::codec::encode_record(&record),
+                            "it is not stored again"
+                        );
                         return false;
                     }
                     _ => {}

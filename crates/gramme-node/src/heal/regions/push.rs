@@ -202,7 +202,7 @@ pub(super) async fn store(
     }
     let incoming = fetch::receive(node, Source::Region(from.clone()), partition, &key, &record, &[]).await?;
     let restore = Restore { key, record: incoming.record().clone() };
-    coordinate::restore(node, restore, sender_frontier, deadline)
+    coordinate::restore(node, restore, None, sender_frontier, deadline)
         .await
         .map(drop)
         .map_err(|failure| failure.reason)
