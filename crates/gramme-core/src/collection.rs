@@ -26,7 +26,7 @@ mod sorted;
 pub use changes::Changes;
 pub use elements::{Elements, Version, Versions, read_versions, write_versions};
 pub use expected::Expected;
-pub use history::includes;
+pub use history::last_included;
 pub(crate) use history::set_dot;
 
 use crate::codec::BadBytes;

@@ -297,10 +297,10 @@ pub fn has_runs(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
 }
 
-/// Whether a sibling has the increment with this dot, or a later one of the same coordinator.
-pub fn includes(sibling: &Sibling, increment: Dot) -> bool {
-    let is_later = |(id, run): (&Dot, &Run)| id.incarnation == increment.incarnation && run.n >= increment.n;
-    Runs::from_sibling(sibling).is_some_and(|runs| runs.all.iter().any(is_later))
+/// Returns the number of the last increment of a coordinator that a sibling has.
+pub fn last_included(sibling: &Sibling, coordinator: crate::Incarnation) -> Option<u64> {
+    let runs = Runs::from_sibling(sibling)?;
+    runs.all.iter().filter(|(id, _)| id.incarnation == coordinator).map(|(_, run)| run.n).max()
 }
 
 /// Parses an integer in Redis's canonical form. Only such values can be incremented.

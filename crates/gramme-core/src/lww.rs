@@ -210,7 +210,12 @@ fn unsettled_lifetime(aligned: &Aligned<'_>, frontier: &Frontier) -> Option<Life
 
 /// Whether a sibling includes the write that was [applied as](Write::apply_as) this dot.
 pub fn includes(sibling: &Sibling, change_dot: Dot) -> bool {
-    counter::includes(sibling, change_dot) || collection::includes(sibling, change_dot)
+    last_included(sibling, change_dot.incarnation) >= change_dot.n
+}
+
+/// Returns the number of the last change of a series that a sibling includes, or 0. Each change includes the earlier ones.
+pub fn last_included(sibling: &Sibling, series: crate::Incarnation) -> u64 {
+    counter::last_included(sibling, series).max(collection::last_included(sibling, series)).unwrap_or(0)
 }
 
 /// Whether a record has metadata of format level 4. All nodes can then read these formats, and further writes must use them too.

@@ -239,7 +239,9 @@ pub struct ChangeId {
     pub dot: gramme_core::Dot,
     /// The low half of the request id of the key's latest write, which stays the same if that write is resent; 0 if there is none.
     pub base: u64,
-    /// Whether all homes had seen that write, so that the change may compact the key's metadata.
+    /// The number of the key's last change in this series, which the id implies; 0 if there is none.
+    pub previous: u64,
+    /// Whether all homes had seen the latest write, so that the change may compact the key's metadata.
     pub may_compact: bool,
 }
 

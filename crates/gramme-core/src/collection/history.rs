@@ -57,9 +57,9 @@ impl History {
     }
 }
 
-/// Whether a sibling has seen the write of a collection that has this dot.
-pub fn includes(sibling: &Sibling, write: Dot) -> bool {
-    History::from_sibling(sibling).writes.covers(write)
+/// Returns the number of the last write of an incarnation that a collection has seen.
+pub fn last_included(sibling: &Sibling, incarnation: crate::Incarnation) -> Option<u64> {
+    History::from_sibling(sibling).writes.last_of(incarnation).map(|interval| interval.hi)
 }
 
 /// Gives a new sibling its final dot, after its write has been applied under another one.

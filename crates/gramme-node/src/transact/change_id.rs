@@ -6,24 +6,28 @@
 //! Invariant: if another primary may store a change that this one has not, this one starts a new series before it grants the key again.
 
 use crate::shard::Node;
-use gramme_core::{Dot, Incarnation, Key, PartitionId, Sibling};
+use gramme_core::{Dot, Incarnation, Key, PartitionId, Sibling, lww};
 use gramme_wire::transact::{Change, ChangeId, Grant};
 use std::sync::Arc;
 
 /// Returns the id for a change of a key that this node has locked. A fallback gives none, because it forgets its writes at the handoff.
 pub(super) fn assign(node: &Node, partition: PartitionId, key: &Key, grant: &Grant) -> Option<ChangeId> {
     let home = node.home(partition)?;
-    let describe = |latest: &Sibling| {
-        let is_only_sibling = grant.tag == Some(gramme_core::record::tag_of([latest.dot]));
-        (latest.request.0 as u64, is_only_sibling && home.may_compact(latest.dot))
-    };
-    let hidden = || node.0.store.cached_for_read(&home.row(key))?.0.record().last_written().map(describe);
-    let (base, may_compact) =
-        grant.value.as_ref().map(describe).or_else(|| grant.tag.and_then(|_| hidden())).unwrap_or_default();
     let mut state = node.0.locks.primary_state(partition);
     state.last_id += 1;
     let series = Incarnation(home.incarnation().0.wrapping_add(1 + state.series));
-    Some(ChangeId { dot: Dot::new(series, state.last_id), base, may_compact })
+    let describe = |latest: &Sibling| {
+        let is_only_sibling = grant.tag == Some(gramme_core::record::tag_of([latest.dot]));
+        (
+            latest.request.0 as u64,
+            lww::last_included(latest, series),
+            is_only_sibling && home.may_compact(latest.dot),
+        )
+    };
+    let hidden = || node.0.store.cached_for_read(&home.row(key))?.0.record().last_written().map(describe);
+    let (base, previous, may_compact) =
+        grant.value.as_ref().map(describe).or_else(|| grant.tag.and_then(|_| hidden())).unwrap_or_default();
+    Some(ChangeId { dot: Dot::new(series, state.last_id), base, previous, may_compact })
 }
 
 /// Whether this home has lost no data since it assigned an id.

@@ -98,7 +98,7 @@ fn a_resent_blind_set_succeeds_only_if_a_later_blind_set_may_have_hidden_it() {
 fn a_resent_increment_counts_once_when_the_copy_of_the_lost_primary_arrives() {
     let harness = Harness::at_home();
     let stamp = Stamp::from_ms(wall_ms(&harness));
-    let id = ChangeId { dot: Dot::new(Incarnation(8), 1), base: 0, may_compact: false };
+    let id = ChangeId { dot: Dot::new(Incarnation(8), 1), base: 0, previous: 0, may_compact: false };
     resend(&harness, round(&harness), |change| (change.id, change.put.op) = (Some(id), Op::add(1)));
     first_result(&harness, &Record::new()).unwrap();
 
@@ -119,6 +119,24 @@ fn a_resent_increment_counts_once_when_the_copy_of_the_lost_primary_arrives() {
     let (_, mut merged) = harness.peer_read("k");
     merged.resolve(wall_ms(&harness));
     assert_eq!(Current::from_record(&merged, Mode::Lww, wall_ms(&harness)).bytes(), b"1");
+}
+
+/// Regression test: the id claimed changes that the record lacked, so merging it with them removed them.
+#[test]
+fn a_resent_increment_is_refused_if_its_base_lacks_the_earlier_changes_of_its_series() {
+    let result_after = |previous| {
+        let (harness, base) = (Harness::at_home(), foreign(7, 1, "5"));
+        let (dot, request) = (Dot::new(Incarnation(8), 3), base.siblings()[0].request);
+        resend(&harness, round(&harness), |change| {
+            change.id = Some(ChangeId { dot, base: request.0 as u64, previous, may_compact: false });
+            change.put.op = Op::add(1);
+            // The round has read the base under the dot that the lost primary gave it.
+            change.put.context = Some(Context::from_record(&foreign(9, 2, "5"), None));
+        });
+        first_result(&harness, &base)
+    };
+    assert!(result_after(0).is_ok());
+    assert_eq!(result_after(2).unwrap_err().outcome, Outcome::MaybeApplied);
 }
 
 #[test]

@@ -111,6 +111,10 @@ const FOUND_BY: &[(Bug, &str)] = &[
         "ring::a_new_home_that_refused_a_hint_for_its_old_layout_is_asked_again_as_a_home",
     ),
     (Bug::RepairAwaitsRefill, "disks::a_damaged_row_is_repaired_while_a_home_refills_if_another_is_complete"),
+    (
+        Bug::BaseWithoutIdTrusted,
+        "fences::a_resent_increment_is_refused_if_its_base_lacks_the_earlier_changes_of_its_series",
+    ),
     (Bug::FormerHomeHidden, "ring::moves::a_former_home_that_keeps_hints_too_shows_both"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),

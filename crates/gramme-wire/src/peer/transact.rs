@@ -26,7 +26,7 @@ structs! {
     Claim { id, ticket, taken }
     Wanted { partition, key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
-    ChangeId { dot, base, may_compact }
+    ChangeId { dot, base, previous, may_compact }
     Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }
     Proposal { commit, voters, unsynced_reads, publishers }
     Voter { address, is_door }

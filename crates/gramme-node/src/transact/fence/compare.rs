@@ -54,9 +54,14 @@ pub(super) fn compare(
         });
     let is_unseen = |sibling: &Sibling| sibling.request != put.request && !seen.covers(sibling.dot);
     let mut last_read = read.intervals().iter().map(|interval| Dot::new(interval.incarnation, interval.hi));
+    // The base may have been resent to a node that lacked earlier changes, and stored there without its id.
+    let has_previous = change.id.is_some_and(|id| {
+        record.siblings().iter().any(|sibling| lww::last_included(sibling, id.dot.incarnation) >= id.previous)
+    });
     Comparison {
         is_stored: is_overwritten || record.sibling_of(put.request).is_some(),
-        has_base: last_read.all(|dot| record.clock.covers(dot) || has_seen(dot)) || requests().any(is_base),
+        has_base: last_read.all(|dot| record.clock.covers(dot) || has_seen(dot))
+            || requests().any(is_base) && has_previous,
         // A new sibling has no context, and conflicts with nothing.
         is_outdated: !is_overwritten && put.context.is_some() && record.siblings().iter().any(is_unseen),
         seen,

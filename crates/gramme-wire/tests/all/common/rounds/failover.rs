@@ -6,7 +6,7 @@ use gramme_wire::{Relay, Relayed};
 
 /// The golden file `failover.txt`.
 pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
-    let id = Some(ChangeId { dot: DOT, base: 7, may_compact: true });
+    let id = Some(ChangeId { dot: DOT, base: 7, previous: 1, may_compact: true });
     let mut commit = commit_of([put(Op::add(1))]);
     Arc::make_mut(&mut commit.changes[0]).id = id;
     let grant = Grant {
