@@ -22,7 +22,7 @@ use gramme_core::codec::{RecordPeek, Writer, check_record, mark_of};
 use gramme_core::collection::{Changes, elements_of};
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX};
 use gramme_core::record::tag_of;
-use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record};
+use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record, Sibling};
 use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
 use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
 use std::collections::BTreeMap;
@@ -167,14 +167,15 @@ pub(super) async fn read(
     let refusals = lock.exclusive.then(|| Refusals::new(node, lock));
     let finish = |at: usize, mut grant: Grant, batch| {
         let (partition, wanted) = &keys[at];
+        if gives_ids && wanted.read != Read::Nothing {
+            grant.id = change_id::assign(node, *partition, &wanted.key, &grant);
+        }
+        let mut grant = without_metadata(grant);
         if let Some(refusals) = &refusals {
             grant.refusal = refusals.for_key(*partition, &wanted.key, &grant).map(Box::new);
         }
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
-        }
-        if gives_ids && wanted.read != Read::Nothing {
-            grant.id = change_id::assign(node, *partition, &wanted.key, &grant);
         }
         (grant, if batch > 0 && node.settings(wanted.key.bucket()).buffered { 0 } else { batch })
     };
@@ -199,7 +200,7 @@ pub(super) async fn read(
         (
             key.clone(),
             result.map(|(record, batch)| {
-                finish(at, grant_from_record(node, key, &record, *read, now_ms), batch)
+                finish(at, grant_with_metadata(node, key, &record, *read, now_ms), batch)
             }),
         )
     };
@@ -230,7 +231,7 @@ fn read_from_memory(
     keep_snapshot(node, lock, wanted, record, || stored.clone());
     quorum_check
         .confirms(position, record)
-        .then(|| (grant_from_record(node, &wanted.key, record, wanted.read, now_ms), batch))
+        .then(|| (grant_with_metadata(node, &wanted.key, record, wanted.read, now_ms), batch))
 }
 
 /// Has the home remember a counter or collection that a round may change, for as long as the round holds its locks.
@@ -333,6 +334,16 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
 pub(super) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
+    without_metadata(grant_with_metadata(node, key, record, read, now_ms))
+}
+
+/// Hides the internal metadata of counters and collections.
+fn without_metadata(mut grant: Grant) -> Grant {
+    grant.value.iter_mut().for_each(|value| value.meta.retain(|(name, _)| !name.starts_with(b"\0")));
+    grant
+}
+
+fn grant_with_metadata(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
     let settings = node.database_settings(key.bucket());
     let visible = |record: &Record| Current::from_record(record, settings.mode, now_ms).sibling().cloned();
     let mut value = if record.siblings().len() > 1 {
@@ -342,12 +353,10 @@ pub(super) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: R
     } else {
         visible(record)
     };
-    if let Some(value) = &mut value {
-        // Hide the internal metadata of counters and collections.
-        value.meta.retain(|(name, _)| !name.starts_with(b"\0"));
-        if read != Read::Value && matches!(value.content, Content::Value(_)) {
-            value.content = Content::Value(Bytes::new());
-        }
+    if let Some(Sibling { content: Content::Value(bytes), .. }) =
+        value.as_mut().filter(|_| read != Read::Value)
+    {
+        *bytes = Bytes::new();
     }
     let tag = (!record.siblings().is_empty()).then(|| record.tag());
     Grant {
