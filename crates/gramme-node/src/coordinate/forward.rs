@@ -90,7 +90,7 @@ pub(crate) async fn put_or_forward(
             Attempt::Replied(result) => {
                 explain.line(|| format!("{} coordinated", node.name_of(candidate)));
                 let result = result.map_err(|failure| correct_sibling_reason(node, &put, failure));
-                return (with_earlier_attempts(result, outcome, explain.take()), Remainder::nothing());
+                return (with_earlier_attempts(result, outcome, explain.take()), Remainder::default());
             }
             Attempt::TimedOut => {
                 explain.line(|| format!("{} did not answer in time", node.name_of(candidate)));
@@ -117,7 +117,7 @@ pub(crate) async fn put_or_forward(
         }
     }
     let failure = Failure { outcome, explain: explain.take(), needed: 1, ..Failure::not_applied(reason) };
-    (Err(failure), Remainder::nothing())
+    (Err(failure), Remainder::default())
 }
 
 /// Returns how long a coordinator may be too busy with a put's elements to reply. The put must not go to a second coordinator in that time,

@@ -42,7 +42,7 @@ pub(crate) async fn put_here(
     let began = node.0.env.now();
     let (result, remainder) = match begin(node, partition, put, Origin::Client(arrival), deadline).await {
         Ok(mut writing) => (writing.until_reached().await, Remainder(Some(writing))),
-        Err(failure) => (Err(failure), Remainder::nothing()),
+        Err(failure) => (Err(failure), Remainder::default()),
     };
     let elapsed = node.0.env.now().since(began);
     node.coordinated(Operation::Put, elapsed, result.is_ok());
@@ -74,14 +74,10 @@ impl Origin {
 }
 
 /// The work that remains of a put after the client has its reply.
+#[derive(Default)]
 pub(crate) struct Remainder(Option<Writing>);
 
 impl Remainder {
-    /// No work remains.
-    pub(crate) fn nothing() -> Remainder {
-        Remainder(None)
-    }
-
     /// Collects late replies, and sends hints to fallbacks for the homes that have not replied by the deadline.
     pub(crate) async fn finish(self) {
         if let Some(mut writing) = self.0 {
