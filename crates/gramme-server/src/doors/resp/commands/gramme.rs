@@ -159,7 +159,7 @@ fn tag_text(tag: u64) -> String {
 
 /// `GRAMME.GET key [option...]`.
 pub(crate) fn get(args: &[Bytes], bucket: &'static str, service: &Service) -> Result<Command, Reply> {
-    let options = Options::read("GRAMME.GET", bucket, &args[2..], GET_OPTIONS, service)?;
+    let options = Options::read("GRAMME.GET", bucket, &args[2..], &GET_OPTIONS, service)?;
     let key = options.key(&args[1])?;
     let get = options.get(&key, service)?;
     Ok(Command { key, timeout_ms: options.timeout_ms, kind: CommandKind::Get(get) })
@@ -189,7 +189,7 @@ fn write(
     options: &[Bytes],
     service: &Service,
 ) -> Result<Command, Reply> {
-    let options = Options::read(command, bucket, options, PUT_OPTIONS, service)?;
+    let options = Options::read(command, bucket, options, &PUT_OPTIONS, service)?;
     let key = options.key(key)?;
     let put = options.put(&key, Content::Value(value.clone()), service)?;
     Ok(Command { key, timeout_ms: options.timeout_ms, kind: CommandKind::Put(put) })
@@ -197,7 +197,7 @@ fn write(
 
 /// `GRAMME.DEL key [option...]`.
 pub(crate) fn delete(args: &[Bytes], bucket: &'static str, service: &Service) -> Result<Command, Reply> {
-    let options = Options::read("GRAMME.DEL", bucket, &args[2..], DEL_OPTIONS, service)?;
+    let options = Options::read("GRAMME.DEL", bucket, &args[2..], &DEL_OPTIONS, service)?;
     let key = options.key(&args[1])?;
     let put = options.put(&key, Content::Tombstone, service)?;
     Ok(Command { key, timeout_ms: options.timeout_ms, kind: CommandKind::Delete(put) })

@@ -31,12 +31,12 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Parses the options. Each must be a word of `known`, and only META may be repeated.
+    /// Parses the options. Each must be in `known`, and only META may be repeated.
     pub(super) fn read(
         command: &'static str,
         bucket: &'static str,
         args: &[Bytes],
-        known: &str,
+        known: &[&str],
         service: &Service,
     ) -> Result<Options, Reply> {
         let mut options = Options {
@@ -54,12 +54,12 @@ impl Options {
             meta: Vec::new(),
             timeout_ms: REQUEST_MS,
         };
-        let (known, mut given) = (Vec::from_iter(known.split(' ')), Vec::new());
+        let mut given = Vec::new();
         let mut rest = args.iter();
         while let Some(name) = rest.next() {
             let name = String::from_utf8_lossy(name).to_ascii_uppercase();
             if !known.contains(&&*name) {
-                return Err(Reply::err(options::unknown(&format!("option of {command}"), &name, &known)));
+                return Err(Reply::err(options::unknown(&format!("option of {command}"), &name, known)));
             }
             let slot = EXCLUSIVE
                 .iter()
@@ -207,10 +207,38 @@ fn printable(option: &str, text: &Bytes) -> Result<Bytes, Reply> {
     Ok(text.clone())
 }
 
-pub(super) const GET_OPTIONS: &str = "BUCKET R PR MIN TIMEOUT";
-pub(super) const PUT_OPTIONS: &str =
-    "BUCKET CONTEXT W PW EX PX NX XX IFMATCH IFNONEMATCH ID RETRY BUFFERED TYPE META TIMEOUT";
-pub(super) const DEL_OPTIONS: &str =
-    "BUCKET CONTEXT W PW NX XX IFMATCH IFNONEMATCH ID RETRY BUFFERED TIMEOUT";
+pub(super) const GET_OPTIONS: [&str; 5] = ["BUCKET", "R", "PR", "MIN", "TIMEOUT"];
+pub(super) const PUT_OPTIONS: [&str; 16] = [
+    "BUCKET",
+    "CONTEXT",
+    "W",
+    "PW",
+    "EX",
+    "PX",
+    "NX",
+    "XX",
+    "IFMATCH",
+    "IFNONEMATCH",
+    "ID",
+    "RETRY",
+    "BUFFERED",
+    "TYPE",
+    "META",
+    "TIMEOUT",
+];
+pub(super) const DEL_OPTIONS: [&str; 12] = [
+    "BUCKET",
+    "CONTEXT",
+    "W",
+    "PW",
+    "NX",
+    "XX",
+    "IFMATCH",
+    "IFNONEMATCH",
+    "ID",
+    "RETRY",
+    "BUFFERED",
+    "TIMEOUT",
+];
 /// Groups of mutually exclusive options.
 const EXCLUSIVE: [&[&str]; 2] = [&["EX", "PX"], &["NX", "XX", "IFMATCH", "IFNONEMATCH"]];
