@@ -116,11 +116,11 @@ fn why_no_home(node: &Node, partition: PartitionId) -> Reason {
         .unwrap_or(Reason::Unavailable)
 }
 
-/// Returns the limits that an executor applies to a key, whose lock `primary` has granted.
+/// Returns the limits that an executor applies to a key, whose lock `primary` has granted with this `refusal`.
 pub(super) fn store_limits(
     node: &Node,
     (partition, key): (PartitionId, &Key),
-    primary: NodeId,
+    (primary, refusal): (NodeId, Option<&Reason>),
     w: Option<Level>,
     own: Capacity,
     now: Mono,
@@ -137,9 +137,15 @@ pub(super) fn store_limits(
     let primary_cap = of_primary.unwrap_or(own).collection_bytes_max;
     StoreLimits {
         collection_bytes_max: homes.fold(primary_cap, |cap, home| cap.min(home.collection_bytes_max)),
-        shortage: of_primary.map(|capacity| capacity.shortage.max(of_quorum)),
+        shortage: of_primary.map(|capacity| if_confirmed(capacity.shortage.max(of_quorum), refusal)),
         is_at_fallback: !live.is_home(partition, primary),
     }
+}
+
+/// A report may be older than the grant. So a severe shortage counts only if the primary has given it as its reason.
+fn if_confirmed(reported: Shortage, refusal: Option<&Reason>) -> Shortage {
+    let is_over = reported > Shortage::MemoryFull && shortage_reason(reported).as_ref() != refusal;
+    if is_over { Shortage::MemoryFull } else { reported }
 }
 
 /// Returns the worst shortage among the W reachable members that have the most room. Any of them can stand in for a home that is full.
@@ -200,3 +206,15 @@ const UNLIMITED: Capacity = Capacity {
     collection_bytes_max: crate::Memory::UNLIMITED.limits.collection_bytes(),
     shortage: Shortage::None,
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_report_of_exhausted_memory_does_not_refuse_what_a_full_primary_accepts() {
+        let granted = |now| if_confirmed(Shortage::MemoryExhausted, shortage_reason(now).as_ref());
+        assert_eq!(granted(Shortage::MemoryFull), Shortage::MemoryFull);
+        assert_eq!(granted(Shortage::MemoryExhausted), Shortage::MemoryExhausted);
+    }
+}
