@@ -174,6 +174,8 @@ impl Plan {
         let redis = redis + cache * PER_REDIS_REQUEST_MAX;
         let edits =
             ended.as_ref().map_or(0, |(evidence, _)| evidence.history.fields.len() as u64) * PER_EDIT_MAX;
+        let steps = self.clients.iter().map(Vec::len).sum::<usize>().saturating_sub(ORDINARY_STEPS) as u64;
+        let edits = edits + steps * PER_STEP_MAX;
         let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis + edits;
         // Idle traffic grows with the number of pairs of nodes, and the limits are set for nine nodes and three copies.
         let size = options.machines().pow(2).div_ceil(81).max(options.n.pow(2).div_ceil(9)) as u64;
@@ -250,6 +252,9 @@ pub const PER_SECOND_MAX: u64 = 1_000;
 const PER_REDIS_REQUEST_MAX: u64 = 300;
 /// The same for each change of the hash, whose clients work for the whole run.
 const PER_EDIT_MAX: u64 = 100;
+/// The same for each step of the other clients, beyond the steps of an ordinary run.
+const PER_STEP_MAX: u64 = 25;
+const ORDINARY_STEPS: usize = 4_000;
 /// In plans with more faults than this, fewer operations have to succeed.
 const HEAVY_FAULTS: usize = 12;
 /// The time between two scrubs in a run in which rows vanish.

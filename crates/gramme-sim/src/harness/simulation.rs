@@ -34,7 +34,7 @@ use crate::world::{World, host_of, node_id};
 use bytes::Bytes;
 use gramme_core::gossip::Name;
 
-use gramme_core::limits::AUDIT_MS;
+use gramme_core::limits::{AUDIT_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS};
 use gramme_core::paxos::Decree;
 use gramme_core::{Key, Layout, LayoutHash};
 use gramme_node::rows::{self, KIND_CLUSTER, KIND_REPLICA, decode_gossip};
@@ -271,12 +271,12 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// Runs without client requests until all homes have the same data, or [`CONVERGE_MS`] have passed. Returns how long it took. If the
+    /// Runs without client requests until all homes have the same data, or the time for that has passed. Returns how long it took. If the
     /// homes still differ at the end, the checkers report it.
     fn converge(&self) -> Option<u64> {
         let began = self.now_ms();
         let first = self.first_layout();
-        while self.now_ms() < began + CONVERGE_MS && self.world.fatal_error().is_none() {
+        while self.now_ms() < began + CONVERGE_MS + QUIET_FRONTIER_MS && self.world.fatal_error().is_none() {
             let hosts = 0..self.plan.knobs.machines();
             let idle = hosts
                 .into_iter()
@@ -426,6 +426,9 @@ const HEAL_MS: u64 = 6_000;
 /// The time within which the idle cluster must converge. It is enough for hinted handoff, anti-entropy and refills, and for one audit,
 /// which finds differences that have no dot.
 const CONVERGE_MS: u64 = AUDIT_MS + 120_000;
+/// How long the frontier of an idle partition may lag: two of its rare reclaim passes. Until then, an audit cannot even out a tombstone
+/// that only some homes have reclaimed.
+const QUIET_FRONTIER_MS: u64 = 2 * RECLAIM_QUIET_ROUNDS as u64 * RECLAIM_MS * 5 / 4;
 /// Most clusters have converged by this time; later the harness checks less often.
 const SOON_MS: u64 = 30_000;
 /// The time between two checks after [`SOON_MS`].

@@ -109,7 +109,7 @@ pub fn tombstones_stayed(facts: &Facts) -> Vec<Violation> {
 }
 
 /// The period before the overload. Its throughput is the baseline for the period after the overload.
-pub const BEFORE_MS: Range<u64> = 1_000..6_000;
+pub const BEFORE_MS: Range<u64> = 1_000..11_000;
 /// The time after an overload within which throughput must recover.
 pub const RECOVERY_MS: u64 = 5_000;
 /// The number of clients that send requests during the whole run.

@@ -28,10 +28,12 @@ pub(super) const D8: Scenario = Scenario {
 
 pub(super) const D23: Scenario = Scenario {
     set: |options, _| {
-        (options.clients, options.think_ms, options.length_ms) = (14, 20, 24_000);
+        (options.clients, options.think_ms, options.length_ms) = (14, 20, 34_000);
         (options.disk.sync_us, options.keys, options.siblings_max) = (15_000, 4, 8);
         // Frames are late only during the overload. At other times, a few of them would outweigh the 5 % that are measured.
         options.net.straggler_permille = 0;
+        options.catch_up_ms =
+            vec![expectations::BEFORE_MS.start, OVERLOAD_MS.end + expectations::RECOVERY_MS];
     },
     shape: |_, clients| {
         // Most clients send requests only during the overload.
@@ -45,7 +47,7 @@ pub(super) const D23: Scenario = Scenario {
             let before = steps.iter().filter(|step| expectations::BEFORE_MS.contains(&step.at_ms));
             let later = OVERLOAD_MS.end + expectations::RECOVERY_MS - expectations::BEFORE_MS.start;
             let again: Vec<Step> = before.map(|step| Step { at_ms: step.at_ms + later, ..*step }).collect();
-            steps.retain(|step| step.at_ms < OVERLOAD_MS.end);
+            steps.retain(|step| step.at_ms < OVERLOAD_MS.end + expectations::RECOVERY_MS);
             steps.extend(again);
         }
     },
@@ -119,7 +121,7 @@ const SLOW: usize = 3;
 /// When that disk becomes slow.
 const SLOW_MS: u64 = 10_000;
 /// The time of the overload, with more clients than usual.
-const OVERLOAD_MS: Range<u64> = 6_000..12_000;
+const OVERLOAD_MS: Range<u64> = 11_000..17_000;
 const AWAY: usize = 4;
 /// When the clients delete the keys.
 const DELETES_MS: u64 = 3_000;

@@ -77,6 +77,10 @@ impl Client {
     /// Takes the steps, one after the other.
     pub async fn run(mut self, steps: Vec<Step>) {
         for step in steps {
+            let overdue = step.at_ms + 1..=self.cluster.world().now() / 1_000_000;
+            if self.options.catch_up_ms.iter().any(|at_ms| overdue.contains(at_ms)) {
+                continue;
+            }
             Sleep::until(self.cluster.world().clone(), step.at_ms * 1_000_000).await;
             match step.action {
                 Action::Get { r, pr } => {

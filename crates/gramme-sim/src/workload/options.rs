@@ -123,6 +123,9 @@ pub struct RunOptions {
     /// When the clients of counters and collections stop, if they do before the faults end.
     #[serde(default)]
     pub writes_until_ms: Option<u64>,
+    /// The times at which clients that lag skip their overdue steps.
+    #[serde(default)]
+    pub catch_up_ms: Vec<u64>,
     /// The clients of job queues, which only scenarios have.
     #[serde(default)]
     pub jobs: Option<JobOptions>,
@@ -309,6 +312,7 @@ impl RunOptions {
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
             redis: None,
             writes_until_ms: None,
+            catch_up_ms: Vec::new(),
             jobs: None,
             cache: None,
             newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),

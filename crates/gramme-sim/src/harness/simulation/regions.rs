@@ -2,14 +2,13 @@
 //! every write that any region has acknowledged, and no value that was replaced in any region. All regions must also have the same values.
 
 use super::Owner;
-use super::{CONVERGE_MS, Facts, LATE_POLL_MS, POLL_MS, SOON_MS, Simulation};
+use super::{CONVERGE_MS, Facts, LATE_POLL_MS, POLL_MS, QUIET_FRONTIER_MS, SOON_MS, Simulation};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
 use crate::check::{self, convergence, no_loss, ring};
 use crate::workload::{LWW, active_active};
 use crate::world::timer::Sleep;
 use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
-use gramme_core::limits::{RECLAIM_MS, RECLAIM_QUIET_ROUNDS};
 use gramme_core::region::LinkState;
 use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen, Sibling};
 use gramme_node::request::{Call, Request};
@@ -240,7 +239,3 @@ const SETTINGS_MS: u64 = 1_000;
 const PULLS_DONE_MS: u64 = 90_000;
 const PUSHED: &str = "region push confirmed";
 const RULE: &str = "regions";
-
-/// How long the frontier of an idle partition may lag: two of its rare reclaim passes. Until then, an audit cannot even out a tombstone
-/// that only some homes have reclaimed.
-const QUIET_FRONTIER_MS: u64 = 2 * RECLAIM_QUIET_ROUNDS as u64 * RECLAIM_MS * 5 / 4;
