@@ -69,8 +69,7 @@ pub struct Restore {
 struct Count {
     read: u64,
     stored: u64,
-    /// `None` if a node runs a release that does not report this count.
-    changed: Option<u64>,
+    changed: u64,
     kept: u64,
     failed: u64,
     reasons: Vec<String>,
@@ -94,7 +93,7 @@ impl Restore {
         }
         let restoring = Restoring::begin(mode)?;
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
-        let mut count = Count { changed: Some(0), ..Count::default() };
+        let mut count = Count::default();
         let mut bytes = 0;
         // A chunk may span several partitions, because each request adds a line to the audit log.
         let mut chunk = Writer::new();
@@ -252,10 +251,10 @@ impl Restore {
             if let Some(sentence) = users.sentence() {
                 print_text(&sentence)?;
             }
-            if self.mode() == Back::Look && count.changed != Some(0) {
+            if self.mode() == Back::Look && count.changed != 0 {
                 print_text("Nothing was written: add --yes to overwrite them.")?;
             }
-            if self.mode() == Back::Joined && count.changed < Some(count.read) {
+            if self.mode() == Back::Joined && count.changed < count.read {
                 remark(
                     "Values that were overwritten or deleted after the backup were not restored: see --overwrite and --anew.",
                 );
@@ -274,13 +273,8 @@ impl Restore {
     /// Returns a sentence about the keys that changed, or would change.
     fn sentence(&self, count: &Count) -> String {
         let keys = counted(count.read, "key", "keys");
-        let mut text = match count.changed {
-            Some(changed) if self.mode() == Back::Look => {
-                format!("{} of {keys} would change", grouped(changed))
-            }
-            Some(changed) => format!("{} of {keys} changed", grouped(changed)),
-            None => format!("{} of {keys} restored", grouped(count.stored)),
-        };
+        let verb = if self.mode() == Back::Look { "would change" } else { "changed" };
+        let mut text = format!("{} of {keys} {verb}", grouped(count.changed));
         if count.kept > 0 {
             let reason = if self.anew { "they have a value" } else { "the backup has no value for them" };
             text.push_str(&format!(", {} skipped because {reason}", grouped(count.kept)));
@@ -292,7 +286,7 @@ impl Restore {
 impl Count {
     fn add(&mut self, report: &RestoreReport) {
         self.stored += report.stored;
-        self.changed = self.changed.zip(report.changed).map(|(before, more)| before + more);
+        self.changed += report.changed.unwrap_or(report.stored);
         self.kept += report.kept;
         self.failed += report.failures;
         let reasons =

@@ -60,8 +60,6 @@ struct Totals {
     written: u64,
     conflicts: u64,
     failed: u64,
-    /// How many of the failed keys failed because a node of an earlier release could not list them losslessly.
-    inexact: u64,
     /// Rows that came from collections, whose type the file does not record.
     collections: u64,
     /// Rows that lost their TTL or metadata, which the file cannot hold.
@@ -143,28 +141,19 @@ impl Export {
                 progress.remark("a node became unreachable; the export continues on another node");
                 resumed = list.resumed();
             }
-            totals.add(&entry, sink.write_entry(client, &self.bucket, &entry).await?);
+            totals.add(&entry, sink.write_entry(&entry)?);
         }
         Ok(())
     }
 
     fn report(&self, totals: &Totals, elapsed: std::time::Duration) {
         if self.json {
-            remark(
-                &json!({
-                                    "keys": totals.keys,
-                                    "written": totals.written,
-                                    "conflicts": totals.conflicts,
-                                    "failed": totals.failed,
-                                    "bare": totals.lost_attributes,
-                                    "collections": totals.collections,
-                                    "formulas": totals.formulas,
-                                    "reasons": totals.reasons,
-                                    "unseen_columns": totals.missing_columns,
-                                    "seconds": elapsed.as_secs_f64(),
-                })
-                .to_string(),
-            );
+            let report = json!({
+                "keys": totals.keys, "written": totals.written, "conflicts": totals.conflicts, "failed": totals.failed,
+                "bare": totals.lost_attributes, "collections": totals.collections, "formulas": totals.formulas,
+                "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
+            });
+            remark(&report.to_string());
             return;
         }
         let destination = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
@@ -204,7 +193,6 @@ impl Export {
 
 impl Totals {
     fn add(&mut self, entry: &Entry, outcome: Outcome) {
-        self.inexact += u64::from(matches!(outcome, Outcome::Inexact(_)));
         match outcome {
             Outcome::Written { loses_attributes, loses_type } => {
                 self.written += 1;
@@ -218,7 +206,7 @@ impl Totals {
                     &format!("it has {count} siblings: see them with `gramme get --siblings`"),
                 );
             }
-            Outcome::Refused(reason) | Outcome::Inexact(reason) => {
+            Outcome::Refused(reason) => {
                 self.failed += 1;
                 self.add_reason(entry, &reason);
             }
@@ -237,12 +225,6 @@ impl Totals {
 
     fn check_complete(&self) -> Result<(), Failure> {
         let of_all = format!("of {}", counted(self.keys, "key", "keys"));
-        if self.inexact > 0 {
-            return Err(Failure::failed(format!(
-                "{} {of_all} could not be exported, because the nodes run an earlier release: upgrade them, or use `gramme backup create`",
-                grouped(self.inexact)
-            )));
-        }
         if self.failed > 0 {
             return Err(Failure::failed(format!(
                 "{} {of_all} could not be written as rows: --format entries holds values of any kind",

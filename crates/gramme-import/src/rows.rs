@@ -20,14 +20,12 @@ mod values;
 mod write;
 
 pub(crate) use decode::by_label as encoding;
-pub(crate) use entry::{entry_values, may_be_collection};
+pub(crate) use entry::entry_values;
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
 
-use bytes::Bytes;
 use clap::ValueEnum;
 use encoding_rs::Encoding;
-use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The format of a file.
@@ -85,46 +83,31 @@ pub(crate) struct Row {
     pub(crate) values: Vec<RowValue>,
 }
 
-/// A value and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RowValue {
+    /// JSON: a row, or an entry's value in the lossless form that nodes accept with the `Gramme-Exact` header.
     pub(crate) bytes: Vec<u8>,
-    pub(crate) content_type: Option<String>,
-    pub(crate) meta: BTreeMap<String, String>,
-    pub(crate) expiry: Expiry,
-    /// The same value in the exact format, if it comes from an entry.
+    /// `None` for a row.
     pub(crate) exact: Option<Exact>,
 }
 
-/// An entry's value in the lossless JSON form that nodes accept with the `Gramme-Exact` header.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What an import must know about an entry's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exact {
-    pub(crate) json: Bytes,
     pub(crate) is_collection: bool,
-    /// See [`may_be_collection`].
+    /// Whether it may be the JSON text that earlier releases exported in place of a collection.
     pub(crate) may_be_collection: bool,
-    /// Whether an ordinary PUT, which is all that earlier releases accept, would store something different.
-    pub(crate) is_required: bool,
+    pub(crate) expires_ms: Option<u64>,
 }
 
 impl RowValue {
     pub(crate) fn is_collection(&self) -> bool {
-        self.exact.as_ref().is_some_and(|exact| exact.is_collection)
+        self.exact.is_some_and(|exact| exact.is_collection)
     }
 
     pub(crate) fn may_be_collection(&self) -> bool {
-        self.exact.as_ref().is_some_and(|exact| exact.may_be_collection)
+        self.exact.is_some_and(|exact| exact.may_be_collection)
     }
-}
-
-/// When a value expires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Expiry {
-    /// After the bucket's default TTL.
-    BucketDefault,
-    Never,
-    /// At this time, in Unix milliseconds.
-    At(u64),
 }
 
 /// A row that cannot be stored.

@@ -1,8 +1,8 @@
 //! Writes one key in the chosen format, or reports why the format cannot represent it.
 
-use crate::rows::{Writer, entry_values, may_be_collection};
+use crate::rows::{Writer, entry_values};
 use gramme_cli::failure::Failure;
-use gramme_client::{Client, Entry};
+use gramme_client::Entry;
 use gramme_text::exact::ExactValue;
 use std::io::{self, Write};
 
@@ -22,25 +22,18 @@ pub(super) enum Outcome {
     /// The key has this many siblings, and a row holds one value.
     Siblings(usize),
     Refused(String),
-    /// The key was listed by a node of an earlier release, which did not return it losslessly.
-    Inexact(String),
 }
 
 impl Sink {
-    pub(super) async fn write_entry(
-        &mut self,
-        client: &Client,
-        bucket: &str,
-        entry: &Entry,
-    ) -> Result<Outcome, Failure> {
+    pub(super) fn write_entry(&mut self, entry: &Entry) -> Result<Outcome, Failure> {
         let values = match entry_values(&entry.line) {
             Ok(values) => values,
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
-        for value in values.iter().filter(|value| !value.is_typed()) {
-            if let Some(reason) = self.loss_by_earlier_release(client, bucket, entry, value).await? {
-                return Ok(Outcome::Inexact(reason));
-            }
+        if !values.iter().all(ExactValue::is_typed) {
+            return Err(Failure::failed(
+                "a node runs a release before 0.2.0, which cannot list values exactly: upgrade all nodes",
+            ));
         }
         match (self, values.as_slice()) {
             (Sink::Entries(output), _) => {
@@ -51,39 +44,6 @@ impl Sink {
             (Sink::Rows(rows), [value]) => Ok(write_row(rows, value)?),
             (Sink::Rows(_), siblings) => Ok(Outcome::Siblings(siblings.len())),
         }
-    }
-
-    /// Returns why a value is inexact, if a node of an earlier release listed it lossily. Such nodes list a collection as JSON text without
-    /// its type, with U+FFFD for invalid UTF-8 and `null` for infinite scores. Only a read of the key can distinguish that text from a
-    /// string.
-    async fn loss_by_earlier_release(
-        &self,
-        client: &Client,
-        bucket: &str,
-        entry: &Entry,
-        value: &ExactValue<'_>,
-    ) -> Result<Option<String>, Failure> {
-        let is_replaced = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains('\u{fffd}');
-        let needs_check = match self {
-            Sink::Entries(_) => {
-                let meta = value.metadata().unwrap_or_default();
-                if is_replaced(value.content_type().as_bytes())
-                    || meta.iter().any(|(_, text)| is_replaced(text))
-                {
-                    return Ok(Some("its node has replaced bytes of its metadata with U+FFFD".to_string()));
-                }
-                true
-            }
-            Sink::Rows(_) => {
-                let text = value.view().ok().flatten().unwrap_or_default();
-                is_replaced(&text) || text.windows(5).any(|part| part == b":null")
-            }
-        };
-        if !needs_check || !may_be_collection(value) {
-            return Ok(None);
-        }
-        let kind = client.collection_type(bucket, &entry.key).await?;
-        Ok(kind.map(|kind| format!("it is a {kind}, which its node cannot list exactly")))
     }
 
     /// Returns how many fields were prefixed with an apostrophe because they look like formulas.

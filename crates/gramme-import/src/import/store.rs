@@ -1,12 +1,14 @@
 //! Stores one row in the cluster, replacing its key's previous value.
 
-use crate::rows::{Expiry, Row, RowValue};
+use crate::rows::{Row, RowValue};
+use bytes::Bytes;
 use gramme_api::settings::Bucket;
 use gramme_cli::api::parse;
 use gramme_cli::clock::now_ms;
 use gramme_cli::put::{CONTEXT_REQUIRED, put_replacing};
 use gramme_client::{Client, ContextToken, Error, Expected, Got, Read, Write, Written};
 use gramme_core::limits::REQUEST_MS_MAX;
+use std::collections::BTreeMap;
 use std::slice::Iter;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -30,10 +32,8 @@ pub(super) enum RowOutcome {
 impl Row {
     /// Returns the memory that the row uses while it is in flight, in bytes. Collections are weighted more heavily.
     pub(super) fn bytes(&self) -> usize {
-        let bytes = |value: &RowValue| {
-            let weight = if value.is_collection() { COLLECTION_WEIGHT } else { 1 };
-            value.bytes.len() + weight * value.exact.as_ref().map_or(0, |exact| exact.json.len())
-        };
+        let bytes =
+            |value: &RowValue| value.bytes.len() * if value.is_collection() { COLLECTION_WEIGHT } else { 1 };
         self.key.len() + self.values.iter().map(bytes).sum::<usize>()
     }
 }
@@ -54,9 +54,9 @@ async fn try_store(
 ) -> Result<RowOutcome, String> {
     let describe = |error: Error| error.to_string();
     let now_ms = now_ms();
-    let unexpired =
-        values.into_iter().filter(|value| !matches!(value.expiry, Expiry::At(at) if at <= now_ms));
-    let mut unexpired: Vec<RowValue> = unexpired.collect();
+    let is_live =
+        |value: &RowValue| value.exact.and_then(|exact| exact.expires_ms).is_none_or(|at| at > now_ms);
+    let mut unexpired: Vec<RowValue> = values.into_iter().filter(is_live).collect();
     if unexpired.is_empty() {
         return Ok(RowOutcome::Expired);
     }
@@ -94,14 +94,7 @@ async fn try_store(
         unexpired.insert(0, unexpired[0].clone());
     }
     for value in unexpired {
-        let put = match put(client, bucket, key, value, context.clone()).await.transpose() {
-            Some(put) => put,
-            None => {
-                return Err(
-                    "its node runs an earlier release, which cannot import it: upgrade all nodes".to_string()
-                );
-            }
-        };
+        let put = put(client, bucket, key, value, context.clone()).await.transpose().ok_or(OLD_NODE)?;
         let mut put = put.map(|written| written.via.retried);
         while backoff.should_retry(put.as_ref().err()).await {
             let Err(failed) = put else { break };
@@ -115,8 +108,7 @@ async fn try_store(
     Ok(RowOutcome::Stored { retried })
 }
 
-/// Writes one value. A value from an entry is sent in the exact format, and any other with an ordinary PUT. A node of an earlier release
-/// accepts only an ordinary PUT, whose TTL is in whole seconds. Returns `None` if that fallback would change the value.
+/// Writes one value. Returns `None` if the node is too old to accept it.
 async fn put(
     client: &Client,
     bucket: &str,
@@ -124,27 +116,18 @@ async fn put(
     value: RowValue,
     context: Option<ContextToken>,
 ) -> Result<Option<Written>, Error> {
-    let write = Write { context, ..Write::default() };
-    if let Some(exact) = value.exact {
-        let written = match client.put_exact(bucket, key, exact.json.clone(), &write).await {
-            // The key was never written, so the read returned no context.
-            Err(error) if error.status() == Some(CONTEXT_REQUIRED) => {
-                let write = Write { expect: Some(Expected::Absent), ..write.clone() };
-                client.put_exact(bucket, key, exact.json, &write).await?
-            }
-            written => written?,
-        };
-        if written.is_some() || exact.is_required {
-            return Ok(written);
-        }
+    let (write, json) = (Write { context, ..Write::default() }, Bytes::from(value.bytes));
+    if value.exact.is_none() {
+        let write = Write { content_type: Some("application/json".to_owned()), ..write };
+        return put_replacing(client, bucket, key, json, &write, &BTreeMap::new()).await.map(Some);
     }
-    let ttl_seconds = match value.expiry {
-        Expiry::BucketDefault => None,
-        Expiry::Never => Some(0),
-        Expiry::At(at) => Some(at.saturating_sub(now_ms()).div_ceil(1000).max(1)),
-    };
-    let write = Write { content_type: value.content_type, ttl_seconds, ..write };
-    put_replacing(client, bucket, key, value.bytes.into(), &write, &value.meta).await.map(Some)
+    match client.put_exact(bucket, key, json.clone(), &write).await {
+        // The key was never written, so the read returned no context.
+        Err(error) if error.status() == Some(CONTEXT_REQUIRED) => {
+            client.put_exact(bucket, key, json, &Write { expect: Some(Expected::Absent), ..write }).await
+        }
+        written => written,
+    }
 }
 
 /// A row's remaining retry delays. While no node can serve a request, the row waits and retries: all nodes may be briefly busy or
@@ -185,6 +168,7 @@ impl Backoff {
     }
 }
 
+const OLD_NODE: &str = "its node runs a release before 0.2.0, which cannot import it: upgrade all nodes";
 /// A collection counts as this multiple of its size against the in-flight limit. A collection of 1 MiB keeps nodes so busy that concurrent
 /// rows would time out, so it is stored alone.
 const COLLECTION_WEIGHT: usize = 64;

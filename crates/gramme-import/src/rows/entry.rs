@@ -1,13 +1,12 @@
 //! Parses a line of `gramme export --format entries`: a key with all its values, as nodes list it over HTTP (`docs/format/entries.md`).
 
-use super::{Exact, Expiry, RowValue, object};
+use super::{Exact, RowValue, object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_text::exact::{Data, ExactValue};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 
 #[derive(Deserialize)]
 struct Entry<'j> {
@@ -42,7 +41,7 @@ pub(crate) fn entry_values(line: &[u8]) -> Result<Vec<ExactValue<'_>>, String> {
 }
 
 /// Returns whether a value may be the JSON text that earlier releases listed in place of a collection.
-pub(crate) fn may_be_collection(value: &ExactValue<'_>) -> bool {
+fn may_be_collection(value: &ExactValue<'_>) -> bool {
     let is_compound = |text: Bytes| matches!(text.first(), Some(b'{' | b'['));
     !value.is_typed()
         && value.content_type() == "application/json"
@@ -63,25 +62,8 @@ pub(super) fn is_entry(text: &[u8]) -> bool {
 fn parse_value(json: &RawValue) -> Result<RowValue, String> {
     let parsed = ExactValue::parse(json.get().as_bytes())?;
     let value = parsed.decode()?;
-    let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).ok();
-    let content_type = text(&value.content_type);
-    let meta: BTreeMap<String, String> =
-        value.meta.iter().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
-    let (bytes, is_collection) = match value.data {
-        Data::String(bytes) => (bytes.into(), false),
-        Data::Collection(_) => (Vec::new(), true),
-    };
-    let exact = Exact {
-        json: json.get().to_owned().into(),
-        is_collection,
-        may_be_collection: may_be_collection(&parsed),
-        is_required: is_collection || content_type.is_none() || meta.len() < value.meta.len(),
-    };
-    Ok(RowValue {
-        bytes,
-        content_type: content_type.filter(|media| !media.is_empty()),
-        meta,
-        expiry: value.expires_ms.map_or(Expiry::Never, Expiry::At),
-        exact: Some(exact),
-    })
+    let is_collection = matches!(value.data, Data::Collection(_));
+    let exact =
+        Exact { is_collection, may_be_collection: may_be_collection(&parsed), expires_ms: value.expires_ms };
+    Ok(RowValue { bytes: json.get().into(), exact: Some(exact) })
 }

@@ -7,10 +7,9 @@ use super::header::Header;
 use super::lines::{Line, Lines};
 use super::remarks::{RemarkKind, Remarks};
 use super::values::Values;
-use super::{BadRow, Expiry, Format, Options, Row, RowValue, entry, formulas, object, unreadable, utf8};
+use super::{BadRow, Format, Options, Row, RowValue, entry, formulas, object, unreadable, utf8};
 use gramme_core::limits::ENTRY_BYTES_MAX;
 use serde::Serializer;
-use std::collections::BTreeMap;
 use std::io::BufRead;
 
 /// A file that is being read.
@@ -267,13 +266,7 @@ fn keyed(text: &str, column: &str) -> ParsedRow {
 }
 
 fn as_json(json: String) -> RowValue {
-    RowValue {
-        bytes: json.into_bytes(),
-        content_type: Some("application/json".to_string()),
-        meta: BTreeMap::new(),
-        expiry: Expiry::BucketDefault,
-        exact: None,
-    }
+    RowValue { bytes: json.into_bytes(), exact: None }
 }
 
 fn next_non_blank<R: BufRead>(lines: &mut Lines<R>) -> Result<Option<Line>, String> {

@@ -104,26 +104,16 @@ impl Get {
         }
     }
 
-    /// Warns if a collection's JSON view may be lossy. Earlier releases show infinite scores as `null`.
+    /// Warns if a collection's JSON view may be lossy.
     async fn warn_if_lossy(&self, client: &Client, content_type: &str, bytes: &[u8]) -> Result<(), Failure> {
-        let text = std::str::from_utf8(bytes)
-            .ok()
-            .filter(|_| content_type == "application/json")
-            .unwrap_or_default();
-        let has_replacement = text.contains(REPLACEMENT);
-        if !has_replacement && !text.contains("\":null") {
-            return Ok(());
-        }
-        match client.collection_type(&self.key.bucket, self.key.key()).await?.as_deref() {
-            Some(kind) if has_replacement => {
-                self.warn(&format!(
-                    "is a {kind}, shown as JSON in which U+FFFD may mark bytes that are not UTF-8"
-                ));
-            }
-            Some("zset") => {
-                self.warn("is a zset, shown as JSON in which null may stand for an infinite score")
-            }
-            _ => {}
+        let has_replacement = std::str::from_utf8(bytes).is_ok_and(|text| text.contains(REPLACEMENT));
+        if content_type == "application/json"
+            && has_replacement
+            && let Some(kind) = client.collection_type(&self.key.bucket, self.key.key()).await?
+        {
+            self.warn(&format!(
+                "is a {kind}, shown as JSON in which U+FFFD may mark bytes that are not UTF-8"
+            ));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Round trips: every format reads back the rows that it wrote, and earlier exports remain readable.
 
 use super::*;
+use gramme_text::exact::{Data, ExactValue};
 use indexmap::IndexMap;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
@@ -114,26 +115,16 @@ fn an_entry_comes_in_as_what_it_was() {
     ] {
         let mut reader = Reader::new(text.as_bytes(), format, &Options::default(), None).unwrap();
         assert!(reader.has_keys());
-        let mut row = reader.next().unwrap().unwrap().unwrap();
-        assert!(
-            row.values.iter_mut().all(|value| value.exact.take().is_some_and(|exact| !exact.is_required))
-        );
+        let row = reader.next().unwrap().unwrap().unwrap();
         assert_eq!((row.key, row.values.len()), (b"\0\xff".to_vec(), 2));
-        let pen = RowValue {
-            bytes: b"pen".to_vec(),
-            content_type: Some("text/plain".to_string()),
-            meta: [("by".to_string(), "ann".to_string())].into(),
-            expiry: Expiry::At(1_795_369_685_123),
-            exact: None,
-        };
-        let plain = RowValue {
-            bytes: vec![0xff],
-            content_type: None,
-            meta: BTreeMap::new(),
-            expiry: Expiry::Never,
-            exact: None,
-        };
-        assert_eq!(row.values, [pen, plain]);
+        let decoded = |value: &RowValue| ExactValue::parse(&value.bytes).unwrap().decode().unwrap();
+        let (pen, plain) = (decoded(&row.values[0]), decoded(&row.values[1]));
+        assert!(
+            matches!((pen.data, plain.data), (Data::String(pen), Data::String(plain)) if pen == "pen" && plain[..] == [0xff])
+        );
+        assert_eq!((&pen.content_type[..], pen.meta.len()), (&b"text/plain"[..], 1));
+        let expiry = |value: &RowValue| value.exact.unwrap().expires_ms;
+        assert_eq!([expiry(&row.values[0]), expiry(&row.values[1])], [Some(1_795_369_685_123), None]);
     }
 }
 

@@ -6,7 +6,6 @@ use gramme_api::sizes::{BucketSize, Sizes};
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{grouped, lines, print_json, print_line, remark, table};
-use gramme_client::Client;
 use gramme_text::figures;
 use serde_json::json;
 use std::io::IsTerminal;
@@ -27,7 +26,7 @@ impl Ls {
     pub(super) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
             if self.sizes || !self.json && std::io::stdout().is_terminal() {
-                match sizes(&client).await? {
+                match gramme_cli::api::parse(&client.bucket_sizes().await?)? {
                     // The user may lack the permission, which the request for the names then explains.
                     Sizes { buckets, incomplete: None } if buckets.is_empty() && !self.sizes => {}
                     Sizes { buckets, incomplete: None } => return self.show(&buckets),
@@ -47,16 +46,6 @@ impl Ls {
 
     fn show(&self, buckets: &[BucketSize]) -> Result<(), Failure> {
         if self.json { print_json(&json!(buckets)) } else { print_line(&render(buckets)) }
-    }
-}
-
-async fn sizes(client: &Client) -> Result<Sizes, Failure> {
-    match client.bucket_sizes().await {
-        Err(error) if error.status() == Some(404) => {
-            let reason = "this node runs an older release, which does not know the sizes of buckets";
-            Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason.to_owned()) })
-        }
-        result => gramme_cli::api::parse(&result?),
     }
 }
 

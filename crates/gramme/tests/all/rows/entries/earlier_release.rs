@@ -33,7 +33,7 @@ fn its_files_import_and_do_not_turn_live_collections_into_strings() {
 }
 
 #[test]
-fn its_nodes_export_and_import_strings_and_collections_fail_by_name() {
+fn export_and_import_refuse_its_nodes_rather_than_change_a_value() {
     let node = start_earlier_node();
     let run = |arguments: &[&str], stdin: &str| {
         let mut input = tempfile::tempfile().unwrap();
@@ -41,19 +41,17 @@ fn its_nodes_export_and_import_strings_and_collections_fail_by_name() {
         std::io::Seek::rewind(&mut input).unwrap();
         gramme(arguments).args(["--node", &node]).stdin(input).output().unwrap()
     };
-    let entries = run(&["export", "default", "--format", "entries"], "");
-    let printed = output_text(&entries);
-    assert_eq!((entries.status.code(), entries.stdout.lines().count()), (Some(1), 5), "{printed}");
-    assert!(printed.contains("cart: it is a hash") && printed.contains("board: it is a zset"), "{printed}");
-    assert!(printed.contains("2 of 7 keys could not be exported"), "{printed}");
-
-    let rows = output_text(&run(&["export", "default"], ""));
-    assert!(rows.contains(r#"{"pen":"2"}"#) && rows.contains("board: it is a zset"), "{rows}");
-
+    for format in ["entries", "jsonl"] {
+        let exported = run(&["export", "default", "--format", format], "");
+        assert_eq!((exported.status.code(), exported.stdout.len()), (Some(1), 0));
+        assert!(output_text(&exported).contains("a release before 0.2.0"));
+    }
     let imported = run(&[&IMPORT[..], &["default"]].concat(), GOLDEN);
     let printed = output_text(&imported);
-    assert!(!imported.status.success() && printed.contains("1 row stored"), "{printed}");
-    assert!(printed.contains("(cart): its node runs an earlier release"), "{printed}");
+    assert!(
+        !imported.status.success() && printed.contains("(cart): its node runs a release before 0.2.0"),
+        "{printed}"
+    );
 }
 
 /// Starts a mock of a 5ab0ddf3 node that has the keys of [`FILE`], and returns its URL.
@@ -79,9 +77,6 @@ fn respond(socket: TcpStream) -> std::io::Result<()> {
         ["GET", "/v1/cluster/status"] => (200, "", "{}"),
         ["GET", "/v1/buckets/default"] => (200, "", r#"{"mode":"lww"}"#),
         ["GET", "/v1/kv/default?values=1"] => (200, "", FILE),
-        ["HEAD", "/v1/kv/default/cart"] => (200, "gramme-type: hash\r\n", ""),
-        ["HEAD", "/v1/kv/default/board"] => (200, "gramme-type: zset\r\n", ""),
-        ["PUT", _] => (204, "gramme-context: AQ\r\n", ""),
         _ => (404, "", "{}"),
     };
     let length = body.len();
