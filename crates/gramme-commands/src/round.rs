@@ -104,19 +104,9 @@ pub async fn execute(
     outside: &mut dyn Outside,
     pause: impl AsyncFnMut(),
 ) -> Executed {
-    match strings::execute(programs, locks, conditions) {
-        Some(executed) => executed,
-        None => execute_on_draft(programs, locks, conditions, outside, pause).await,
+    if let Some(executed) = strings::execute(programs, locks, conditions) {
+        return executed;
     }
-}
-
-async fn execute_on_draft(
-    programs: &[&Program],
-    locks: &Locks,
-    conditions: &Conditions,
-    outside: &mut dyn Outside,
-    pause: impl AsyncFnMut(),
-) -> Executed {
     let values = Values::new(locks, outside);
     let mut source = &values;
     let mut draft = Draft::new(&mut source, conditions.now_ms, conditions.script_limits);

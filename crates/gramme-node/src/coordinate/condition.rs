@@ -20,19 +20,6 @@ pub(crate) async fn check(
     put: &Put,
     deadline: Mono,
 ) -> Result<Got, Failure> {
-    let got = read_from_homes(node, partition, put, deadline)
-        .await
-        .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
-    let holds = put.find_in(&got.record).is_some() || put.condition_holds(&got.record, got.mode, got.now_ms);
-    if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
-}
-
-async fn read_from_homes(
-    node: &Node,
-    partition: PartitionId,
-    put: &Put,
-    deadline: Mono,
-) -> Result<Got, Failure> {
     let settings = node.settings(put.key.bucket());
     let live = node.live();
     let n = live.reads().n();
@@ -47,7 +34,11 @@ async fn read_from_homes(
         min: None,
         explain: put.explain,
     };
-    get(node, partition, read, deadline).await
+    let got = get(node, partition, read, deadline)
+        .await
+        .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
+    let holds = put.find_in(&got.record).is_some() || put.condition_holds(&got.record, got.mode, got.now_ms);
+    if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::env::Mono;
 use crate::request::{Get, Health};
 use crate::shard::Node;
 use crate::shard::state::Unconfirmed;
+use crate::store::Standing::Requested;
 use crate::store::{BatchId, StoredRecord};
 use gramme_core::bucket::Level;
 use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId, Record};
@@ -133,7 +134,7 @@ pub(crate) async fn read_into_own_copy(
         return Ok((record, 0));
     };
     let no_frontier = Frontier::none();
-    let merging = home.merge(key, StoredRecord::new(&record), &no_frontier, &[], || Ok(()));
+    let merging = home.merge(Requested, key, StoredRecord::new(&record), &no_frontier, &[], || Ok(()));
     // Even if this node cannot store the record, it can return it, because another node has it on disk.
     let batch = within(node, deadline, merging).await.and_then(Result::ok).map_or(0, |merged| merged.batch);
     Ok((record, batch))

@@ -190,8 +190,7 @@ impl OwnCopy {
     /// Merges the record that a read of the key has found into this replica.
     async fn merge(&self, node: &Node, put: &Put, found: &Record, deadline: Mono) -> Result<(), Failure> {
         let (found, stamp) = (StoredRecord::new(found), Frontier::none());
-        let merging =
-            self.replica.merge_as(self.standing, &put.key, found, &stamp, &self.hint_for, || Ok(()));
+        let merging = self.replica.merge(self.standing, &put.key, found, &stamp, &self.hint_for, || Ok(()));
         let merged = within(node, deadline, merging).await.unwrap_or(Err(Reason::TooLate));
         merged.map(drop).map_err(Failure::not_applied)
     }

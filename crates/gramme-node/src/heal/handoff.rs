@@ -19,6 +19,7 @@ use crate::replica::HintStore;
 use crate::request::Health;
 use crate::shard::former::{next_page, pages_of, remove_rows};
 use crate::shard::{Node, fetch};
+use crate::store::Standing::Requested;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_HINT, KIND_HINT_ELEMENT, KIND_HINT_STORE, KIND_HINTS_SINCE};
 use gramme_core::limits::{HANDOFF_MS, HINT_PULLS_MAX, OFFER_MS, OFFERS_MAX};
@@ -126,8 +127,8 @@ async fn merge_own_hints(node: &Node, partition: PartitionId, theirs: &Seen) -> 
                 is_intact = false;
                 continue;
             };
-            let hint = fetch::receive(node, node.id(), partition, &key, &record, &[]).await?;
-            replica.merge(&key, hint, &Frontier::none(), &[], || Ok(())).await?;
+            let hint = fetch::receive(Requested, node, node.id(), partition, &key, &record, &[]).await?;
+            replica.merge(Requested, &key, hint, &Frontier::none(), &[], || Ok(())).await?;
         }
         node.0.store.wait_all().await.map_err(disk)?;
     }

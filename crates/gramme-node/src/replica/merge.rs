@@ -29,18 +29,6 @@ impl Replica {
     /// it fails, nothing is merged.
     pub(crate) async fn merge(
         &self,
-        key: &Key,
-        incoming: StoredRecord,
-        sender_frontier: &Frontier,
-        hint_for: &[NodeId],
-        precheck: impl FnOnce() -> Result<(), Reason>,
-    ) -> Result<Merged, Reason> {
-        self.merge_as(Standing::Requested, key, incoming, sender_frontier, hint_for, precheck).await
-    }
-
-    /// Like [`Replica::merge`], for a record that may be exempt from the store's limits.
-    pub(crate) async fn merge_as(
-        &self,
         standing: Standing,
         key: &Key,
         incoming: StoredRecord,

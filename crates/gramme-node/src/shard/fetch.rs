@@ -23,18 +23,6 @@ use std::time::Duration;
 
 /// Decodes a record that was sent for a merge, and fetches the elements of the siblings that are new here.
 pub(crate) async fn receive(
-    node: &Node,
-    from: impl Into<Source>,
-    partition: PartitionId,
-    key: &Key,
-    encoded: &Bytes,
-    changes: &[u8],
-) -> Result<StoredRecord, Reason> {
-    receive_as(Standing::Requested, node, from, partition, key, encoded, changes).await
-}
-
-/// Like [`receive`], for a record that may be exempt from the store's limits.
-pub(super) async fn receive_as(
     standing: Standing,
     node: &Node,
     from: impl Into<Source>,

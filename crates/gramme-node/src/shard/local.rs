@@ -150,7 +150,7 @@ async fn merge(
     if node.home(partition).is_none() && hint_for.is_none() {
         return respond(refused(Reason::Unsuitable));
     }
-    let incoming = match fetch::receive_as(standing, node, from, partition, &key, &record, &changes).await {
+    let incoming = match fetch::receive(standing, node, from, partition, &key, &record, &changes).await {
         Ok(incoming) => incoming,
         Err(reason) => return respond(refused(reason)),
     };
@@ -160,7 +160,7 @@ async fn merge(
             // Layouts may have changed while the merge waited for the row's lock.
             let is_stale = || fence > 0 && fence < node.live().fence();
             let precheck = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
-            replica.merge_as(standing, &key, incoming, &sender_frontier, &[], precheck).await
+            replica.merge(standing, &key, incoming, &sender_frontier, &[], precheck).await
         }
         (None, Some(home)) => keep_hint(node, partition, &key, incoming, home, standing).await,
         (None, None) => Err(Reason::Unsuitable),
@@ -262,7 +262,7 @@ async fn keep_hint(
     // No node checks the limit on hints before the commit, so it holds here.
     let guard = node.0.hints.reserve(partition, bytes, Standing::Requested).await?;
     let merged =
-        guard.replica().merge_as(standing, key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
+        guard.replica().merge(standing, key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
     guard.wanted_by([home]);
     node.0.env.probe(Probe::HintStored);
     Ok(merged)

@@ -130,21 +130,10 @@ impl Node {
         request: RegionRequest,
     ) -> Result<PeerReply, Reason> {
         let deadline = self.0.env.now() + Duration::from_millis(REGION_REQUEST_MS);
-        self.ask_region_until(remote, partition, request, deadline).await
-    }
-
-    /// Like [`Node::ask_region`], with the deadline of a client's request.
-    pub(crate) async fn ask_region_until(
-        &self,
-        remote: &Remote,
-        partition: PartitionId,
-        request: RegionRequest,
-        deadline: Mono,
-    ) -> Result<PeerReply, Reason> {
         self.call_region(remote, partition, request, deadline).await.map_err(|failure| failure.reason)
     }
 
-    /// Like [`Node::ask_region_until`], and also says whether a request that has failed may have been served.
+    /// Like [`Node::ask_region`], with a deadline. Also says whether a request that has failed may have been served.
     pub(crate) async fn call_region(
         &self,
         remote: &Remote,

@@ -26,11 +26,7 @@ fn word(line: &mut Line<'_>) -> Option<Bytes> {
             None | Some(b' ' | b'\n' | b'\r' | b'\t') => return Some(word.into()),
             Some(quote @ (b'"' | b'\'')) => {
                 line.skip(1);
-                if quote == b'"' {
-                    double_quoted(line, &mut word)?
-                } else {
-                    single_quoted(line, &mut word)?
-                }
+                quoted(line, quote, &mut word)?;
                 return line.first().is_none_or(is_blank).then(|| word.into());
             }
             Some(byte) => {
@@ -41,14 +37,16 @@ fn word(line: &mut Line<'_>) -> Option<Bytes> {
     }
 }
 
-/// Reads up to the closing quote and skips it.
-fn double_quoted(line: &mut Line<'_>, word: &mut Vec<u8>) -> Option<()> {
+/// Reads up to the closing quote and skips it. Between single quotes, only `\'` is special.
+fn quoted(line: &mut Line<'_>, quote: u8, word: &mut Vec<u8>) -> Option<()> {
     loop {
         let (byte, len) = match *line.rest() {
-            [b'"', ..] => {
+            [byte, ..] if byte == quote => {
                 line.skip(1);
                 return Some(());
             }
+            [b'\\', b'\'', ..] => (b'\'', 2),
+            [byte, ..] if quote == b'\'' => (byte, 1),
             [b'\\', b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
                 (hex(high) << 4 | hex(low), 4)
             }
@@ -58,23 +56,6 @@ fn double_quoted(line: &mut Line<'_>, word: &mut Vec<u8>) -> Option<()> {
             [b'\\', b'b', ..] => (0x08, 2),
             [b'\\', b'a', ..] => (0x07, 2),
             [b'\\', other, ..] => (other, 2),
-            [byte, ..] => (byte, 1),
-            [] => return None,
-        };
-        word.push(byte);
-        line.skip(len);
-    }
-}
-
-/// Reads up to the closing quote and skips it. Only `\'` is special.
-fn single_quoted(line: &mut Line<'_>, word: &mut Vec<u8>) -> Option<()> {
-    loop {
-        let (byte, len) = match *line.rest() {
-            [b'\'', ..] => {
-                line.skip(1);
-                return Some(());
-            }
-            [b'\\', b'\'', ..] => (b'\'', 2),
             [byte, ..] => (byte, 1),
             [] => return None,
         };

@@ -17,6 +17,7 @@ use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::shard::state::Source;
 use crate::shard::{Node, fetch};
+use crate::store::Standing::Requested;
 use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, RECORD_COST_BYTES};
@@ -336,8 +337,9 @@ impl<'a> PullReceiver<'a> {
     async fn merge(&self, key: &Key, record: &bytes::Bytes, frontier: &Frontier) -> Result<(), Reason> {
         for _ in 0..OVERLOAD_TRIES {
             let incoming =
-                fetch::receive(self.node, self.sender.clone(), self.partition, key, record, &[]).await?;
-            match self.replica.merge(key, incoming, frontier, &[], || Ok(())).await {
+                fetch::receive(Requested, self.node, self.sender.clone(), self.partition, key, record, &[])
+                    .await?;
+            match self.replica.merge(Requested, key, incoming, frontier, &[], || Ok(())).await {
                 Err(Reason::Overloaded) => {
                     let env = &self.node.0.env;
                     env.sleep_until(env.now() + OVERLOAD_PAUSE).await;

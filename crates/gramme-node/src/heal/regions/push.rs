@@ -12,6 +12,7 @@ use crate::probe::Probe;
 use crate::request::Restore;
 use crate::shard::state::{Remote, Source};
 use crate::shard::{Node, fetch};
+use crate::store::Standing::Requested;
 use crate::store::rows;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -200,7 +201,8 @@ pub(super) async fn store(
     if usize::from(partition.0) % options.shards != options.shard {
         return Err(Reason::Unsuitable);
     }
-    let incoming = fetch::receive(node, Source::Region(from.clone()), partition, &key, &record, &[]).await?;
+    let incoming =
+        fetch::receive(Requested, node, Source::Region(from.clone()), partition, &key, &record, &[]).await?;
     let restore = Restore { key, record: incoming.record().clone() };
     coordinate::restore(node, restore, None, sender_frontier, deadline)
         .await

@@ -61,7 +61,7 @@ pub(super) async fn read_from(
 ) -> Result<(), Reason> {
     let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
     let request = RegionRequest::Read { key: key.clone(), min, needs_all_homes: false };
-    match node.ask_region_until(&remote, partition, request, deadline).await? {
+    match node.call_region(&remote, partition, request, deadline).await.map_err(|failure| failure.reason)? {
         PeerReply::Read { record: Some(record), .. } => {
             push::store(node, &remote, Pulled { key: key.clone(), record }, &Frontier::none(), deadline).await
         }
@@ -157,7 +157,11 @@ async fn send_to(
             overwritten: Vec::new(),
         };
         node.0.env.now() < deadline
-            && push::is_confirmed(node.ask_region_until(&remote, partition, request, deadline).await)
+            && push::is_confirmed(
+                node.call_region(&remote, partition, request, deadline)
+                    .await
+                    .map_err(|failure| failure.reason),
+            )
     };
     let attempts: FuturesUnordered<_> =
         (0u32..).zip(node.remote_homes(region, partition)).map(send).collect();

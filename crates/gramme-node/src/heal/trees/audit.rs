@@ -27,6 +27,7 @@ use crate::replica::Replica;
 use crate::request::Health;
 use crate::shard::local::read_home;
 use crate::shard::{Node, fetch};
+use crate::store::Standing::Requested;
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::codec::decode_record;
@@ -262,8 +263,10 @@ impl Audit<'_> {
             Reply { record: &theirs, frontier: &frontier },
         );
         if is_intact(&theirs) && !theirs.is_empty() {
-            let incoming = fetch::receive(self.node, home, self.partition, key, &encoded, &[]).await.ok()?;
-            let merged = self.replica.merge(key, incoming, &frontier, &[], || Ok(())).await.ok()?;
+            let incoming =
+                fetch::receive(Requested, self.node, home, self.partition, key, &encoded, &[]).await.ok()?;
+            let merged =
+                self.replica.merge(Requested, key, incoming, &frontier, &[], || Ok(())).await.ok()?;
             self.node.0.store.wait(merged.batch).await.ok()?;
         }
         Some(theirs)

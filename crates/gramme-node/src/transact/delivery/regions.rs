@@ -47,7 +47,7 @@ pub(in crate::transact) async fn take_from_region(
         let mut polls = 0;
         while polls < 2 * POLLS_MAX && node.is_linked(remote.region) {
             let (request, deadline) = (RegionRequest::Received { id }, node.0.env.now() + POLL);
-            if node.ask_region_until(&remote, partition, request, deadline).await.is_ok() {
+            if node.call_region(&remote, partition, request, deadline).await.is_ok() {
                 return;
             }
             in_flight.take();

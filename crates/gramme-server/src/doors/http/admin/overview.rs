@@ -94,7 +94,7 @@ async fn member_status(service: &Service, own_status: &Status, member: &Member, 
         return Ok(own_status.clone().into());
     }
     let status: Verbatim<Status> =
-        fetch::get_as(service, &member.id, &member.http, "/v1/cluster/status", form).await?;
+        fetch::get(service, &member.id, &member.http, "/v1/cluster/status", form).await?;
     if status.node.id != member.id || status.cluster != own_status.cluster {
         return Err("another node answers there".into());
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: other nodes are queried only if changes are staged, the ring is changing, or a node is still handing over data.
 
-use super::fetch;
+use super::{Form, fetch};
 use crate::doors::http::admin::{changes, plan, transfers};
 use crate::service::Service;
 use gramme_api::layout::{HistoryEntry, Layouts, NodeAddress};
@@ -56,7 +56,7 @@ async fn transfers_of(service: &Service, node: &NodeAddress) -> NodeTransfers {
         _ if node.node == service.node().to_string() => {
             transfers::own(service).await.map_err(|problem| problem.detail().to_owned())
         }
-        Some(http) => fetch::get(service, &node.node, http, "/v1/cluster/transfers").await,
+        Some(http) => fetch::get(service, &node.node, http, "/v1/cluster/transfers", Form::Full).await,
         None => Err("its address is unknown".to_owned()),
     };
     let error = match result {

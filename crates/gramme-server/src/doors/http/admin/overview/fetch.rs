@@ -26,16 +26,6 @@ pub(super) async fn get<T: DeserializeOwned>(
     id: &str,
     address: &str,
     path: &str,
-) -> Result<T, String> {
-    get_as(service, id, address, path, Form::Full).await
-}
-
-/// Like [`get`], but asks for the response in the given form.
-pub(super) async fn get_as<T: DeserializeOwned>(
-    service: &Service,
-    id: &str,
-    address: &str,
-    path: &str,
     form: Form,
 ) -> Result<T, String> {
     let result = tokio::time::timeout(TIMEOUT, connect_and_get(service, id, address, path, form)).await;

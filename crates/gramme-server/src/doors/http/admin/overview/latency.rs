@@ -1,7 +1,7 @@
 //! Reports the latency history of the past five minutes, for this node or for all. It is too large to include in every status, so the
 //! dashboard fetches it when it opens.
 
-use super::fetch;
+use super::{Form, fetch};
 use crate::doors::http::admin::cluster;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
@@ -55,6 +55,6 @@ async fn for_member(service: &Service, member: &Member) -> Option<Verbatim<Laten
     }
     let (id, (address, _)) = (member.id.to_string(), cluster::doors_of(service, member));
     let report: Verbatim<LatencyHistory> =
-        fetch::get(service, &id, &address, "/v1/cluster/latency").await.ok()?;
+        fetch::get(service, &id, &address, "/v1/cluster/latency", Form::Full).await.ok()?;
     (report.id == id).then_some(report)
 }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: each partition is counted exactly once, or else no numbers are reported.
 
-use super::{Overview, fetch};
+use super::{Form, Overview, fetch};
 use crate::doors::http::admin::cluster;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, input};
@@ -174,7 +174,7 @@ async fn ask(
     let (id, (address, _)) = (home.to_string(), cluster::doors_of(service, layout.member(home)?));
     let list: Vec<String> = partitions.iter().map(u16::to_string).collect();
     let path = format!("/v1/cluster/sizes?partitions={}", list.join(","));
-    let report: NodeSizes = fetch::get(service, &id, &address, &path).await.ok()?;
+    let report: NodeSizes = fetch::get(service, &id, &address, &path, Form::Full).await.ok()?;
     (report.id == id).then_some(report)
 }
 
