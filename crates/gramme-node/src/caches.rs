@@ -2,8 +2,11 @@
 //!
 //! An evicted key leaves a tombstone, which takes memory until all homes have seen it. That memory already counts as free here, or the node
 //! would empty its caches while it waits.
+//!
+//! Writes to caches wait, and are refused, before those to other buckets are.
 
 use crate::memory::Memory;
+use gramme_wire::transact::CacheRoom;
 use std::iter::Sum;
 
 /// What the caches of a shard, or of all shards, use.
@@ -15,6 +18,8 @@ pub struct CacheUsage {
     pub evictable: Space,
     /// The memory of tombstones that will soon be reclaimed.
     pub tombstone_bytes: u64,
+    /// The memory of keys and tombstones that cannot be freed for now, for example because a home is down.
+    pub blocked_bytes: u64,
     /// The disk space that the live data of all buckets needs.
     pub stored_bytes: u64,
 }
@@ -23,6 +28,11 @@ impl CacheUsage {
     /// See [`Memory::evictable_bytes`].
     pub fn evictable_memory_bytes(&self) -> u64 {
         self.evictable.memory_bytes + self.tombstone_bytes
+    }
+
+    /// See [`Memory::cache_bytes`].
+    pub fn memory_bytes(&self) -> u64 {
+        self.evictable_memory_bytes() + self.blocked_bytes
     }
 }
 
@@ -35,6 +45,7 @@ impl Sum for CacheUsage {
                 disk_bytes: sum.evictable.disk_bytes + usage.evictable.disk_bytes,
             },
             tombstone_bytes: sum.tombstone_bytes + usage.tombstone_bytes,
+            blocked_bytes: sum.blocked_bytes + usage.blocked_bytes,
             stored_bytes: sum.stored_bytes + usage.stored_bytes,
         })
     }
@@ -114,14 +125,40 @@ pub(crate) fn is_near_target(memory: &Memory) -> bool {
     memory.used_bytes >= memory.limits.percent(MEMORY_TARGET_PERCENT - 5) || is_fragmented(memory)
 }
 
-/// Whether writes have outrun eviction, so that further ones should wait.
-pub(crate) fn is_behind(memory: &Memory) -> bool {
+/// Whether tombstones have taken so much memory that writes will soon have to wait.
+pub(crate) fn is_pressed(memory: &Memory) -> bool {
+    memory.used_bytes >= memory.limits.percent(MEMORY_TARGET_PERCENT + 3)
+}
+
+/// Whether writes have outrun eviction, so that further ones should wait: those to caches, or those to other buckets.
+pub(crate) fn is_behind(memory: &Memory, is_cache: bool) -> bool {
     let is_tight = memory.headroom_bytes < memory.limits.percent(HEADROOM_PERCENT / 2);
-    memory.evictable_bytes > 0 && (memory.used_bytes >= memory.limits.full_bytes() || is_tight)
+    let from = if is_cache { memory.limits.full_bytes() } else { memory.limits.percent(OTHERS_WAIT_PERCENT) };
+    memory.evictable_bytes > 0 && (memory.used_bytes >= from || is_tight)
+}
+
+/// Whether more tombstones could push the node over its limit, while enough earlier ones are about to be reclaimed.
+pub(crate) fn has_too_many_tombstones(all: &CacheUsage, memory: &Memory) -> bool {
+    (memory.limits.percent(94)..memory.limits.limit_bytes).contains(&memory.used_bytes)
+        && all.tombstone_bytes >= memory.limits.percent(NOTICEABLE_PERCENT)
+}
+
+/// Caches are full once tombstones that cannot be reclaimed for now have taken their memory.
+pub(crate) fn room(memory: &Memory) -> CacheRoom {
+    let fixed = |bytes: u64| bytes.saturating_sub(memory.evictable_bytes);
+    let has_blocked = fixed(memory.cache_bytes) >= memory.limits.percent(NOTICEABLE_PERCENT);
+    match is_behind(memory, true) {
+        _ if has_blocked && fixed(memory.used_bytes) >= memory.limits.full_bytes() => CacheRoom::Full,
+        // If other buckets fill the node, waiting would not help.
+        true if fixed(memory.used_bytes) < memory.limits.percent(MEMORY_TARGET_PERCENT) => CacheRoom::Behind,
+        _ => CacheRoom::Enough,
+    }
 }
 
 /// The share of the memory limit at which eviction holds a node.
 const MEMORY_TARGET_PERCENT: u64 = 80;
+const OTHERS_WAIT_PERCENT: u64 = 96;
+const NOTICEABLE_PERCENT: u64 = 5;
 /// The distance that eviction keeps from the system's limits, as a share of the memory limit.
 const HEADROOM_PERCENT: u64 = 20;
 const STEP_MIN_DIVISOR: u64 = 400;
@@ -139,7 +176,7 @@ mod tests {
 
     fn usage(partitions: u64, bytes: u64) -> CacheUsage {
         let evictable = Space { memory_bytes: bytes, disk_bytes: bytes };
-        CacheUsage { partitions, evictable, tombstone_bytes: 0, stored_bytes: bytes }
+        CacheUsage { partitions, evictable, stored_bytes: bytes, ..CacheUsage::default() }
     }
 
     #[test]

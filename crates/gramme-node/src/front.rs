@@ -110,8 +110,18 @@ impl Node {
         let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
         let deadline = arrival.at + self.timeouts().scale_request(call.timeout_ms);
         let is_write = matches!(call.request, Request::Put(_) | Request::SetString(_) | Request::Restore(_));
-        if is_write && self.is_eviction_behind() {
-            Box::pin(self.wait_for_eviction(deadline)).await;
+        if is_write && self.0.eviction.is_enabled() {
+            let key = if let Request::Put(put) | Request::SetString(put) = &call.request {
+                Some(&put.key)
+            } else {
+                None
+            };
+            Box::pin(self.wait_for_eviction(
+                key.is_some_and(|key| self.is_cache(key.bucket())),
+                key,
+                deadline,
+            ))
+            .await;
         }
         Ok(match call.request {
             Request::Replicate(key, dot) => {

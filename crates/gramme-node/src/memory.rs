@@ -3,8 +3,8 @@
 //! A node refuses client writes slightly earlier than replicated ones. So if all homes fill up together, the coordinator refuses a write
 //! before anything is stored, and the client learns that it was not applied.
 //!
-//! Memory that eviction can free ([`crate::caches`]) does not count, unless writes outrun eviction. Even then the node refuses only client
-//! writes. If it refused replicated ones, its tombstones could never be reclaimed.
+//! The memory of caches does not count below the limit, because their own writes stop earlier ([`crate::caches`]). Even at the limit the
+//! node refuses only client writes. If it refused replicated ones, its tombstones could never be reclaimed.
 
 /// How close a node is to running out of memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +45,8 @@ pub struct Memory {
     pub used_bytes: u64,
     /// The part of `used_bytes` that eviction can free.
     pub evictable_bytes: u64,
+    /// The part of `used_bytes` that caches take, including what cannot be freed until an absent home returns.
+    pub cache_bytes: u64,
     /// How much more the process may allocate before it comes too close to a system limit. Fragmentation lowers it.
     pub headroom_bytes: u64,
     pub limits: MemoryLimits,
@@ -56,6 +58,7 @@ impl Memory {
         pressure: Pressure::Normal,
         used_bytes: 0,
         evictable_bytes: 0,
+        cache_bytes: 0,
         headroom_bytes: u64::MAX,
         limits: MemoryLimits { limit_bytes: u64::MAX, ceiling_bytes: u64::MAX },
     };
@@ -80,11 +83,11 @@ impl MemoryLimits {
     pub fn pressure(
         &self,
         used_bytes: u64,
-        evictable_bytes: u64,
+        cache_bytes: u64,
         capacity_bytes: u64,
         before: Pressure,
     ) -> Pressure {
-        let fixed_bytes = used_bytes.saturating_sub(evictable_bytes);
+        let fixed_bytes = used_bytes.saturating_sub(cache_bytes);
         let has_reached = |level: Pressure, percent: u64| {
             fixed_bytes >= self.percent(if before >= level { percent - HYSTERESIS_PERCENT } else { percent })
         };
@@ -147,8 +150,8 @@ mod tests {
     }
 
     #[test]
-    fn evictable_memory_counts_only_at_the_limit_and_never_stops_replication() {
-        let pressure = |used, evictable| LIMITS.pressure(used, evictable, u64::MAX, Normal);
+    fn the_memory_of_caches_counts_only_at_the_limit_and_never_stops_replication() {
+        let pressure = |used, caches| LIMITS.pressure(used, caches, u64::MAX, Normal);
         assert_eq!([pressure(800, 500), pressure(800, 50), pressure(950, 50)], [Normal, High, Full]);
         assert_eq!([pressure(999, 500), pressure(1199, 500), pressure(1200, 500)], [Normal, Full, Exhausted]);
     }

@@ -16,7 +16,7 @@ mod proposal;
 mod receipt;
 mod run;
 
-pub use capacity::{Capacity, Shortage};
+pub use capacity::{CacheRoom, Capacity, Shortage};
 pub use delivery::{ClaimReply, DeliveryMessage};
 pub use proposal::{Proposal, Vote, Voter};
 pub use receipt::Receipt;

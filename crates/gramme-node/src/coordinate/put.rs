@@ -21,7 +21,7 @@ use crate::replica::{Decided, HintGuard, Minted, Replica};
 use crate::request::{Get, Health};
 use crate::shard::Node;
 use crate::store::{Standing, StoredRecord};
-use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Level, Mode};
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Evict, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::{
     Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, collection,
@@ -268,7 +268,7 @@ pub(super) fn in_time(node: &Node, arrival: Arrival, deadline: Mono) -> Result<(
     }
 }
 
-/// Refuses a put that is invalid regardless of the key's record. Returns how many nodes must acknowledge it.
+/// Checks a put regardless of the key's record. Returns how many nodes must acknowledge it.
 pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result<usize, Reason> {
     let n = node.layout().n();
     let need = put.w.unwrap_or(settings.w).resolve(n).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
@@ -295,6 +295,9 @@ pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
             "the content type has {} bytes: at most {CONTENT_TYPE_BYTES_MAX} are allowed",
             put.content_type.len()
         )));
+    }
+    if settings.evict != Evict::None && put.op.may_grow() {
+        node.check_cache_room(&put.key)?;
     }
     Ok(need)
 }

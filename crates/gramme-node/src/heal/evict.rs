@@ -53,8 +53,10 @@ struct Evictor {
     next: u16,
     /// Partitions whose primary has failed to evict, and until when they are skipped.
     failed: BTreeMap<PartitionId, Mono>,
-    /// Until when the usage is checked more often, because the node has just been short.
+    /// Until when the usage is checked more often, because the node has just been short or its usage changes quickly.
     alert_until: Mono,
+    /// The memory in use at the last check.
+    used_bytes: u64,
 }
 
 impl Evictor {
@@ -66,12 +68,24 @@ impl Evictor {
         let wanted = caches::shortage(&survey.usage, &all, &memory, env.engine().usable_bytes());
         state.has_evictable_keys.set(!all.evictable.is_empty());
         state.is_short.set(!wanted.is_empty());
+        // The other homes must learn quickly that their writes must wait.
+        transact::report_capacity(node);
+        // An eviction takes memory before it frees any, so a backlog from one idle pause could push the node over its limit.
+        let before = std::mem::replace(&mut self.used_bytes, memory.used_bytes);
+        if !wanted.is_empty()
+            || before.abs_diff(memory.used_bytes) >= memory.limits.percent(1)
+            || caches::is_behind(&memory, true)
+        {
+            self.alert_until = env.now() + ALERT_FOR;
+        }
         if wanted.is_empty() {
             return if env.now() < self.alert_until { ALERT_PAUSE } else { IDLE_PAUSE };
         }
-        self.alert_until = env.now() + ALERT_FOR;
         // Until the indexes are complete, the oldest keys may not be in them.
-        if !survey.is_complete && !node.is_eviction_behind() {
+        if !survey.is_complete && !node.is_eviction_behind(true) {
+            return ALERT_PAUSE;
+        }
+        if wanted.disk_bytes == 0 && !survey.frees_at_once && caches::has_too_many_tombstones(&all, &memory) {
             return ALERT_PAUSE;
         }
         self.failed.retain(|_, until| env.now() < *until);

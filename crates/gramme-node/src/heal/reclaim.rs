@@ -70,8 +70,10 @@ async fn hurry_while_needed(node: &Node) {
         if is_urgent(node) {
             // Partitions that are checked together share their syncs.
             for homes in node.homes().chunks(PARTITIONS_TOGETHER) {
-                join_all(homes.iter().map(|(partition, replica)| pass(node, *partition, replica, false)))
-                    .await;
+                join_all(
+                    homes.iter().map(|(partition, home)| pass(node, *partition, home, home.tombstones() > 0)),
+                )
+                .await;
             }
             exchange::request_reports(node).await;
         }

@@ -4,6 +4,7 @@
 //! Invariant: the frontier that allows a row's removal is written in the same batch as the removal, or in an
 //! earlier one.
 
+use crate::caches;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::replica::due::ReclaimQueue;
@@ -204,7 +205,12 @@ impl Replica {
 
     /// Returns when a new tombstone should first be checked. It is unlikely that all homes have seen it any sooner.
     fn soon_ms(&self) -> u64 {
-        let delay_ms = if self.lru.borrow().is_some() { RECLAIM_URGENT_DELAY_MS } else { RECLAIM_DELAY_MS };
+        let delay_ms = match *self.lru.borrow() {
+            None => RECLAIM_DELAY_MS,
+            // Without a delay, every round checks the waiting tombstones again, so they must be few.
+            Some(_) if self.due.tombstones() < 256 && caches::is_pressed(&self.env.memory()) => 0,
+            Some(_) => RECLAIM_URGENT_DELAY_MS,
+        };
         // A node that is unsure of the time makes a tombstone due immediately, since its own clock may be far ahead.
         self.env.past_ms(0) + delay_ms
     }

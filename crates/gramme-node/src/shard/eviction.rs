@@ -1,4 +1,4 @@
-//! What client requests contribute to eviction: reads record the use of their keys, and writes wait if they have outrun it.
+//! What client requests contribute to eviction: reads record the use of their keys, and writes wait or are refused if they have outrun it.
 
 use super::Node;
 use crate::caches;
@@ -6,6 +6,8 @@ use crate::env::Mono;
 use crate::probe::Probe;
 use gramme_core::limits::EVICTION_WAIT_MS;
 use gramme_core::{Key, PartitionId};
+use gramme_wire::Reason;
+use gramme_wire::transact::CacheRoom;
 use std::time::Duration;
 
 impl Node {
@@ -19,21 +21,48 @@ impl Node {
         }
     }
 
-    /// Whether a client's write should call [`Node::wait_for_eviction`] first.
-    #[inline]
-    pub(crate) fn is_eviction_behind(&self) -> bool {
+    pub(crate) fn is_cache(&self, bucket: &str) -> bool {
+        self.0.eviction.policies.borrow().contains_key(bucket)
+    }
+
+    /// Whether another home of a key has reported this `room`. Without a key, any peer counts.
+    fn is_reported(&self, room: CacheRoom, key: Option<&Key>) -> bool {
+        let (capacities, now) = (self.0.capacities.borrow(), self.0.env.now());
+        let has_reported = |peer| capacities.get(peer, now).is_some_and(|capacity| capacity.caches == room);
+        capacities.may_have_shortage(now)
+            && match key {
+                Some(key) => self.co_homes(self.partition_of(key)).into_iter().any(has_reported),
+                None => self.peers().any(has_reported),
+            }
+    }
+
+    /// Returns an error if a key is in a cache that must not grow. Every home has a say, since it cannot refuse the tombstones.
+    pub(crate) fn check_cache_room(&self, key: &Key) -> Result<(), Reason> {
+        let is_full = self.is_cache(key.bucket())
+            && (caches::room(&self.0.env.memory()) == CacheRoom::Full
+                || self.is_reported(CacheRoom::Full, Some(key)));
+        if is_full { Err(Reason::OutOfMemory(CACHES_FULL.to_owned())) } else { Ok(()) }
+    }
+
+    /// Whether writes to caches, or those to other buckets, have outrun this node's eviction.
+    pub(crate) fn is_eviction_behind(&self, is_cache: bool) -> bool {
         self.0.eviction.is_enabled()
-            && (caches::is_behind(&self.0.env.memory())
+            && (caches::is_behind(&self.0.env.memory(), is_cache)
                 || self.0.eviction.has_evictable_keys.get() && self.0.store.is_full())
     }
 
     /// Delays a client's write until eviction has caught up, but leaves it at least half of its time.
-    pub(crate) async fn wait_for_eviction(&self, deadline: Mono) {
+    pub(crate) async fn wait_for_eviction(&self, is_cache: bool, key: Option<&Key>, deadline: Mono) {
+        let must_wait =
+            || self.is_eviction_behind(is_cache) || is_cache && self.is_reported(CacheRoom::Behind, key);
+        if !must_wait() {
+            return;
+        }
         let env = &self.0.env;
         let until = env.now() + (deadline.since(env.now()) / 2).min(Duration::from_millis(EVICTION_WAIT_MS));
         env.probe(Probe::WaitedForEviction);
         let _in_flight = self.track_in_flight();
-        while self.is_eviction_behind() && env.now() < until {
+        while must_wait() && env.now() < until {
             // The jitter keeps all waiting writes from resuming at once.
             self.sleep_with_jitter(POLL_MS).await;
         }
@@ -41,3 +70,4 @@ impl Node {
 }
 
 const POLL_MS: u64 = 8;
+const CACHES_FULL: &str = "a node has no memory left for caches because the tombstones of evicted keys wait for another node: `gramme status` names it";

@@ -5,6 +5,7 @@
 //! full cluster can still empty it. The changes of rounds are checked before their commit instead (`transact/refusals.rs`).
 
 use super::{Store, disk};
+use crate::caches;
 use crate::memory::Pressure;
 use crate::probe::Probe;
 use gramme_commands::round::{collection_memory, collection_too_large};
@@ -84,7 +85,11 @@ impl Store {
             _ if is_memory_full => Shortage::MemoryFull,
             _ => Shortage::None,
         };
-        Capacity { collection_bytes_max: memory.limits.collection_bytes(), shortage }
+        Capacity {
+            collection_bytes_max: memory.limits.collection_bytes(),
+            shortage,
+            caches: caches::room(&memory),
+        }
     }
 
     /// Returns an error if the largest of these collections does not fit in memory, even after evicting all others.

@@ -18,7 +18,7 @@ use gramme_core::limits::{CLOCK_INTERVALS_MAX, SIBLING_BYTES_VALUES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId, Record};
 use gramme_wire::Reason;
-use gramme_wire::transact::{Capacity, Grant, Lock, Refused, Shortage, Transact};
+use gramme_wire::transact::{CacheRoom, Capacity, Grant, Lock, Refused, Shortage, Transact};
 
 /// The state of a primary that decides the refusals of all keys in one `Lock`.
 pub(super) struct Refusals<'n> {
@@ -50,7 +50,8 @@ impl<'n> Refusals<'n> {
             return Some((Refused::All, reason));
         }
         let of_quorum = if self.peers_may_be_short { quorum_shortage(node, w) } else { Shortage::None };
-        if let Some(reason) = shortage_reason(self.own.shortage.max(of_quorum)) {
+        let shortage = shortage_reason(self.own.shortage.max(of_quorum));
+        if let Some(reason) = shortage.or_else(|| node.check_cache_room(key).err()) {
             return Some((Refused::Growth, reason));
         }
         // This bounds a collection even if the executor does not know this node's cap.
@@ -167,7 +168,7 @@ pub(crate) fn report_capacity(node: &Node) {
     }
     let mut own = node.0.store.capacity();
     // Eviction ends such a shortage sooner than the peers would learn of its end.
-    if own.shortage == Shortage::MemoryFull && node.is_eviction_behind() {
+    if own.shortage == Shortage::MemoryFull && node.is_eviction_behind(true) {
         own.shortage = Shortage::None;
     }
     let mut capacities = node.0.capacities.borrow_mut();
@@ -205,6 +206,7 @@ pub(super) fn is_merely_full(node: &Node) -> bool {
 const UNLIMITED: Capacity = Capacity {
     collection_bytes_max: crate::Memory::UNLIMITED.limits.collection_bytes(),
     shortage: Shortage::None,
+    caches: CacheRoom::Enough,
 };
 
 #[cfg(test)]

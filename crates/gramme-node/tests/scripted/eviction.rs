@@ -7,8 +7,8 @@ use gramme_core::codec::encode_record;
 use gramme_core::{Content, Key, Record, Sibling, Stamp};
 use gramme_node::request::Request;
 use gramme_node::{Memory, MemoryLimits, Probe};
-use gramme_wire::transact::{Latest, Read, Transact};
-use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
+use gramme_wire::transact::{CacheRoom, Capacity, Latest, Read, Shortage, Transact};
+use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
 
 /// Gives the bucket a policy, as gossip does. The node has not acted on it yet.
 fn receive_policy(harness: &Harness, evict: Evict) {
@@ -63,6 +63,7 @@ fn set_used(harness: &Harness, percent: u64) {
     harness.world.memory.set(Memory {
         used_bytes,
         evictable_bytes: used_bytes / 2,
+        cache_bytes: used_bytes / 2,
         limits,
         ..Memory::UNLIMITED
     });
@@ -166,6 +167,30 @@ fn a_write_waits_while_eviction_is_behind_but_not_for_ever() {
     let _second = harness.request(write(put("b", "2", 2)));
     assert!(!is_sent_after(100));
     assert!(is_sent_after(450));
+}
+
+#[test]
+fn a_cache_that_is_full_at_any_home_refuses_its_own_writes_and_no_others() {
+    let here = |harness: &Harness| {
+        set_used(harness, 91);
+        harness.world.memory.set(Memory { evictable_bytes: 0, ..harness.world.memory.get() });
+    };
+    let elsewhere = |harness: &Harness| {
+        let capacity =
+            Capacity { collection_bytes_max: 1 << 20, shortage: Shortage::None, caches: CacheRoom::Full };
+        exchange(harness, harness.list[2], Transact::Capacity(capacity));
+    };
+    for fill in [here, elsewhere] {
+        let harness = Harness::at_home();
+        set_policy(&harness, Evict::Lru);
+        fill(&harness);
+        let _to_cache = harness.request(write(put("a", "1", 1)));
+        harness.pass_ms(600);
+        assert!(take(&harness, "merge").is_empty(), "it is not stored");
+        let _lasting =
+            harness.request(write(Put { key: Key::new("orders", b"a").unwrap(), ..put("a", "1", 2) }));
+        assert_eq!(take(&harness, "merge").len(), 2, "it neither waits nor fails");
+    }
 }
 
 #[test]

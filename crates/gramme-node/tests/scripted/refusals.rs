@@ -16,7 +16,7 @@ use gramme_node::request::{Request, Response};
 use gramme_node::{Memory, MemoryLimits, Pressure, Probe};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Capacity, Change, Command, Commit, Latest, Read, Run, Shortage, Transact, Wanted,
+    CacheRoom, Capacity, Change, Command, Commit, Latest, Read, Run, Shortage, Transact, Wanted,
 };
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Put, Reason};
 use std::sync::Arc;
@@ -34,7 +34,8 @@ fn set_memory(harness: &Harness, pressure: Pressure, cap_bytes: u64) {
 
 fn report(harness: &Harness, peers: &[NodeId], collection_bytes_max: u64, shortage: Shortage) {
     for &peer in peers {
-        exchange(harness, peer, Transact::Capacity(Capacity { collection_bytes_max, shortage }));
+        let capacity = Capacity { collection_bytes_max, shortage, caches: CacheRoom::Enough };
+        exchange(harness, peer, Transact::Capacity(capacity));
     }
 }
 

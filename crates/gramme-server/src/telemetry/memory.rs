@@ -38,6 +38,7 @@ pub(crate) struct MemoryGauge {
     /// What each shard has last reported about its caches.
     cache_usage: Mutex<Vec<CacheUsage>>,
     evictable_bytes: AtomicU64,
+    cache_bytes: AtomicU64,
     /// The last pressure level, as an index into [`Pressure::ALL`].
     pressure: AtomicU8,
 }
@@ -56,6 +57,7 @@ impl MemoryGauge {
             peak_bytes: AtomicU64::new(0),
             cache_usage: Mutex::new(vec![CacheUsage::default(); settings.shards]),
             evictable_bytes: AtomicU64::new(0),
+            cache_bytes: AtomicU64::new(0),
             pressure: AtomicU8::new(0),
         };
         gauge.sample();
@@ -67,8 +69,9 @@ impl MemoryGauge {
         let used_bytes = self.used_bytes();
         let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
         let evictable_bytes = self.evictable_bytes.load(Relaxed).min(used_bytes);
-        let capacity_bytes = self.capacity_bytes.load(Relaxed);
-        let pressure = limits.pressure(used_bytes, evictable_bytes, capacity_bytes, before);
+        let (cache_bytes, capacity_bytes) =
+            (self.cache_bytes.load(Relaxed), self.capacity_bytes.load(Relaxed));
+        let pressure = limits.pressure(used_bytes, cache_bytes, capacity_bytes, before);
         if pressure != before {
             self.pressure.store(pressure as u8, Relaxed);
         }
@@ -76,6 +79,7 @@ impl MemoryGauge {
             pressure,
             used_bytes,
             evictable_bytes,
+            cache_bytes,
             headroom_bytes: capacity_bytes.saturating_sub(used_bytes),
             limits,
         }
@@ -87,6 +91,7 @@ impl MemoryGauge {
         shards[shard] = usage;
         let all: CacheUsage = shards.iter().copied().sum();
         self.evictable_bytes.store(all.evictable_memory_bytes(), Relaxed);
+        self.cache_bytes.store(all.memory_bytes(), Relaxed);
         all
     }
 

@@ -37,8 +37,16 @@ impl HostMemory {
         let used_bytes = rows.map(|(row, value)| self.row_bytes(1, (row.len() + value.len()) as u64)).sum();
         let limits = MemoryLimits { limit_bytes, ceiling_bytes: 2 * limit_bytes };
         let evictable_bytes = self.usage(boot).evictable_memory_bytes().min(used_bytes);
-        self.pressure = limits.pressure(used_bytes, evictable_bytes, u64::MAX, self.pressure);
-        Memory { pressure: self.pressure, used_bytes, evictable_bytes, limits, ..Memory::UNLIMITED }
+        let cache_bytes = self.usage(boot).memory_bytes();
+        self.pressure = limits.pressure(used_bytes, cache_bytes, u64::MAX, self.pressure);
+        Memory {
+            pressure: self.pressure,
+            used_bytes,
+            evictable_bytes,
+            cache_bytes,
+            limits,
+            ..Memory::UNLIMITED
+        }
     }
 
     /// See [`gramme_node::Runtime::share_cache_usage`].

@@ -100,6 +100,15 @@ impl Op {
         }
     }
 
+    /// Whether the operation may need more space.
+    pub fn may_grow(&self) -> bool {
+        match self {
+            Op::Edit { edits, .. } => edits.list.iter().any(|edit| edit.to != EditOp::Remove),
+            Op::Set(_) | Op::AddRegisters(_) | Op::Add { .. } => true,
+            Op::Delete { .. } | Op::SetTtl { .. } | Op::Expire { .. } => false,
+        }
+    }
+
     /// Whether the operation edits or deletes a collection.
     pub fn is_for_collection(&self) -> bool {
         matches!(self, Op::Edit { .. } | Op::Delete { collection: Some(_) })

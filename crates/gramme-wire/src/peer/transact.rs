@@ -6,7 +6,7 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
-use crate::transact::{Capacity, ClaimReply, DeliveryMessage, Shortage};
+use crate::transact::{CacheRoom, Capacity, ClaimReply, DeliveryMessage, Shortage};
 use crate::transact::{
     Change, ChangeId, Claim, Command, Commit, DoorCopy, End, Grant, Granted, Insist, Latest, Lock, Proposal,
     Ran, Read, Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
@@ -20,7 +20,7 @@ structs! {
     Owner { age, executor, round, attempt }
     Term { number, node, layout }
     Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
-    Capacity { collection_bytes_max, shortage }
+    Capacity { collection_bytes_max, shortage, caches }
     Watched { key, has_value, tag }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
@@ -66,6 +66,7 @@ enums! {
     Insist { 0 => No, 1 => IfFit, 2 => Always, }
     Read { 0 => Nothing, 1 => Presence, 2 => Value, }
     Refused { 0 => All, 1 => Growth, 2 => Additions, }
+    CacheRoom { 0 => Enough, 1 => Behind, 2 => Full, }
     Shortage { 0 => None, 1 => MemoryFull, 2 => MemoryCritical, 3 => DiskFull, 4 => MemoryExhausted, }
     DeliveryMessage {
         1 => Keep { boot, copies, claimed },

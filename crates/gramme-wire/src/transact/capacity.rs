@@ -5,6 +5,23 @@ pub struct Capacity {
     /// The most memory that one collection may take at this node.
     pub collection_bytes_max: u64,
     pub shortage: Shortage,
+    pub caches: CacheRoom,
+}
+
+/// What writes to caches must do in the partitions of which a node is a home.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CacheRoom {
+    Enough,
+    /// They wait for eviction.
+    Behind,
+    /// They must not add data.
+    Full,
+}
+
+impl Capacity {
+    pub fn is_short(&self) -> bool {
+        self.shortage != Shortage::None || self.caches != CacheRoom::Enough
+    }
 }
 
 /// What a node is short of, from the mildest. Each level refuses at least what the previous one does.

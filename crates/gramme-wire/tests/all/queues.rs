@@ -6,7 +6,7 @@ use gramme_core::{Frontier, Key, NodeId, PartitionId, RegionId};
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::hello::SAFE_QUEUES;
 use gramme_wire::transact::{
-    Capacity, ClaimReply, DeliveryMessage, End, Ran, Run, Shortage, Taken, Transact,
+    CacheRoom, Capacity, ClaimReply, DeliveryMessage, End, Ran, Run, Shortage, Taken, Transact,
 };
 use gramme_wire::{
     Body, Handover, Message, PeerReply, PeerRequest, RegionCall, RegionReply, RegionRequest, peer,
@@ -20,7 +20,14 @@ fn between_members() -> Vec<(&'static str, Message)> {
     let (key, boot, door) = (Key::new("default", b"jobs").unwrap(), u64::MAX, NodeId(2));
     let copies =
         vec![(300, Taken { key: key.clone(), kind: Kind::List, elements: vec![("1".into(), "job".into())] })];
-    let capacity = |shortage| Transact::Capacity(Capacity { collection_bytes_max: 1 << 20, shortage });
+    let capacity = |shortage| {
+        let caches = match shortage {
+            Shortage::MemoryFull => CacheRoom::Behind,
+            Shortage::MemoryCritical => CacheRoom::Full,
+            _ => CacheRoom::Enough,
+        };
+        Transact::Capacity(Capacity { collection_bytes_max: 1 << 20, shortage, caches })
+    };
     let claimed = Transact::Claimed { round: 5, tickets: vec![(6, true)] };
     let transacts = [
         ("no_shortage", capacity(Shortage::None)),

@@ -12,6 +12,8 @@ pub(super) struct Survey {
     pub(super) usage: CacheUsage,
     /// Whether the indexes have all evictable keys.
     pub(super) is_complete: bool,
+    /// Whether an eviction frees memory even before its tombstone is reclaimed.
+    pub(super) frees_at_once: bool,
     /// The partitions that have evictable keys, in order.
     partitions: Vec<Partition>,
 }
@@ -34,7 +36,8 @@ pub(super) struct Candidates {
 impl Survey {
     pub(super) fn take(node: &Node) -> Survey {
         let hints = CacheUsage { stored_bytes: node.0.hints.bytes(), ..CacheUsage::default() };
-        let mut survey = Survey { usage: hints, is_complete: true, partitions: Vec::new() };
+        let mut survey =
+            Survey { usage: hints, is_complete: true, frees_at_once: false, partitions: Vec::new() };
         for (partition, home) in node.homes() {
             let Some(((keys, bytes), is_complete)) = home.with_lru(|lru| (lru.size(), lru.is_complete()))
             else {
@@ -43,14 +46,18 @@ impl Survey {
             let is_blocked =
                 !node.is_complete(&home) || !reclaim::blocked_by(node, partition, &home).is_empty();
             let evictable = freed_by(node, keys, bytes, is_blocked);
-            let tombstone_bytes = if is_blocked { 0 } else { tombstone_memory(node, home.tombstones()) };
+            let of_tombstones = tombstone_memory(node, home.tombstones());
+            let tombstone_bytes = if is_blocked { 0 } else { of_tombstones };
+            let memory_bytes = freed_by(node, keys, bytes, false).memory_bytes + of_tombstones;
             let usage = CacheUsage {
                 partitions: 1,
                 evictable,
                 tombstone_bytes,
+                blocked_bytes: memory_bytes - evictable.memory_bytes - tombstone_bytes,
                 stored_bytes: stored_bytes(node, partition),
             };
             survey.usage = [survey.usage, usage].into_iter().sum();
+            survey.frees_at_once |= freed_by(node, keys, bytes, true).memory_bytes > 0;
             survey.is_complete &= is_complete;
             survey.partitions.extend((keys > 0).then_some(Partition { home, is_blocked, evictable }));
         }

@@ -2,7 +2,7 @@
 
 use crate::env::Mono;
 use gramme_core::NodeId;
-use gramme_wire::transact::{Capacity, Shortage};
+use gramme_wire::transact::{CacheRoom, Capacity, Shortage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(crate) struct Capacities {
 impl Capacities {
     pub(crate) fn record(&mut self, peer: NodeId, capacity: Capacity, now: Mono) {
         self.reports.insert(peer, (capacity, now));
-        if capacity.shortage != Shortage::None {
+        if capacity.is_short() {
             self.shortages_until = now + SHORTAGE_LIFETIME;
         }
     }
@@ -34,8 +34,8 @@ impl Capacities {
     /// Returns a peer's capacity. A shortage expires, in case the report of its end was lost.
     pub(crate) fn get(&self, peer: NodeId, now: Mono) -> Option<Capacity> {
         let &(capacity, at) = self.reports.get(&peer)?;
-        let shortage = if now.since(at) < SHORTAGE_LIFETIME { capacity.shortage } else { Shortage::None };
-        Some(Capacity { shortage, ..capacity })
+        let expired = Capacity { shortage: Shortage::None, caches: CacheRoom::Enough, ..capacity };
+        Some(if now.since(at) < SHORTAGE_LIFETIME { capacity } else { expired })
     }
 
     pub(crate) fn may_have_shortage(&self, now: Mono) -> bool {
@@ -44,7 +44,7 @@ impl Capacities {
 
     /// Returns whether all peers are due a report of this node's capacity, and if so, counts it as sent.
     pub(crate) fn take_due_report(&mut self, own: Capacity, now: Mono) -> bool {
-        let interval = if own.shortage == Shortage::None { REPORT_INTERVAL } else { SHORTAGE_LIFETIME / 3 };
+        let interval = if own.is_short() { SHORTAGE_LIFETIME / 3 } else { REPORT_INTERVAL };
         let is_due = self.sent.is_none_or(|(sent, at)| sent != own || now.since(at) >= interval);
         if is_due {
             self.sent = Some((own, now));
