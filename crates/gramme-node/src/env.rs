@@ -34,6 +34,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// A monotonic instant, in nanoseconds since the process or simulated node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -305,6 +306,11 @@ impl Env {
         self.runtime.spawn_thread(work);
     }
 
+    /// See [`Runtime::thread_slots`].
+    pub fn thread_slots(&self) -> Option<Arc<Semaphore>> {
+        self.runtime.thread_slots()
+    }
+
     /// See [`Runtime::waits_for_threads`].
     pub fn waits_for_threads(&self) -> bool {
         self.runtime.waits_for_threads()
@@ -435,6 +441,11 @@ pub trait Runtime: 'static {
 
     /// Runs a slow script on a thread of its own. Drops the work if no thread can be started.
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// One permit for each such thread that the node has memory for. All shards share them.
+    fn thread_slots(&self) -> Option<Arc<Semaphore>> {
+        None
+    }
 
     /// Whether the shard blocks while a script's thread runs, which keeps a simulation deterministic.
     fn waits_for_threads(&self) -> bool {

@@ -125,6 +125,8 @@ impl Engine {
             watchdog::limit_afterwards(lua, || Conversion::new(lua, Version::Resp2).strings(strings))
         };
         let (keys, arguments) = (table(&script.keys)?, table(&script.arguments)?);
+        // Large arguments make the checks more frequent.
+        watchdog::check(lua)?;
         let call = RefCell::new(call);
         let returned = lua.scope(|scope| {
             let raising =

@@ -23,7 +23,11 @@ impl Display for ScriptError {
 impl std::error::Error for ScriptError {}
 
 impl From<ScriptError> for mlua::Error {
-    fn from(error: ScriptError) -> mlua::Error {
+    fn from(mut error: ScriptError) -> mlua::Error {
+        let (ScriptError::Message(text) | ScriptError::Reply(text)) = &mut error;
+        text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
+        text.shrink_to_fit();
+        watchdog::count_error(text.len() + TRACEBACK_BYTES);
         mlua::Error::external(error)
     }
 }
@@ -163,3 +167,7 @@ const OWN_SOURCE: &str = "gramme";
 const FRAMES_SEARCHED: usize = 12;
 /// Parsing a longer string takes long enough to justify checking the timer.
 const LONG_NUMBER_BYTES: usize = 256;
+/// A longer message, which quotes an argument, is cut off.
+const ERROR_BYTES_MAX: usize = 4096;
+/// About the size of the traceback that mlua adds to an error.
+const TRACEBACK_BYTES: usize = 1024;

@@ -25,7 +25,18 @@ thread_local! {
     static TIMER: RefCell<Option<Timer>> = const { RefCell::new(None) };
     /// The size of the heap at the last check; `None` once a large allocation has switched the script to more frequent checks.
     static HEAP_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
+    static HEAP_LIMITS: Cell<HeapLimits> = const { Cell::new(HeapLimits { live_bytes_max: 0, collect_from: 0 }) };
+    /// The memory of the errors since the last full collection. mlua keeps them outside of the Lua heap.
+    static ERROR_BYTES: Cell<usize> = const { Cell::new(0) };
     static ABORT: RefCell<Option<Abort>> = const { RefCell::new(None) };
+}
+
+/// Lua 5.1 fails an allocation without collecting garbage first. So its own limit leaves room for garbage, and the watchdog collects.
+#[derive(Clone, Copy)]
+struct HeapLimits {
+    live_bytes_max: usize,
+    /// The size of the heap at which to collect next.
+    collect_from: usize,
 }
 
 /// Why a script was aborted.
@@ -84,19 +95,42 @@ pub(super) fn start(timer: Timer) {
 /// Limits the memory of the compiler, which calls [`check_time`] itself.
 pub(super) fn watch_compiler(lua: &Lua) -> mlua::Result<()> {
     lua.remove_global_hook();
-    limit_memory(lua)
+    limit_memory(lua, 0)
 }
 
 /// Limits the memory of a script, and counts its instructions from 0.
 pub(super) fn watch_script(lua: &Lua) -> mlua::Result<()> {
-    limit_memory(lua)?;
+    limit_memory(lua, SCRIPT_MEMORY_BYTES_MAX)?;
     HEAP_BYTES.set(Some(lua.used_memory()));
     check_every(lua, INSTRUCTIONS)
 }
 
 /// Sets the memory limit. What the Lua state already uses, such as other compiled scripts, does not count towards it.
-fn limit_memory(lua: &Lua) -> mlua::Result<()> {
-    lua.set_memory_limit(lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX).map(drop)
+fn limit_memory(lua: &Lua, garbage_bytes: usize) -> mlua::Result<()> {
+    let live_bytes_max = lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX;
+    HEAP_LIMITS
+        .set(HeapLimits { live_bytes_max, collect_from: live_bytes_max - SCRIPT_MEMORY_BYTES_MAX / 2 });
+    lua.set_memory_limit(live_bytes_max + garbage_bytes).map(drop)
+}
+
+/// Counts the memory of an error that the script may catch.
+pub(super) fn count_error(bytes: usize) {
+    ERROR_BYTES.set(ERROR_BYTES.get() + bytes);
+}
+
+/// Collects the garbage if there may be much of it, and fails if what remains exceeds the limit.
+fn check_memory(lua: &Lua) -> mlua::Result<()> {
+    let HeapLimits { live_bytes_max, collect_from } = HEAP_LIMITS.get();
+    if lua.used_memory() + ERROR_BYTES.get() < collect_from {
+        return Ok(());
+    }
+    lua.gc_collect()?;
+    ERROR_BYTES.set(0);
+    let live_bytes = lua.used_memory();
+    let room = live_bytes_max.checked_sub(live_bytes).ok_or_else(|| Abort::Memory.raise())?;
+    let collect_from = live_bytes + (room / 2).max(COLLECTION_STEP_BYTES_MIN);
+    HEAP_LIMITS.set(HeapLimits { live_bytes_max, collect_from });
+    Ok(())
 }
 
 /// Runs a conversion with the memory limit off, and checks the limit afterwards. The conversion must have a bounded size and call no Lua
@@ -106,7 +140,7 @@ pub(super) fn limit_afterwards<T>(lua: &Lua, convert: impl FnOnce() -> mlua::Res
     let limit = lua.set_memory_limit(0)?;
     let result = convert();
     lua.set_memory_limit(limit)?;
-    if lua.used_memory() > limit { Err(Abort::Memory.raise()) } else { result }
+    check_memory(lua).and(result)
 }
 
 /// Returns why the script was aborted, if it was.
@@ -114,16 +148,17 @@ pub(super) fn finish() -> Option<Abort> {
     ABORT.take()
 }
 
-/// Fails if the script's time is up. Lua calls this between instructions; loops outside of Lua must call it themselves.
+/// Fails if the script's time is up, or it has too much memory. Lua calls this between instructions; loops outside of Lua must call it themselves.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
     check_time()?;
-    let Some(before) = HEAP_BYTES.get() else { return Ok(()) };
     let now = lua.used_memory();
+    check_memory(lua)?;
+    let Some(before) = HEAP_BYTES.get() else { return Ok(()) };
     if now > before + LARGE_ALLOCATION_BYTES {
         HEAP_BYTES.set(None);
         return check_every(lua, LARGE_ALLOCATION_INSTRUCTIONS);
     }
-    HEAP_BYTES.set(Some(now));
+    HEAP_BYTES.set(Some(lua.used_memory()));
     Ok(())
 }
 
@@ -197,6 +232,7 @@ fn check_every(lua: &Lua, instructions: u32) -> mlua::Result<()> {
     lua.set_global_hook(triggers, |lua, _| check(lua).map(|()| VmState::Continue))
 }
 
+const COLLECTION_STEP_BYTES_MIN: usize = 1 << 20;
 const CHECKS_PER_MS: u64 = 100;
 const STEPS_PER_CHECK: usize = 2048;
 const STEPS_PER_VALUE: usize = 32;

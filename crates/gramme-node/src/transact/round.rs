@@ -31,6 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) struct Round {
     node: Node,
@@ -40,6 +41,8 @@ pub(super) struct Round {
     /// The queue that waits for this round.
     queue: Option<QueueName>,
     placement: Placement,
+    /// The round's share of the node's memory for threads. Its thread holds it too, and may outlive an attempt.
+    slot: Option<Arc<OwnedSemaphorePermit>>,
     began: Mono,
     /// The nodes that cannot take this attempt's writes.
     avoided: Avoided,
@@ -92,7 +95,18 @@ impl Round {
         let owner = Owner { age, executor: node.address(), round, attempt: 0 };
         let (placement, avoided, attempt) = (Placement::Shard, Avoided::default(), Attempt::default());
         let began = node.0.env.now();
-        Round { node: node.clone(), owner, mailbox, jobs, queue, placement, began, avoided, attempt }
+        Round {
+            node: node.clone(),
+            owner,
+            mailbox,
+            jobs,
+            queue,
+            placement,
+            slot: None,
+            began,
+            avoided,
+            attempt,
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -103,7 +117,11 @@ impl Round {
         } else {
             node.0.rounds.threads.acquire().await.ok()
         };
-        while self.drop_overdue_jobs() {
+        loop {
+            self.await_slot().await;
+            if !self.drop_overdue_jobs() {
+                return;
+            }
             match self.prepare().await {
                 Ok((mut executed, now_ms)) => {
                     if let Some((None, ..)) = self.queue {

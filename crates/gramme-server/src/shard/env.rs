@@ -134,6 +134,10 @@ impl Runtime for TokioEnv {
         }
     }
 
+    fn thread_slots(&self) -> Option<Arc<tokio::sync::Semaphore>> {
+        Some(self.memory.script_threads.clone())
+    }
+
     fn waits_for_threads(&self) -> bool {
         false
     }

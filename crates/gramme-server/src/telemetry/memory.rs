@@ -15,6 +15,7 @@ use gramme_text::figures::bytes;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
 /// The allocator of the program that runs the server.
 pub trait Heap: Send + Sync {
@@ -28,6 +29,8 @@ pub trait Heap: Send + Sync {
 /// The memory use of this process, shared by all its threads.
 pub(crate) struct MemoryGauge {
     pub(crate) budget: Budget,
+    /// See [`Budget::script_threads`].
+    pub(crate) script_threads: Arc<Semaphore>,
     /// The allocator's statistics. Without them, the resident memory counts as used.
     heap: Option<Arc<dyn Heap>>,
     /// The resident memory at the last sample.
@@ -50,6 +53,7 @@ impl MemoryGauge {
         budget.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         tracing::info!("the memory limit is {}, set by {}", bytes(budget.limits.limit_bytes), budget.source);
         let gauge = MemoryGauge {
+            script_threads: Arc::new(Semaphore::new(budget.script_threads())),
             budget,
             heap,
             resident_bytes: AtomicU64::new(0),

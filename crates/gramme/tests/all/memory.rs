@@ -82,6 +82,27 @@ fn nodes_under_a_memory_ulimit_refuse_writes_keep_their_data_and_recover() {
 }
 
 #[test]
+fn concurrent_scripts_that_each_take_much_memory_do_not_end_a_node() {
+    let cluster = Local::start_under_ulimit(1, "log", 160);
+    let script =
+        "local t = {} for i = 1, 13 do t[i] = string.rep('x', 2^20) .. i end for i = 1, 3e5 do end return #t";
+    let run = |key: usize| cluster.redis(0).call_words(&["EVAL", script, "1", &key.to_string()]);
+    assert_eq!(run(0), ":13");
+    let replies = std::thread::scope(|scope| {
+        let mut clients: Vec<Redis> = (0..8).map(|_| cluster.redis(0)).collect();
+        let running: Vec<_> = (0..8)
+            .map(|key: usize| {
+                let mut client = clients.pop().unwrap();
+                scope.spawn(move || client.call_words(&["EVAL", script, "1", &key.to_string()]))
+            })
+            .collect();
+        running.into_iter().map(|client| client.join().unwrap()).collect::<Vec<_>>()
+    });
+    assert!(replies.iter().all(|reply| reply == ":13" || reply.starts_with("-TRYAGAIN")), "{replies:?}");
+    assert_eq!(run(0), ":13");
+}
+
+#[test]
 fn a_log_whose_index_has_filled_the_memory_starts_again_and_can_be_emptied() {
     let cluster = Local::start_under_ulimit(1, "log", 126);
     let (keys, _) = fill(&mut [cluster.redis(0)], 900, "v", 100);

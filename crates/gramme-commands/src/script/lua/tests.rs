@@ -80,6 +80,31 @@ fn pcall_may_call_itself_until_the_stack_is_full() {
 }
 
 #[test]
+fn garbage_does_not_count_against_the_memory_limit() {
+    let append = "local s = string.rep('y', 2e6) for i = 1, 50 do s = s .. 'x' end return #s";
+    assert_eq!(eval(append), Ok(Reply::Integer(2_000_050)));
+    let pages = "local n = 0 for i = 1, 40 do n = n + #(redis.call('get', 'page') .. i) end return n > 4e7";
+    let page = Reply::Value(vec![b'p'; 1_000_000].into());
+    assert_eq!(run_with(pages, 0, Duration::from_secs(60), &page), Ok(Reply::Integer(1)));
+    let keep = |mb| {
+        eval(&format!("local t = {{}} for i = 1, {mb} do t[i] = string.rep('x', 2^20) .. i end return #t"))
+    };
+    assert_eq!((keep(12), keep(19)), (Ok(Reply::Integer(12)), Err(Abort::Memory)));
+}
+
+#[test]
+fn a_caught_error_does_not_keep_a_long_argument() {
+    let script =
+        "local _, message = pcall(cjson.encode_keep_buffer, string.rep('é', 1e6)) return #message <= 4096";
+    assert_eq!(eval(script), Ok(Reply::Integer(1)));
+}
+
+#[test]
+fn a_table_keyed_by_milliseconds_is_encoded_as_an_object() {
+    assert_eq!(eval("return cjson.encode({[1700000000000] = 'a'})"), Ok(text(r#"{"1700000000000":"a"}"#)));
+}
+
+#[test]
 fn running_out_of_memory_aborts_a_script() {
     let many = "local s, t = string.rep('x', 1e6), {} for i = 1, 5000 do t[i] = s end";
     for statement in [

@@ -16,6 +16,7 @@ use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Read};
 use gramme_wire::{Failure, Reason};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -28,11 +29,25 @@ enum Call {
 }
 
 impl Round {
+    /// Waits until the node has memory for this attempt's thread, if it needs one. The round must hold no locks.
+    pub(super) async fn await_slot(&mut self) {
+        self.slot.take_if(|slot| Arc::strong_count(slot) > 1);
+        if self.placement != Placement::Shard
+            && self.slot.is_none()
+            && !self.jobs.is_empty()
+            && let Some(slots) = self.node.0.env.thread_slots()
+        {
+            self.slot = slots.acquire_owned().await.ok().map(Arc::new);
+        }
+    }
+
     pub(super) async fn execute_on_thread(&mut self, conditions: Conditions) -> Result<Executed, Abort> {
         let (shard, mut calls) = unbounded_channel();
         let runs: Vec<_> = self.jobs.iter().map(|job| job.program.for_thread()).collect();
         let (locks, waits) = (self.attempt.locks.clone(), self.placement == Placement::WaitingThread);
+        let slot = self.slot.clone();
         self.node.0.env.spawn_thread(Box::new(move || {
+            let _slot = slot;
             let programs: Vec<Program> = runs.into_iter().map(|parse| parse()).collect();
             let (programs, mut outside) =
                 (programs.iter().collect::<Vec<_>>(), Shard { calls: shard.clone(), waits });

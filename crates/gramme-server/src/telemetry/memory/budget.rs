@@ -4,7 +4,8 @@ use super::allowance::{Allowance, Footprint, is_small_ulimit};
 use crate::config::settings::Settings;
 use gramme_core::limits::{
     ARRIVING_BYTES_MAX, LARGE_REQUESTS_BYTES_MAX, PEER_QUEUE_BYTES_MAX, RESP_COMMAND_BYTES_MAX,
-    RESTORE_BYTES_MAX, UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES, VALUE_BYTES_DEFAULT_MAX,
+    RESTORE_BYTES_MAX, SCRIPT_MEMORY_BYTES_MAX, UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES,
+    VALUE_BYTES_DEFAULT_MAX,
 };
 use gramme_node::{MemoryLimits, Pressure};
 use gramme_text::figures::bytes;
@@ -107,6 +108,11 @@ impl Budget {
     /// The maximum size of an HTTP request body. It is lower while memory is full, because the node could not decode a large body.
     pub(crate) fn body_bytes(&self, pressure: Pressure) -> usize {
         self.fraction(if pressure < Pressure::Full { 4 } else { 32 }, RESTORE_BYTES_MAX)
+    }
+
+    /// How many slow scripts the node runs at once. They may take a third of the limit, with their garbage and their writes.
+    pub(crate) fn script_threads(&self) -> usize {
+        (self.fraction(3, usize::MAX) / (3 * SCRIPT_MEMORY_BYTES_MAX)).max(1)
     }
 
     /// The bytes that one shard may queue for one peer.

@@ -68,7 +68,8 @@ impl Encoder<'_> {
         let (mut count, mut length) = (0, 0);
         for pair in table.pairs::<Value, bool>() {
             self.output.steps.count_value()?;
-            let Value::Integer(index @ 1..) = pair?.0 else { return Ok(0) };
+            // A larger key overflows in Redis, which then writes an object. Tables keyed by milliseconds rely on that.
+            let Value::Integer(index @ 1..=0x7fff_ffff) = pair?.0 else { return Ok(0) };
             (count, length) = (count + 1, length.max(index as usize));
         }
         let Settings { sparse_ratio, sparse_safe, converts_sparse, .. } = self.settings;
