@@ -2,9 +2,9 @@
 //! certificate, and need none of their own. A node may also have a second certificate, from a public CA, for clients whose SNI name matches
 //! it.
 //!
-//! The files are reloaded when they are replaced at runtime. New connections in both directions then use the new files, and existing
-//! connections are unaffected. While the new files are unusable, for example because one is still being written, the node keeps using the
-//! old ones.
+//! The files are reloaded when they are replaced at runtime. New connections in both directions then use the new files, and those with
+//! peers that are no longer trusted are closed. While the new files are unusable, for example because one is still being written, the node
+//! keeps using the old ones.
 
 mod clients;
 mod credentials;
@@ -22,7 +22,7 @@ use rustls::pki_types::ServerName;
 use secured::Socket;
 use std::fmt;
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -32,6 +32,8 @@ use tokio::net::TcpStream;
 pub(crate) struct Tls {
     files: Files,
     in_use: Arc<Mutex<Arc<Credentials>>>,
+    /// How often the credentials have been replaced.
+    reloads: Arc<AtomicU64>,
     /// Why the files on disk are unusable. Set only once the reason has been logged.
     unusable: Arc<Mutex<Option<String>>>,
     /// Whether clients on other machines must use TLS.
@@ -87,7 +89,14 @@ impl Tls {
     fn from_files(files: Files, second: Option<Arc<Tls>>) -> Result<Tls, String> {
         let credentials = Credentials::new(&files, Contents::read(&files)?)?;
         let in_use = Arc::new(Mutex::new(Arc::new(credentials)));
-        Ok(Tls { files, in_use, unusable: Arc::default(), is_required: Arc::default(), second })
+        Ok(Tls {
+            files,
+            in_use,
+            reloads: Arc::default(),
+            unusable: Arc::default(),
+            is_required: Arc::default(),
+            second,
+        })
     }
 
     /// Starts TLS on an outbound connection to `host:port`. The peer's certificate must be valid for the host.
@@ -95,12 +104,12 @@ impl Tls {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Ok(Secured(self.in_use().connector.connect(name, Socket(Some(socket))).await?.into()))
+        Secured::new(self, self.in_use().connector.connect(name, Socket(Some(socket))).await?.into())
     }
 
     /// Starts TLS on an inbound connection from another node.
     pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<Secured> {
-        Ok(Secured(self.in_use().acceptor.accept(Socket(Some(socket))).await?.into()))
+        Secured::new(self, self.in_use().acceptor.accept(Socket(Some(socket))).await?.into())
     }
 
     /// Polls the files every few seconds, forever, and reloads them when they change.
@@ -185,6 +194,7 @@ impl Tls {
             Ok(Some(credentials)) => {
                 events.push(TlsEvent::Renewed(credentials.until));
                 *self.in_use.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(credentials);
+                self.reloads.fetch_add(1, Ordering::Release);
                 *watch = Watch::default();
             }
             Err(reason) => {

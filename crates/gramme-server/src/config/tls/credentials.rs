@@ -13,7 +13,7 @@ use gramme_text::time;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
@@ -62,6 +62,11 @@ impl Files {
         }
     }
 
+    /// The optional file with the certificates whose keys no peer may use.
+    fn revoked(&self) -> PathBuf {
+        self.ca.with_file_name(REVOKED)
+    }
+
     /// Describes the certificate for error messages.
     fn cert(&self) -> String {
         format!("{} {}", self.settings().0, self.cert.display())
@@ -77,6 +82,7 @@ pub(super) struct Contents {
     cert: Vec<u8>,
     key: Vec<u8>,
     ca: Vec<u8>,
+    revoked: Vec<u8>,
 }
 
 /// The credentials of this node, ready for use.
@@ -89,7 +95,11 @@ pub(super) struct Credentials {
     /// The certificate is valid from `from` to `until`, both Unix times in seconds.
     from: u64,
     pub(super) until: u64,
+    /// Whether `until` is the expiry of the CA, which comes before that of the certificate.
+    ends_with_ca: bool,
     chain: Vec<CertificateDer<'static>>,
+    /// The public keys that are revoked. A renewal keeps the key, so they cover all certificates of a node.
+    revoked: Vec<SubjectPublicKeyInfoDer<'static>>,
     peers: Arc<dyn ClientCertVerifier>,
     files: Files,
 }
@@ -128,13 +138,17 @@ impl fmt::Display for Concern {
 }
 
 impl Contents {
-    /// Reads all three files. The error is a sentence about the file that cannot be read.
+    /// Reads all files. The error is a sentence about the file that cannot be read.
     pub(super) fn read(files: &Files) -> Result<Contents, String> {
         let (cert, key) = files.settings();
         Ok(Contents {
             cert: read(cert, &files.cert)?,
             key: read(key, &files.key)?,
             ca: read("tls.ca", &files.ca)?,
+            revoked: match files.revoked().try_exists() {
+                Ok(false) => Vec::new(),
+                _ => read("the file", &files.revoked())?,
+            },
         })
     }
 }
@@ -146,9 +160,10 @@ impl Credentials {
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
             .map_err(|e| format!("{} contains no private key: {e}", files.key()))?;
         let mut roots = RootCertStore::empty();
-        for root in certificates("tls.ca", &files.ca, &contents.ca)? {
+        let authorities = certificates("tls.ca", &files.ca, &contents.ca)?;
+        for root in &authorities {
             roots
-                .add(root)
+                .add(root.clone())
                 .map_err(|e| format!("tls.ca {} is not a CA certificate: {e}", files.ca.display()))?;
         }
         let roots = Arc::new(roots);
@@ -186,17 +201,40 @@ impl Credentials {
         );
         let (from, until) = (from.max().unwrap_or_default(), until.min().unwrap_or_default());
         check_purpose(files, &chain[0], &*peers, &*servers)?;
+        // rustls ignores the dates of a root, but most clients check them.
+        let signers = authorities.iter().filter(|root| has_signed(root, &chain, from));
+        let ca_until = signers.map(|root| valid_until(&*peers, root)).max().unwrap_or(until);
         Ok(Credentials {
             connector: Arc::new(client).into(),
             acceptor: Arc::new(server).into(),
             clients: Arc::new(clients).into(),
+            revoked: revoked_keys(&files.revoked(), &contents.revoked)?,
             contents,
             from,
-            until,
+            until: until.min(ca_until),
+            ends_with_ca: ca_until < until,
             chain,
             peers,
             files: files.clone(),
         })
+    }
+
+    /// Checks a peer's certificates, which were valid at the time `began`, against the current CAs and the revoked keys.
+    pub(super) fn check_peer(&self, chain: &[CertificateDer<'_>], began: u64) -> Result<(), Error> {
+        let (cert, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        if self.revoked.contains(&ParsedCertificate::try_from(cert)?.subject_public_key_info()) {
+            return Err(CertificateError::Revoked.into());
+        }
+        self.peers.verify_client_cert(cert, intermediates, at(began)).map(drop)
+    }
+
+    /// Describes the certificate that expires at `until`.
+    fn expiring(&self) -> String {
+        if self.ends_with_ca {
+            format!("the CA in tls.ca {}", self.files.ca.display())
+        } else {
+            self.files.cert()
+        }
     }
 
     /// Returns why peers that trust the same CA would reject the certificate at `now`, or `None` if they would accept it. For the clients'
@@ -204,7 +242,7 @@ impl Credentials {
     pub(super) fn fault(&self, now: u64) -> Option<String> {
         let cert = self.files.cert();
         if now > self.until {
-            return Some(format!("{cert} expired at {}", time::iso(self.until * 1000)));
+            return Some(format!("{} expired at {}", self.expiring(), time::iso(self.until * 1000)));
         }
         if now < self.from {
             return Some(format!("{cert} is not valid until {}", time::iso(self.from * 1000)));
@@ -212,8 +250,11 @@ impl Credentials {
         if self.files.audience == Audience::Clients {
             return None;
         }
-        let fault = self.peers.verify_client_cert(&self.chain[0], &self.chain[1..], at(now)).err()?;
+        let fault = self.check_peer(&self.chain, now).err()?;
         Some(match fault {
+            Error::InvalidCertificate(CertificateError::Revoked) => {
+                format!("the key of {cert} is revoked in {}", self.files.revoked().display())
+            }
             Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
                 format!("{cert} was not signed by the CA in tls.ca {}", self.files.ca.display())
             }
@@ -261,7 +302,7 @@ impl Credentials {
         } else {
             return None;
         };
-        let (cert, until) = (self.files.cert(), time::iso(self.until * 1000));
+        let (cert, until) = (self.expiring(), time::iso(self.until * 1000));
         let message = format!("{cert} expires in {}, at {until}", span(left));
         Some(Concern { severity, message, remedy: "renew it; the new file is loaded without a restart" })
     }
@@ -297,6 +338,23 @@ fn check_purpose(
         )),
         _ => Ok(()),
     }
+}
+
+fn has_signed(root: &CertificateDer<'static>, chain: &[CertificateDer<'static>], valid_at: u64) -> bool {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates([root.clone()]);
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    verifier.is_ok_and(|verifier| verifier.verify_client_cert(&chain[0], &chain[1..], at(valid_at)).is_ok())
+}
+
+fn revoked_keys(path: &Path, bytes: &[u8]) -> Result<Vec<SubjectPublicKeyInfoDer<'static>>, String> {
+    if bytes.trim_ascii().is_empty() {
+        return Ok(Vec::new());
+    }
+    let key = |cert: &CertificateDer<'_>| Ok(ParsedCertificate::try_from(cert)?.subject_public_key_info());
+    let keys: Result<_, Error> = certificates("the file", path, bytes)?.iter().map(key).collect();
+    keys.map_err(|e| format!("the file {} has an invalid certificate: {e}", path.display()))
 }
 
 fn valid_from(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
@@ -343,6 +401,7 @@ fn certificates(key: &str, path: &Path, bytes: &[u8]) -> Result<Vec<CertificateD
     }
 }
 
+const REVOKED: &str = "revoked.pem";
 /// The first second after the year 9999. No certificate is valid then.
 const END_OF_TIME: u64 = 253_402_300_799 + 1;
 const DAY: u64 = 24 * 60 * 60;

@@ -1,24 +1,53 @@
 //! A TLS connection that can move between threads. A socket is registered with one thread's event loop, so the sending thread takes it out
 //! of the TLS stream, and the receiving thread puts it back.
+//!
+//! Invariant: once the node has loaded files that distrust the peer, the connection reads and writes nothing more.
 
+use super::{Tls, now};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 #[derive(Debug)]
-pub(crate) struct Secured(pub(super) TlsStream<Socket>);
+pub(crate) struct Secured {
+    stream: TlsStream<Socket>,
+    tls: Tls,
+    /// The time of the handshake. The peer's certificate may expire later without ending the connection.
+    began: u64,
+    /// The value of [`Tls::reloads`] at which the peer was last found to be trusted.
+    checked: Option<u64>,
+}
 
 impl Secured {
+    /// Fails if the peer's key is revoked.
+    pub(super) fn new(tls: &Tls, stream: TlsStream<Socket>) -> io::Result<Secured> {
+        let mut secured = Secured { stream, tls: tls.clone(), began: now(), checked: None };
+        secured.if_trusted()?;
+        Ok(secured)
+    }
+
+    fn if_trusted(&mut self) -> io::Result<Pin<&mut TlsStream<Socket>>> {
+        let reloads = Some(self.tls.reloads.load(Ordering::Acquire));
+        if self.checked != reloads {
+            let chain = self.stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let trusted = self.tls.in_use().check_peer(chain, self.began);
+            trusted.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            self.checked = reloads;
+        }
+        Ok(Pin::new(&mut self.stream))
+    }
+
     /// Takes the socket out, so that another thread can put it back. Reads and writes fail until then.
     pub(crate) fn take_socket(&mut self) -> io::Result<std::net::TcpStream> {
-        self.0.get_mut().0.0.take().ok_or_else(detached_error)?.into_std()
+        self.stream.get_mut().0.0.take().ok_or_else(detached_error)?.into_std()
     }
 
     pub(crate) fn put_socket(&mut self, socket: std::net::TcpStream) -> io::Result<()> {
-        self.0.get_mut().0.0 = Some(TcpStream::from_std(socket)?);
+        self.stream.get_mut().0.0 = Some(TcpStream::from_std(socket)?);
         Ok(())
     }
 }
@@ -29,21 +58,21 @@ impl AsyncRead for Secured {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        self.if_trusted()?.poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Secured {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
+        self.if_trusted()?.poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        self.if_trusted()?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 
     fn poll_write_vectored(
@@ -51,11 +80,11 @@ impl AsyncWrite for Secured {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, bufs)
+        self.if_trusted()?.poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 }
 

@@ -132,6 +132,83 @@ fn files_that_peers_would_refuse_are_not_taken_over() {
     assert_eq!(check() + &check(), "", "all is as it was");
 }
 
+/// Returns a node that trusts `authority`, and has a certificate of it that is valid today.
+fn current_node(authority: &Authority) -> (Node, Tls) {
+    let (node, key) = (Node::new(1), KeyPair::generate().unwrap());
+    let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+    node.write("ca.pem", &authority.pem());
+    node.write("node.pem", &params.signed_by(&key, authority).unwrap().pem());
+    node.write("node.key", &key.serialize_pem());
+    let tls = node.load().unwrap();
+    (node, tls)
+}
+
+async fn connect_nodes(dialer: &Tls, acceptor: &Tls) -> (io::Result<Secured>, io::Result<Secured>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let socket = TcpStream::connect(&address).await.unwrap();
+    let accepted = listener.accept().await.unwrap().0;
+    tokio::join!(dialer.connect(&address, socket), acceptor.accept(accepted))
+}
+
+async fn carries(from: &mut Secured, to: &mut Secured) -> bool {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    from.write_all(b"x").await.is_ok() && from.flush().await.is_ok() && to.read_u8().await.is_ok()
+}
+
+#[tokio::test]
+async fn a_peer_whose_ca_is_withdrawn_loses_its_open_connections() {
+    let (old, new) = (authority(), authority());
+    let ((node, tls), (_files, peer), (renewed, _)) =
+        (current_node(&old), current_node(&old), current_node(&new));
+    let (dialed, accepted) = connect_nodes(&peer, &tls).await;
+    let (mut theirs, mut ours) = (dialed.unwrap(), accepted.unwrap());
+
+    node.write("ca.pem", &(old.pem() + &new.pem()));
+    assert!(matches!(tls.check_files(&mut Watch::default(), now())[..], [TlsEvent::Renewed(_)]));
+    assert!(carries(&mut theirs, &mut ours).await, "the peer is still trusted");
+
+    for file in ["ca.pem", "node.pem", "node.key"] {
+        std::fs::copy(renewed.path(file), node.path(file)).unwrap();
+    }
+    tls.check_files(&mut Watch::default(), now());
+    assert!(!carries(&mut theirs, &mut ours).await && !carries(&mut ours, &mut theirs).await);
+}
+
+#[tokio::test]
+async fn a_peer_whose_key_is_revoked_loses_its_connections_and_gets_no_new_ones() {
+    let authority = authority();
+    let [(node, tls), (stolen, thief), (_files, other)] = [(); 3].map(|()| current_node(&authority));
+    let (dialed, accepted) = connect_nodes(&tls, &thief).await;
+    let (mut ours, mut theirs) = (dialed.unwrap(), accepted.unwrap());
+
+    std::fs::copy(stolen.path("node.pem"), node.path("revoked.pem")).unwrap();
+    tls.check_files(&mut Watch::default(), now());
+    assert!(!carries(&mut theirs, &mut ours).await);
+    assert!(connect_nodes(&thief, &tls).await.1.is_err() && connect_nodes(&tls, &thief).await.0.is_err());
+    assert!(connect_nodes(&other, &tls).await.1.is_ok());
+
+    node.write("revoked.pem", "not a certificate");
+    assert!(node.load().unwrap_err().contains("revoked.pem contains no certificates"));
+}
+
+#[test]
+fn a_ca_that_expires_before_the_certificate_is_announced() {
+    let mut params = CertificateParams::new(Vec::new()).unwrap();
+    (params.is_ca, params.not_after) =
+        (IsCa::Ca(BasicConstraints::Unconstrained), rcgen::date_time_ymd(2030, 1, 31));
+    let node = Node {
+        authority: CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(),
+        ..Node::new(1)
+    };
+    node.write("ca.pem", &(authority().pem() + &node.authority.pem()));
+    node.renew(90, &[]);
+    let tls = node.load().unwrap();
+    assert_eq!(tls.validities()[0].expires_at, BEGIN + 30 * DAY);
+    let message = tls.concern(BEGIN + 27 * DAY).unwrap().message;
+    assert!(message.starts_with("the CA in tls.ca") && message.contains("2030-01-31"), "{message}");
+}
+
 #[cfg(unix)]
 #[test]
 fn links_that_are_moved_to_other_files_are_followed() {
