@@ -25,6 +25,7 @@ use crate::doors::resp::RespShard;
 use crate::keys::databases;
 use crate::keys::databases::Closed;
 use crate::service::Service;
+use crate::telemetry::audit;
 use crate::users::{DEFAULT, Principal};
 use blocked::Blocked;
 use bytes::Bytes;
@@ -246,10 +247,35 @@ impl Session {
         match handler(entry) {
             Some(Handler::Session(run)) => run(self, shard, args),
             Some(Handler::Connection(run)) => run(self, shard, args).await,
-            Some(Handler::Server(run)) => run(shard, self.scope, args).await,
+            Some(Handler::Server(run)) => {
+                let reply = run(shard, self.scope, args).await;
+                self.audit(entry, args, &reply);
+                reply
+            }
             Some(Handler::Gramme(_) | Handler::Publish | Handler::Explain) => Reply::err("syntax error"),
             None => parts::run(shard, self.scope, entry, args).await,
         }
+    }
+
+    /// Records a flush or a change of settings in the audit log.
+    fn audit(&self, entry: &Entry, args: &[Bytes], reply: &Reply) {
+        let is_done = *reply == Reply::Ok;
+        let mut action = match entry.name {
+            "flushdb" | "flushall" => entry.name.to_uppercase(),
+            "config" if word(&args[1]) == "set" => "CONFIG SET".to_owned(),
+            _ => return,
+        };
+        // Refused arguments may hold a password, as those of `requirepass` do.
+        for argument in args.iter().skip(2).filter(|_| is_done) {
+            action = format!("{action} {}", String::from_utf8_lossy(argument));
+        }
+        let outcome = match reply {
+            Reply::Ok => "done",
+            Reply::Failed(_) => "failed, perhaps in part",
+            _ => "refused",
+        };
+        let (who, from) = (self.who().map_or(DEFAULT, Principal::name), self.client_entry.client().address);
+        audit::log(who, from, &format!("{action} (database {})", self.scope.database), outcome);
     }
 
     /// Prepares the selected database's bucket, if SELECT could not. If that fails again, returns the error for a command that needs the

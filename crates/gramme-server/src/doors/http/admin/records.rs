@@ -1,9 +1,11 @@
 //! Handles `GET /v1/cluster/records`, which returns complete records for backups. [`super::restore`] restores them.
 
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{admit, failed, input};
+use crate::net::caller::Caller;
 use crate::service::Service;
+use crate::telemetry::audit;
+use crate::users::Principal;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -23,6 +25,16 @@ pub(crate) async fn get(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let page = parse_page(&parts)?;
+    // One line for a backup, which begins with this page.
+    if page.partition == PartitionId(0) && page.after.is_none() {
+        let who = admit::authenticate(&service, &parts.headers);
+        audit::log(
+            who.as_ref().map_or("nobody", Principal::name),
+            Caller,
+            "GET /v1/cluster/records",
+            "begun",
+        );
+    }
     let call = Call::new(COPY_MS, request::Request::Copy(page));
     let copied = match service.shards.call(call).await {
         request::Response::Copied(copied) => copied,

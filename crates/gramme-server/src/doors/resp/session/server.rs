@@ -6,7 +6,7 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::{InfoStats, Line};
 use crate::doors::resp::word;
-use crate::keys::buckets;
+use crate::keys::{buckets, databases};
 use crate::net::Door;
 use crate::service::Service;
 use crate::telemetry::memory::status_bytes;
@@ -14,6 +14,7 @@ use crate::telemetry::tally::RedisTally;
 use bytes::Bytes;
 use gramme_commands::REDIS_VERSION;
 use gramme_core::bucket::Evict;
+use gramme_core::gossip::user::Right;
 use gramme_storage::Engine;
 use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
@@ -34,7 +35,16 @@ pub(in crate::doors::resp) async fn info(
     let mut sections =
         sections(shard, scope, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
     if is_wanted("Keyspace") {
-        sections.push(("Keyspace", InfoStats::sizes(shard).await));
+        let may_see = |database: usize| match session.map(super::Session::who) {
+            Some(who) => who.is_none_or(|who| {
+                who.may(Right::Metrics) || who.may_with(Right::Read, databases::BUCKETS[database], b"")
+            }),
+            // A script knows only whether its user has all permissions in the current database.
+            None => !scope.has_limits && database == scope.database,
+        };
+        let mut sizes = InfoStats::sizes(shard).await;
+        sizes.retain(|(name, _)| name.trim_start_matches("db").parse().is_ok_and(may_see));
+        sections.push(("Keyspace", sizes));
     }
     for (name, lines) in sections {
         if is_wanted(name) {
