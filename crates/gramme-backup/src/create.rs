@@ -11,7 +11,7 @@ use gramme_api::settings::Buckets;
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::{counted, grouped, print_json, print_text};
+use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
 use gramme_cli::progress::Progress;
 use gramme_client::{Client, Records};
 use gramme_core::ClusterId;
@@ -50,8 +50,14 @@ impl Create {
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };
-        let target =
-            Arc::new(Target::begin(backup_dir, &name_of(SystemTime::now()), id, partitions, self.full)?);
+        let now = name_of(SystemTime::now());
+        let time = backup_dir.next_time(&now)?;
+        if time != now {
+            remark(&format!(
+                "An earlier backup is dated {time}, but it is {now}: check this machine's clock. The new backup is named after that one, so that it counts as newer."
+            ));
+        }
+        let target = Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full)?);
         let name = target.name.clone();
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&client, &target, &mut progress).await;

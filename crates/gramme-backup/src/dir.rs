@@ -1,6 +1,6 @@
 //! The backups at one location: their names, their order and their manifests.
 
-use super::local::Local;
+use super::local::{Local, private_dir};
 use super::location::Location;
 use super::manifest::Manifest;
 use super::notice::Notices;
@@ -29,7 +29,7 @@ impl BackupDir {
     /// Opens a location, and creates a local directory if it does not exist.
     pub(super) fn create(location: &Location) -> Result<BackupDir, Failure> {
         if let Location::Local(dir) = location {
-            std::fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
+            private_dir().recursive(true).create(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
         }
         BackupDir::open(location)
     }
@@ -46,7 +46,28 @@ impl BackupDir {
     }
 
     pub(super) fn newest(&self) -> Result<Option<Manifest>, Failure> {
-        names(&self.storage.list()?).last().map(|name| self.manifest(name)).transpose()
+        self.newest_where(|_| true)
+    }
+
+    /// Returns the newest backup that is wanted. Fails if it might be one whose manifest is damaged.
+    pub(super) fn newest_where(
+        &self,
+        mut is_wanted: impl FnMut(&Manifest) -> bool,
+    ) -> Result<Option<Manifest>, Failure> {
+        for name in names(&self.storage.list()?).into_iter().rev() {
+            if let Some(manifest) = self.manifest_unless_pruned(name)?.filter(&mut is_wanted) {
+                return Ok(Some(manifest));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the time for the name of a new backup: `now`, unless a wrong clock has put it before an existing one. Names must sort by
+    /// age, or a restore would take an older backup, and a prune would delete the newest.
+    pub(super) fn next_time(&self, now: &str) -> Result<String, Failure> {
+        let listing = self.storage.list()?;
+        let times = names(&listing).into_iter().filter_map(age).map(|(time, _)| time);
+        Ok(times.fold(now, Ord::max).to_owned())
     }
 
     pub(super) fn manifest(&self, name: &str) -> Result<Manifest, Failure> {
@@ -165,6 +186,17 @@ pub(super) mod tests {
         let newest = backup_dir.newest().unwrap().unwrap();
         assert_eq!(newest, manifest("20250101T000000Z-10"));
         assert_eq!((newest.records(), newest.reused()), (2, 1));
+    }
+
+    #[test]
+    fn a_new_backup_is_the_newest_whatever_the_clocks_said() {
+        let dir = tempfile::tempdir().unwrap();
+        let backup_dir = in_dir(dir.path());
+        store(&backup_dir, "20250101T000000Z", "c");
+        store(&backup_dir, "20990101T000000Z", "c");
+        store(&backup_dir, &backup_dir.next_time("20260101T000000Z").unwrap(), "c");
+        assert_eq!(backup_dir.newest().unwrap().unwrap().name, "20990101T000000Z-2");
+        assert_eq!(backup_dir.next_time("21000101T000000Z").unwrap(), "21000101T000000Z");
     }
 
     #[test]

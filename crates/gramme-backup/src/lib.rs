@@ -33,6 +33,7 @@ use dir::BackupDir;
 use gramme_api::status::Status;
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
+use gramme_cli::output::remark;
 use gramme_client::Client;
 use location::Location;
 use manifest::Manifest;
@@ -83,7 +84,7 @@ struct BackupSelector {
     /// The directory of the backups, or s3://BUCKET/PREFIX
     #[arg(value_parser = Location::parser())]
     dir: Location,
-    /// The backup's name [default: the newest]
+    /// The backup's name [default: the newest; a restore prefers this cluster's]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
 }
@@ -97,6 +98,33 @@ impl BackupSelector {
             None => backup_dir.newest()?.ok_or_else(|| no_backup_in(&backup_dir))?,
         };
         Ok((backup_dir, manifest))
+    }
+
+    /// Opens the backup that the user named, or the newest one that `is_own`. Takes another cluster's only if there is no choice.
+    fn open_preferring(&self, is_own: impl Fn(&Manifest) -> bool) -> Result<(BackupDir, Manifest), Failure> {
+        let (backup_dir, newest) = self.open()?;
+        if self.backup.is_some() || is_own(&newest) {
+            return Ok((backup_dir, newest));
+        }
+        let mut has_others = false;
+        let own = backup_dir.newest_where(|backup| {
+            has_others |= backup.cluster != newest.cluster;
+            is_own(backup)
+        })?;
+        match own {
+            Some(own) => {
+                remark(&format!(
+                    "Backup {} is newer, but from another cluster: to restore it, pass --backup.",
+                    newest.name
+                ));
+                Ok((backup_dir, own))
+            }
+            None if has_others => Err(Failure::usage(format!(
+                "{0} has backups of several other clusters: choose one with --backup, from `gramme backup list {0}`",
+                backup_dir.storage.location()
+            ))),
+            None => Ok((backup_dir, newest)),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use std::fs;
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 pub(super) struct Local {
@@ -103,7 +104,7 @@ impl Storage for Local {
 
     fn claim(&self, backup: &str) -> Result<bool, Failure> {
         let partial = self.partial(backup);
-        match fs::create_dir(&partial) {
+        match private_dir().create(&partial) {
             Ok(()) if self.dir.join(backup).exists() => {
                 self.abandon(backup);
                 Ok(false)
@@ -118,10 +119,11 @@ impl Storage for Local {
         let path = self.partial(backup).join(file);
         // The name may be a link to an earlier backup's file, which must not be overwritten.
         drop(fs::remove_file(&path));
-        let written = fs::File::create_new(&path).and_then(|mut file| {
-            file.write_all(&bytes)?;
-            file.sync_all()
-        });
+        let written =
+            fs::File::options().write(true).create_new(true).mode(0o600).open(&path).and_then(|mut file| {
+                file.write_all(&bytes)?;
+                file.sync_all()
+            });
         written.map_err(|e| Failure::io("cannot write", &path, &e))?;
         Ok(format!("{backup}/{file}"))
     }
@@ -149,6 +151,13 @@ impl Storage for Local {
     fn abandon(&self, backup: &str) {
         drop(fs::remove_dir_all(self.partial(backup)));
     }
+}
+
+/// Creates directories that only their owner can read, since a backup has all values, and the hashes of tokens.
+pub(super) fn private_dir() -> fs::DirBuilder {
+    let mut builder = fs::DirBuilder::new();
+    builder.mode(0o700);
+    builder
 }
 
 /// Returns the names in a directory, except those that are not UTF-8.

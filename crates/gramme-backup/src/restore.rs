@@ -12,11 +12,12 @@
 use super::BackupSelector;
 use super::manifest::Manifest;
 use super::users::{self, RestoredUsers};
-use super::verify::rows_of;
+use super::verify::{Unusable, rows_of};
 use clap::Args;
 use gramme_api::regions::{Link, Region};
 use gramme_api::restore::RestoreReport;
 use gramme_api::settings::{Bucket, Buckets};
+use gramme_api::status::Status;
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::keys::{Notation, key_name, readable};
@@ -81,8 +82,9 @@ impl Restore {
     }
 
     async fn restore(self, client: &Client) -> Result<(), Failure> {
-        let (backup_dir, manifest) = self.which.open()?;
-        self.check(client, &manifest).await?;
+        let status = super::status(client).await?;
+        let (backup_dir, manifest) = self.which.open_preferring(|backup| is_own(&status, backup))?;
+        self.check(&status, &manifest)?;
         let mode = self.mode();
         // Restore users first, because a cluster without users may be open to everybody.
         let mut restored = RestoredUsers::default();
@@ -98,7 +100,7 @@ impl Restore {
         // A chunk may span several partitions, because each request adds a line to the audit log.
         let mut chunk = Writer::new();
         for part in &manifest.parts {
-            let rows = rows_of(&backup_dir, &manifest, part)?;
+            let rows = rows_of(&backup_dir, &manifest, part).map_err(Unusable::into_failure)?;
             for (key, record) in &rows {
                 if !self.is_selected(key) {
                     continue;
@@ -136,14 +138,18 @@ impl Restore {
     }
 
     /// Checks whether this cluster can merge the backup's records.
-    async fn check(&self, client: &Client, manifest: &Manifest) -> Result<(), Failure> {
-        let status = super::status(client).await?;
-        let (cluster, partitions) = (status.cluster, status.layout.partitions);
-        let was_linked =
-            manifest.region.as_ref().is_some_and(|region| status.regions_ever_linked.contains(region));
-        if self.mode() != Back::Joined
-            || ((cluster == manifest.cluster || was_linked) && partitions == u64::from(manifest.partitions))
-        {
+    fn check(&self, status: &Status, manifest: &Manifest) -> Result<(), Failure> {
+        let (cluster, partitions) = (&status.cluster, status.layout.partitions);
+        if is_own(status, manifest) && partitions == u64::from(manifest.partitions) {
+            return Ok(());
+        }
+        if self.mode() != Back::Joined {
+            if self.overwrite {
+                remark(&format!(
+                    "Backup {} is from another cluster, {}. This is {cluster}.",
+                    manifest.name, manifest.cluster
+                ));
+            }
             return Ok(());
         }
         Err(Failure::usage(format!(
@@ -299,6 +305,12 @@ const CHUNK_BYTES: usize = 512 << 10;
 const ATTEMPTS_MAX: u32 = 6;
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(400);
 const REASONS_MAX: usize = 10;
+
+/// Whether a backup is from this cluster, or from a region that it has been linked with.
+fn is_own(status: &Status, backup: &Manifest) -> bool {
+    status.cluster == backup.cluster
+        || backup.region.as_ref().is_some_and(|region| status.regions_ever_linked.contains(region))
+}
 
 /// Whether the cluster is the region of this name, or has linked or parked it.
 async fn has_region(client: &Client, name: &str) -> Result<bool, Failure> {

@@ -53,7 +53,8 @@ impl S3 {
         let (key, credentials) = (self.key(file), Some(&self.credentials));
         let url = self.bucket.create_multipart_upload(credentials, &key).sign(VALIDITY);
         let created = self.http.send(Request::new(Method::POST, url))?;
-        let upload = CreateMultipartUpload::parse_response(&created.text()).map_err(Error::unexpected)?;
+        let upload = CreateMultipartUpload::parse_response(&in_amazons_namespace(&created.text()))
+            .map_err(Error::unexpected)?;
         let id = upload.upload_id();
         let upload_parts = || {
             let mut etags = Vec::new();
@@ -91,7 +92,8 @@ impl S3 {
                 list.with_continuation_token(token);
             }
             let response = self.http.send(Request::new(Method::GET, list.sign(VALIDITY)))?;
-            let page = ListObjectsV2::parse_response(&response.text()).map_err(Error::unexpected)?;
+            let page = ListObjectsV2::parse_response(&in_amazons_namespace(&response.text()))
+                .map_err(Error::unexpected)?;
             for object in page.contents {
                 if let Some(file) = object.key.strip_prefix(&self.prefix) {
                     listing.insert(file.to_string(), object.size.unwrap_or(0));
@@ -154,7 +156,11 @@ impl Storage for S3 {
     fn write(&self, backup: &str, file: &str, bytes: Bytes) -> Result<String, Failure> {
         let file = format!("{backup}/{file}");
         let written = if bytes.len() > PART_BYTES {
-            self.put_in_parts(&file, &bytes)
+            match self.put_in_parts(&file, &bytes) {
+                // Some services say this to a retry if the reply to the completion was lost.
+                Err(e) if e.code == "NoSuchUpload" => self.put_in_parts(&file, &bytes),
+                result => result,
+            }
         } else {
             self.put(&file, bytes, false)
         };
@@ -174,6 +180,16 @@ impl Storage for S3 {
     fn abandon(&self, _backup: &str) {}
 }
 
+/// The parser requires Amazon's XML namespace, and Google Cloud Storage has another.
+fn in_amazons_namespace(xml: &str) -> String {
+    let replace = || {
+        let (before, rest) = xml.split_once("xmlns=")?;
+        let (_, after) = rest.get(1..)?.split_once(['"', '\''])?;
+        Some(format!("{before}xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"{after}"))
+    };
+    replace().unwrap_or_else(|| xml.to_owned())
+}
+
 /// Returns the part size for a file. S3 accepts up to 10,000 parts of 5 MiB to 5 GiB; only the last may be smaller.
 fn part_bytes(file_bytes: usize) -> usize {
     PART_BYTES.max(file_bytes.div_ceil(10_000))
@@ -184,3 +200,18 @@ const PART_BYTES: usize = 16 << 20;
 const PAGES_MAX: usize = 10_000;
 /// How long a signature is valid, which must cover all retries.
 const VALIDITY: Duration = Duration::from_secs(3600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_of_google_cloud_storage_is_read() {
+        let xml = "<?xml version='1.0'?><ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'><IsTruncated>false</IsTruncated>\
+            <Contents><Key>shop/a</Key><Size>3</Size></Contents></ListBucketResult>";
+        assert_eq!(
+            ListObjectsV2::parse_response(&in_amazons_namespace(xml)).unwrap().contents[0].key,
+            "shop/a"
+        );
+    }
+}

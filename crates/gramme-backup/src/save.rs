@@ -26,7 +26,7 @@ pub(super) struct Saved {
 }
 
 impl Target {
-    /// Begins a backup at this time. Unless it is `full`, it builds on the newest one.
+    /// Begins a backup at this time. Unless it is `full`, it builds on the cluster's newest one.
     pub(super) fn begin(
         backup_dir: BackupDir,
         time: &str,
@@ -36,10 +36,10 @@ impl Target {
     ) -> Result<Target, Failure> {
         let notices = Notices::read(&backup_dir)?;
         let name = backup_dir.begin(time)?;
-        let previous = if full { None } else { backup_dir.newest().ok().flatten() };
-        let previous = previous
-            .filter(|previous| previous.cluster == cluster.to_string() && previous.partitions == partitions)
-            .filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)));
+        let is_own =
+            |backup: &Manifest| backup.cluster == cluster.to_string() && backup.partitions == partitions;
+        let previous = if full { None } else { backup_dir.newest_where(is_own).ok().flatten() };
+        let previous = previous.filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)));
         Ok(Target { backup_dir, name, cluster, partitions, previous })
     }
 

@@ -28,15 +28,22 @@ impl Verify {
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
         let (mut records, mut bytes) = (0, 0);
         let mut damaged = Vec::new();
+        let unchecked = |failure: &Failure| {
+            Failure::failed(format!("backup {} could not be checked: {}", manifest.name, failure.message()))
+        };
         for part in &manifest.parts {
             match rows_of(&backup_dir, &manifest, part) {
                 Ok(rows) => records += rows.len() as u64,
-                Err(failure) => damaged.push(failure.message().to_string()),
+                Err(Unusable::Damaged(problem)) => damaged.push(problem),
+                Err(Unusable::Unreadable(failure)) => return Err(unchecked(&failure)),
             }
             bytes += part.result().bytes;
             progress.at(records, bytes);
         }
         progress.end();
+        if let Some(users) = &manifest.users {
+            backup_dir.storage.read(&users.file).map_err(|failure| unchecked(&failure))?;
+        }
         if let Err(failure) = users::read(&backup_dir, &manifest) {
             damaged.push(failure.message().to_string());
         }
@@ -60,12 +67,28 @@ impl Verify {
     }
 }
 
+/// Why a partition of a backup cannot be used.
+pub(super) enum Unusable {
+    Damaged(String),
+    /// The storage has failed, which says nothing about the file.
+    Unreadable(Failure),
+}
+
+impl Unusable {
+    pub(super) fn into_failure(self) -> Failure {
+        match self {
+            Unusable::Damaged(problem) => Failure::failed(problem),
+            Unusable::Unreadable(failure) => failure,
+        }
+    }
+}
+
 /// Returns the rows of one partition with all changes applied, after checking them. The error names the file and the byte.
 pub(super) fn rows_of(
     backup_dir: &BackupDir,
     manifest: &Manifest,
     part: &Part,
-) -> Result<Partition, Failure> {
+) -> Result<Partition, Unusable> {
     let Some(file) = &part.file else { return Ok(Partition::new()) };
     let (head, mut rows) = read_file(backup_dir, manifest, part, file, &part.base())?;
     let Some(changes) = &part.changes else { return Ok(rows) };
@@ -73,7 +96,7 @@ pub(super) fn rows_of(
         changes::apply(&mut rows, read_file(backup_dir, manifest, part, &change.file, &change.summary)?.1);
     }
     if Summary::for_file(rows.len(), &changes::encode(&head, &rows)) != changes.result {
-        return Err(Failure::failed(format!(
+        return Err(Unusable::Damaged(format!(
             "{}: with its changes applied, it does not have the checksum that the manifest says",
             backup_dir.path(file)
         )));
@@ -87,11 +110,12 @@ fn read_file(
     part: &Part,
     file: &str,
     expected: &Summary,
-) -> Result<(Head, Partition), Failure> {
+) -> Result<(Head, Partition), Unusable> {
     let has_changes = part.file.as_deref() != Some(file);
     let path = backup_dir.path(file);
-    let damaged = |what: String| Failure::failed(format!("{path}: {what}"));
-    let bytes = backup_dir.read(file)?;
+    let damaged = |what: String| Unusable::Damaged(format!("{path}: {what}"));
+    let bytes = backup_dir.storage.read(file).map_err(Unusable::Unreadable)?;
+    let bytes = bytes.ok_or_else(|| Unusable::Damaged(format!("cannot read {path}: it does not exist")))?;
     if bytes.len() < HEAD_BYTES {
         return Err(damaged(format!("it has {} bytes, fewer than its head", bytes.len())));
     }

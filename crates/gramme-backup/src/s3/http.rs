@@ -177,9 +177,9 @@ impl Error {
     }
 
     fn is_transient(&self) -> bool {
-        self.status
-            .map_or(!self.is_untrusted, |status| matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504))
-            || ["RequestTimeout", "BadDigest"].contains(&self.code.as_str())
+        self.status.map_or(!self.is_untrusted, |status| {
+            matches!(status.as_u16(), 200 | 307 | 408 | 429 | 500 | 502..=504)
+        }) || ["RequestTimeout", "BadDigest"].contains(&self.code.as_str())
     }
 }
 
@@ -249,8 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn throttling_and_an_error_with_status_200_are_retried() {
-        let responses = &[(503, ""), (200, "<Error><Code>InternalError</Code></Error>"), (200, "done")];
+    fn throttling_a_temporary_redirect_and_an_error_with_status_200_are_retried() {
+        let responses =
+            &[(503, ""), (307, ""), (200, "<Error><Code>InternalError</Code></Error>"), (200, "done")];
         assert_eq!(post(responses).unwrap().text(), "done");
     }
 

@@ -34,7 +34,8 @@ impl Settings {
         // Amazon's wildcard certificate does not cover a bucket name with dots.
         let style =
             if custom.is_some() || bucket.contains('.') { UrlStyle::Path } else { UrlStyle::VirtualHost };
-        let endpoint = custom.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+        let endpoint = custom.unwrap_or_else(|| format!("https://s3.{region}.{domain}"));
         let url = format!("{}/", endpoint.trim_end_matches('/')).parse().ok();
         let bucket = url.and_then(|url| Bucket::new(url, style, bucket.to_string(), region).ok()).ok_or_else(|| {
             Failure::usage(format!(
