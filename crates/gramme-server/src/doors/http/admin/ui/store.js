@@ -39,6 +39,7 @@ export async function read(place, min) {
     context: json.context,
     etag: told.get('etag'),
     now: Date.parse(told.get('date')) || Date.now(),
+    readAt: Date.now(),
     node: told.get('gramme-node'),
     steps: stepsOf(told.get('gramme-explain')),
     shown,
@@ -121,7 +122,11 @@ export const bytesOf = (version) => (version.text === undefined ? unpacked(versi
 
 /** Returns the headers with a value's type, metadata and expiry. */
 function valueHeaders(seen, { headers, expires, ttl }) {
-  const seconds = expires ? Math.max(1, Math.ceil((Date.parse(expires) - seen.now) / 1000)) : 0;
+  const now = seen.now + (Date.now() - seen.readAt);
+  const seconds = expires ? Math.ceil((Date.parse(expires) - now) / 1000) : 0;
+  if (expires && seconds <= 0 && !ttl) {
+    throw new session.Refused(410, { detail: 'the key has expired meanwhile: give it a new expiry to save it', outcome: 'not_applied' });
+  }
   // A new value gets its bucket's time to live, unless the person gave one.
   const isNew = seen.versions.length === 0;
   return { ...headers, ...((ttl || !isNew) && { 'gramme-ttl': ttl || String(seconds) }) };
