@@ -58,6 +58,7 @@ spec:
     spec:
       # The drain of 15 s below, and 30 s for the rest of the stop.
       terminationGracePeriodSeconds: 45
+      automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 7400
@@ -71,6 +72,12 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app: gramme }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: gramme }
       containers:
         - name: gramme
           # Yours: write the name here under which you have pushed the image.
@@ -89,6 +96,9 @@ spec:
               value: "[::]:7402"
             - name: GRAMME_STORAGE__DATA_DIR
               value: "/var/lib/gramme/data"
+            # Otherwise a node starts a shard for each core of its machine, whatever CPU it requests.
+            - name: GRAMME_SERVER__SHARDS
+              value: "1"
             # Kubernetes needs a few seconds to send clients elsewhere.
             - name: GRAMME_SERVER__DRAIN_SECONDS
               value: "15"
@@ -111,7 +121,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           resources:
-            requests: { cpu: "1", memory: 1Gi }
+            requests: { cpu: "1", memory: 2Gi }
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false

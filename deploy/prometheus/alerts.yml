@@ -39,7 +39,10 @@ groups:
             `gramme cluster replace`.
 
       - alert: GrammeNotSeen
-        expr: absent(gramme_ready)
+        # Each job is a cluster. One that was removed on purpose alerts for a day.
+        expr: |
+          (count by (job) (max_over_time(gramme_ready[1d])) unless count by (job) (gramme_ready))
+            or absent_over_time(gramme_ready[1d])
         for: 5m
         labels: { severity: page }
         annotations:
@@ -117,12 +120,13 @@ groups:
             Once it expires, other nodes reject connections with this node, or clients do if the alert has the label
             of="clients". Replace the certificate and key files. The node reloads them without a restart.
 
+      # If the targets have a label `region` of their own, Prometheus renames Gramme's to `exported_region`.
       - alert: GrammeRegionAway
-        expr: max by (job, region) (gramme_region_up) == 0
+        expr: max by (job, region, exported_region) (gramme_region_up) == 0
         for: 10m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.job }} exchanges no writes with region {{ $labels.region }}"
+          summary: "{{ $labels.job }} exchanges no writes with region {{ or $labels.exported_region $labels.region }}"
           description: >-
             Each region goes on serving, but new writes exist only where they were made, and tombstones pile up. Run
             `gramme status`, and check that region's nodes and the network. It catches up by itself once it is back. If it
@@ -130,12 +134,14 @@ groups:
 
       - alert: GrammeRegionLags
         expr: |
-          max by (job, region) (gramme_region_lag_seconds) > 30
-            and max by (job, region) (gramme_region_up) == 1
+          max by (job, region, exported_region) (gramme_region_lag_seconds) > 30
+            and max by (job, region, exported_region) (gramme_region_up) == 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Writes of {{ $labels.job }} take {{ $value | humanizeDuration }} to reach region {{ $labels.region }}"
+          summary: >-
+            Writes of {{ $labels.job }} take {{ $value | humanizeDuration }} to reach region
+            {{ or $labels.exported_region $labels.region }}
           description: >-
             If this region were lost, so would be the writes that have not arrived. Run `gramme status` in both regions, and
             check the bandwidth of the link. A region that is new or was away lags until it has caught up.

@@ -95,3 +95,26 @@ tests:
               description: >-
                 Either all nodes are down, or Prometheus cannot scrape /metrics. Run `gramme status`. If the nodes are up,
                 check the addresses, token and certificate of the Prometheus targets.
+
+  - name: one of two clusters vanishes
+    interval: 1m
+    input_series:
+      - { series: 'gramme_ready{job="shop", instance="n1"}', values: "1x5 stale" }
+      - { series: 'gramme_ready{job="staging", instance="n1"}', values: "1x60" }
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 30m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="GrammeNotSeen", alertstate="firing", job="shop", severity="page"}', value: 1 }
+
+  - name: one of two other regions is away, and the targets have a label `region`
+    interval: 1m
+    input_series:
+      - { series: 'gramme_ready{job="g", region="us-east-1"}', values: "1x60" }
+      - { series: 'gramme_region_up{job="g", region="us-east-1", exported_region="eu"}', values: "0x60" }
+      - { series: 'gramme_region_up{job="g", region="us-east-1", exported_region="ap"}', values: "1x60" }
+    promql_expr_test:
+      - expr: count by (alertname, exported_region) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="GrammeRegionAway", exported_region="eu"}', value: 1 }
