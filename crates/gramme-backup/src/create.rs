@@ -1,11 +1,12 @@
 //! `gramme backup create`: copies every partition from a quorum of its homes, while they keep serving requests.
 
-use super::changes::Partition;
 use super::dir::BackupDir;
 use super::location::Location;
 use super::manifest::{Manifest, UsersFile, format_of};
+use super::read::Row;
 use super::save::{Saved, Target};
 use super::users;
+use bytes::Bytes;
 use clap::Args;
 use gramme_api::settings::Buckets;
 use gramme_cli::api::parse;
@@ -14,12 +15,13 @@ use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
 use gramme_cli::progress::Progress;
 use gramme_client::{Client, Records};
-use gramme_core::ClusterId;
 use gramme_core::backup::Rows;
+use gramme_core::{ClusterId, Key};
 use serde_json::{Value as Json, json};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use tokio::runtime::Handle;
 use tokio::task::{JoinError, spawn_blocking};
 
 #[derive(Args)]
@@ -148,33 +150,73 @@ async fn copy_all(
 
 /// Copies one partition. Storage is accessed on other threads, so that the requests for other partitions do not time out meanwhile.
 async fn copy(client: Client, target: Arc<Target>, partition: u16) -> Result<Saved, Failure> {
-    let mut page = read(&client, partition, None).await?;
-    let seen = page.seen.clone();
-    if let Some(seen) = seen.clone() {
-        let target = target.clone();
-        if let Some(saved) =
-            spawn_blocking(move || target.reuse(partition, &seen)).await.map_err(task_ended)?
-        {
+    let first = read(&client, partition, None).await?;
+    let runtime = Handle::current();
+    let save = move || {
+        let (seen, mut first) = (first.seen.clone(), Some(first));
+        if let Some(saved) = seen.as_ref().and_then(|seen| target.reuse(partition, seen)) {
             return Ok(saved);
         }
-    }
-    let mut rows = Partition::new();
-    loop {
-        for row in Rows::new(page.rows) {
-            let (key, record) = row.map_err(|bad| {
-                Failure::failed(format!(
-                    "a page of partition {partition} arrived damaged at byte {}: {}",
-                    bad.at, bad.error
-                ))
-            })?;
-            rows.insert(key, record);
+        let rows = || {
+            let (rows, next) =
+                first.take().map_or((Bytes::new(), Some(None)), |page| (page.rows, page.next.map(Some)));
+            ClusterRows {
+                client: &client,
+                runtime: &runtime,
+                partition,
+                page: Rows::new(rows),
+                next,
+                last: None,
+            }
+        };
+        target.save(partition, rows, seen)
+    };
+    spawn_blocking(save).await.map_err(task_ended)?
+}
+
+/// The rows of a partition, which are fetched a page at a time. Blocks meanwhile.
+struct ClusterRows<'c> {
+    client: &'c Client,
+    runtime: &'c Handle,
+    partition: u16,
+    page: Rows,
+    /// The position after which the next page begins, if there is such a page.
+    next: Option<Option<String>>,
+    last: Option<Key>,
+}
+
+impl ClusterRows<'_> {
+    fn next_row(&mut self) -> Result<Option<Row>, Failure> {
+        let partition = self.partition;
+        let damaged =
+            |problem: String| Failure::failed(format!("a page of partition {partition} arrived {problem}"));
+        loop {
+            if let Some(row) = self.page.next() {
+                let (key, record) =
+                    row.map_err(|bad| damaged(format!("damaged at byte {}: {}", bad.at, bad.error)))?;
+                let is_in_order = self.last.replace(key.clone()).is_none_or(|last| last < key);
+                return if is_in_order {
+                    Ok(Some((key, record)))
+                } else {
+                    Err(damaged("out of order".to_owned()))
+                };
+            }
+            let Some(after) = self.next.take() else { return Ok(None) };
+            let (client, (sender, receiver)) = (self.client.clone(), std::sync::mpsc::channel());
+            self.runtime
+                .spawn(async move { sender.send(read(&client, partition, after.as_deref()).await).is_ok() });
+            let page = receiver.recv().map_err(|_| Failure::failed("the backup was given up"))??;
+            (self.page, self.next) = (Rows::new(page.rows), page.next.map(Some));
         }
-        match page.next {
-            Some(next) => page = read(&client, partition, Some(&next)).await?,
-            None => break,
-        }
     }
-    spawn_blocking(move || target.save(partition, &rows, seen)).await.map_err(task_ended)?
+}
+
+impl Iterator for ClusterRows<'_> {
+    type Item = Result<Row, Failure>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_row().transpose()
+    }
 }
 
 fn task_ended(error: JoinError) -> Failure {

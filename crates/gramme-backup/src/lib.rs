@@ -8,7 +8,6 @@
 //! Invariant: a backup with a manifest and without the suffix `.partial` is complete. A local one needs no file of another backup.
 #![forbid(unsafe_code)]
 
-mod changes;
 mod create;
 mod dir;
 mod list;
@@ -19,12 +18,14 @@ mod notice;
 mod prune;
 #[cfg(test)]
 mod races;
+mod read;
 mod restore;
 mod s3;
 mod save;
 mod storage;
 mod users;
 mod verify;
+mod write;
 
 pub use restore::Restore;
 

@@ -1,10 +1,10 @@
 //! Stores backups in a local directory. A backup is written to `NAME.partial`, and renamed when it is complete.
 
-use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage};
+use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage, Upload};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -85,6 +85,21 @@ impl Storage for Local {
         }
     }
 
+    fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure> {
+        let path = self.dir.join(file);
+        let read = fs::File::open(&path).and_then(|mut file| {
+            let mut bytes =
+                Vec::with_capacity(file.metadata()?.len().saturating_sub(offset).min(len as u64) as usize);
+            file.seek(SeekFrom::Start(offset))?;
+            file.take(len as u64).read_to_end(&mut bytes).map(|_| bytes)
+        });
+        match read {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(Failure::io("cannot read", &path, &e)),
+        }
+    }
+
     fn remove(&self, file: &str) -> Result<(), Failure> {
         let path = self.path_to_delete(file)?;
         match fs::remove_file(&path) {
@@ -116,16 +131,12 @@ impl Storage for Local {
     }
 
     fn write(&self, backup: &str, file: &str, bytes: Bytes) -> Result<String, Failure> {
-        let path = self.partial(backup).join(file);
-        // The name may be a link to an earlier backup's file, which must not be overwritten.
-        drop(fs::remove_file(&path));
-        let written =
-            fs::File::options().write(true).create_new(true).mode(0o600).open(&path).and_then(|mut file| {
-                file.write_all(&bytes)?;
-                file.sync_all()
-            });
-        written.map_err(|e| Failure::io("cannot write", &path, &e))?;
-        Ok(format!("{backup}/{file}"))
+        let mut file = NewFile::create(self, backup, file)?;
+        file.append(bytes).and_then(|()| file.finish())
+    }
+
+    fn upload(&self, backup: &str, file: &str) -> Result<Box<dyn Upload + '_>, Failure> {
+        Ok(Box::new(NewFile::create(self, backup, file)?))
     }
 
     /// Creates a hard link, or a copy where the file system has none, so that no backup depends on another.
@@ -136,8 +147,10 @@ impl Storage for Local {
         if !source.is_symlink() && fs::hard_link(&source, self.partial(backup).join(file)).is_ok() {
             return Ok(format!("{backup}/{file}"));
         }
-        let bytes = fs::read(&source).map_err(|e| Failure::io("cannot read", &source, &e))?;
-        self.write(backup, file, bytes.into())
+        let mut copy = NewFile::create(self, backup, file)?;
+        let copied = fs::File::open(&source).and_then(|mut source| io::copy(&mut source, &mut copy.file));
+        copied.map_err(|e| Failure::io("cannot copy", &source, &e))?;
+        copy.finish()
     }
 
     fn publish(&self, backup: &str, manifest: Bytes) -> Result<(), Failure> {
@@ -150,6 +163,43 @@ impl Storage for Local {
 
     fn abandon(&self, backup: &str) {
         drop(fs::remove_dir_all(self.partial(backup)));
+    }
+}
+
+struct NewFile {
+    file: fs::File,
+    path: PathBuf,
+    /// The full name, until the file is finished.
+    name: Option<String>,
+}
+
+impl NewFile {
+    fn create(local: &Local, backup: &str, name: &str) -> Result<NewFile, Failure> {
+        let path = local.partial(backup).join(name);
+        // The name may be a link to an earlier backup's file, which must not be overwritten.
+        drop(fs::remove_file(&path));
+        let file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
+        let file = file.map_err(|e| Failure::io("cannot write", &path, &e))?;
+        Ok(NewFile { file, path, name: Some(format!("{backup}/{name}")) })
+    }
+}
+
+impl Upload for NewFile {
+    fn append(&mut self, piece: Bytes) -> Result<(), Failure> {
+        self.file.write_all(&piece).map_err(|e| Failure::io("cannot write", &self.path, &e))
+    }
+
+    fn finish(&mut self) -> Result<String, Failure> {
+        self.file.sync_all().map_err(|e| Failure::io("cannot write", &self.path, &e))?;
+        Ok(self.name.take().expect("a file is finished once"))
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        if self.name.is_some() {
+            drop(fs::remove_file(&self.path));
+        }
     }
 }
 

@@ -1,6 +1,5 @@
 //! The manifest of a backup, which `docs/format/backup.md` describes.
 
-use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::path::{Component, Path};
@@ -81,13 +80,6 @@ pub(super) struct Summary {
     pub(super) checksum: String,
 }
 
-impl Summary {
-    pub(super) fn for_file(records: usize, file: &[u8]) -> Summary {
-        let checksum = format!("{:016x}", file_checksum(file));
-        Summary { records: records as u64, bytes: file.len() as u64, checksum }
-    }
-}
-
 impl Part {
     /// Describes `file` alone.
     pub(super) fn base(&self) -> Summary {
@@ -97,6 +89,11 @@ impl Part {
     /// Describes the partition with all changes applied.
     pub(super) fn result(&self) -> Summary {
         self.changes.as_ref().map_or_else(|| self.base(), |changes| changes.result.clone())
+    }
+
+    /// The size of `file` and of all changes.
+    pub(super) fn files_bytes(&self) -> u64 {
+        self.change_files().iter().fold(self.bytes, |all, change| all.saturating_add(change.summary.bytes))
     }
 
     pub(super) fn change_files(&self) -> &[ChangeFile] {

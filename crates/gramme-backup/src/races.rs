@@ -1,12 +1,11 @@
 //! Runs creates and prunes against a model of S3 one request at a time, and pauses or kills them between requests.
 
-use super::changes::Partition;
 use super::dir::{BackupDir, names};
 use super::manifest::{Manifest, format_of};
 use super::prune::Plan;
+use super::read::PartitionRows;
 use super::save::Target;
-use super::storage::{Listing, MANIFEST, STARTED, Storage};
-use super::verify::rows_of;
+use super::storage::{Listing, MANIFEST, STARTED, Storage, Upload, range_of};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_core::{ClusterId, Key};
@@ -46,6 +45,14 @@ impl Storage for Connection {
 
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure> {
         Ok(self.request()?.get(file).cloned())
+    }
+
+    fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure> {
+        Ok(self.read(file)?.map(|bytes| range_of(&bytes, offset, len)))
+    }
+
+    fn upload(&self, _backup: &str, _file: &str) -> Result<Box<dyn Upload + '_>, Failure> {
+        unreachable!("the files of these tests are small")
     }
 
     fn remove(&self, file: &str) -> Result<(), Failure> {
@@ -133,8 +140,8 @@ impl Bucket {
             let cluster: ClusterId = "0".repeat(32).parse().ok().unwrap();
             let target = Target::begin(backup_dir, &format!("202601{day:02}T000000Z"), cluster, 1, full)?;
             let record = gramme_core::codec::encode_record(&gramme_core::Record::default());
-            let rows = Partition::from([(Key::new("b", b"k").unwrap(), record)]);
-            let parts = vec![target.save(0, &rows, None)?.part];
+            let rows = || [Ok((Key::new("b", b"k").unwrap(), record.clone()))].into_iter();
+            let parts = vec![target.save(0, rows, None)?.part];
             let (name, cluster) = (target.name.clone(), cluster.to_string());
             let format = format_of(&parts);
             let manifest = Manifest {
@@ -164,7 +171,7 @@ impl Bucket {
         let listed = names(&listing);
         let restores = |name: &str| {
             let manifest = backup_dir.manifest(name).unwrap();
-            rows_of(&backup_dir, &manifest, &manifest.parts[0]).is_ok()
+            PartitionRows::check(&backup_dir, &manifest, &manifest.parts[0]).is_ok()
         };
         for name in self.reported.lock().unwrap().iter().map(String::as_str) {
             let is_safe = match listed.contains(&name) {

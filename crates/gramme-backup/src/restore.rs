@@ -11,8 +11,8 @@
 
 use super::BackupSelector;
 use super::manifest::Manifest;
+use super::read::PartitionRows;
 use super::users::{self, RestoredUsers};
-use super::verify::{Unusable, rows_of};
 use clap::Args;
 use gramme_api::regions::{Link, Region};
 use gramme_api::restore::RestoreReport;
@@ -100,12 +100,20 @@ impl Restore {
         // A chunk may span several partitions, because each request adds a line to the audit log.
         let mut chunk = Writer::new();
         for part in &manifest.parts {
-            let rows = rows_of(&backup_dir, &manifest, part).map_err(Unusable::into_failure)?;
-            for (key, record) in &rows {
-                if !self.is_selected(key) {
+            // Nothing of a damaged partition is restored. So a large one is read twice.
+            let mut rows: Box<dyn Iterator<Item = _>> =
+                Box::new(PartitionRows::open(&backup_dir, &manifest, part)?);
+            if part.files_bytes() <= IN_MEMORY_BYTES_MAX {
+                rows = Box::new(rows.collect::<Result<Vec<_>, _>>()?.into_iter().map(Ok));
+            } else {
+                PartitionRows::check(&backup_dir, &manifest, part)?;
+            }
+            for row in rows {
+                let (key, record) = row?;
+                if !self.is_selected(&key) {
                     continue;
                 }
-                write_row(&mut chunk, key, record);
+                write_row(&mut chunk, &key, &record);
                 count.read += 1;
                 if chunk.len() >= CHUNK_BYTES {
                     self.send(client, &restoring, std::mem::take(&mut chunk), &mut count).await?;
@@ -302,6 +310,7 @@ impl Count {
 }
 
 const CHUNK_BYTES: usize = 512 << 10;
+const IN_MEMORY_BYTES_MAX: u64 = 32 << 20;
 const ATTEMPTS_MAX: u32 = 6;
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(400);
 const REASONS_MAX: usize = 10;

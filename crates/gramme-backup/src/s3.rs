@@ -3,13 +3,14 @@
 
 mod http;
 mod settings;
+mod upload;
 
-use super::storage::{Listing, MANIFEST, STARTED, Storage};
+use super::storage::{Listing, MANIFEST, STARTED, Storage, Upload, range_of};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
-use http::{Error, Http, Request, Response};
+use http::{Error, Http, Request};
 use hyper::{Method, StatusCode};
-use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
+use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action};
 use settings::Settings;
 use std::time::Duration;
@@ -46,40 +47,6 @@ impl S3 {
         let key = self.key(file);
         let url = self.bucket.put_object(Some(&self.credentials), &key).sign(VALIDITY);
         self.http.send(Request { body: bytes, only_if_new, ..Request::new(Method::PUT, url) }).map(drop)
-    }
-
-    /// Uploads a large file in parts, so that a retry repeats only one part.
-    fn put_in_parts(&self, file: &str, bytes: &Bytes) -> Result<(), Error> {
-        let (key, credentials) = (self.key(file), Some(&self.credentials));
-        let url = self.bucket.create_multipart_upload(credentials, &key).sign(VALIDITY);
-        let created = self.http.send(Request::new(Method::POST, url))?;
-        let upload = CreateMultipartUpload::parse_response(&in_amazons_namespace(&created.text()))
-            .map_err(Error::unexpected)?;
-        let id = upload.upload_id();
-        let upload_parts = || {
-            let mut etags = Vec::new();
-            for (number, part) in (1..).zip(bytes.chunks(part_bytes(bytes.len()))) {
-                let url = self.bucket.upload_part(credentials, &key, number, id).sign(VALIDITY);
-                let Response { etag, .. } = self
-                    .http
-                    .send(Request { body: bytes.slice_ref(part), ..Request::new(Method::PUT, url) })?;
-                etags.push(etag.ok_or_else(|| Error::unexpected("a part has no ETag"))?);
-            }
-            let complete = self.bucket.complete_multipart_upload(
-                credentials,
-                &key,
-                id,
-                etags.iter().map(String::as_str),
-            );
-            let url = complete.sign(VALIDITY);
-            self.http
-                .send(Request { body: complete.body().into(), ..Request::new(Method::POST, url) })
-                .map(drop)
-        };
-        upload_parts().inspect_err(|_| {
-            let url = self.bucket.abort_multipart_upload(credentials, &key, id).sign(VALIDITY);
-            drop(self.http.send(Request::new(Method::DELETE, url)));
-        })
     }
 
     fn list_pages(&self) -> Result<Listing, Error> {
@@ -131,6 +98,19 @@ impl Storage for S3 {
         }
     }
 
+    fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure> {
+        let key = self.key(file);
+        let url = self.bucket.get_object(Some(&self.credentials), &key).sign(VALIDITY);
+        let range = Some(format!("bytes={offset}-{}", offset + len as u64 - 1));
+        match self.http.send(Request { range, ..Request::new(Method::GET, url) }) {
+            Ok(response) if response.is_partial => Ok(Some(response.body)),
+            Ok(whole) => Ok(Some(range_of(&whole.body, offset, len))),
+            Err(e) if e.status == Some(StatusCode::RANGE_NOT_SATISFIABLE) => Ok(Some(Bytes::new())),
+            Err(e) if e.code == "NoSuchKey" => Ok(None),
+            Err(e) => Err(self.failure("read", file, &e)),
+        }
+    }
+
     fn remove(&self, file: &str) -> Result<(), Failure> {
         let key = self.key(file);
         let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(VALIDITY);
@@ -155,17 +135,12 @@ impl Storage for S3 {
 
     fn write(&self, backup: &str, file: &str, bytes: Bytes) -> Result<String, Failure> {
         let file = format!("{backup}/{file}");
-        let written = if bytes.len() > PART_BYTES {
-            match self.put_in_parts(&file, &bytes) {
-                // Some services say this to a retry if the reply to the completion was lost.
-                Err(e) if e.code == "NoSuchUpload" => self.put_in_parts(&file, &bytes),
-                result => result,
-            }
-        } else {
-            self.put(&file, bytes, false)
-        };
-        written.map_err(|e| self.failure("write", &file, &e))?;
+        self.put(&file, bytes, false).map_err(|e| self.failure("write", &file, &e))?;
         Ok(file)
+    }
+
+    fn upload(&self, backup: &str, file: &str) -> Result<Box<dyn Upload + '_>, Failure> {
+        Ok(Box::new(upload::Multipart::begin(self, format!("{backup}/{file}"))?))
     }
 
     fn share(&self, _backup: &str, earlier: &str) -> Result<String, Failure> {
@@ -190,12 +165,6 @@ fn in_amazons_namespace(xml: &str) -> String {
     replace().unwrap_or_else(|| xml.to_owned())
 }
 
-/// Returns the part size for a file. S3 accepts up to 10,000 parts of 5 MiB to 5 GiB; only the last may be smaller.
-fn part_bytes(file_bytes: usize) -> usize {
-    PART_BYTES.max(file_bytes.div_ceil(10_000))
-}
-
-const PART_BYTES: usize = 16 << 20;
 /// A page has up to 1,000 objects.
 const PAGES_MAX: usize = 10_000;
 /// How long a signature is valid, which must cover all retries.

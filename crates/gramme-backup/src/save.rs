@@ -1,12 +1,12 @@
 //! Stores one partition in a new backup: in full, as changes to the previous backup, or by sharing that backup's files.
 
-use super::changes::{self, Partition};
 use super::dir::BackupDir;
-use super::manifest::{ChangeFile, Changes, Manifest, Part, Summary};
+use super::manifest::{ChangeFile, Changes, Manifest, Part};
 use super::notice::Notices;
-use super::verify::rows_of;
+use super::read::{PartitionRows, Row};
+use super::write::{FileWriter, Tally};
 use gramme_cli::failure::Failure;
-use gramme_core::backup::Head;
+use gramme_core::backup::{Head, encode_head};
 use gramme_core::{ClusterId, PartitionId};
 
 /// The backup that is being written.
@@ -45,58 +45,108 @@ impl Target {
 
     /// Shares the files of a partition that has had no writes. Returns `None` if the partition must be read from the cluster.
     pub(super) fn reuse(&self, partition: u16, seen: &str) -> Option<Saved> {
-        self.previous.as_ref()?.part(partition).filter(|part| part.seen.as_deref() == Some(seen))?;
-        let part = self.share(self.earlier(partition)?.0)?;
+        let (previous, earlier) =
+            self.earlier(partition).filter(|(_, part)| part.seen.as_deref() == Some(seen))?;
+        PartitionRows::check(&self.backup_dir, previous, earlier).ok()?;
+        let part = self.share(earlier)?;
         Some(Saved { part: Part { reused: true, ..part }, written: 0 })
     }
 
-    /// Stores the records that were read from the cluster.
-    pub(super) fn save(
+    /// Stores a partition. `read` returns its rows from the cluster, and is called again if they cannot be stored as changes.
+    pub(super) fn save<R: Iterator<Item = Result<Row, Failure>>>(
         &self,
         partition: u16,
-        rows: &Partition,
+        mut read: impl FnMut() -> R,
         seen: Option<String>,
     ) -> Result<Saved, Failure> {
-        let empty = Part { partition, seen: seen.clone(), ..Part::default() };
-        if rows.is_empty() {
+        if let Some((previous, earlier)) = self.earlier(partition)
+            && let Ok(old) = PartitionRows::open(&self.backup_dir, previous, earlier)
+            && let Some(saved) = self.save_changes(earlier, old, read())?
+        {
+            return Ok(Saved { part: Part { seen, ..saved.part }, ..saved });
+        }
+        let mut file = self.new_file(partition, "rows");
+        read().try_for_each(|row| row.and_then(|(key, record)| file.add(&key, &record)))?;
+        let (empty, summary) = (Part { partition, seen, ..Part::default() }, file.tally.summary());
+        if summary.records == 0 {
             return Ok(Saved { part: empty, written: 0 });
         }
-        let storage = &self.backup_dir.storage;
-        let head = Head {
+        let (records, bytes, checksum) = (summary.records, summary.bytes, summary.checksum);
+        Ok(Saved {
+            part: Part { file: Some(file.finish()?), records, bytes, checksum, ..empty },
+            written: bytes,
+        })
+    }
+
+    /// Stores what differs between two states of a partition. Returns `None` if the old one is damaged, or a full file would be better.
+    fn save_changes(
+        &self,
+        earlier: &Part,
+        mut old: PartitionRows<'_>,
+        new: impl Iterator<Item = Result<Row, Failure>>,
+    ) -> Result<Option<Saved>, Failure> {
+        let mut changes =
+            self.new_file(earlier.partition, &format!("{}.changes", earlier.change_files().len() + 1));
+        let mut result = Tally::new(&encode_head(&self.head(earlier.partition)));
+        let Ok(mut next_old) = old.next().transpose() else { return Ok(None) };
+        // The final `None` comes after all keys.
+        for row in new.map(Some).chain([None]) {
+            let (row, mut is_unchanged) = (row.transpose()?, false);
+            while let Some((key, record)) =
+                next_old.take_if(|(key, _)| row.as_ref().is_none_or(|(new, _)| *key <= *new))
+            {
+                match &row {
+                    Some((new_key, new_record)) if key == *new_key => is_unchanged = record == *new_record,
+                    _ => changes.add(&key, &[])?,
+                }
+                next_old = match old.next().transpose() {
+                    Ok(next) if next.as_ref().is_none_or(|(next, _)| key < *next) => next,
+                    _ => return Ok(None),
+                };
+            }
+            if let Some((key, record)) = row {
+                result.add(&key, &record);
+                if !is_unchanged {
+                    changes.add(&key, &record)?;
+                }
+            }
+        }
+        let (summary, result) = (changes.tally.summary(), result.summary());
+        let reused = summary.records == 0;
+        let is_worthwhile = reused || can_extend(earlier, summary.bytes, result.bytes);
+        let Some(mut part) = is_worthwhile.then(|| self.share(earlier)).flatten() else { return Ok(None) };
+        part.reused = reused;
+        if reused {
+            return Ok(Some(Saved { part, written: 0 }));
+        }
+        let written = summary.bytes;
+        let mut files = part.change_files().to_vec();
+        files.push(ChangeFile { file: changes.finish()?, summary });
+        part.changes = Some(Changes { files, result });
+        Ok(Some(Saved { part, written }))
+    }
+
+    fn head(&self, partition: u16) -> Head {
+        Head {
             cluster: self.cluster,
             partitions: u32::from(self.partitions),
             partition: PartitionId(partition),
-        };
-        let full = changes::encode(&head, rows);
-        let result = Summary::for_file(rows.len(), &full);
-        if let Some((earlier, old)) = self.earlier(partition) {
-            let changed = changes::between(&old, rows);
-            let bytes = changes::encode(&head, &changed);
-            let summary = Summary::for_file(changed.len(), &bytes);
-            if (changed.is_empty() || can_extend(earlier, summary.bytes, result.bytes))
-                && let Some(shared) = self.share(earlier)
-            {
-                let mut part = Part { seen, reused: changed.is_empty(), ..shared };
-                if part.reused {
-                    return Ok(Saved { part, written: 0 });
-                }
-                let (mut files, written) = (part.change_files().to_vec(), summary.bytes);
-                let name = format!("p{partition:04}.{}.changes", files.len() + 1);
-                files.push(ChangeFile { file: storage.write(&self.name, &name, bytes)?, summary });
-                part.changes = Some(Changes { files, result });
-                return Ok(Saved { part, written });
-            }
         }
-        let file = Some(storage.write(&self.name, &format!("p{partition:04}.rows"), full)?);
-        let Summary { records, bytes, checksum } = result;
-        Ok(Saved { part: Part { file, records, bytes, checksum, ..empty }, written: bytes })
     }
 
-    /// Returns a partition of the previous backup, unless it is empty or one of its files is missing or damaged.
-    fn earlier(&self, partition: u16) -> Option<(&Part, Partition)> {
+    fn new_file(&self, partition: u16, suffix: &str) -> FileWriter<'_> {
+        FileWriter::new(
+            &*self.backup_dir.storage,
+            &self.name,
+            format!("p{partition:04}.{suffix}"),
+            &self.head(partition),
+        )
+    }
+
+    /// Returns the previous backup and its part for a partition, unless that is empty.
+    fn earlier(&self, partition: u16) -> Option<(&Manifest, &Part)> {
         let previous = self.previous.as_ref()?;
-        let part = previous.part(partition).filter(|part| part.file.is_some())?;
-        Some((part, rows_of(&self.backup_dir, previous, part).ok()?))
+        Some((previous, previous.part(partition).filter(|part| part.file.is_some())?))
     }
 
     fn share(&self, earlier: &Part) -> Option<Part> {
@@ -111,11 +161,9 @@ impl Target {
 
 /// Whether to add a file of changes, or else write the partition in full. A restore reads at most twice the bytes of a full backup.
 fn can_extend(earlier: &Part, change_bytes: u64, full_bytes: u64) -> bool {
-    let files = earlier.change_files();
-    let sizes = files.iter().map(|change| change.summary.bytes).chain([earlier.bytes, change_bytes]);
-    files.len() < CHANGE_FILES_MAX
+    earlier.change_files().len() < CHANGE_FILES_MAX
         && change_bytes < full_bytes
-        && sizes.fold(0, u64::saturating_add) <= 2 * full_bytes
+        && earlier.files_bytes().saturating_add(change_bytes) <= 2 * full_bytes
 }
 
 const CHANGE_FILES_MAX: usize = 30;
@@ -123,6 +171,84 @@ const CHANGE_FILES_MAX: usize = 30;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dir::tests::in_dir;
+    use crate::manifest::{Summary, format_of};
+    use bytes::Bytes;
+    use gramme_core::codec::encode_record;
+    use gramme_core::record::checksum;
+    use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
+    use proptest::prelude::*;
+    use std::collections::BTreeMap;
+
+    fn rows(values: &BTreeMap<u8, u8>, value_bytes: usize) -> Vec<Row> {
+        let row = |(&key, &value): (&u8, &u8)| {
+            let content = Content::Value(Bytes::from(vec![value; value_bytes]));
+            let sibling = Sibling {
+                dot: Dot::new(Incarnation(1), 1),
+                checksum: checksum(&content),
+                content,
+                stamp: Stamp::from_ms(1),
+                request: RequestId(1),
+                author: NodeId(1),
+                ttl_ms: 0,
+                content_type: Bytes::new(),
+                meta: Vec::new(),
+            };
+            (Key::new("b", &[key]).unwrap(), encode_record(&Record::new().put(&Context::blind(), sibling)))
+        };
+        values.iter().map(row).collect()
+    }
+
+    /// Backs up each state in turn, and checks that it reads back the same.
+    fn back_up(states: &[BTreeMap<u8, u8>], value_bytes: usize) -> Part {
+        let dir = tempfile::tempdir().unwrap();
+        let (backup_dir, cluster) = (in_dir(dir.path()), ClusterId(7));
+        let parts = states.iter().map(|state| {
+            let (target, rows) = (
+                Target::begin(backup_dir.clone(), "20260101T000000Z", cluster, 1, false).unwrap(),
+                rows(state, value_bytes),
+            );
+            let parts = vec![target.save(0, || rows.iter().cloned().map(Ok), None).unwrap().part];
+            let (format, name, cluster) = (format_of(&parts), target.name, cluster.to_string());
+            let manifest = Manifest {
+                format,
+                name,
+                cluster,
+                region: None,
+                partitions: 1,
+                buckets: vec![],
+                users: None,
+                parts,
+            };
+            backup_dir.complete(&manifest).unwrap();
+            let read = PartitionRows::open(&backup_dir, &manifest, &manifest.parts[0]).unwrap();
+            assert!(read.map(Result::unwrap).eq(rows));
+            manifest.parts[0].clone()
+        });
+        parts.collect::<Vec<_>>().pop().unwrap()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+        #[test]
+        fn every_backup_of_a_chain_reads_back_as_its_state(edits in prop::collection::vec(prop::collection::vec((0..12u8, 0..3u8), 0..4), 1..5)) {
+            let mut state: BTreeMap<u8, u8> = (2..10).map(|key| (key, 1)).collect();
+            let apply = |edits: Vec<(u8, u8)>| {
+                state.extend(edits);
+                state.retain(|_, value| *value > 0);
+                state.clone()
+            };
+            back_up(&edits.into_iter().map(apply).collect::<Vec<_>>(), 10);
+        }
+    }
+
+    #[test]
+    fn files_of_several_pieces_are_written_and_read_in_full_and_as_changes() {
+        let old: BTreeMap<u8, u8> = (0..8).map(|key| (key, 1)).collect();
+        let new = (1..9).map(|key| (key, if key < 6 { 1 } else { 2 })).collect();
+        let part = back_up(&[old, new], 5 << 20);
+        assert_eq!(part.change_files().iter().map(|change| change.summary.records).collect::<Vec<_>>(), [4]);
+    }
 
     #[test]
     fn a_chain_ends_when_it_gets_too_long_or_too_large() {

@@ -20,6 +20,9 @@ pub(super) trait Storage: Send + Sync {
     /// Reads a file. Returns `None` only if it does not exist.
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure>;
 
+    /// Reads up to `len` bytes of a file, and fewer only at its end. Returns `None` only if it does not exist.
+    fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure>;
+
     /// Deletes a file, if it exists.
     fn remove(&self, file: &str) -> Result<(), Failure>;
 
@@ -28,6 +31,9 @@ pub(super) trait Storage: Send + Sync {
 
     /// Durably adds a file to a claimed backup, and returns its full name.
     fn write(&self, backup: &str, file: &str, bytes: Bytes) -> Result<String, Failure>;
+
+    /// Begins to add a file that is too large for [`Storage::write`].
+    fn upload(&self, backup: &str, file: &str) -> Result<Box<dyn Upload + '_>, Failure>;
 
     /// Makes an earlier backup's file part of a claimed backup, and returns the name for the manifest.
     fn share(&self, backup: &str, earlier: &str) -> Result<String, Failure>;
@@ -39,6 +45,23 @@ pub(super) trait Storage: Send + Sync {
     fn abandon(&self, backup: &str);
 }
 
+/// A file that is written in pieces. It is discarded unless it is finished.
+pub(super) trait Upload {
+    /// Every piece but the last has at least [`PIECE_BYTES`].
+    fn append(&mut self, piece: Bytes) -> Result<(), Failure>;
+
+    /// Makes the file durable, and returns its full name.
+    fn finish(&mut self) -> Result<String, Failure>;
+}
+
+/// Returns the part of a whole file that [`Storage::read_at`] asks for.
+pub(super) fn range_of(file: &Bytes, offset: u64, len: usize) -> Bytes {
+    let start = usize::try_from(offset).unwrap_or(usize::MAX).min(file.len());
+    file.slice(start..file.len().min(start + len))
+}
+
+/// S3 accepts up to 10,000 parts of at least 5 MiB, so a partition can have 78 GiB.
+pub(super) const PIECE_BYTES: usize = 8 << 20;
 pub(super) const MANIFEST: &str = "manifest.json";
 /// The suffix of a local directory whose backup is unfinished.
 pub(super) const PARTIAL: &str = ".partial";

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_cli::tls;
 use http_body_util::{BodyExt, Full};
-use hyper::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH};
+use hyper::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH, RANGE};
 use hyper::{Method, StatusCode};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
@@ -37,11 +37,15 @@ pub(super) struct Request {
     pub(super) body: Bytes,
     /// Whether to fail with status 412 if the object exists.
     pub(super) only_if_new: bool,
+    /// The value of the header `Range`.
+    pub(super) range: Option<String>,
 }
 
 pub(super) struct Response {
     pub(super) body: Bytes,
     pub(super) etag: Option<String>,
+    /// Whether the body is the requested range, rather than the whole object.
+    pub(super) is_partial: bool,
 }
 
 #[derive(Debug)]
@@ -57,7 +61,7 @@ pub(super) struct Error {
 
 impl Request {
     pub(super) fn new(method: Method, url: impl Into<String>) -> Request {
-        Request { method, url: url.into(), body: Bytes::new(), only_if_new: false }
+        Request { method, url: url.into(), body: Bytes::new(), only_if_new: false, range: None }
     }
 }
 
@@ -124,6 +128,9 @@ async fn send_once(pool: &Pool, request: &Request) -> Result<Response, Error> {
     if request.only_if_new {
         builder = builder.header(IF_NONE_MATCH, "*");
     }
+    if let Some(range) = &request.range {
+        builder = builder.header(RANGE, range);
+    }
     let outgoing = builder.body(Full::new(request.body.clone())).map_err(|e| Error::broken(&e))?;
     let upload_time = Duration::from_secs((request.body.len() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
     let response = timeout(IDLE_TIMEOUT + upload_time, pool.request(outgoing)).await;
@@ -136,7 +143,8 @@ async fn send_once(pool: &Pool, request: &Request) -> Result<Response, Error> {
         }
     }
     let etag = head.headers.get(ETAG).and_then(|etag| etag.to_str().ok()).map(String::from);
-    let response = Response { body: body.into(), etag };
+    let response =
+        Response { body: body.into(), etag, is_partial: head.status == StatusCode::PARTIAL_CONTENT };
     // A write can fail after the status 200 has been sent, as when S3 completes a multipart upload.
     if !head.status.is_success() || request.method != Method::GET && response.text().contains("<Error>") {
         let text = response.text();

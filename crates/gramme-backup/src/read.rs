@@ -1,0 +1,212 @@
+//! Reads and checks the rows of one partition of a backup, with only a small part of each file in memory.
+//!
+//! Each row is checked before it is returned. That no row is missing is known only once the iterator has ended without an error.
+
+use super::dir::BackupDir;
+use super::manifest::{Manifest, Part, Summary};
+use super::write::Tally;
+use bytes::Bytes;
+use gramme_cli::failure::Failure;
+use gramme_core::Key;
+use gramme_core::backup::{HEAD_BYTES, Rows, decode_head};
+use gramme_core::codec::{Reader, decode_record};
+use gramme_core::limits::{KEY_BYTES_MAX, RESTORE_BYTES_MAX};
+
+/// A key and its encoded record. In a file of changes, an empty record means that the key is gone.
+pub(super) type Row = (Key, Bytes);
+
+/// Why a partition of a backup cannot be used.
+#[derive(Debug)]
+pub(super) enum Unusable {
+    /// The text names the file and the byte.
+    Damaged(String),
+    /// The storage has failed, which says nothing about the file.
+    Unreadable(Failure),
+}
+
+impl From<Unusable> for Failure {
+    fn from(unusable: Unusable) -> Failure {
+        match unusable {
+            Unusable::Damaged(problem) => Failure::failed(problem),
+            Unusable::Unreadable(failure) => failure,
+        }
+    }
+}
+
+/// The rows of a partition with all changes applied, in the order of their keys.
+pub(super) struct PartitionRows<'b> {
+    /// The full file and then the changes, oldest first, each with its next row.
+    files: Vec<(FileRows<'b>, Option<Row>)>,
+    /// The rows so far and what they must add up to, if there are changes.
+    result: Option<(Tally, &'b Summary)>,
+}
+
+impl<'b> PartitionRows<'b> {
+    pub(super) fn open(
+        backup_dir: &'b BackupDir,
+        manifest: &Manifest,
+        part: &'b Part,
+    ) -> Result<PartitionRows<'b>, Unusable> {
+        let base = part.file.iter().map(|file| (file, part.base()));
+        let changes = part.change_files().iter().map(|change| (&change.file, change.summary.clone()));
+        let chunk_bytes = BUFFERED_BYTES / (1 + part.change_files().len());
+        let mut rows = PartitionRows { files: Vec::new(), result: None };
+        for (name, expected) in base.chain(changes) {
+            let (has_changes, unread, tally) = (!rows.files.is_empty(), Bytes::new(), Tally::default());
+            let mut file = FileRows {
+                backup_dir,
+                name,
+                expected,
+                has_changes,
+                chunk_bytes,
+                unread,
+                at: 0,
+                is_at_end: false,
+                tally,
+            };
+            let head = file.read_head(manifest, part)?;
+            rows.result = part.changes.as_ref().map(|changes| (Tally::new(&head), &changes.result));
+            let first = file.next()?;
+            rows.files.push((file, first));
+        }
+        Ok(rows)
+    }
+
+    /// Reads a whole partition, and returns the number of its rows.
+    pub(super) fn check(backup_dir: &BackupDir, manifest: &Manifest, part: &Part) -> Result<u64, Unusable> {
+        PartitionRows::open(backup_dir, manifest, part)?.try_fold(0, |count, row| row.map(|_| count + 1))
+    }
+
+    fn next_row(&mut self) -> Result<Option<Row>, Unusable> {
+        while let Some(key) = self.files.iter().filter_map(|(_, next)| Some(&next.as_ref()?.0)).min().cloned()
+        {
+            let mut latest = Bytes::new();
+            for (file, next) in &mut self.files {
+                if let Some((_, record)) = next.take_if(|(next, _)| *next == key) {
+                    (latest, *next) = (record, file.next()?);
+                }
+            }
+            if !latest.is_empty() {
+                self.result.iter_mut().for_each(|(tally, _)| tally.add(&key, &latest));
+                return Ok(Some((key, latest)));
+            }
+        }
+        match self.result.take() {
+            Some((tally, expected)) if tally.summary() != *expected => Err(self.files[0]
+                .0
+                .damaged("with its changes applied, it does not have the checksum that the manifest says")),
+            _ => Ok(None),
+        }
+    }
+}
+
+impl Iterator for PartitionRows<'_> {
+    type Item = Result<Row, Unusable>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_row().transpose()
+    }
+}
+
+struct FileRows<'b> {
+    backup_dir: &'b BackupDir,
+    name: &'b str,
+    expected: Summary,
+    has_changes: bool,
+    chunk_bytes: usize,
+    unread: Bytes,
+    /// The offset of `unread` in the file.
+    at: u64,
+    /// Whether `unread` reaches the end of the file.
+    is_at_end: bool,
+    tally: Tally,
+}
+
+impl FileRows<'_> {
+    fn damaged(&self, problem: impl std::fmt::Display) -> Unusable {
+        Unusable::Damaged(format!("{}: {problem}", self.backup_dir.path(self.name)))
+    }
+
+    /// Reads until `len` bytes are unread, or the file ends.
+    fn fill(&mut self, len: usize) -> Result<(), Unusable> {
+        if self.unread.len() >= len || self.is_at_end {
+            return Ok(());
+        }
+        let (offset, wanted) =
+            (self.at + self.unread.len() as u64, self.chunk_bytes.max(len - self.unread.len()));
+        let chunk =
+            self.backup_dir.storage.read_at(self.name, offset, wanted).map_err(Unusable::Unreadable)?;
+        let chunk = chunk.ok_or_else(|| self.damaged("it does not exist"))?;
+        self.is_at_end = chunk.len() < wanted;
+        self.unread = if self.unread.is_empty() { chunk } else { [&self.unread[..], &chunk].concat().into() };
+        Ok(())
+    }
+
+    /// Takes up to `len` bytes.
+    fn take(&mut self, len: usize) -> Result<Bytes, Unusable> {
+        self.fill(len)?;
+        let bytes = self.unread.split_to(len.min(self.unread.len()));
+        self.at += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    fn read_head(&mut self, manifest: &Manifest, part: &Part) -> Result<Bytes, Unusable> {
+        let bytes = self.take(HEAD_BYTES)?;
+        if bytes.len() < HEAD_BYTES {
+            return Err(self.damaged(format_args!("it has {} bytes, fewer than its head", bytes.len())));
+        }
+        let head = decode_head(&bytes).map_err(|bad| self.damaged(format_args!("its head: {bad}")))?;
+        if head.partition.0 != part.partition || head.cluster.to_string() != manifest.cluster {
+            return Err(self.damaged(format_args!(
+                "it is partition {} of cluster {}, not the one that the manifest names",
+                head.partition, head.cluster
+            )));
+        }
+        self.tally = Tally::new(&bytes);
+        Ok(bytes)
+    }
+
+    fn next(&mut self) -> Result<Option<Row>, Unusable> {
+        self.fill(LENGTHS_BYTES_MAX)?;
+        let at = self.at;
+        // If the lengths are damaged, the row's parser reports that.
+        let bytes = self.take(row_len(&self.unread).unwrap_or(LENGTHS_BYTES_MAX))?;
+        let Some(row) = Rows::new(bytes.clone()).next() else { return self.check_summary().map(|()| None) };
+        let (key, encoded) = row.map_err(|bad| self.damaged(format_args!("byte {at}: {}", bad.error)))?;
+        self.tally.add_encoded(&bytes);
+        if !(self.has_changes && encoded.is_empty()) {
+            let record = decode_record(&encoded)
+                .map_err(|bad| self.damaged(format_args!("the record at byte {at}: {bad}")))?;
+            if let Some(broken) = record.siblings().iter().find(|sibling| !sibling.verifies()) {
+                return Err(
+                    self.damaged(format_args!("the value of {} at byte {at} fails its checksum", broken.dot))
+                );
+            }
+        }
+        Ok(Some((key, encoded)))
+    }
+
+    fn check_summary(&self) -> Result<(), Unusable> {
+        let (found, expected) = (self.tally.summary(), &self.expected);
+        if (found.records, &found.checksum) == (expected.records, &expected.checksum) {
+            return Ok(());
+        }
+        Err(self.damaged(format_args!(
+            "it has {} records and checksum {}, but the manifest says {} and {}",
+            found.records, found.checksum, expected.records, expected.checksum
+        )))
+    }
+}
+
+/// Returns the size of the row that begins with these bytes, unless no row can have it.
+fn row_len(bytes: &[u8]) -> Option<usize> {
+    let mut reader = Reader::new(bytes);
+    reader.slice().ok()?;
+    let record_len = usize::try_from(reader.varint().ok()?).ok().filter(|len| *len <= RESTORE_BYTES_MAX)?;
+    Some(reader.position() + record_len + size_of::<u32>())
+}
+
+/// How much of all files of a partition is read ahead.
+const BUFFERED_BYTES: usize = 4 << 20;
+/// This much of a row includes its key, and the length of its record.
+const LENGTHS_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
