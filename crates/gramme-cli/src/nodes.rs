@@ -112,6 +112,15 @@ impl Nodes {
 
     fn builder(&self) -> Result<Builder, Failure> {
         let mut builder = Client::builder();
+        if let Some(text) = text_variable("GRAMME_TIMEOUT_FACTOR") {
+            let factor = text.parse().ok().filter(|factor| (1..=10).contains(factor));
+            let invalid = || {
+                Failure::usage(format!(
+                    "GRAMME_TIMEOUT_FACTOR is {text:?}: set it to a whole number from 1 to 10"
+                ))
+            };
+            builder = builder.timeout_factor(factor.ok_or_else(invalid)?);
+        }
         if let Some(token) = self.token()? {
             builder = builder.token(token);
         }

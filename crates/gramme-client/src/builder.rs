@@ -20,6 +20,7 @@ pub struct Builder {
     options: Options,
     authority: Option<Authority>,
     timeout: Option<Duration>,
+    timeout_factor: Option<u32>,
     direct: Option<bool>,
 }
 
@@ -60,6 +61,12 @@ impl Builder {
         self
     }
 
+    /// Waits this many times as long for a response, for nodes that have the setting `server.timeout_factor`.
+    pub fn timeout_factor(mut self, factor: u32) -> Builder {
+        self.timeout_factor = Some(factor.max(1));
+        self
+    }
+
     /// Sets whether the client learns the ring, and sends each request directly to one of the key's homes. This is on by default, except
     /// with [`Builder::without_asking`]. If it is off, the client uses the given nodes, and other members only if those fail.
     pub fn direct(mut self, direct: bool) -> Builder {
@@ -87,7 +94,9 @@ impl Builder {
         let tls = trust::config(self.authority.as_ref(), scheme)?;
         let nodes = Nodes::new(named, self.options.spread);
         let ring = Ring::new(self.direct.unwrap_or(false));
-        let exchange = Exchange::new(nodes, ring, self.options.token.as_deref(), scheme, tls, self.timeout)?;
+        let mut exchange =
+            Exchange::new(nodes, ring, self.options.token.as_deref(), scheme, tls, self.timeout)?;
+        exchange.timeout_factor = self.timeout_factor.unwrap_or(1);
         Ok(Client { exchange: Arc::new(exchange), session: Session::default() })
     }
 }

@@ -48,6 +48,8 @@ pub(crate) struct Exchange {
     pub(crate) settings: Settings,
     /// The scheme for addresses that have none, such as those that nodes advertise.
     scheme: Scheme,
+    /// Multiplies the timeout of each attempt.
+    pub(crate) timeout_factor: u32,
     /// The caller's timeout for each call, if any.
     limit: Option<Duration>,
 }
@@ -140,7 +142,7 @@ impl Exchange {
             .build(HttpsConnector::from((connector, tls)));
         let authorization = authorization.transpose()?;
         let (nodes, ring, settings) = (Mutex::new(nodes), Mutex::new(ring), Settings::default());
-        Ok(Exchange { http, authorization, nodes, ring, settings, scheme, limit })
+        Ok(Exchange { http, authorization, nodes, ring, settings, scheme, timeout_factor: 1, limit })
     }
 
     /// Returns a node's address in the form that [`Nodes`] uses.
@@ -276,9 +278,9 @@ impl Exchange {
         let (at, retry) = (node.clone(), state.doubt);
         Attempt {
             node,
-            running: Box::pin(
-                async move { self.attempt(&at, request, retry, attempt_timeout(request)).await },
-            ),
+            running: Box::pin(async move {
+                self.attempt(&at, request, retry, attempt_timeout(request) * self.timeout_factor).await
+            }),
         }
     }
 
@@ -345,7 +347,7 @@ impl Exchange {
 
     /// Returns the timeout for a call with a single attempt.
     fn single_attempt_timeout(&self, request: &NodeRequest) -> Duration {
-        self.limit.map_or(attempt_timeout(request), |limit| limit.min(attempt_timeout(request)))
+        (attempt_timeout(request) * self.timeout_factor).min(self.limit.unwrap_or(Duration::MAX))
     }
 
     /// Sends a request to one specific node.

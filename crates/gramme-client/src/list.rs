@@ -113,7 +113,7 @@ impl List {
                 Some(stream) => stream,
                 None => self.open().await?,
             };
-            match stream.line(idle_timeout).await {
+            match stream.line(idle_timeout * self.exchange.timeout_factor).await {
                 Line::Whole(line) if line.is_empty() => self.stream = Some(stream),
                 Line::Whole(line) => match parse_line(&stream.node, line, !self.exact)? {
                     Ok(entry) => {

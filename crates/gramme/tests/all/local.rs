@@ -147,6 +147,7 @@ impl Local {
         let arguments = with_long_timeout(arguments);
         gramme(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
             .env("GRAMME_NODE", self.url(node))
+            .env("GRAMME_TIMEOUT_FACTOR", TIMEOUT_FACTOR)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -183,7 +184,9 @@ impl Drop for Local {
 pub(crate) fn gramme(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_gramme"));
     command.args(arguments);
-    for name in ["GRAMME_NODE", "GRAMME_TOKEN", "GRAMME_TOKEN_FILE", "GRAMME_CA", "COLUMNS"] {
+    for name in
+        ["GRAMME_NODE", "GRAMME_TOKEN", "GRAMME_TOKEN_FILE", "GRAMME_CA", "GRAMME_TIMEOUT_FACTOR", "COLUMNS"]
+    {
         command.env_remove(name);
     }
     command
