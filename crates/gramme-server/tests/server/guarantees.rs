@@ -101,6 +101,7 @@ fn count_named_tests(page: &str) -> usize {
     let scenarios: String =
         sources(&root.join("crates/gramme-sim/src/scenarios")).split_whitespace().collect();
     let sources = sources(&root.join("crates")).replace("\n    fn ", "\nfn ");
+    let sources = sources.replace("#[tokio::test]\nasync fn ", "#[test]\nfn ");
     let rows = page.lines().skip_while(|line| !line.starts_with("## "));
     let is_header = |line: &str| line.ends_with("| test |") || line.ends_with("| scenario |");
     let rows = rows.filter(|line| line.starts_with("| ") && !is_header(line));
