@@ -68,7 +68,7 @@ impl Create {
             let saved = copied?;
             let written = saved.iter().map(|saved| saved.written).sum();
             let parts: Vec<_> = saved.into_iter().map(|saved| saved.part).collect();
-            let users = users::save(&client, &target.backup_dir, &name).await?;
+            let users = Some(users::save(&client, &target.backup_dir, &name).await?);
             let Buckets::<Json> { buckets } = parse(&client.buckets().await?)?;
             let manifest = Manifest {
                 format: format_of(&parts),

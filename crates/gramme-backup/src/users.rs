@@ -12,7 +12,7 @@ use gramme_cli::api;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, remark};
-use gramme_client::{Client, Kind};
+use gramme_client::Client;
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -36,30 +36,13 @@ pub(super) struct RestoredUsers {
 }
 
 /// Writes the users of the cluster into the directory of a new backup.
-pub(super) async fn save(
-    client: &Client,
-    backup_dir: &BackupDir,
-    name: &str,
-) -> Result<Option<UsersFile>, Failure> {
-    let response = match client.users_to_save().await {
-        Ok(given) => given,
-        // Nodes of older releases refuse this request.
-        Err(error)
-            if error.kind() == Kind::Refused && error.status().is_some_and(|s| s == 400 || s == 404) =>
-        {
-            remark(
-                "This backup has no users, because a node runs a release that cannot export them: make another backup after the upgrade.",
-            );
-            return Ok(None);
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let Users::<Json> { users, open } = api::parse(&response)?;
+pub(super) async fn save(client: &Client, backup_dir: &BackupDir, name: &str) -> Result<UsersFile, Failure> {
+    let Users::<Json> { users, open } = api::parse(&client.users_to_save().await?)?;
     let saved = SavedUsers { format: FORMAT, open, users };
     let bytes = serde_json::to_vec_pretty(&saved).map_err(std::io::Error::from)?;
     let checksum = format!("{:016x}", file_checksum(&bytes));
     let file = backup_dir.storage.write(name, FILE, bytes.into())?;
-    Ok(Some(UsersFile { file, users: saved.users.len() as u64, checksum }))
+    Ok(UsersFile { file, users: saved.users.len() as u64, checksum })
 }
 
 /// Reads and validates the users in a backup. Returns `None` if the backup has no users file, because the CLI or the nodes that made it
