@@ -249,7 +249,7 @@ fn name_of(now: SystemTime) -> String {
 }
 
 /// The number of partitions that are copied at the same time.
-const CONCURRENCY: usize = 8;
+const CONCURRENCY: usize = 4;
 const ATTEMPTS_MAX: usize = 5;
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
