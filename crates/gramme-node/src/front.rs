@@ -116,12 +116,10 @@ impl Node {
             } else {
                 None
             };
-            Box::pin(self.wait_for_eviction(
-                key.is_some_and(|key| self.is_cache(key.bucket())),
-                key,
-                deadline,
-            ))
-            .await;
+            let is_cache = key.is_some_and(|key| self.is_cache(key.bucket()));
+            if self.must_wait_for_eviction(is_cache, key) {
+                Box::pin(self.wait_for_eviction(is_cache, key, deadline)).await;
+            }
         }
         Ok(match call.request {
             Request::Replicate(key, dot) => {

@@ -51,18 +51,18 @@ impl Node {
                 || self.0.eviction.has_evictable_keys.get() && self.0.store.is_full())
     }
 
-    /// Delays a client's write until eviction has caught up, but leaves it at least half of its time.
+    /// Whether a client's write must wait for eviction, at this node or at a home of its key.
+    pub(crate) fn must_wait_for_eviction(&self, is_cache: bool, key: Option<&Key>) -> bool {
+        self.is_eviction_behind(is_cache) || is_cache && self.is_reported(CacheRoom::Behind, key)
+    }
+
+    /// Delays a write that must wait until eviction has caught up, but leaves it at least half of its time.
     pub(crate) async fn wait_for_eviction(&self, is_cache: bool, key: Option<&Key>, deadline: Mono) {
-        let must_wait =
-            || self.is_eviction_behind(is_cache) || is_cache && self.is_reported(CacheRoom::Behind, key);
-        if !must_wait() {
-            return;
-        }
         let env = &self.0.env;
         let until = env.now() + (deadline.since(env.now()) / 2).min(Duration::from_millis(EVICTION_WAIT_MS));
         env.probe(Probe::WaitedForEviction);
         let _in_flight = self.track_in_flight();
-        while must_wait() && env.now() < until {
+        while self.must_wait_for_eviction(is_cache, key) && env.now() < until {
             // The jitter keeps all waiting writes from resuming at once.
             self.sleep_with_jitter(POLL_MS).await;
         }

@@ -52,8 +52,10 @@ pub(super) async fn submit_here(
     }
     if route.writes && node.0.eviction.is_enabled() {
         let is_cache = run.commands.iter().any(|command| node.is_cache(command.bucket()));
-        let deadline = node.0.env.now() + Duration::from_millis(ROUND_MS);
-        Box::pin(node.wait_for_eviction(is_cache, route.queue.as_ref(), deadline)).await;
+        if node.must_wait_for_eviction(is_cache, route.queue.as_ref()) {
+            let deadline = node.0.env.now() + Duration::from_millis(ROUND_MS);
+            Box::pin(node.wait_for_eviction(is_cache, route.queue.as_ref(), deadline)).await;
+        }
     }
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
