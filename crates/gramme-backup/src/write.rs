@@ -2,11 +2,18 @@
 
 use super::manifest::Summary;
 use super::storage::{PIECE_BYTES, Storage, Upload};
+use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_core::Key;
 use gramme_core::backup::{Head, encode_head, write_row};
 use gramme_core::codec::Writer;
 use xxhash_rust::xxh3::Xxh3;
+
+fn encode_row(key: &Key, record: &[u8]) -> Bytes {
+    let mut row = Writer::with_capacity(key.as_bytes().len() + record.len() + 16);
+    write_row(&mut row, key, record);
+    row.into_bytes()
+}
 
 /// Computes the [`Summary`] of a file from its contents.
 #[derive(Default)]
@@ -29,9 +36,7 @@ impl Tally {
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &[u8]) {
-        let mut row = Writer::with_capacity(key.as_bytes().len() + record.len() + 16);
-        write_row(&mut row, key, record);
-        self.add_encoded(&row.into_bytes());
+        self.add_encoded(&encode_row(key, record));
     }
 
     pub(super) fn summary(&self) -> Summary {
@@ -66,8 +71,9 @@ impl<'s> FileWriter<'s> {
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &[u8]) -> Result<(), Failure> {
-        write_row(&mut self.piece, key, record);
-        self.tally.add(key, record);
+        let row = encode_row(key, record);
+        self.piece.raw(&row);
+        self.tally.add_encoded(&row);
         if self.piece.len() >= PIECE_BYTES {
             let upload = match &mut self.upload {
                 Some(upload) => upload,
