@@ -2,7 +2,7 @@
 
 use super::dir::BackupDir;
 use super::location::Location;
-use super::manifest::{Manifest, UsersFile, format_of};
+use super::manifest::{Manifest, UsersFile};
 use super::read::Row;
 use super::save::{Saved, Target};
 use super::users;
@@ -60,7 +60,6 @@ impl Create {
             ));
         }
         let target = Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full)?);
-        let name = target.name.clone();
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&client, &target, &mut progress).await;
         let time = progress.end();
@@ -68,18 +67,9 @@ impl Create {
             let saved = copied?;
             let written = saved.iter().map(|saved| saved.written).sum();
             let parts: Vec<_> = saved.into_iter().map(|saved| saved.part).collect();
-            let users = Some(users::save(&client, &target.backup_dir, &name).await?);
+            let users = Some(users::save(&client, &target.backup_dir, &target.name).await?);
             let Buckets::<Json> { buckets } = parse(&client.buckets().await?)?;
-            let manifest = Manifest {
-                format: format_of(&parts),
-                name,
-                cluster,
-                region,
-                partitions,
-                buckets,
-                users,
-                parts,
-            };
+            let manifest = Manifest { region, buckets, users, ..target.manifest(parts) };
             target.backup_dir.complete(&manifest).map(|()| (manifest, written))
         };
         let (manifest, written) =

@@ -1,7 +1,7 @@
 //! Runs creates and prunes against a model of S3 one request at a time, and pauses or kills them between requests.
 
 use super::dir::{BackupDir, names};
-use super::manifest::{Manifest, format_of};
+
 use super::prune::Plan;
 use super::read::PartitionRows;
 use super::save::Target;
@@ -142,18 +142,7 @@ impl Bucket {
             let record = gramme_core::codec::encode_record(&gramme_core::Record::default());
             let rows = || [Ok((Key::new("b", b"k").unwrap(), record.clone()))].into_iter();
             let parts = vec![target.save(0, rows, None)?.part];
-            let (name, cluster) = (target.name.clone(), cluster.to_string());
-            let format = format_of(&parts);
-            let manifest = Manifest {
-                format,
-                name,
-                cluster,
-                region: None,
-                partitions: 1,
-                buckets: vec![],
-                users: None,
-                parts,
-            };
+            let manifest = target.manifest(parts);
             target.backup_dir.complete(&manifest)?;
             reported.lock().unwrap().push(manifest.name);
             Ok(())

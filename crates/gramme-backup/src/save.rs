@@ -1,7 +1,7 @@
 //! Stores one partition in a new backup: in full, as changes to the previous backup, or by sharing that backup's files.
 
 use super::dir::BackupDir;
-use super::manifest::{ChangeFile, Changes, Manifest, Part};
+use super::manifest::{ChangeFile, Changes, Manifest, Part, format_of};
 use super::notice::Notices;
 use super::read::{PartitionRows, Row};
 use super::write::{FileWriter, Tally};
@@ -41,6 +41,20 @@ impl Target {
         let previous = if full { None } else { backup_dir.newest_where(is_own).ok().flatten() };
         let previous = previous.filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)));
         Ok(Target { backup_dir, name, cluster, partitions, previous })
+    }
+
+    /// Returns the manifest of these parts, without a region, buckets or users.
+    pub(super) fn manifest(&self, parts: Vec<Part>) -> Manifest {
+        Manifest {
+            format: format_of(&parts),
+            name: self.name.clone(),
+            cluster: self.cluster.to_string(),
+            region: None,
+            partitions: self.partitions,
+            buckets: Vec::new(),
+            users: None,
+            parts,
+        }
     }
 
     /// Shares the files of a partition that has had no writes. Returns `None` if the partition must be read from the cluster.
@@ -172,7 +186,7 @@ const CHANGE_FILES_MAX: usize = 30;
 mod tests {
     use super::*;
     use crate::dir::tests::in_dir;
-    use crate::manifest::{Summary, format_of};
+    use crate::manifest::Summary;
     use bytes::Bytes;
     use gramme_core::codec::encode_record;
     use gramme_core::record::checksum;
@@ -209,17 +223,7 @@ mod tests {
                 rows(state, value_bytes),
             );
             let parts = vec![target.save(0, || rows.iter().cloned().map(Ok), None).unwrap().part];
-            let (format, name, cluster) = (format_of(&parts), target.name, cluster.to_string());
-            let manifest = Manifest {
-                format,
-                name,
-                cluster,
-                region: None,
-                partitions: 1,
-                buckets: vec![],
-                users: None,
-                parts,
-            };
+            let manifest = target.manifest(parts);
             backup_dir.complete(&manifest).unwrap();
             let read = PartitionRows::open(&backup_dir, &manifest, &manifest.parts[0]).unwrap();
             assert!(read.map(Result::unwrap).eq(rows));
