@@ -274,8 +274,13 @@ impl Session {
             Reply::Failed(_) => "failed, perhaps in part",
             _ => "refused",
         };
-        let (who, from) = (self.who().map_or(DEFAULT, Principal::name), self.client_entry.client().address);
-        audit::log(who, from, &format!("{action} (database {})", self.scope.database), outcome);
+        self.log_audit(&format!("{action} (database {})", self.scope.database), outcome);
+    }
+
+    /// Records an action of this connection's user in the audit log.
+    pub(super) fn log_audit(&self, action: &str, outcome: &str) {
+        let who = self.who().map_or(DEFAULT, Principal::name);
+        audit::log(who, self.client_entry.client().address, action, outcome);
     }
 
     /// Prepares the selected database's bucket, if SELECT could not. If that fails again, returns the error for a command that needs the

@@ -8,7 +8,6 @@ use crate::doors::resp::session::{Session, unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use crate::service::user_changes;
 use crate::service::user_changes::UserChangeError;
-use crate::telemetry::audit;
 use crate::users::{DEFAULT, tokens};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
@@ -103,8 +102,7 @@ async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> 
 
 /// Records an admin command in the audit log.
 fn log_audit(session: &Session, action: &str, is_done: bool) {
-    let who = session.who().map_or(DEFAULT, |who| who.name());
-    audit::log(who, session.client_entry.client().address, action, if is_done { "done" } else { "refused" });
+    session.log_audit(action, if is_done { "done" } else { "refused" });
 }
 
 fn refused(error: UserChangeError) -> Reply {
