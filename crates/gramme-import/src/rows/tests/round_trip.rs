@@ -122,7 +122,9 @@ fn an_entry_comes_in_as_what_it_was() {
         assert!(
             matches!((pen.data, plain.data), (Data::String(pen), Data::String(plain)) if pen == "pen" && plain[..] == [0xff])
         );
-        assert_eq!((&pen.content_type[..], pen.meta.len()), (&b"text/plain"[..], 1));
+        assert_eq!(pen.content_type, "text/plain");
+        assert_eq!(pen.meta, [("by".into(), "ann".into())]);
+        assert!(plain.content_type.is_empty() && plain.meta.is_empty());
         let expiry = |value: &RowValue| value.exact.unwrap().expires_ms;
         assert_eq!([expiry(&row.values[0]), expiry(&row.values[1])], [Some(1_795_369_685_123), None]);
     }
