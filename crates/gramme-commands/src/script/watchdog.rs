@@ -148,7 +148,8 @@ pub(super) fn finish() -> Option<Abort> {
     ABORT.take()
 }
 
-/// Fails if the script's time is up, or it has too much memory. Lua calls this between instructions; loops outside of Lua must call it themselves.
+/// Fails if the script's time is up, or it has too much memory. Lua calls this between instructions; loops outside of Lua must call it
+/// themselves.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
     check_time()?;
     let now = lua.used_memory();
