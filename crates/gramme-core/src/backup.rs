@@ -79,11 +79,6 @@ impl Rows {
         Rows { bytes, at: 0 }
     }
 
-    /// Returns the number of bytes read so far.
-    pub fn position(&self) -> usize {
-        self.at
-    }
-
     fn row(&mut self) -> Result<(Key, Bytes), BadBytes> {
         let rest = self.bytes.slice(self.at..);
         let mut r = Reader::new(&rest);
@@ -162,7 +157,7 @@ mod tests {
         let second = {
             let mut rows = Rows::new(intact.clone());
             rows.next();
-            rows.position()
+            rows.at
         };
         for at in 0..intact.len() {
             let mut altered = intact.to_vec();
