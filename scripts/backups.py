@@ -2,8 +2,8 @@
 """Checks that a chain of incremental backups is small and restores exactly, in a directory and in S3.
 
 Between backups, 3 % of the keys change and 1 % are deleted. The command and the S3 server are killed in the middle of a backup, and the
-chain is pruned. From 100,000 keys on, a backup's size includes its manifest. Further checks cover multipart uploads, HTTPS, concurrent
-commands, and the command lines of the systemd service and the CronJob.
+chain is pruned. From 100,000 keys on, a backup's size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
+concurrent commands, and the command lines of the systemd service and the CronJob.
 
 The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs. Its certificate needs `openssl`.
 """
@@ -31,6 +31,7 @@ from local import ROOT, Local
 KEY, SECRET = "backups", "not-a-real-secret"
 LARGE_VALUE_BYTES = 9 << 20
 KEYS_TO_COUNT_MANIFEST = 100_000
+IDENTITY = str(ROOT / "crates/gramme/tests/golden/backup-3.key")
 
 
 def require(holds: bool, claim: str) -> None:
@@ -68,10 +69,10 @@ class Server:
         self.ports = dict(zip(names, free_ports(len(names)), strict=True))
         identity = {"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
         (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
-        for name in [name for name in os.environ if name.startswith("AWS_")]:
+        for name in [name for name in os.environ if name.startswith(("AWS_", "GRAMME_BACKUP_")) or name.upper() == "HTTPS_PROXY"]:
             del os.environ[name]
         endpoint = f"http://127.0.0.1:{self.ports['s3.port']}"
-        os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL=endpoint)
+        os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL=endpoint, AWS_EC2_METADATA_DISABLED="true")
 
     def make_certificate(self) -> None:
         request = "openssl req -x509 -newkey rsa:2048 -nodes"
@@ -246,7 +247,7 @@ def scheduled_commands(location: str) -> Iterator[tuple[str, list[list[str]]]]:
 
 
 def check_schedules(cluster: Local, place: str) -> None:
-    environment = {**os.environ, "GRAMME_NODE": cluster.nodes[0]}
+    environment = {**os.environ, "GRAMME_NODE": cluster.nodes[0], "GRAMME_BACKUP_IDENTITY": IDENTITY}
     for count, (name, commands) in enumerate(scheduled_commands(place), 1):
         for program, *words in commands:
             command = [cluster.gramme if program == "gramme" else program, *words]
@@ -263,9 +264,23 @@ def check_multipart(cluster: Local) -> None:
     for _ in range(2):
         command = [cluster.gramme, "put", "films", "long", "--node", cluster.nodes[0]]
         subprocess.run(command, input=random.randbytes(LARGE_VALUE_BYTES), check=True, stdout=subprocess.DEVNULL)
-    created = json.loads(cluster.order("backup", "create", "s3://shop/large", "--json"))
-    cluster.order("backup", "verify", "s3://shop/large")
-    require(created["written"] > 2 * LARGE_VALUE_BYTES, "a multipart upload reads back intact")
+    for flags in [[], ["--identity", IDENTITY]]:
+        created = json.loads(cluster.order("backup", "create", "s3://shop/large", "--json", *flags))
+        cluster.order("backup", "verify", "s3://shop/large", *flags)
+        require(created["written"] > 2 * LARGE_VALUE_BYTES, f"{'an encrypted' if flags else 'a'} multipart upload reads back intact")
+
+
+def check_encryption(cluster: Local, server: Server) -> None:
+    """A prune has no key, but must keep the earlier backup's objects that the later one refers to."""
+    place, names = "s3://shop/encrypted", []
+    for keys in [[1, 2], [3]]:
+        write(cluster, keys)
+        names.append(json.loads(cluster.order("backup", "create", place, "--identity", IDENTITY, "--json"))["backup"])
+    cluster.order("backup", "prune", place, "--keep", "1")
+    left = list(server.sizes(f"encrypted/{names[0]}"))
+    require([name.partition(".")[2] for name in left] == ["rows.age"] * 2, f"{place}: a prune leaves only shared files: {left}")
+    verified = json.loads(cluster.order("backup", "verify", place, "--identity", IDENTITY, "--json"))
+    require(verified["records"] == 3, f"{place}: an encrypted increment is intact after the prune")
 
 
 def check_refusals(cluster: Local) -> None:
@@ -277,13 +292,14 @@ def check_refusals(cluster: Local) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quick", action="store_true", help="only three backups in S3, without kills")
+    parser.add_argument("--quick", action="store_true", help="only a few backups in S3, without kills")
     parser.add_argument("--keys", type=int, default=4000)
     parser.add_argument("--nodes", type=int, default=1)
     options = parser.parse_args()
     random.seed(1)
     with running_server(has_tls=not options.quick) as server:
         with Local(options.nodes) as cluster:
+            check_encryption(cluster, server)
             check_chain(cluster, server, options.keys, options.quick)
             check_refusals(cluster)
         if options.quick:

@@ -11,6 +11,8 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
+# Without credentials, a command for S3 would ask the cloud's metadata service for some.
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 
 
 def program():

@@ -1,6 +1,7 @@
 //! `gramme backup create`: copies every partition from a quorum of its homes, while they keep serving requests.
 
 use super::dir::BackupDir;
+use super::keys::{EncryptionFlags, Keys};
 use super::location::Location;
 use super::manifest::{Manifest, UsersFile};
 use super::read::Row;
@@ -32,6 +33,8 @@ pub(super) struct Create {
     /// Store every record, instead of the changes since the last backup
     #[arg(long)]
     full: bool,
+    #[command(flatten)]
+    encryption: EncryptionFlags,
     /// Print the result as JSON, and no progress
     #[arg(long)]
     json: bool,
@@ -41,10 +44,11 @@ pub(super) struct Create {
 
 impl Create {
     pub(super) fn run(self) -> Result<(), Failure> {
-        self.nodes.clone().with_client(|client| async move { self.create(client).await })
+        let keys = self.encryption.load()?;
+        self.nodes.clone().with_client(|client| async move { self.create(client, keys).await })
     }
 
-    async fn create(self, client: Client) -> Result<(), Failure> {
+    async fn create(self, client: Client, keys: Keys) -> Result<(), Failure> {
         let status = super::status(&client).await?;
         let backup_dir = BackupDir::create(&self.dir)?;
         let (cluster, region) = (status.cluster, status.region_id);
@@ -52,6 +56,7 @@ impl Create {
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };
+        self.check_keys(&backup_dir, &cluster, &keys)?;
         let now = name_of(SystemTime::now());
         let time = backup_dir.next_time(&now)?;
         if time != now {
@@ -59,7 +64,7 @@ impl Create {
                 "An earlier backup is dated {time}, but it is {now}: check this machine's clock. The new backup is named after that one, so that it counts as newer."
             ));
         }
-        let target = Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full)?);
+        let target = Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full, keys)?);
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&client, &target, &mut progress).await;
         let time = progress.end();
@@ -67,17 +72,45 @@ impl Create {
             let saved = copied?;
             let written = saved.iter().map(|saved| saved.written).sum();
             let parts: Vec<_> = saved.into_iter().map(|saved| saved.part).collect();
-            let users = Some(users::save(&client, &target.backup_dir, &target.name).await?);
+            let users = Some(users::save(&client, &target.backup).await?);
             let Buckets::<Json> { buckets } = parse(&client.buckets().await?)?;
             let manifest = Manifest { region, buckets, users, ..target.manifest(parts) };
-            target.backup_dir.complete(&manifest).map(|()| (manifest, written))
+            target.backup.complete(&manifest).map(|()| (manifest, written))
         };
         let (manifest, written) =
-            completed.await.inspect_err(|_| target.backup_dir.storage.abandon(&target.name))?;
-        self.print_result(&manifest, written, time.as_secs_f64())
+            completed.await.inspect_err(|_| target.backup.backup_dir.storage.abandon(&target.backup.name))?;
+        self.print_result(&manifest, &target.backup.keys, written, time.as_secs_f64())
     }
 
-    fn print_result(&self, manifest: &Manifest, written: u64, seconds: f64) -> Result<(), Failure> {
+    /// Compares the keys with those of the cluster's newest backup, so that a forgotten flag does not expose the data.
+    fn check_keys(&self, backup_dir: &BackupDir, cluster: &str, keys: &Keys) -> Result<(), Failure> {
+        if self.encryption.unencrypted {
+            return Ok(());
+        }
+        let newest = backup_dir.newest_readable_of(cluster)?;
+        let Some(previous) = newest.filter(|previous| previous.encryption.is_some()) else { return Ok(()) };
+        if !keys.encrypts() {
+            return Err(Failure::usage(format!(
+                "backup {} is encrypted, but no key is given for the new one: add --identity or --recipient, or else --unencrypted",
+                previous.name
+            )));
+        }
+        if previous.recipients() != keys.recipients() {
+            remark(&format!(
+                "Backup {} is encrypted to other keys, so the new one stores everything. Keep those keys until it is pruned.",
+                previous.name
+            ));
+        }
+        Ok(())
+    }
+
+    fn print_result(
+        &self,
+        manifest: &Manifest,
+        keys: &Keys,
+        written: u64,
+        seconds: f64,
+    ) -> Result<(), Failure> {
         if self.json {
             return print_json(&json!({
                 "backup": manifest.name,
@@ -87,6 +120,7 @@ impl Create {
                 "written": written,
                 "partitions": manifest.partitions,
                 "reused": manifest.reused(),
+                "recipients": keys.recipients(),
                 "seconds": seconds,
             }));
         }
@@ -105,8 +139,9 @@ impl Create {
         };
         let new =
             if written < manifest.bytes() { format!(" ({} new)", grouped(written)) } else { String::new() };
+        let encrypted = if keys.encrypts() { ", encrypted" } else { "" };
         print_text(&format!(
-            "backup {}: {}{users} in {} bytes{new}, in {seconds:.1} s{reused}",
+            "backup {}: {}{users} in {} bytes{new}{encrypted}, in {seconds:.1} s{reused}",
             manifest.name,
             counted(manifest.records(), "record", "records"),
             grouped(manifest.bytes()),

@@ -6,7 +6,6 @@ use super::manifest::Manifest;
 use super::notice::Notices;
 use super::s3::S3;
 use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage};
-use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::counted;
 use std::sync::Arc;
@@ -39,12 +38,6 @@ impl BackupDir {
         format!("{}/{file}", self.storage.location().trim_end_matches('/'))
     }
 
-    /// Reads a file that a manifest names.
-    pub(super) fn read(&self, file: &str) -> Result<Bytes, Failure> {
-        let missing = || Failure::failed(format!("cannot read {}: it does not exist", self.path(file)));
-        self.storage.read(file)?.ok_or_else(missing)
-    }
-
     pub(super) fn newest(&self) -> Result<Option<Manifest>, Failure> {
         self.newest_where(|_| true)
     }
@@ -56,6 +49,18 @@ impl BackupDir {
     ) -> Result<Option<Manifest>, Failure> {
         for name in names(&self.storage.list()?).into_iter().rev() {
             if let Some(manifest) = self.manifest_unless_pruned(name)?.filter(&mut is_wanted) {
+                return Ok(Some(manifest));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a cluster's newest backup, skipping those whose manifests are damaged.
+    pub(super) fn newest_readable_of(&self, cluster: &str) -> Result<Option<Manifest>, Failure> {
+        for name in names(&self.storage.list()?).into_iter().rev() {
+            let bytes = self.storage.read(&format!("{name}/{MANIFEST}"))?;
+            let manifest = bytes.and_then(|bytes| Manifest::read(&bytes).ok());
+            if let Some(manifest) = manifest.filter(|manifest| manifest.cluster == cluster) {
                 return Ok(Some(manifest));
             }
         }
@@ -159,6 +164,7 @@ const CLAIMS_MAX: usize = 100;
 pub(super) mod tests {
     use super::*;
     use crate::manifest::tests::manifest;
+    use bytes::Bytes;
 
     pub(crate) fn in_dir(dir: &std::path::Path) -> BackupDir {
         BackupDir::open(&Location::Local(dir.to_path_buf())).unwrap()

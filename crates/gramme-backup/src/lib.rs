@@ -5,16 +5,20 @@
 //! Records are complete, with siblings, clocks and tombstones, so a restore merges them and never replaces newer data. A backup also has
 //! the bucket settings, and the users with the hashes of their tokens.
 //!
+//! An encrypted backup has the same files in the age format, and a public manifest that is enough to list and prune it.
+//!
 //! Invariant: a backup with a manifest and without the suffix `.partial` is complete. A local one needs no file of another backup.
 #![forbid(unsafe_code)]
 
 mod create;
 mod dir;
+mod keys;
 mod list;
 mod local;
 mod location;
 mod manifest;
 mod notice;
+mod open;
 mod prune;
 #[cfg(test)]
 mod races;
@@ -36,8 +40,10 @@ use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::remark;
 use gramme_client::Client;
+use keys::IdentityFlag;
 use location::Location;
 use manifest::Manifest;
+use open::OpenBackup;
 
 #[derive(Args)]
 #[command(
@@ -52,7 +58,7 @@ pub struct Backup {
 enum Action {
     /// Copy the records of a running cluster into a directory or an S3 bucket
     #[command(
-        after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with `gramme backup prune`. For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL."
+        after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop --identity backup.key\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with `gramme backup prune`. With --identity or --recipient, the backup is encrypted. For S3, set AWS_REGION or AWS_ENDPOINT_URL, and use a role, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
     )]
     Create(create::Create),
     /// Show the backups in a directory, and which of them lack files
@@ -88,11 +94,26 @@ struct BackupSelector {
     /// The backup's name [default: the newest; a restore prefers this cluster's]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
+    #[command(flatten)]
+    identity: IdentityFlag,
 }
 
 impl BackupSelector {
-    /// Opens the backup that the user named, or the newest one.
-    fn open(&self) -> Result<(BackupDir, Manifest), Failure> {
+    fn open(&self) -> Result<OpenBackup, Failure> {
+        self.open_preferring(|_| true)
+    }
+
+    fn open_preferring(&self, is_own: impl Fn(&Manifest) -> bool) -> Result<OpenBackup, Failure> {
+        let identity = self.identity.load()?;
+        let (backup_dir, manifest) = self.find_preferring(is_own)?;
+        if identity.is_some() && manifest.encryption.is_none() {
+            remark(&format!("Backup {} is not encrypted.", manifest.name));
+        }
+        OpenBackup::open(backup_dir, manifest, identity)
+    }
+
+    /// Finds the backup that the user named, or the newest one.
+    fn find(&self) -> Result<(BackupDir, Manifest), Failure> {
         let backup_dir = BackupDir::open(&self.dir)?;
         let manifest = match &self.backup {
             Some(name) => backup_dir.manifest(name)?,
@@ -101,9 +122,9 @@ impl BackupSelector {
         Ok((backup_dir, manifest))
     }
 
-    /// Opens the backup that the user named, or the newest one that `is_own`. Takes another cluster's only if there is no choice.
-    fn open_preferring(&self, is_own: impl Fn(&Manifest) -> bool) -> Result<(BackupDir, Manifest), Failure> {
-        let (backup_dir, newest) = self.open()?;
+    /// Finds the backup that the user named, or the newest one that `is_own`. Takes another cluster's only if there is no choice.
+    fn find_preferring(&self, is_own: impl Fn(&Manifest) -> bool) -> Result<(BackupDir, Manifest), Failure> {
+        let (backup_dir, newest) = self.find()?;
         if self.backup.is_some() || is_own(&newest) {
             return Ok((backup_dir, newest));
         }

@@ -28,7 +28,8 @@ impl List {
         if names.is_empty() && !self.json {
             return Err(no_backup_in(&backup_dir));
         }
-        let mut rows = table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER", "STATE"]);
+        let mut rows =
+            table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER", "ENCRYPTED", "STATE"]);
         let (mut all, mut problems) = (Vec::new(), Vec::new());
         for name in names {
             let Some(manifest) = backup_dir.manifest_unless_pruned(name).transpose() else { continue };
@@ -46,6 +47,7 @@ impl List {
                 column(|manifest| manifest.partitions.to_string()),
                 column(|manifest| manifest.reused().to_string()),
                 column(|manifest| manifest.cluster.clone()),
+                column(|manifest| if manifest.encryption.is_some() { "yes" } else { "no" }.to_owned()),
                 state.to_string(),
             ]);
             all.push(json!({
@@ -55,6 +57,7 @@ impl List {
                 "partitions": manifest.map(|manifest| manifest.partitions),
                 "reused": manifest.map(Manifest::reused),
                 "cluster": manifest.map(|manifest| &manifest.cluster),
+                "recipients": manifest.map(Manifest::recipients),
                 "state": state,
                 "problem": problem,
             }));
@@ -63,7 +66,7 @@ impl List {
         if self.json {
             return print_json(&all.into());
         }
-        print_line(&lines_hiding(&rows, &["PARTITIONS", "REUSED", "CLUSTER"]))?;
+        print_line(&lines_hiding(&rows, &["PARTITIONS", "REUSED", "CLUSTER", "ENCRYPTED"]))?;
         problems.iter().for_each(|problem| remark(problem));
         Ok(())
     }

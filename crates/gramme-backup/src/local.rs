@@ -49,6 +49,10 @@ impl Storage for Local {
         false
     }
 
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     fn list(&self) -> Result<Listing, Failure> {
         let mut listing = Listing::new();
         for backup in entries(&self.dir).map_err(|e| Failure::io("cannot look into", &self.dir, &e))? {

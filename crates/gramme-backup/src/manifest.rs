@@ -1,7 +1,10 @@
 //! The manifest of a backup, which `docs/format/backup.md` describes.
 
+use super::storage::{ENCRYPTED, Listing, MANIFEST};
+use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +26,23 @@ pub(super) struct Manifest {
     pub(super) users: Option<UsersFile>,
     /// The parts, in the order of the partitions; partitions without records have one too.
     pub(super) parts: Vec<Part>,
+    /// Marks the public manifest of an encrypted backup, which has no buckets, users or parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) encryption: Option<Encryption>,
+}
+
+/// What `list` and `prune` need to know of an encrypted backup, since they have no key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Encryption {
+    /// The public keys that every file is encrypted to.
+    pub(super) recipients: BTreeSet<String>,
+    /// The files as they are stored, including the encrypted manifest.
+    pub(super) files: Listing,
+    /// Covers `recipients` and `files`.
+    checksum: String,
+    records: u64,
+    bytes: u64,
+    reused: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +121,13 @@ impl Part {
     }
 }
 
+fn checksum_of(recipients: &BTreeSet<String>, files: &Listing) -> String {
+    let recipients = recipients.iter().map(|key| format!("{key}\n"));
+    let lines: String =
+        recipients.chain(files.iter().map(|(file, bytes)| format!("{file} {bytes}\n"))).collect();
+    format!("{:016x}", file_checksum(lines.as_bytes()))
+}
+
 /// Returns the oldest format that can describe these parts. Earlier releases would ignore changes, so they must refuse such a backup.
 pub(super) fn format_of(parts: &[Part]) -> u32 {
     if parts.iter().any(|part| part.changes.is_some()) { FORMAT_WITH_CHANGES } else { FORMAT }
@@ -110,21 +137,29 @@ impl Manifest {
     /// Parses and validates a manifest.
     pub(super) fn read(bytes: &[u8]) -> Result<Manifest, String> {
         let manifest: Manifest = serde_json::from_slice(bytes).map_err(|e| format!("is damaged: {e}"))?;
-        if ![FORMAT, FORMAT_WITH_CHANGES].contains(&manifest.format) {
+        if ![FORMAT, FORMAT_WITH_CHANGES, FORMAT_ENCRYPTED].contains(&manifest.format) {
             return Err(format!(
                 "has format {}, which this release does not know: use the release that wrote it",
                 manifest.format
             ));
         }
-        if manifest.format != format_of(&manifest.parts) {
+        let format = manifest.encryption.as_ref().map_or(format_of(&manifest.parts), |_| FORMAT_ENCRYPTED);
+        if manifest.format != format {
             return Err(format!("is damaged: its parts do not have format {}", manifest.format));
         }
-        let parts = manifest.parts.iter().map(|part| part.partition);
-        if !parts.eq(0..manifest.partitions) {
-            return Err(format!(
-                "is damaged: it does not name each of {} partitions once",
-                manifest.partitions
-            ));
+        match &manifest.encryption {
+            Some(Encryption { recipients, files, checksum, .. })
+                if *checksum != checksum_of(recipients, files) =>
+            {
+                return Err("is damaged: its recipients and files fail their checksum".to_owned());
+            }
+            None if !manifest.parts.iter().map(|part| part.partition).eq(0..manifest.partitions) => {
+                return Err(format!(
+                    "is damaged: it does not name each of {} partitions once",
+                    manifest.partitions
+                ));
+            }
+            _ => {}
         }
         let is_elsewhere =
             |file: &&str| !Path::new(file).components().all(|part| matches!(part, Component::Normal(_)));
@@ -134,24 +169,67 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// Returns what stays readable if the backup is encrypted. `sizes` are those of the encrypted files.
+    pub(super) fn public(&self, recipients: BTreeSet<String>, sizes: &Listing) -> Manifest {
+        let own = format!("{}/{MANIFEST}", self.name);
+        let names =
+            self.files().map(|(file, _)| file).chain([own.as_str()]).map(|file| format!("{file}{ENCRYPTED}"));
+        let files = names.map(|name| (name.clone(), sizes.get(&name).copied().unwrap_or(0))).collect();
+        let (checksum, records, bytes) = (checksum_of(&recipients, &files), self.records(), self.bytes());
+        Manifest {
+            format: FORMAT_ENCRYPTED,
+            name: self.name.clone(),
+            cluster: self.cluster.clone(),
+            region: self.region.clone(),
+            partitions: self.partitions,
+            // Earlier releases look at the format only if these two are present.
+            buckets: Vec::new(),
+            parts: Vec::new(),
+            users: None,
+            encryption: Some(Encryption {
+                recipients,
+                files,
+                checksum,
+                records,
+                bytes,
+                reused: self.reused(),
+            }),
+        }
+    }
+
+    /// Returns the public keys that the backup is encrypted to, which are none if it is unencrypted.
+    pub(super) fn recipients(&self) -> BTreeSet<String> {
+        self.encryption.as_ref().map(|encryption| encryption.recipients.clone()).unwrap_or_default()
+    }
+
     /// Returns every file that the backup needs, with its size if the manifest has it.
     pub(super) fn files(&self) -> impl Iterator<Item = (&str, Option<u64>)> {
         let parts = self.parts.iter().filter_map(|part| Some((part.file.as_deref()?, Some(part.bytes))));
         let changes = self.parts.iter().flat_map(Part::change_files);
         let changes = changes.map(|change| (change.file.as_str(), Some(change.summary.bytes)));
-        parts.chain(changes).chain(self.users.iter().map(|users| (users.file.as_str(), None)))
+        let encrypted = self.encryption.iter().flat_map(|encryption| &encryption.files);
+        let encrypted = encrypted.map(|(file, bytes)| (file.as_str(), Some(*bytes)));
+        parts
+            .chain(changes)
+            .chain(self.users.iter().map(|users| (users.file.as_str(), None)))
+            .chain(encrypted)
     }
 
     pub(super) fn records(&self) -> u64 {
-        self.parts.iter().fold(0, |all, part| all.saturating_add(part.result().records))
+        let of_parts = self.parts.iter().map(|part| part.result().records).fold(0, u64::saturating_add);
+        self.encryption.as_ref().map_or(of_parts, |encryption| encryption.records)
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.parts.iter().fold(0, |all, part| all.saturating_add(part.result().bytes))
+        let of_parts = self.parts.iter().map(|part| part.result().bytes).fold(0, u64::saturating_add);
+        self.encryption.as_ref().map_or(of_parts, |encryption| encryption.bytes)
     }
 
     /// Returns how many parts reuse the file of an earlier backup. Earlier releases referred to that file instead of linking it.
     pub(super) fn reused(&self) -> usize {
+        if let Some(encryption) = &self.encryption {
+            return encryption.reused;
+        }
         let own = format!("{}/", self.name);
         self.parts
             .iter()
@@ -170,6 +248,7 @@ impl Manifest {
 
 pub(super) const FORMAT: u32 = 1;
 const FORMAT_WITH_CHANGES: u32 = 2;
+const FORMAT_ENCRYPTED: u32 = 3;
 
 #[cfg(test)]
 pub(super) mod tests {
@@ -201,6 +280,7 @@ pub(super) mod tests {
             buckets: Vec::new(),
             users: None,
             parts,
+            encryption: None,
         }
     }
 
@@ -226,7 +306,8 @@ pub(super) mod tests {
     fn damaged_manifests_are_refused_or_can_be_shown() {
         let users = UsersFile { file: "a/users.json".to_string(), users: 2, checksum: "00".to_string() };
         let with_users = Manifest { users: Some(users), ..manifest("a") };
-        let valid = [manifest("20260101T000000Z"), with_users]
+        let public = with_users.public(["age1a".to_owned()].into(), &Listing::new());
+        let valid = [manifest("20260101T000000Z"), with_users, public]
             .map(|saved| serde_json::to_vec_pretty(&saved).unwrap());
         let words: [&[u8]; 8] = [b"null", b"{", b"[", b"\"", b",", b"18446744073709551615", b"65535", b"-1"];
         Samples { words: &words, ..Samples::new(&valid) }.damage(|input| {

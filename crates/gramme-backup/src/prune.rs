@@ -8,7 +8,7 @@ use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
 use super::notice::{self, Notices};
-use super::storage::{MANIFEST, STARTED};
+use super::storage::{ENCRYPTED, MANIFEST, STARTED};
 use clap::Args;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, print_json, print_text};
@@ -157,6 +157,7 @@ fn read_manifest(backup_dir: &BackupDir, name: &str) -> Result<Option<Manifest>,
 
 /// Whether `gramme backup create` writes files with this name.
 fn is_backup_file(file: &str) -> bool {
+    let file = file.strip_suffix(ENCRYPTED).unwrap_or(file);
     let is_partition = file.starts_with('p')
         && (file.ends_with(".rows") || file.ends_with(".changes"))
         && !file.contains('/');

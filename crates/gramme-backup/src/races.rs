@@ -1,7 +1,8 @@
 //! Runs creates and prunes against a model of S3 one request at a time, and pauses or kills them between requests.
 
 use super::dir::{BackupDir, names};
-
+use super::keys::Keys;
+use super::open::OpenBackup;
 use super::prune::Plan;
 use super::read::PartitionRows;
 use super::save::Target;
@@ -36,6 +37,10 @@ impl Storage for Connection {
     }
 
     fn has_references(&self) -> bool {
+        true
+    }
+
+    fn is_remote(&self) -> bool {
         true
     }
 
@@ -138,12 +143,19 @@ impl Bucket {
         let reported = self.reported.clone();
         self.start(move |backup_dir| {
             let cluster: ClusterId = "0".repeat(32).parse().ok().unwrap();
-            let target = Target::begin(backup_dir, &format!("202601{day:02}T000000Z"), cluster, 1, full)?;
+            let target = Target::begin(
+                backup_dir,
+                &format!("202601{day:02}T000000Z"),
+                cluster,
+                1,
+                full,
+                Keys::default(),
+            )?;
             let record = gramme_core::codec::encode_record(&gramme_core::Record::default());
             let rows = || [Ok((Key::new("b", b"k").unwrap(), record.clone()))].into_iter();
             let parts = vec![target.save(0, rows, None)?.part];
             let manifest = target.manifest(parts);
-            target.backup_dir.complete(&manifest)?;
+            target.backup.complete(&manifest)?;
             reported.lock().unwrap().push(manifest.name);
             Ok(())
         })
@@ -160,7 +172,8 @@ impl Bucket {
         let listed = names(&listing);
         let restores = |name: &str| {
             let manifest = backup_dir.manifest(name).unwrap();
-            PartitionRows::check(&backup_dir, &manifest, &manifest.parts[0]).is_ok()
+            let backup = OpenBackup::open(backup_dir.clone(), manifest, None).unwrap();
+            PartitionRows::check(&backup, &backup.manifest.parts[0]).is_ok()
         };
         for name in self.reported.lock().unwrap().iter().map(String::as_str) {
             let is_safe = match listed.contains(&name) {

@@ -2,11 +2,10 @@
 //!
 //! Each row is checked before it is returned. That no row is missing is known only once the iterator has ended without an error.
 
-use super::dir::BackupDir;
 use super::manifest::{Manifest, Part, Summary};
+use super::open::{FileReader, OpenBackup, Unusable};
 use super::write::Tally;
 use bytes::Bytes;
-use gramme_cli::failure::Failure;
 use gramme_core::Key;
 use gramme_core::backup::{HEAD_BYTES, Rows, decode_head};
 use gramme_core::codec::{Reader, decode_record};
@@ -14,24 +13,6 @@ use gramme_core::limits::{KEY_BYTES_MAX, RESTORE_BYTES_MAX};
 
 /// A key and its encoded record. In a file of changes, an empty record means that the key is gone.
 pub(super) type Row = (Key, Bytes);
-
-/// Why a partition of a backup cannot be used.
-#[derive(Debug)]
-pub(super) enum Unusable {
-    /// The text names the file and the byte.
-    Damaged(String),
-    /// The storage has failed, which says nothing about the file.
-    Unreadable(Failure),
-}
-
-impl From<Unusable> for Failure {
-    fn from(unusable: Unusable) -> Failure {
-        match unusable {
-            Unusable::Damaged(problem) => Failure::failed(problem),
-            Unusable::Unreadable(failure) => failure,
-        }
-    }
-}
 
 /// The rows of a partition with all changes applied, in the order of their keys.
 pub(super) struct PartitionRows<'b> {
@@ -42,29 +23,16 @@ pub(super) struct PartitionRows<'b> {
 }
 
 impl<'b> PartitionRows<'b> {
-    pub(super) fn open(
-        backup_dir: &'b BackupDir,
-        manifest: &Manifest,
-        part: &'b Part,
-    ) -> Result<PartitionRows<'b>, Unusable> {
+    pub(super) fn open(backup: &'b OpenBackup, part: &'b Part) -> Result<PartitionRows<'b>, Unusable> {
         let base = part.file.iter().map(|file| (file, part.base()));
         let changes = part.change_files().iter().map(|change| (&change.file, change.summary.clone()));
         let chunk_bytes = BUFFERED_BYTES / (1 + part.change_files().len());
         let mut rows = PartitionRows { files: Vec::new(), result: None };
         for (name, expected) in base.chain(changes) {
             let (has_changes, unread, tally) = (!rows.files.is_empty(), Bytes::new(), Tally::default());
-            let mut file = FileRows {
-                backup_dir,
-                name,
-                expected,
-                has_changes,
-                chunk_bytes,
-                unread,
-                at: 0,
-                is_at_end: false,
-                tally,
-            };
-            let head = file.read_head(manifest, part)?;
+            let reader = backup.reader(name, chunk_bytes)?;
+            let mut file = FileRows { reader, expected, has_changes, unread, at: 0, is_at_end: false, tally };
+            let head = file.read_head(&backup.manifest, part)?;
             rows.result = part.changes.as_ref().map(|changes| (Tally::new(&head), &changes.result));
             let first = file.next()?;
             rows.files.push((file, first));
@@ -73,8 +41,8 @@ impl<'b> PartitionRows<'b> {
     }
 
     /// Reads a whole partition, and returns the number of its rows.
-    pub(super) fn check(backup_dir: &BackupDir, manifest: &Manifest, part: &Part) -> Result<u64, Unusable> {
-        PartitionRows::open(backup_dir, manifest, part)?.try_fold(0, |count, row| row.map(|_| count + 1))
+    pub(super) fn check(backup: &OpenBackup, part: &Part) -> Result<u64, Unusable> {
+        PartitionRows::open(backup, part)?.try_fold(0, |count, row| row.map(|_| count + 1))
     }
 
     fn next_row(&mut self) -> Result<Option<Row>, Unusable> {
@@ -109,11 +77,9 @@ impl Iterator for PartitionRows<'_> {
 }
 
 struct FileRows<'b> {
-    backup_dir: &'b BackupDir,
-    name: &'b str,
+    reader: FileReader<'b>,
     expected: Summary,
     has_changes: bool,
-    chunk_bytes: usize,
     unread: Bytes,
     /// The offset of `unread` in the file.
     at: u64,
@@ -124,7 +90,7 @@ struct FileRows<'b> {
 
 impl FileRows<'_> {
     fn damaged(&self, problem: impl std::fmt::Display) -> Unusable {
-        Unusable::Damaged(format!("{}: {problem}", self.backup_dir.path(self.name)))
+        self.reader.damaged(problem)
     }
 
     /// Reads until `len` bytes are unread, or the file ends.
@@ -132,13 +98,12 @@ impl FileRows<'_> {
         if self.unread.len() >= len || self.is_at_end {
             return Ok(());
         }
-        let (offset, wanted) =
-            (self.at + self.unread.len() as u64, self.chunk_bytes.max(len - self.unread.len()));
-        let chunk =
-            self.backup_dir.storage.read_at(self.name, offset, wanted).map_err(Unusable::Unreadable)?;
-        let chunk = chunk.ok_or_else(|| self.damaged("it does not exist"))?;
-        self.is_at_end = chunk.len() < wanted;
-        self.unread = if self.unread.is_empty() { chunk } else { [&self.unread[..], &chunk].concat().into() };
+        let wanted = STEP_BYTES.max(len - self.unread.len());
+        let mut bytes = Vec::with_capacity(self.unread.len() + wanted);
+        bytes.extend_from_slice(&self.unread);
+        self.reader.read(&mut bytes, wanted)?;
+        self.is_at_end = bytes.len() < self.unread.len() + wanted;
+        self.unread = bytes.into();
         Ok(())
     }
 
@@ -208,5 +173,7 @@ fn row_len(bytes: &[u8]) -> Option<usize> {
 
 /// How much of all files of a partition is read ahead.
 const BUFFERED_BYTES: usize = 4 << 20;
+/// How much of that is decrypted or copied at a time.
+const STEP_BYTES: usize = 64 << 10;
 /// This much of a row includes its key, and the length of its record.
 const LENGTHS_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;

@@ -83,15 +83,15 @@ impl Restore {
 
     async fn restore(self, client: &Client) -> Result<(), Failure> {
         let status = super::status(client).await?;
-        let (backup_dir, manifest) = self.which.open_preferring(|backup| is_own(&status, backup))?;
-        self.check(&status, &manifest)?;
+        let backup = self.which.open_preferring(|backup| is_own(&status, backup))?;
+        let manifest = &backup.manifest;
+        self.check(&status, manifest)?;
         let mode = self.mode();
         // Restore users first, because a cluster without users may be open to everybody.
         let mut restored = RestoredUsers::default();
         if mode != Back::Look {
-            restored =
-                users::restore(client, &self.nodes, &backup_dir, &manifest, self.bucket.is_empty()).await?;
-            self.settings(client, &manifest).await?;
+            restored = users::restore(client, &self.nodes, &backup, self.bucket.is_empty()).await?;
+            self.settings(client, manifest).await?;
         }
         let restoring = Restoring::begin(mode)?;
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
@@ -101,12 +101,11 @@ impl Restore {
         let mut chunk = Writer::new();
         for part in &manifest.parts {
             // Nothing of a damaged partition is restored. So a large one is read twice.
-            let mut rows: Box<dyn Iterator<Item = _>> =
-                Box::new(PartitionRows::open(&backup_dir, &manifest, part)?);
+            let mut rows: Box<dyn Iterator<Item = _>> = Box::new(PartitionRows::open(&backup, part)?);
             if part.files_bytes() <= IN_MEMORY_BYTES_MAX {
                 rows = Box::new(rows.collect::<Result<Vec<_>, _>>()?.into_iter().map(Ok));
             } else {
-                PartitionRows::check(&backup_dir, &manifest, part)?;
+                PartitionRows::check(&backup, part)?;
             }
             for row in rows {
                 let (key, record) = row?;
@@ -125,7 +124,7 @@ impl Restore {
         }
         self.send(client, &restoring, chunk, &mut count).await?;
         let seconds = progress.end().as_secs_f64();
-        self.print_result(&manifest, &count, &restored, seconds)
+        self.print_result(manifest, &count, &restored, seconds)
     }
 
     fn mode(&self) -> Back {

@@ -1,33 +1,60 @@
 //! Stores backups in an S3 bucket. The manifest is written last, and makes a backup visible. S3 has no links, so a manifest refers to the
 //! objects of earlier backups.
 
+mod connector;
+mod credentials;
 mod http;
+#[cfg(test)]
+mod mock;
 mod settings;
 mod upload;
 
 use super::storage::{Listing, MANIFEST, STARTED, Storage, Upload, range_of};
 use bytes::Bytes;
+use credentials::Provider;
 use gramme_cli::failure::Failure;
-use http::{Error, Http, Request};
+use http::{Error, Http, Limits, Request, Response};
 use hyper::{Method, StatusCode};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action};
-use settings::Settings;
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 pub(super) struct S3 {
     bucket: Bucket,
-    credentials: Credentials,
+    provider: Provider,
     prefix: String,
     http: Http,
 }
 
 impl S3 {
     pub(super) fn open(bucket: &str, prefix: &str) -> Result<S3, Failure> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let Settings { bucket, credentials, authority } = Settings::read(bucket, variable)?;
-        let http = Http::start(bucket.base_url().scheme() == "https", authority.as_deref())?;
-        Ok(S3 { bucket, credentials, prefix: prefix.to_string(), http })
+        S3::open_with(bucket, prefix, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    }
+
+    fn open_with(
+        bucket: &str,
+        prefix: &str,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<S3, Failure> {
+        let bucket = settings::locate_bucket(bucket, variable)?;
+        let endpoint = settings::parse_endpoint("AWS_ENDPOINT_URL", bucket.base_url().as_str())?;
+        let (authority, proxy) = (variable("AWS_CA_BUNDLE"), connector::proxy_for(&endpoint, variable)?);
+        let provider = Provider::start(bucket.region(), variable, SystemTime::now())?;
+        let http = Http::start(&endpoint, authority.as_deref().map(Path::new), proxy.as_ref(), Limits::S3)?;
+        Ok(S3 { bucket, provider, prefix: prefix.to_string(), http })
+    }
+
+    /// Sends the request that `sign` makes, and once more if a role's credentials have expired on the way.
+    fn send(&self, sign: impl Fn(&Credentials) -> Request) -> Result<Response, Error> {
+        let current = || self.provider.credentials(SystemTime::now()).map_err(Error::no_credentials);
+        let credentials = current()?;
+        match self.http.send(sign(&credentials)) {
+            Err(e) if e.code == "ExpiredToken" && self.provider.discard(&credentials) => {
+                self.http.send(sign(&current()?))
+            }
+            result => result,
+        }
     }
 
     fn key(&self, file: &str) -> String {
@@ -35,7 +62,7 @@ impl S3 {
     }
 
     fn failure(&self, verb: &str, file: &str, error: &Error) -> Failure {
-        let service = self.bucket.base_url().origin().ascii_serialization();
+        let service = &self.http.route;
         Failure::failed(format!(
             "cannot {verb} s3://{}/{} at {service}: {error}",
             self.bucket.name(),
@@ -45,20 +72,30 @@ impl S3 {
 
     fn put(&self, file: &str, bytes: Bytes, only_if_new: bool) -> Result<(), Error> {
         let key = self.key(file);
-        let url = self.bucket.put_object(Some(&self.credentials), &key).sign(VALIDITY);
-        self.http.send(Request { body: bytes, only_if_new, ..Request::new(Method::PUT, url) }).map(drop)
+        let response = self.send(|credentials| {
+            let url = self.bucket.put_object(Some(credentials), &key).sign(VALIDITY);
+            let request = Request { body: bytes.clone(), ..Request::new(Method::PUT, url) };
+            if only_if_new { request.header("if-none-match", "*") } else { request }
+        });
+        response.map(drop)
+    }
+
+    fn get_request(&self, credentials: &Credentials, file: &str) -> Request {
+        Request::new(Method::GET, self.bucket.get_object(Some(credentials), &self.key(file)).sign(VALIDITY))
     }
 
     fn list_pages(&self) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         let mut token: Option<String> = None;
         for _ in 0..PAGES_MAX {
-            let mut list = self.bucket.list_objects_v2(Some(&self.credentials));
-            list.with_prefix(self.prefix.as_str());
-            if let Some(token) = token.take() {
-                list.with_continuation_token(token);
-            }
-            let response = self.http.send(Request::new(Method::GET, list.sign(VALIDITY)))?;
+            let response = self.send(|credentials| {
+                let mut list = self.bucket.list_objects_v2(Some(credentials));
+                list.with_prefix(self.prefix.as_str());
+                if let Some(token) = &token {
+                    list.with_continuation_token(token.as_str());
+                }
+                Request::new(Method::GET, list.sign(VALIDITY))
+            })?;
             let page = ListObjectsV2::parse_response(&in_amazons_namespace(&response.text()))
                 .map_err(Error::unexpected)?;
             for object in page.contents {
@@ -84,14 +121,16 @@ impl Storage for S3 {
         true
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn list(&self) -> Result<Listing, Failure> {
         self.list_pages().map_err(|e| self.failure("list", "", &e))
     }
 
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure> {
-        let key = self.key(file);
-        let url = self.bucket.get_object(Some(&self.credentials), &key).sign(VALIDITY);
-        match self.http.send(Request::new(Method::GET, url)) {
+        match self.send(|credentials| self.get_request(credentials, file)) {
             Ok(response) => Ok(Some(response.body)),
             Err(e) if e.code == "NoSuchKey" => Ok(None),
             Err(e) => Err(self.failure("read", file, &e)),
@@ -99,10 +138,8 @@ impl Storage for S3 {
     }
 
     fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure> {
-        let key = self.key(file);
-        let url = self.bucket.get_object(Some(&self.credentials), &key).sign(VALIDITY);
-        let range = Some(format!("bytes={offset}-{}", offset + len as u64 - 1));
-        match self.http.send(Request { range, ..Request::new(Method::GET, url) }) {
+        let range = format!("bytes={offset}-{}", offset + len as u64 - 1);
+        match self.send(|credentials| self.get_request(credentials, file).header("range", &range)) {
             Ok(response) if response.is_partial => Ok(Some(response.body)),
             Ok(whole) => Ok(Some(range_of(&whole.body, offset, len))),
             Err(e) if e.status == Some(StatusCode::RANGE_NOT_SATISFIABLE) => Ok(Some(Bytes::new())),
@@ -113,8 +150,10 @@ impl Storage for S3 {
 
     fn remove(&self, file: &str) -> Result<(), Failure> {
         let key = self.key(file);
-        let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(VALIDITY);
-        match self.http.send(Request::new(Method::DELETE, url)) {
+        let deleted = self.send(|credentials| {
+            Request::new(Method::DELETE, self.bucket.delete_object(Some(credentials), &key).sign(VALIDITY))
+        });
+        match deleted {
             Err(e) if e.code != "NoSuchKey" => Err(self.failure("delete", file, &e)),
             _ => Ok(()),
         }
@@ -172,7 +211,24 @@ const VALIDITY: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests {
+    use super::credentials::tests::issued;
+    use super::mock::{Mock, variables};
     use super::*;
+
+    #[test]
+    fn a_request_is_signed_again_if_the_service_says_that_a_roles_credentials_have_expired() {
+        let [first, second] = ["first", "second"].map(|key| issued(key, 0).replace("1970", "9000"));
+        let agent = Mock::serve(&[(200, &first), (200, &second)]);
+        let service = Mock::serve(&[(400, "<Error><Code>ExpiredToken</Code></Error>"), (200, "contents")]);
+        let values =
+            [("AWS_CONTAINER_CREDENTIALS_FULL_URI", agent.url.as_str()), ("AWS_ENDPOINT_URL", &service.url)];
+        let s3 = S3::open_with("shop", "", &variables(&values)).unwrap();
+        assert_eq!(s3.read("a").unwrap().unwrap(), "contents");
+        for (request, key) in service.requests().iter().zip(["first", "second"]) {
+            assert!(request.contains(&format!("X-Amz-Credential={key}")), "{request}");
+            assert!(request.contains("X-Amz-Security-Token=session"), "{request}");
+        }
+    }
 
     #[test]
     fn a_listing_of_google_cloud_storage_is_read() {

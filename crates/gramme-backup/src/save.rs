@@ -1,22 +1,23 @@
 //! Stores one partition in a new backup: in full, as changes to the previous backup, or by sharing that backup's files.
 
 use super::dir::BackupDir;
+use super::keys::Keys;
 use super::manifest::{ChangeFile, Changes, Manifest, Part, format_of};
 use super::notice::Notices;
+use super::open::OpenBackup;
 use super::read::{PartitionRows, Row};
-use super::write::{FileWriter, Tally};
+use super::write::{FileWriter, NewBackup, Tally};
 use gramme_cli::failure::Failure;
 use gramme_core::backup::{Head, encode_head};
 use gramme_core::{ClusterId, PartitionId};
 
 /// The backup that is being written.
 pub(super) struct Target {
-    pub(super) backup_dir: BackupDir,
-    pub(super) name: String,
+    pub(super) backup: NewBackup,
     pub(super) cluster: ClusterId,
     pub(super) partitions: u16,
-    /// The newest backup of this cluster, if its manifest can be read and no prune is deleting its files.
-    pub(super) previous: Option<Manifest>,
+    /// The newest backup of this cluster, if it has the same recipients, can be opened, and no prune is deleting its files.
+    previous: Option<OpenBackup>,
 }
 
 pub(super) struct Saved {
@@ -33,27 +34,33 @@ impl Target {
         cluster: ClusterId,
         partitions: u16,
         full: bool,
+        keys: Keys,
     ) -> Result<Target, Failure> {
         let notices = Notices::read(&backup_dir)?;
-        let name = backup_dir.begin(time)?;
+        let backup = NewBackup::begin(backup_dir.clone(), time, keys)?;
         let is_own =
             |backup: &Manifest| backup.cluster == cluster.to_string() && backup.partitions == partitions;
         let previous = if full { None } else { backup_dir.newest_where(is_own).ok().flatten() };
-        let previous = previous.filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)));
-        Ok(Target { backup_dir, name, cluster, partitions, previous })
+        let previous = previous
+            .filter(|previous| previous.recipients() == backup.keys.recipients())
+            .filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)))
+            .inspect(|previous| backup.build_on(previous))
+            .and_then(|previous| OpenBackup::open(backup_dir, previous, backup.keys.identity.clone()).ok());
+        Ok(Target { backup, cluster, partitions, previous })
     }
 
     /// Returns the manifest of these parts, without a region, buckets or users.
     pub(super) fn manifest(&self, parts: Vec<Part>) -> Manifest {
         Manifest {
             format: format_of(&parts),
-            name: self.name.clone(),
+            name: self.backup.name.clone(),
             cluster: self.cluster.to_string(),
             region: None,
             partitions: self.partitions,
             buckets: Vec::new(),
             users: None,
             parts,
+            encryption: None,
         }
     }
 
@@ -61,7 +68,7 @@ impl Target {
     pub(super) fn reuse(&self, partition: u16, seen: &str) -> Option<Saved> {
         let (previous, earlier) =
             self.earlier(partition).filter(|(_, part)| part.seen.as_deref() == Some(seen))?;
-        PartitionRows::check(&self.backup_dir, previous, earlier).ok()?;
+        PartitionRows::check(previous, earlier).ok()?;
         let part = self.share(earlier)?;
         Some(Saved { part: Part { reused: true, ..part }, written: 0 })
     }
@@ -74,7 +81,7 @@ impl Target {
         seen: Option<String>,
     ) -> Result<Saved, Failure> {
         if let Some((previous, earlier)) = self.earlier(partition)
-            && let Ok(old) = PartitionRows::open(&self.backup_dir, previous, earlier)
+            && let Ok(old) = PartitionRows::open(previous, earlier)
             && let Some(saved) = self.save_changes(earlier, old, read())?
         {
             return Ok(Saved { part: Part { seen, ..saved.part }, ..saved });
@@ -149,25 +156,20 @@ impl Target {
     }
 
     fn new_file(&self, partition: u16, suffix: &str) -> FileWriter<'_> {
-        FileWriter::new(
-            &*self.backup_dir.storage,
-            &self.name,
-            format!("p{partition:04}.{suffix}"),
-            &self.head(partition),
-        )
+        FileWriter::new(&self.backup, format!("p{partition:04}.{suffix}"), &self.head(partition))
     }
 
     /// Returns the previous backup and its part for a partition, unless that is empty.
-    fn earlier(&self, partition: u16) -> Option<(&Manifest, &Part)> {
+    fn earlier(&self, partition: u16) -> Option<(&OpenBackup, &Part)> {
         let previous = self.previous.as_ref()?;
-        Some((previous, previous.part(partition).filter(|part| part.file.is_some())?))
+        Some((previous, previous.manifest.part(partition).filter(|part| part.file.is_some())?))
     }
 
     fn share(&self, earlier: &Part) -> Option<Part> {
         let mut part = earlier.clone();
         let changes = part.changes.iter_mut().flat_map(|changes| &mut changes.files);
         for file in part.file.iter_mut().chain(changes.map(|change| &mut change.file)) {
-            *file = self.backup_dir.storage.share(&self.name, file).ok()?;
+            *file = self.backup.share(file).ok()?;
         }
         Some(part)
     }
@@ -186,6 +188,7 @@ const CHANGE_FILES_MAX: usize = 30;
 mod tests {
     use super::*;
     use crate::dir::tests::in_dir;
+    use crate::keys::tests::new_identity;
     use crate::manifest::Summary;
     use bytes::Bytes;
     use gramme_core::codec::encode_record;
@@ -213,23 +216,42 @@ mod tests {
         values.iter().map(row).collect()
     }
 
-    /// Backs up each state in turn, and checks that it reads back the same.
+    /// Backs up a state, and checks that it reads back the same.
+    fn back_up_state(backup_dir: &BackupDir, rows: Vec<Row>, keys: &Keys) -> Part {
+        let target =
+            Target::begin(backup_dir.clone(), "20260101T000000Z", ClusterId(7), 1, false, keys.clone())
+                .unwrap();
+        let part = target.save(0, || rows.iter().cloned().map(Ok), None).unwrap().part;
+        target.backup.complete(&target.manifest(vec![part.clone()])).unwrap();
+        let newest = backup_dir.newest().unwrap().unwrap();
+        let backup = OpenBackup::open(backup_dir.clone(), newest, keys.identity.clone()).unwrap();
+        let read = PartitionRows::open(&backup, &backup.manifest.parts[0]).unwrap();
+        assert!(read.map(Result::unwrap).eq(rows));
+        part
+    }
+
     fn back_up(states: &[BTreeMap<u8, u8>], value_bytes: usize) -> Part {
         let dir = tempfile::tempdir().unwrap();
-        let (backup_dir, cluster) = (in_dir(dir.path()), ClusterId(7));
-        let parts = states.iter().map(|state| {
-            let (target, rows) = (
-                Target::begin(backup_dir.clone(), "20260101T000000Z", cluster, 1, false).unwrap(),
-                rows(state, value_bytes),
-            );
-            let parts = vec![target.save(0, || rows.iter().cloned().map(Ok), None).unwrap().part];
-            let manifest = target.manifest(parts);
-            backup_dir.complete(&manifest).unwrap();
-            let read = PartitionRows::open(&backup_dir, &manifest, &manifest.parts[0]).unwrap();
-            assert!(read.map(Result::unwrap).eq(rows));
-            manifest.parts[0].clone()
-        });
+        let parts = states
+            .iter()
+            .map(|state| back_up_state(&in_dir(dir.path()), rows(state, value_bytes), &Keys::default()));
         parts.collect::<Vec<_>>().pop().unwrap()
+    }
+
+    #[test]
+    fn a_backup_builds_only_on_one_with_the_same_recipients() {
+        let dir = tempfile::tempdir().unwrap();
+        let (plain, old) = (Keys::default(), Keys::new(Some(new_identity()), &[]).unwrap());
+        let offline = Keys::new(Some(new_identity()), &[]).unwrap().recipients().pop_first().unwrap();
+        let both = Keys::new(old.identity.clone(), &[&offline]).unwrap();
+        let mut state: BTreeMap<u8, u8> = (0..20).map(|key| (key, 1)).collect();
+        let steps =
+            [(&plain, 0), (&old, 0), (&old, 1), (&old, 2), (&both, 0), (&both, 1), (&old, 0), (&plain, 0)];
+        for (step, (keys, change_files)) in (0..).zip(steps) {
+            state.insert(step, 2);
+            let part = back_up_state(&in_dir(dir.path()), rows(&state, 10), keys);
+            assert_eq!(part.change_files().len(), change_files, "step {step}");
+        }
     }
 
     proptest! {

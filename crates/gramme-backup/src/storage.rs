@@ -14,6 +14,9 @@ pub(super) trait Storage: Send + Sync {
     /// Whether new manifests refer to the files of earlier backups, so that a prune must [announce](super::notice) what it deletes.
     fn has_references(&self) -> bool;
 
+    /// Whether a failed read means that the other files cannot be read either, after a wait for each.
+    fn is_remote(&self) -> bool;
+
     /// Lists the files of all backups, finished or not.
     fn list(&self) -> Result<Listing, Failure>;
 
@@ -47,7 +50,7 @@ pub(super) trait Storage: Send + Sync {
 
 /// A file that is written in pieces. It is discarded unless it is finished.
 pub(super) trait Upload {
-    /// Every piece but the last has at least [`PIECE_BYTES`].
+    /// Every piece but the last has [`PIECE_BYTES`].
     fn append(&mut self, piece: Bytes) -> Result<(), Failure>;
 
     /// Makes the file durable, and returns its full name.
@@ -63,6 +66,8 @@ pub(super) fn range_of(file: &Bytes, offset: u64, len: usize) -> Bytes {
 /// S3 accepts up to 10,000 parts of at least 5 MiB, so a partition can have 78 GiB.
 pub(super) const PIECE_BYTES: usize = 8 << 20;
 pub(super) const MANIFEST: &str = "manifest.json";
+/// The suffix of an encrypted file.
+pub(super) const ENCRYPTED: &str = ".age";
 /// The suffix of a local directory whose backup is unfinished.
 pub(super) const PARTIAL: &str = ".partial";
 /// Comes before [`PARTIAL`] once a prune has begun to delete the directory.

@@ -4,8 +4,9 @@
 //! require authentication yet, the restore adds the users before any record, and waits until every node requires a token. Protected data is
 //! therefore never exposed.
 
-use super::dir::BackupDir;
 use super::manifest::{Manifest, UsersFile};
+use super::open::{OpenBackup, Unusable};
+use super::write::NewBackup;
 use gramme_api::settings::{self, Upgrade, Users};
 use gramme_api::status::Status;
 use gramme_cli::api;
@@ -36,32 +37,32 @@ pub(super) struct RestoredUsers {
 }
 
 /// Writes the users of the cluster into the directory of a new backup.
-pub(super) async fn save(client: &Client, backup_dir: &BackupDir, name: &str) -> Result<UsersFile, Failure> {
+pub(super) async fn save(client: &Client, backup: &NewBackup) -> Result<UsersFile, Failure> {
     let Users::<Json> { users, open } = api::parse(&client.users_to_save().await?)?;
     let saved = SavedUsers { format: FORMAT, open, users };
     let bytes = serde_json::to_vec_pretty(&saved).map_err(std::io::Error::from)?;
     let checksum = format!("{:016x}", file_checksum(&bytes));
-    let file = backup_dir.storage.write(name, FILE, bytes.into())?;
+    let file = backup.write(FILE, &bytes)?;
     Ok(UsersFile { file, users: saved.users.len() as u64, checksum })
 }
 
 /// Reads and validates the users in a backup. Returns `None` if the backup has no users file, because the CLI or the nodes that made it
 /// were too old to save users.
-pub(super) fn read(backup_dir: &BackupDir, manifest: &Manifest) -> Result<Option<SavedUsers>, Failure> {
+pub(super) fn read(backup: &OpenBackup) -> Result<Option<SavedUsers>, Unusable> {
+    let OpenBackup { backup_dir, manifest, .. } = backup;
     let Some(UsersFile { file, users, checksum }) = &manifest.users else {
         let unnamed = format!("{}/{FILE}", manifest.name);
-        return match backup_dir.storage.read(&unnamed)?.is_some() {
+        return match backup_dir.storage.read(&unnamed).map_err(Unusable::Unreadable)?.is_some() {
             false => Ok(None),
-            true => Err(Failure::failed(format!(
+            true => Err(Unusable::Damaged(format!(
                 "the manifest of backup {} is damaged: it does not name {}",
                 manifest.name,
                 backup_dir.path(&unnamed)
             ))),
         };
     };
-    let path = backup_dir.path(file);
-    let damaged = |what: String| Failure::failed(format!("{path}: {what}"));
-    let bytes = backup_dir.read(file)?;
+    let damaged = |problem: String| backup.damaged(file, problem);
+    let bytes = backup.read(file)?;
     let found = format!("{:016x}", file_checksum(&bytes));
     if found != *checksum {
         return Err(damaged(format!("it has checksum {found}, but the manifest says {checksum}")));
@@ -88,13 +89,12 @@ fn parse(bytes: &[u8]) -> Result<SavedUsers, String> {
 pub(super) async fn restore(
     client: &Client,
     nodes: &Nodes,
-    backup_dir: &BackupDir,
-    manifest: &Manifest,
+    backup: &OpenBackup,
     is_full_restore: bool,
 ) -> Result<RestoredUsers, Failure> {
-    let saved = read(backup_dir, manifest)?;
+    let saved = read(backup)?;
     let is_open = api::parse::<Users>(&client.users().await?)?.open;
-    if let Some(warning) = warning(manifest, saved.as_ref(), is_open) {
+    if let Some(warning) = warning(&backup.manifest, saved.as_ref(), is_open) {
         remark(&warning);
     }
     let users = saved.map(|saved| saved.users).unwrap_or_default();
@@ -214,10 +214,7 @@ mod tests {
     /// A users file as written by the first release that backed up users.
     const GOLDEN: &[u8] = include_bytes!("../tests/golden/backup-users-1.json");
 
-    fn shelf_with(
-        users: Option<UsersFile>,
-        bytes: Option<&[u8]>,
-    ) -> (tempfile::TempDir, BackupDir, Manifest) {
+    fn backup_with(users: Option<UsersFile>, bytes: Option<&[u8]>) -> (tempfile::TempDir, OpenBackup) {
         let dir = tempfile::tempdir().unwrap();
         let backup_dir = in_dir(dir.path());
         let text =
@@ -228,7 +225,7 @@ mod tests {
         if let Some(bytes) = bytes {
             std::fs::write(backup.join(FILE), bytes).unwrap();
         }
-        (dir, backup_dir, manifest)
+        (dir, OpenBackup::open(backup_dir, manifest, None).unwrap())
     }
 
     fn file() -> UsersFile {
@@ -237,8 +234,8 @@ mod tests {
 
     #[test]
     fn the_file_of_every_release_is_read() {
-        let (_dir, backup_dir, manifest) = shelf_with(Some(file()), Some(GOLDEN));
-        let saved = read(&backup_dir, &manifest).unwrap().unwrap();
+        let (_dir, backup) = backup_with(Some(file()), Some(GOLDEN));
+        let saved = read(&backup).unwrap().unwrap();
         assert!(!saved.open);
         assert_eq!(saved.users[1]["rights"], serde_json::json!(["read:carts/u", "write:carts"]));
         assert_eq!(
@@ -250,14 +247,14 @@ mod tests {
 
     #[test]
     fn a_backup_of_a_release_without_users_has_none_and_a_damaged_one_is_refused() {
-        let (_dir, backup_dir, manifest) = shelf_with(None, None);
-        assert_eq!(read(&backup_dir, &manifest).unwrap(), None);
-        let (_dir, backup_dir, manifest) = shelf_with(None, Some(GOLDEN));
-        assert!(read(&backup_dir, &manifest).unwrap_err().message().contains("does not name"));
+        let (_dir, backup) = backup_with(None, None);
+        assert_eq!(read(&backup).unwrap(), None);
+        let (_dir, backup) = backup_with(None, Some(GOLDEN));
+        assert!(Failure::from(read(&backup).unwrap_err()).message().contains("does not name"));
         let mut bytes = GOLDEN.to_vec();
         bytes[40] ^= 1;
-        let (_dir, backup_dir, manifest) = shelf_with(Some(file()), Some(&bytes));
-        assert!(read(&backup_dir, &manifest).unwrap_err().message().contains("checksum"));
+        let (_dir, backup) = backup_with(Some(file()), Some(&bytes));
+        assert!(Failure::from(read(&backup).unwrap_err()).message().contains("checksum"));
     }
 
     #[test]
@@ -273,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_restore_says_what_stands_open() {
-        let (_dir, _, manifest) = shelf_with(None, None);
+        let (_dir, OpenBackup { manifest, .. }) = backup_with(None, None);
         let saved = |open, users: &[Json]| SavedUsers { format: FORMAT, open, users: users.to_vec() };
         let warning_for =
             |saved: Option<&SavedUsers>, is_open| warning(&manifest, saved, is_open).unwrap_or_default();

@@ -1,6 +1,7 @@
 //! `gramme backup verify`: reads and checks every byte of a backup.
 
-use super::read::{PartitionRows, Unusable};
+use super::open::Unusable;
+use super::read::PartitionRows;
 use super::{BackupSelector, users};
 use clap::Args;
 use gramme_cli::failure::Failure;
@@ -19,45 +20,49 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let (backup_dir, manifest) = self.which.open()?;
+        let backup = self.which.open()?;
+        let (manifest, name) = (&backup.manifest, &backup.manifest.name);
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
         let (mut records, mut bytes) = (0, 0);
-        let mut damaged = Vec::new();
-        let unchecked = |failure: &Failure| {
-            Failure::failed(format!("backup {} could not be checked: {}", manifest.name, failure.message()))
+        let (mut damaged, mut unreadable) = (Vec::new(), Vec::new());
+        let mut report = |unusable| {
+            match unusable {
+                Unusable::Damaged(problem) => damaged.push(problem),
+                Unusable::Unreadable(failure) if backup.backup_dir.storage.is_remote() => {
+                    return Err(Failure::failed(format!(
+                        "backup {name} could not be checked: {}",
+                        failure.message()
+                    )));
+                }
+                Unusable::Unreadable(failure) => unreadable.push(failure.message().to_owned()),
+            }
+            Ok(())
         };
         for part in &manifest.parts {
-            match PartitionRows::check(&backup_dir, &manifest, part) {
-                Ok(rows) => records += rows,
-                Err(Unusable::Damaged(problem)) => damaged.push(problem),
-                Err(Unusable::Unreadable(failure)) => return Err(unchecked(&failure)),
-            }
+            PartitionRows::check(&backup, part).map(|rows| records += rows).or_else(&mut report)?;
             bytes += part.result().bytes;
             progress.at(records, bytes);
         }
         progress.end();
-        if let Some(users) = &manifest.users {
-            backup_dir.storage.read(&users.file).map_err(|failure| unchecked(&failure))?;
-        }
-        if let Err(failure) = users::read(&backup_dir, &manifest) {
-            damaged.push(failure.message().to_string());
-        }
+        users::read(&backup).map(drop).or_else(&mut report)?;
         if self.json {
-            print_json(&json!({ "backup": manifest.name, "records": records, "damaged": damaged }))?;
+            print_json(
+                &json!({ "backup": name, "records": records, "damaged": damaged, "unreadable": unreadable }),
+            )?;
         }
-        match &damaged[..] {
+        let sentence = |verdict: &str, files: &[String]| {
+            let count = counted(files.len() as u64, "file", "files");
+            (!files.is_empty())
+                .then(|| format!("backup {name} {verdict} in {count}:\n  {}", files.join("\n  ")))
+        };
+        let problems = [sentence("is damaged", &damaged), sentence("could not be checked", &unreadable)];
+        match &Vec::from_iter(problems.into_iter().flatten())[..] {
             [] if self.json => Ok(()),
             [] => print_text(&format!(
-                "backup {} is sound: {} read and checked",
-                manifest.name,
+                "backup {name} is sound: {} read and checked",
                 counted(records, "record", "records")
             )),
-            several => Err(Failure::failed(format!(
-                "backup {} is damaged in {}:\n  {}",
-                manifest.name,
-                counted(several.len() as u64, "file", "files"),
-                several.join("\n  ")
-            ))),
+            problems => Err(Failure::failed(problems.join("\n"))),
         }
     }
 }

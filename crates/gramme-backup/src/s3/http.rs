@@ -1,18 +1,19 @@
-//! Sends signed requests to S3, with timeouts and retries. The connections live on a thread of their own, so that callers can block.
+//! Sends requests to S3 or to a source of credentials, with timeouts and retries. The connections live on a thread of their own, so that callers can block.
 //!
 //! Invariant: no error contains a request's URL, because its signature grants access.
 
+use super::connector::Connector;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_cli::tls;
 use http_body_util::{BodyExt, Full};
-use hyper::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH, RANGE};
-use hyper::{Method, StatusCode};
+use hyper::header::{CONTENT_LENGTH, ETAG};
+use hyper::{Method, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioExecutor;
 use md5::{Digest, Md5};
 use rustls::{ClientConfig, RootCertStore};
@@ -24,21 +25,39 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-type Pool = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+type Pool = Client<HttpsConnector<Connector>, Full<Bytes>>;
 
 pub(super) struct Http {
     pool: Pool,
     runtime: Handle,
+    limits: Limits,
+    /// The service's address, and the proxy's, for messages.
+    pub(super) route: String,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) retries: u32,
+    pub(super) connect: Duration,
+    pub(super) idle: Duration,
+    pub(super) response_bytes: usize,
+}
+
+impl Limits {
+    /// The pauses between retries double, and add up to between 6 and 13 seconds. A service that ignores ranges sends whole objects.
+    pub(super) const S3: Limits = Limits {
+        retries: 7,
+        connect: Duration::from_secs(5),
+        idle: Duration::from_secs(30),
+        response_bytes: usize::MAX,
+    };
 }
 
 pub(super) struct Request {
     pub(super) method: Method,
     pub(super) url: String,
     pub(super) body: Bytes,
-    /// Whether to fail with status 412 if the object exists.
-    pub(super) only_if_new: bool,
-    /// The value of the header `Range`.
-    pub(super) range: Option<String>,
+    pub(super) headers: Vec<(&'static str, String)>,
 }
 
 pub(super) struct Response {
@@ -55,13 +74,28 @@ pub(super) struct Error {
     /// S3's error code, such as `NoSuchKey`, or empty.
     pub(super) code: String,
     message: String,
-    /// Whether the service's certificate was refused.
-    is_untrusted: bool,
+    kind: Kind,
+}
+
+#[derive(Debug, PartialEq)]
+enum Kind {
+    Other,
+    /// The service's certificate was refused.
+    Untrusted,
+    /// The response cannot be used, and a retry would get the same.
+    Unexpected,
+    /// The request was not sent. The message has its own advice.
+    NoCredentials,
 }
 
 impl Request {
     pub(super) fn new(method: Method, url: impl Into<String>) -> Request {
-        Request { method, url: url.into(), body: Bytes::new(), only_if_new: false, range: None }
+        Request { method, url: url.into(), body: Bytes::new(), headers: Vec::new() }
+    }
+
+    pub(super) fn header(mut self, name: &'static str, value: impl Into<String>) -> Request {
+        self.headers.push((name, value.into()));
+        self
     }
 }
 
@@ -72,28 +106,39 @@ impl Response {
 }
 
 impl Http {
-    pub(super) fn start(uses_tls: bool, authority: Option<&Path>) -> Result<Http, Failure> {
+    pub(super) fn start(
+        endpoint: &Uri,
+        authority: Option<&Path>,
+        proxy: Option<&Intercept>,
+        limits: Limits,
+    ) -> Result<Http, Failure> {
+        let uses_tls = endpoint.scheme_str() == Some("https");
         let config = if uses_tls { tls::client_config(authority)? } else { trusting_nobody()? };
-        let mut connector = HttpConnector::new();
-        connector.enforce_http(false);
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let connector = Connector::new(proxy, limits.connect);
         let pool = Client::builder(TokioExecutor::new()).build(HttpsConnector::from((connector, config)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         std::thread::Builder::new()
             .name("s3".to_string())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(Http { pool, runtime: handle })
+        let through =
+            proxy.map(|proxy| format!(" through the proxy {}", origin(proxy.uri()))).unwrap_or_default();
+        Ok(Http { pool, runtime: handle, limits, route: origin(endpoint) + &through })
     }
 
     /// Returns a successful response, or the last error.
     pub(super) fn send(&self, request: Request) -> Result<Response, Error> {
         let (sender, receiver) = std::sync::mpsc::channel();
-        let pool = self.pool.clone();
-        self.runtime.spawn(async move { sender.send(send_with_retries(&pool, &request).await).is_ok() });
+        let (pool, limits) = (self.pool.clone(), self.limits);
+        self.runtime
+            .spawn(async move { sender.send(send_with_retries(&pool, &request, limits).await).is_ok() });
         receiver.recv().map_err(|e| Error::broken(&e))?
     }
+}
+
+fn origin(url: &Uri) -> String {
+    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    format!("{}://{}{port}", url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default())
 }
 
 /// A plain HTTP endpoint needs no CA certificates, and the container image has none.
@@ -104,19 +149,19 @@ fn trusting_nobody() -> Result<ClientConfig, Failure> {
     Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }
 
-async fn send_with_retries(pool: &Pool, request: &Request) -> Result<Response, Error> {
-    for retry in 0..RETRIES {
-        match send_once(pool, request).await {
+async fn send_with_retries(pool: &Pool, request: &Request, limits: Limits) -> Result<Response, Error> {
+    for retry in 0..limits.retries {
+        match send_once(pool, request, limits).await {
             Err(error) if error.is_transient() => {
                 tokio::time::sleep((FIRST_PAUSE * (1 << retry)).mul_f64(0.5 + fastrand::f64() / 2.0)).await;
             }
             result => return result,
         }
     }
-    send_once(pool, request).await
+    send_once(pool, request, limits).await
 }
 
-async fn send_once(pool: &Pool, request: &Request) -> Result<Response, Error> {
+async fn send_once(pool: &Pool, request: &Request, limits: Limits) -> Result<Response, Error> {
     let mut builder = hyper::Request::builder().method(&request.method).uri(&request.url);
     if [Method::PUT, Method::POST].contains(&request.method) {
         builder = builder.header(CONTENT_LENGTH, request.body.len());
@@ -125,21 +170,21 @@ async fn send_once(pool: &Pool, request: &Request) -> Result<Response, Error> {
         // The signature does not cover the body, so this is what lets the service detect a damaged upload.
         builder = builder.header("content-md5", STANDARD.encode(Md5::digest(&request.body)));
     }
-    if request.only_if_new {
-        builder = builder.header(IF_NONE_MATCH, "*");
-    }
-    if let Some(range) = &request.range {
-        builder = builder.header(RANGE, range);
+    for (name, value) in &request.headers {
+        builder = builder.header(*name, value);
     }
     let outgoing = builder.body(Full::new(request.body.clone())).map_err(|e| Error::broken(&e))?;
     let upload_time = Duration::from_secs((request.body.len() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
-    let response = timeout(IDLE_TIMEOUT + upload_time, pool.request(outgoing)).await;
+    let response = timeout(limits.idle + upload_time, pool.request(outgoing)).await;
     let (head, mut incoming) =
         response.map_err(|e| Error::broken(&e))?.map_err(|e| Error::broken(&e))?.into_parts();
     let mut body = Vec::new();
-    while let Some(frame) = timeout(IDLE_TIMEOUT, incoming.frame()).await.map_err(|e| Error::broken(&e))? {
+    while let Some(frame) = timeout(limits.idle, incoming.frame()).await.map_err(|e| Error::broken(&e))? {
         if let Some(data) = frame.map_err(|e| Error::broken(&e))?.data_ref() {
             body.extend_from_slice(data);
+        }
+        if body.len() > limits.response_bytes {
+            return Err(Error::unexpected(format_args!("it is larger than {} bytes", limits.response_bytes)));
         }
     }
     let etag = head.headers.get(ETAG).and_then(|etag| etag.to_str().ok()).map(String::from);
@@ -148,46 +193,60 @@ async fn send_once(pool: &Pool, request: &Request) -> Result<Response, Error> {
     // A write can fail after the status 200 has been sent, as when S3 completes a multipart upload.
     if !head.status.is_success() || request.method != Method::GET && response.text().contains("<Error>") {
         let text = response.text();
-        return Err(Error {
-            status: Some(head.status),
-            code: element(&text, "Code"),
-            message: element(&text, "Message"),
-            is_untrusted: false,
+        let [code, message] = ["Code", "Message"].map(|name| {
+            element(&text, name)
+                .unwrap_or_default()
+                .chars()
+                .filter(|c| !c.is_control())
+                .take(MESSAGE_CHARS_MAX)
+                .collect()
         });
+        return Err(Error { status: Some(head.status), code, message, kind: Kind::Other });
     }
     Ok(response)
 }
 
-/// Returns the text of an XML element in an error response, or nothing.
-fn element(xml: &str, name: &str) -> String {
-    let text = xml.split_once(&format!("<{name}>")).and_then(|(_, rest)| rest.split('<').next());
-    text.unwrap_or_default().chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect()
+/// Returns the text of the first XML element with this name.
+pub(super) fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
+    xml.split_once(&format!("<{name}>"))?.1.split('<').next()
 }
 
 impl Error {
+    fn new(kind: Kind, message: String) -> Error {
+        Error { status: None, code: String::new(), message, kind }
+    }
+
     pub(super) fn unexpected(problem: impl fmt::Display) -> Error {
-        Error {
-            status: None,
-            code: String::new(),
-            message: format!("unexpected response: {problem}"),
-            is_untrusted: false,
-        }
+        Error::new(Kind::Unexpected, format!("unexpected response: {problem}"))
+    }
+
+    pub(super) fn no_credentials(message: String) -> Error {
+        Error::new(Kind::NoCredentials, message)
     }
 
     fn broken(error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
-        Error {
-            status: None,
-            code: String::new(),
-            message: cause.to_string(),
-            is_untrusted: is_untrusted(cause),
-        }
+        Error::new(if is_untrusted(cause) { Kind::Untrusted } else { Kind::Other }, cause.to_string())
     }
 
     fn is_transient(&self) -> bool {
-        self.status.map_or(!self.is_untrusted, |status| {
+        self.status.map_or(self.kind == Kind::Other, |status| {
             matches!(status.as_u16(), 200 | 307 | 408 | 429 | 500 | 502..=504)
-        }) || ["RequestTimeout", "BadDigest"].contains(&self.code.as_str())
+        }) || ["RequestTimeout", "BadDigest", "Throttling", "IDPCommunicationError"]
+            .contains(&self.code.as_str())
+    }
+
+    /// Says what happened, without advice that applies only to S3.
+    pub(super) fn summary(&self) -> String {
+        let Error { code, message, .. } = self;
+        match self.status.map(|status| status.as_u16()) {
+            None if self.kind == Kind::Untrusted => format!(
+                "{message}; set AWS_CA_BUNDLE to a PEM file with the service's CA, and use a host name that its certificate lists"
+            ),
+            None => message.clone(),
+            Some(status) if code.is_empty() => format!("status {status}"),
+            Some(status) => format!("status {status} {code} ({})", message.trim_end_matches('.')),
+        }
     }
 }
 
@@ -201,59 +260,38 @@ fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Error { status, code, message, is_untrusted } = self;
-        if *is_untrusted {
-            return write!(
-                f,
-                "{message}; set AWS_CA_BUNDLE to a PEM file with the service's CA, and use a host name that its certificate lists"
-            );
+        if matches!(self.kind, Kind::Untrusted | Kind::NoCredentials) {
+            return f.write_str(&self.summary());
         }
-        let Some(status) = status.map(|status| status.as_u16()) else {
-            return write!(f, "{message}; check that the service is up, and that AWS_ENDPOINT_URL names it");
-        };
-        let advice = match (status, code.as_str()) {
+        let advice = match (self.status.map(|status| status.as_u16()), self.code.as_str()) {
+            (None, _) => "check that the service is up, and that AWS_ENDPOINT_URL names it",
             (_, "NoSuchBucket") => "create the bucket first",
             (_, "ExpiredToken" | "InvalidToken") => "renew the credentials and AWS_SESSION_TOKEN",
-            (401 | 403, _) => {
-                "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, their permissions, and this machine's clock"
+            (Some(401 | 403), _) => {
+                "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or the role, their permissions, and this machine's clock"
             }
             _ if self.is_transient() => "try again later",
             _ => "check AWS_REGION, and the scheme, host and port in AWS_ENDPOINT_URL",
         };
-        if code.is_empty() {
-            return write!(f, "status {status}; {advice}");
-        }
-        write!(f, "status {status} {code} ({}); {advice}", message.trim_end_matches('.'))
+        write!(f, "{}; {advice}", self.summary())
     }
 }
 
-/// The pauses double, and add up to between 6 and 13 seconds.
-const RETRIES: u32 = 7;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 64 << 10;
 const MESSAGE_CHARS_MAX: usize = 300;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{BufRead, BufReader, Write};
+    use crate::s3::mock::Mock;
 
     /// Sends a POST to a server that gives these responses in turn.
-    fn post(responses: &'static [(u16, &'static str)]) -> Result<Response, Error> {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("http://{}/shop/a?X-Amz-Signature=secret", listener.local_addr().unwrap());
-        std::thread::spawn(move || {
-            for (status, body) in responses {
-                let (mut stream, _) = listener.accept().unwrap();
-                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
-                let head =
-                    format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}", body.len());
-                write!(stream, "{head}\r\n\r\n{body}").unwrap();
-            }
-        });
-        Http::start(false, None).unwrap().send(Request::new(Method::POST, url))
+    fn post(responses: &[(u16, &str)]) -> Result<Response, Error> {
+        let url = format!("{}/shop/a?X-Amz-Signature=secret", Mock::serve(responses).url);
+        Http::start(&url.parse().unwrap(), None, None, Limits::S3)
+            .unwrap()
+            .send(Request::new(Method::POST, url))
     }
 
     #[test]

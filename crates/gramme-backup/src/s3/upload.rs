@@ -20,8 +20,14 @@ pub(super) struct Multipart<'s> {
 
 impl Multipart<'_> {
     pub(super) fn begin(s3: &S3, file: String) -> Result<Multipart<'_>, Failure> {
-        let url = s3.bucket.create_multipart_upload(Some(&s3.credentials), &s3.key(&file)).sign(VALIDITY);
-        let created = s3.http.send(Request::new(Method::POST, url)).and_then(|created| {
+        let key = s3.key(&file);
+        let created = s3.send(|credentials| {
+            Request::new(
+                Method::POST,
+                s3.bucket.create_multipart_upload(Some(credentials), &key).sign(VALIDITY),
+            )
+        });
+        let created = created.and_then(|created| {
             CreateMultipartUpload::parse_response(&in_amazons_namespace(&created.text()))
                 .map_err(Error::unexpected)
         });
@@ -34,12 +40,14 @@ impl Upload for Multipart<'_> {
     fn append(&mut self, piece: Bytes) -> Result<(), Failure> {
         // The service refuses a part beyond the 10,000th.
         let (s3, number) = (self.s3, u16::try_from(self.etags.len() + 1).unwrap_or(u16::MAX));
-        let url = s3
-            .bucket
-            .upload_part(Some(&s3.credentials), &s3.key(&self.file), number, &self.id)
-            .sign(VALIDITY);
         self.bytes += piece.len() as u64;
-        let response = s3.http.send(Request { body: piece, ..Request::new(Method::PUT, url) });
+        let response = s3.send(|credentials| {
+            let url = s3
+                .bucket
+                .upload_part(Some(credentials), &s3.key(&self.file), number, &self.id)
+                .sign(VALIDITY);
+            Request { body: piece.clone(), ..Request::new(Method::PUT, url) }
+        });
         let etag = response
             .and_then(|response| response.etag.ok_or_else(|| Error::unexpected("a part has no ETag")));
         self.etags.push(etag.map_err(|e| s3.failure("write", &self.file, &e))?);
@@ -48,9 +56,13 @@ impl Upload for Multipart<'_> {
 
     fn finish(&mut self) -> Result<String, Failure> {
         let (s3, key, etags) = (self.s3, self.s3.key(&self.file), self.etags.iter().map(String::as_str));
-        let complete = s3.bucket.complete_multipart_upload(Some(&s3.credentials), &key, &self.id, etags);
-        let url = complete.sign(VALIDITY);
-        match s3.http.send(Request { body: complete.body().into(), ..Request::new(Method::POST, url) }) {
+        let completed = s3.send(|credentials| {
+            let complete =
+                s3.bucket.complete_multipart_upload(Some(credentials), &key, &self.id, etags.clone());
+            let url = complete.sign(VALIDITY);
+            Request { body: complete.body().into(), ..Request::new(Method::POST, url) }
+        });
+        match completed {
             Ok(_) => {}
             // Some services say this to a retry, if the first attempt has succeeded and its reply was lost.
             Err(e)
@@ -66,12 +78,11 @@ impl Upload for Multipart<'_> {
 impl Drop for Multipart<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            let s3 = self.s3;
-            let url = s3
-                .bucket
-                .abort_multipart_upload(Some(&s3.credentials), &s3.key(&self.file), &self.id)
-                .sign(VALIDITY);
-            drop(s3.http.send(Request::new(Method::DELETE, url)));
+            let (s3, key) = (self.s3, self.s3.key(&self.file));
+            drop(s3.send(|credentials| {
+                let url = s3.bucket.abort_multipart_upload(Some(credentials), &key, &self.id).sign(VALIDITY);
+                Request::new(Method::DELETE, url)
+            }));
         }
     }
 }

@@ -189,6 +189,12 @@ pub(crate) fn gramme(arguments: &[&str]) -> Command {
     {
         command.env_remove(name);
     }
+    let is_for_backups = |name: &str| name.starts_with("AWS_") || name.starts_with("GRAMME_BACKUP_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_for_backups)) {
+        command.env_remove(name);
+    }
+    // Without credentials, a command for S3 would ask the cloud's metadata service for some.
+    command.env("AWS_EC2_METADATA_DISABLED", "true");
     command
 }
 

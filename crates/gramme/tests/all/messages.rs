@@ -1,15 +1,9 @@
 //! The command line's error messages, for wrong usage and for unreachable nodes.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 fn gramme(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_gramme"));
-    command
-        .args(arguments)
-        .env("GRAMME_NODE", "http://127.0.0.1:1")
-        .env_remove("GRAMME_TOKEN")
-        .output()
-        .unwrap()
+    crate::local::gramme(arguments).env("GRAMME_NODE", "http://127.0.0.1:1").output().unwrap()
 }
 
 fn stderr(output: &Output) -> String {
