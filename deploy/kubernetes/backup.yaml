@@ -1,4 +1,12 @@
-# A daily backup to S3 of the cluster in gramme.yaml. docs/backups.md says how to create the two Secrets.
+# A daily encrypted backup to S3 of the cluster in gramme.yaml. docs/backups.md says how to create the two Secrets and the role.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: gramme-backup
+  annotations:
+    # Replace this with the role that may use the bucket. With EKS Pod Identity, or a key in the Secret, remove it.
+    eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/gramme-backup
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -16,6 +24,8 @@ spec:
           labels: { app: gramme-backup }
         spec:
           restartPolicy: Never
+          serviceAccountName: gramme-backup
+          # The job does not use the Kubernetes API. EKS mounts a separate token for the role.
           automountServiceAccountToken: false
           securityContext:
             runAsNonRoot: true
@@ -35,17 +45,18 @@ spec:
               env:
                 - { name: GRAMME_NODE, value: "https://gramme:7400" }
                 - { name: GRAMME_CA, value: /etc/gramme/ca.pem }
+                - { name: GRAMME_BACKUP_IDENTITY, value: /etc/gramme/backup.key }
                 # The image has no CA certificates of its own.
                 - { name: AWS_CA_BUNDLE, value: /etc/gramme/s3-ca.pem }
               resources:
-                requests: { cpu: 250m, memory: 512Mi }
-                limits: { memory: 2Gi }
+                requests: { cpu: 250m, memory: 1Gi }
+                limits: { memory: 1Gi }
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
                 capabilities: { drop: ["ALL"] }
               volumeMounts:
-                - { name: authorities, mountPath: /etc/gramme, readOnly: true }
+                - { name: files, mountPath: /etc/gramme, readOnly: true }
             - <<: *step
               name: verify
               args: ["backup", "verify", "$(BACKUP_LOCATION)"]
@@ -54,4 +65,4 @@ spec:
               name: prune
               args: ["backup", "prune", "$(BACKUP_LOCATION)", "--keep", "30"]
           volumes:
-            - { name: authorities, secret: { secretName: gramme-backup-ca, defaultMode: 0440 } }
+            - { name: files, secret: { secretName: gramme-backup-files, defaultMode: 0440 } }
