@@ -22,8 +22,10 @@ pub use status::{
 use crate::env::Mono;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
+use gramme_core::gossip::level::LIFETIMES_FROM;
 use gramme_core::gossip::user::User;
 use gramme_core::notifications::Flags;
+use gramme_core::record::tag_of;
 use gramme_core::{Context, Key, LayoutHash, NodeId, PartitionId, Record, RequestId, View};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt, Run};
@@ -256,6 +258,15 @@ impl Got {
     pub fn is_nothing_to_delete(&self, request: RequestId) -> bool {
         let exists = matches!(self.record.view(self.mode, self.now_ms), View::One(_) | View::Siblings(_));
         !exists && self.record.sibling_of(request).is_none()
+    }
+
+    /// Returns the tag that clients see and that conditions name. It equals [`Record::tag`] until a sibling expires, and changes with each
+    /// expiry. Nodes of release 0.2.0 know only the former, so expiries are ignored at a format `level` that admits such nodes.
+    pub fn etag(&self, level: u32) -> u64 {
+        let siblings = self.record.siblings().iter();
+        let expired =
+            siblings.clone().filter(|sibling| level >= LIFETIMES_FROM && sibling.expired(self.now_ms));
+        tag_of(siblings.chain(expired).map(|sibling| sibling.dot))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::request::{Get, Got, Health};
 use crate::shard::Node;
 use gramme_core::bucket::Level;
 use gramme_core::{Outcome, PartitionId};
-use gramme_wire::{Failure, Put, Reason};
+use gramme_wire::{Expect, Failure, Put, Reason};
 
 /// Reads the key and checks the put's condition, if it has one. If enough homes are reachable, only their replies count. If the read finds
 /// an earlier attempt at this put, the check passes, and the coordinator adopts that attempt.
@@ -37,8 +37,20 @@ pub(crate) async fn check(
     let got = get(node, partition, read, deadline)
         .await
         .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
-    let holds = put.find_in(&got.record).is_some() || put.condition_holds(&got.record, got.mode, got.now_ms);
+    let holds = put.find_in(&got.record).is_some() || is_met(put, &got, node.0.env.level());
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
+}
+
+/// Whether what was read satisfies the put's condition, if it has one.
+fn is_met(put: &Put, got: &Got, level: u32) -> bool {
+    let has_tag = |tag| !got.record.siblings().is_empty() && got.etag(level) == tag;
+    put.expect.is_none_or(|expect| match expect {
+        Expect::Absent => !got.record.has_visible_value(got.mode, got.now_ms),
+        Expect::Present => got.record.has_visible_value(got.mode, got.now_ms),
+        Expect::Tag(tag) => has_tag(tag),
+        Expect::NotTag(tag) => !has_tag(tag),
+        Expect::Elements(expected) => put.finds_elements(expected, &got.record, got.now_ms),
+    })
 }
 
 #[cfg(test)]
@@ -46,13 +58,28 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use gramme_core::bucket::Mode;
+    use gramme_core::gossip::level::{LEVEL, LIFETIMES_FROM};
     use gramme_core::record::checksum;
     use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
-    use gramme_wire::Expect;
+
+    fn expecting(expect: Expect) -> Put {
+        let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
+        Put { expect: Some(expect), ..put }
+    }
+
+    fn read(record: &Record, mode: Mode, now_ms: u64) -> Got {
+        let context = Context::from_record(record, None);
+        Got { record: record.clone(), mode, now_ms, context, acks: Default::default(), explain: Vec::new() }
+    }
 
     fn satisfies(record: &Record, expect: Expect, now_ms: u64) -> bool {
-        let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
-        Put { expect: Some(expect), ..put }.condition_holds(record, Mode::Siblings, now_ms)
+        is_met(&expecting(expect), &read(record, Mode::Siblings, now_ms), LEVEL)
+    }
+
+    /// Returns a record whose only value expires after 5 ms.
+    fn expiring() -> Record {
+        let sibling = written(1, Content::Value(Bytes::from_static(b"v"))).siblings()[0].clone();
+        Record::new().put(&Context::blind(), Sibling { ttl_ms: 5, ..sibling })
     }
 
     fn written(incarnation: u64, content: Content) -> Record {
@@ -103,20 +130,37 @@ mod tests {
         let mut delete = written(2, Content::Tombstone).siblings()[0].clone();
         delete.stamp = Stamp::from_ms(2);
         let both = written(1, Content::Value(Bytes::from_static(b"v"))).put(&Context::blind(), delete);
-        let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
-        let put = Put { expect: Some(Expect::Absent), ..put };
+        let put = expecting(Expect::Absent);
         assert_eq!(
-            [Mode::Lww, Mode::Siblings].map(|mode| put.condition_holds(&both, mode, 10)),
+            [Mode::Lww, Mode::Siblings].map(|mode| is_met(&put, &read(&both, mode, 10), LEVEL)),
             [true, false]
         );
     }
 
     #[test]
     fn what_has_expired_is_absent() {
-        let mut sibling = written(1, Content::Value(Bytes::from_static(b"v"))).siblings()[0].clone();
-        sibling.ttl_ms = 5;
-        let record = Record::new().put(&Context::blind(), sibling);
-        assert!(!satisfies(&record, Expect::Absent, 5));
-        assert!(satisfies(&record, Expect::Absent, 100));
+        assert!(!satisfies(&expiring(), Expect::Absent, 5));
+        assert!(satisfies(&expiring(), Expect::Absent, 100));
+    }
+
+    #[test]
+    fn a_tag_ends_when_any_of_its_values_expires() {
+        let lasting = written(2, Content::Value(Bytes::from_static(b"w")));
+        for record in [expiring(), expiring().join(&lasting)] {
+            let [before, after] = [5, 100].map(|now_ms| read(&record, Mode::Siblings, now_ms).etag(LEVEL));
+            assert_eq!(before, record.tag());
+            let conditions =
+                [Expect::Tag(before), Expect::NotTag(before), Expect::Tag(after), Expect::NotTag(after)];
+            assert_eq!(conditions.map(|expect| satisfies(&record, expect, 5)), [true, false, false, true]);
+            assert_eq!(conditions.map(|expect| satisfies(&record, expect, 100)), [false, true, true, false]);
+        }
+    }
+
+    /// A node of release 0.2.0 may hand out the tag that this node checks, or check the one that this node hands out.
+    #[test]
+    fn an_expiry_keeps_the_tag_while_older_nodes_may_be_members() {
+        let (got, level) = (read(&expiring(), Mode::Siblings, 100), LIFETIMES_FROM - 1);
+        assert_eq!(got.etag(level), got.record.tag());
+        assert!(is_met(&expecting(Expect::Tag(got.record.tag())), &got, level));
     }
 }

@@ -114,7 +114,7 @@ impl Replica {
             self.env.probe(Probe::RetryAdopted);
             return Ok(Minted { standing, ..minted });
         }
-        if has_changed(put, local.record(), read_context.as_ref(), settings.mode, now_ms) {
+        if has_changed(put, local.record(), read_context.as_ref(), now_ms) {
             return Err(Reason::Unexpected);
         }
         if matches!(put.op, Op::Add { .. }) && !hint_for.is_empty() {
@@ -347,11 +347,11 @@ fn needs_latest(op: &Op, local: &Record, now_ms: u64) -> bool {
 }
 
 /// Whether another client has written since the coordinator checked the put's condition against `read_context`.
-fn has_changed(put: &Put, local: &Record, context: Option<&Context>, mode: Mode, now_ms: u64) -> bool {
+fn has_changed(put: &Put, local: &Record, context: Option<&Context>, now_ms: u64) -> bool {
     let is_new = |sibling: &Sibling| context.is_some_and(|context| !context.clock.covers(sibling.dot));
     match put.expect {
         None => false,
-        Some(Expect::Elements(_)) => !put.condition_holds(local, mode, now_ms),
+        Some(Expect::Elements(expected)) => !put.finds_elements(expected, local, now_ms),
         // Ignore tombstones: the read omits one that another home has already reclaimed, so it would look like a new write.
         Some(Expect::Absent) => local.values(now_ms).any(is_new),
         Some(_) => local.siblings().iter().any(is_new),

@@ -2,7 +2,7 @@
 
 use super::Op;
 use bytes::Bytes;
-use gramme_core::bucket::{Level, Mode};
+use gramme_core::bucket::Level;
 use gramme_core::collection::{self, Edit, EditOp, Expected};
 use gramme_core::counter::IncrementError;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
@@ -106,19 +106,10 @@ impl Put {
         (list.len(), list.iter().map(bytes_of).sum())
     }
 
-    /// Whether the record satisfies this write's condition, if it has one.
-    pub fn condition_holds(&self, record: &Record, mode: Mode, now_ms: u64) -> bool {
-        let tagged = |tag| !record.siblings().is_empty() && record.tag() == tag;
-        self.expect.is_none_or(|expect| match expect {
-            Expect::Absent => !record.has_visible_value(mode, now_ms),
-            Expect::Present => record.has_visible_value(mode, now_ms),
-            Expect::Tag(tag) => tagged(tag),
-            Expect::NotTag(tag) => !tagged(tag),
-            Expect::Elements(expected) => {
-                let current = collection::visible(record, now_ms);
-                self.op.edits().is_some_and(|edits| expected.holds(current.as_deref(), edits))
-            }
-        })
+    /// Whether the elements that this write edits are as expected in the record.
+    pub fn finds_elements(&self, expected: Expected, record: &Record, now_ms: u64) -> bool {
+        let current = collection::visible(record, now_ms);
+        self.op.edits().is_some_and(|edits| expected.holds(current.as_deref(), edits))
     }
 
     /// Looks for this write in a record and returns its dot. If the write was overwritten and the record only remembers its request id,
@@ -148,9 +139,9 @@ pub enum Expect {
     /// No value: the key was never written, or was deleted, or has expired.
     Absent,
     Present,
-    /// The key has exactly the siblings that this [`gramme_core::Record::tag`] identifies.
+    /// The key has this ETag: it has the same siblings, and none of them has expired since.
     Tag(u64),
-    /// The key has any other siblings than those with this tag, or none.
+    /// The key has another ETag, or no siblings.
     NotTag(u64),
     /// The elements that the write changes are unchanged since the client read them. Other elements do not matter.
     Elements(Expected),

@@ -1,6 +1,7 @@
 //! Tests of conditional writes.
 
 use crate::cluster::{Cluster, ONE};
+use gramme_testing::{Redis, until};
 
 /// Checks the table in docs/http.md, row by row.
 #[test]
@@ -67,4 +68,40 @@ fn a_conditional_write_sent_again_under_its_name_is_no_failed_condition() {
     cluster.request(0, "DELETE", "/v1/kv/b/k", &[("if-match", &etag)], b"").is(204);
     cluster.get(0, "/v1/kv/b/k").is(404);
     cluster.request(0, "DELETE", "/v1/kv/b/k", &[("if-match", "*")], b"").problem(412);
+}
+
+/// Regression test: a client that renewed a session with `If-Match` used to bring it back after its expiry.
+#[test]
+fn the_etag_of_an_expired_value_matches_no_more() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    let ttl = [("gramme-ttl", "1")];
+    let written = ["default", "sessions"].map(|bucket| {
+        let path = format!("/v1/kv/{bucket}/s1");
+        (bucket, cluster.request(0, "PUT", &path, &ttl, b"ada").is(204).header("etag").to_owned(), path)
+    });
+    for (bucket, old, path) in written {
+        until(|| cluster.get(0, &path).status == 404).unwrap();
+        let current = cluster.get(0, &path).header("etag").to_owned();
+        let list = format!("{old}, \"0000000000000001\"");
+        for (method, query) in [("PUT", ""), ("DELETE", ""), ("POST", "?ttl=60")] {
+            for tags in [&old, &list] {
+                let refused =
+                    cluster.request(0, method, &format!("{path}{query}"), &[("if-match", tags)], b"");
+                assert_eq!(refused.is(412).header("etag"), current, "{method} {path} {tags}");
+            }
+        }
+        let options = format!("BUCKET {bucket} IFMATCH {}", old.trim_matches('"'));
+        assert_eq!(redis.call(&format!("GRAMME.PUT s1 ada {options}")), "(nil)");
+        assert_eq!(redis.call(&format!("GRAMME.DEL s1 {options}")), "(nil)");
+        assert!(redis.call(&format!("GRAMME.GET s1 BUCKET {bucket}")).contains(current.trim_matches('"')));
+        if bucket == "default" {
+            cluster.request(0, "POST", &format!("{path}?add=1"), &[("if-match", &old)], b"").problem(412);
+            cluster.request(0, "PATCH", &path, &[("if-match", &old)], br#"{"a": "1"}"#).problem(412);
+        }
+        cluster.request(0, "PUT", &path, &[("if-none-match", &current)], b"bob").problem(412);
+        cluster.get(0, &path).is(404);
+        cluster.request(0, "PUT", &path, &[("if-match", &current)], b"bob").is(204);
+        assert_eq!(cluster.get(0, &path).is(200).text(), "bob");
+    }
 }

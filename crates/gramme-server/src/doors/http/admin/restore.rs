@@ -247,7 +247,7 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
         Some(sibling) => Put { request, ..build_put(service, key, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
-    let put = Put { expect: Some(keys::unchanged(&got)), retry: true, ..put };
+    let put = Put { expect: Some(keys::unchanged(&got, service.cluster.users.level())), retry: true, ..put };
     let written = keys::unless_condition_failed(keys::put(service, timeout_for(row), put).await)?;
     Ok(if written.is_some() { RowResult::Changed } else { RowResult::Kept })
 }

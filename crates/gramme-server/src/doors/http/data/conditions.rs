@@ -5,8 +5,10 @@
 //! the altered tag back. It is treated as the original, because otherwise conditional writes could never succeed through such a proxy.
 
 use crate::doors::http::problem::Problem;
+use crate::keys;
+use crate::service::Service;
 use axum::http::{HeaderMap, HeaderName, header};
-use gramme_core::Record;
+use gramme_node::request::Got;
 use gramme_wire::Expect;
 
 /// The conditions that a request sets for its key.
@@ -34,9 +36,9 @@ pub(crate) struct KeyState {
 }
 
 impl KeyState {
-    pub(crate) fn from_record(record: &Record, now_ms: u64) -> KeyState {
-        let tag = (!record.siblings().is_empty()).then(|| record.tag());
-        KeyState { has_value: record.values(now_ms).next().is_some(), tag }
+    pub(crate) fn from_read(service: &Service, got: &Got) -> KeyState {
+        let tag = (!got.record.siblings().is_empty()).then(|| keys::etag(service, got));
+        KeyState { has_value: got.record.values(got.now_ms).next().is_some(), tag }
     }
 
     /// Returns the state of a resource other than a key, such as the ring, given its tag.

@@ -53,7 +53,7 @@ pub(crate) async fn get(
     };
     let mut response = Json(page).into_response();
     let headers = response.headers_mut();
-    output::put(headers, "etag", &output::etag(&got.record));
+    output::put(headers, "etag", &output::etag(keys::etag(&service, &got)));
     output::put(headers, "gramme-context", &output::token(&service, &got.context, &key));
     browsers::sandbox(headers);
     Ok(response)
@@ -82,10 +82,10 @@ fn prepare(
     change: &Change,
     ttl_ms: Option<u64>,
 ) -> Result<Put, Problem> {
-    let value = keys::current(got).sibling();
+    let (value, level) = (keys::current(got).sibling(), service.cluster.users.level());
     let put = |edits: Edits, needs_same_key: bool| {
         let expect = match needs_same_key {
-            true => keys::unchanged(got),
+            true => keys::unchanged(got, level),
             false => {
                 Expect::Elements(Expected::new(value.and_then(elements_of).map(Arc::as_ref), &edits, None))
             }
@@ -96,7 +96,7 @@ fn prepare(
     if write.is_in(&got.record) {
         return Ok(put(Edits { kind: change.kind, clears: false, list: Vec::new() }, false));
     }
-    let (level, random) = (service.cluster.users.level(), write.seed());
+    let random = write.seed();
     let edits = change.edits(&Situation { key: &write.key, value, now_ms: got.now_ms, level, random })?;
     Ok(put(edits, change.appends_to_stream() || !write.conditions.is_empty()))
 }

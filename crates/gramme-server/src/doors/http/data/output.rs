@@ -179,14 +179,14 @@ pub(crate) fn visible_values(record: &Record, mode: Mode, now_ms: u64) -> Vec<&S
     }
 }
 
-/// Returns the `ETag` of a record.
-pub(crate) fn etag(record: &Record) -> String {
-    format!("\"{:016x}\"", record.tag())
+/// Formats a tag as an `ETag`.
+pub(crate) fn etag(tag: u64) -> String {
+    format!("\"{tag:016x}\"")
 }
 
 /// Returns the `ETag` of a record that has only the sibling with this dot.
 pub(super) fn etag_of_one(dot: gramme_core::Dot) -> String {
-    format!("\"{:016x}\"", gramme_core::record::tag_of([dot]))
+    etag(gramme_core::record::tag_of([dot]))
 }
 
 /// Adds `key`, or `key_base64` if the key is not UTF-8.
