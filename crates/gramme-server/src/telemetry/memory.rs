@@ -9,11 +9,12 @@ pub(crate) use allowance::status_bytes;
 pub(crate) use budget::Budget;
 
 use crate::config::settings::Settings;
+use allowance::Allowance;
 use gramme_api::status;
-use gramme_node::{CacheUsage, Memory, Pressure};
+use gramme_node::{CacheUsage, Memory, MemoryLimits, Pressure};
 use gramme_text::figures::bytes;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
@@ -28,7 +29,16 @@ pub trait Heap: Send + Sync {
 
 /// The memory use of this process, shared by all its threads.
 pub(crate) struct MemoryGauge {
+    /// The budget at startup, which sizes caches and buffers.
     pub(crate) budget: Budget,
+    /// The budget under the cgroup's present limit, which sets the pressure.
+    current: Mutex<Budget>,
+    /// The limits of `current`, for reading without a lock.
+    limit_bytes: AtomicU64,
+    ceiling_bytes: AtomicU64,
+    settings: Settings,
+    /// The system's limits at startup.
+    allowance: Allowance,
     /// See [`Budget::script_threads`].
     pub(crate) script_threads: Arc<Semaphore>,
     /// The allocator's statistics. Without them, the resident memory counts as used.
@@ -49,12 +59,17 @@ pub(crate) struct MemoryGauge {
 impl MemoryGauge {
     /// Derives the memory limit from the system's limits and the settings, and logs it.
     pub(crate) fn new(settings: &Settings, heap: Option<Arc<dyn Heap>>) -> Arc<MemoryGauge> {
-        let budget = Budget::new(settings, &allowance::read());
-        budget.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        tracing::info!("the memory limit is {}, set by {}", bytes(budget.limits.limit_bytes), budget.source);
+        let allowance = allowance::read();
+        let budget = Budget::new(settings, &allowance);
+        log_limit(&budget);
         let gauge = MemoryGauge {
             script_threads: Arc::new(Semaphore::new(budget.script_threads())),
+            current: Mutex::new(budget.clone()),
+            limit_bytes: AtomicU64::new(budget.limits.limit_bytes),
+            ceiling_bytes: AtomicU64::new(budget.limits.ceiling_bytes),
             budget,
+            settings: settings.clone(),
+            allowance,
             heap,
             resident_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
@@ -71,7 +86,7 @@ impl MemoryGauge {
     /// Returns the current usage and pressure. Costs a few atomic loads and no system call.
     pub(crate) fn read(&self) -> Memory {
         let used_bytes = self.used_bytes();
-        let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
+        let (limits, before) = (self.limits(), Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
         let evictable_bytes = self.evictable_bytes.load(Relaxed).min(used_bytes);
         let (cache_bytes, capacity_bytes) =
             (self.cache_bytes.load(Relaxed), self.capacity_bytes.load(Relaxed));
@@ -87,6 +102,27 @@ impl MemoryGauge {
             headroom_bytes: capacity_bytes.saturating_sub(used_bytes),
             limits,
         }
+    }
+
+    pub(crate) fn limits(&self) -> MemoryLimits {
+        MemoryLimits {
+            limit_bytes: self.limit_bytes.load(Relaxed),
+            ceiling_bytes: self.ceiling_bytes.load(Relaxed),
+        }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Budget> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Derives the memory limit again, since a container can be resized while it runs.
+    fn follow_cgroup(&self, cgroup: Option<u64>) {
+        let budget = Budget::new(&self.settings, &Allowance { cgroup, ..self.allowance });
+        if self.limit_bytes.swap(budget.limits.limit_bytes, Relaxed) != budget.limits.limit_bytes {
+            log_limit(&budget);
+        }
+        self.ceiling_bytes.store(budget.limits.ceiling_bytes, Relaxed);
+        *self.current() = budget;
     }
 
     /// Records what a shard's caches use, and returns the sum for all shards.
@@ -117,15 +153,23 @@ impl MemoryGauge {
             resident_bytes: allowance::footprint().map(|footprint| footprint.resident),
             limit_bytes: memory.limits.limit_bytes,
             full_bytes: memory.limits.full_bytes(),
-            limit_source: self.budget.source.to_owned(),
+            limit_source: self.current().source.to_owned(),
             pressure: memory.pressure.as_str().into(),
         }
     }
 
-    /// Samples the resident memory forever, and logs changes in pressure.
+    /// Samples the resident memory and the cgroup's limit forever, and logs changes in pressure.
     pub(crate) async fn monitor(&self) {
         let (mut logged, mut logged_at) = (Pressure::Normal, None::<Instant>);
+        let mut followed_at = Instant::now();
         loop {
+            if followed_at.elapsed() >= CGROUP_PERIOD {
+                followed_at = Instant::now();
+                // A file that cannot be read, as when the process is out of descriptors, must not lift the limit.
+                if let Ok(cgroup) = allowance::cgroup() {
+                    self.follow_cgroup(cgroup);
+                }
+            }
             let resident_bytes = self.sample();
             let memory = self.read();
             let may_log = logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE);
@@ -141,8 +185,8 @@ impl MemoryGauge {
     /// Measures the process, and returns its resident memory.
     fn sample(&self) -> u64 {
         let mut footprint = allowance::footprint().unwrap_or_default();
-        let limit_bytes = self.budget.limits.limit_bytes;
-        let is_tight = footprint.resident > limit_bytes || self.budget.headroom_bytes(footprint) == 0;
+        let limit_bytes = self.limits().limit_bytes;
+        let is_tight = footprint.resident > limit_bytes || self.current().headroom_bytes(footprint) == 0;
         if let Some(heap) = self.heap.as_ref().filter(|_| is_tight) {
             heap.release_free_pages();
             footprint = allowance::footprint().unwrap_or_default();
@@ -151,7 +195,7 @@ impl MemoryGauge {
         let used_bytes = self.used_bytes();
         // With no headroom, set the capacity to 0. Otherwise the few bytes that are freed before the next sample would look like free
         // capacity.
-        let capacity_bytes = match self.budget.headroom_bytes(footprint) {
+        let capacity_bytes = match self.current().headroom_bytes(footprint) {
             0 => 0,
             headroom => used_bytes.saturating_add(headroom),
         };
@@ -159,6 +203,11 @@ impl MemoryGauge {
         self.peak_bytes.fetch_max(used_bytes, Relaxed);
         footprint.resident
     }
+}
+
+fn log_limit(budget: &Budget) {
+    budget.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    tracing::info!("the memory limit is {}, set by {}", bytes(budget.limits.limit_bytes), budget.source);
 }
 
 fn log_change(before: Pressure, memory: &Memory, resident_bytes: u64) {
@@ -191,5 +240,36 @@ fn log_change(before: Pressure, memory: &Memory, resident_bytes: u64) {
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(100);
 const IDLE_SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+const CGROUP_PERIOD: Duration = Duration::from_secs(5);
 /// A drop in pressure is logged at most this often, so that a node at its limit does not flood the log.
 const LOG_PAUSE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    struct FixedHeap(u64);
+
+    impl Heap for FixedHeap {
+        fn allocated_bytes(&self) -> u64 {
+            self.0
+        }
+
+        fn release_free_pages(&self) {}
+    }
+
+    #[test]
+    fn the_limit_and_the_pressure_follow_a_resized_cgroup() {
+        let flags = [("node.id", "00c0ffee00c0ffee".to_owned()), ("server.shards", "1".to_owned())];
+        let settings = Settings::load(None, [], &flags).unwrap();
+        let gauge = MemoryGauge::new(&settings, Some(Arc::new(FixedHeap(140 * MIB))));
+        for (cgroup_mb, limit_mb, pressure) in [(256, 150, Pressure::Full), (512, 341, Pressure::Normal)] {
+            gauge.follow_cgroup(Some(cgroup_mb * MIB));
+            let memory = gauge.read();
+            assert_eq!((memory.limits.limit_bytes / MIB, memory.pressure), (limit_mb, pressure));
+            assert_eq!(gauge.status().limit_source, "the cgroup's limit");
+        }
+    }
+}

@@ -1,6 +1,8 @@
 //! Reads how much memory the system allows this process: the machine, its cgroups, and its resource limits.
 
 use rustix::process::{Resource, getrlimit};
+use std::cell::Cell;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The system's limits in bytes; `None` if unlimited or unknown.
@@ -16,13 +18,26 @@ pub(super) struct Allowance {
 }
 
 pub(super) fn read() -> Allowance {
-    let file = |path: &Path| std::fs::read_to_string(path).ok();
     Allowance {
         machine: machine_bytes(),
-        cgroup: cgroup_bytes(&file),
+        cgroup: cgroup_bytes(&|path| std::fs::read_to_string(path).ok()),
         data: getrlimit(Resource::Data).current,
         address_space: getrlimit(Resource::As).current,
     }
+}
+
+/// Reads the cgroup's limit alone. Fails if one of its files exists and cannot be read.
+pub(super) fn cgroup() -> io::Result<Option<u64>> {
+    let failure = Cell::new(None);
+    let limit = cgroup_bytes(&|path| match std::fs::read_to_string(path) {
+        Ok(text) => Some(text),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            failure.set(Some(error));
+            None
+        }
+    });
+    failure.into_inner().map_or(Ok(limit), Err)
 }
 
 /// Whether a `ulimit` is so low that `gramme-alloc` reserves no address space in advance.

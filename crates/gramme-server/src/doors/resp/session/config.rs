@@ -68,7 +68,7 @@ fn parameters(shard: &RespShard, evict: Evict) -> Vec<(&'static str, String)> {
         ("replica-read-only", "no".into()),
         (NOTIFICATIONS, service.cluster.channels.notifications().flags.to_string()),
         ("databases", DATABASES.to_string()),
-        ("maxmemory", service.memory.budget.limits.limit_bytes.to_string()),
+        ("maxmemory", service.memory.limits().limit_bytes.to_string()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
         ("slowlog-log-slower-than", (1000 * SLOW_COMMAND_MS).to_string()),
         ("slowlog-max-len", SLOW_COMMANDS_MAX.to_string()),
