@@ -264,13 +264,10 @@ async fn tunnel(proxy: &str, address: &str) -> Result<TcpStream, PeerError> {
         response.push(socket.read_u8().await?);
     }
     let status = String::from_utf8_lossy(response.split(|&byte| byte == b'\r').next().unwrap_or_default());
-    match status.split(' ').nth(1) {
-        Some("200") => Ok(socket),
-        _ => Err(io::Error::new(
-            io::ErrorKind::ConnectionRefused,
-            format!("the proxy {proxy} answers {status:?}"),
-        )
-        .into()),
+    match status.split(' ').nth(1).and_then(|code| code.parse::<u16>().ok()) {
+        Some(200..300) => Ok(socket),
+        // Not `ConnectionRefused`, which counts as ordinary and is not logged.
+        _ => Err(io::Error::other(format!("the proxy {proxy} answers {status:?}")).into()),
     }
 }
 
@@ -325,3 +322,31 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const REDIAL_PAUSE: Duration = Duration::from_millis(500);
 const PROXY_RESPONSE_BYTES_MAX: usize = 8 << 10;
 const READ_BYTES: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    async fn tunnel_with_status(status: &str) -> Result<TcpStream, PeerError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = listener.local_addr().unwrap().to_string();
+        let answer = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
+            socket
+        };
+        tokio::join!(tunnel(&proxy, "eu-1:7402"), answer).0
+    }
+
+    #[tokio::test]
+    async fn any_success_opens_a_tunnel_and_a_refusal_is_worth_logging() {
+        for status in ["200 Connection established", "204 No Content", "299"] {
+            assert!(tunnel_with_status(status).await.is_ok(), "{status}");
+        }
+        for status in ["302 Found", "407 Proxy Authentication Required", "2000"] {
+            let error = tunnel_with_status(status).await.unwrap_err();
+            assert!(error.to_string().contains(status) && !error.is_ordinary(), "{error}");
+        }
+    }
+}
