@@ -8,6 +8,7 @@ use std::net::TcpStream;
 use std::process::Stdio;
 
 const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
+const GRAFANA: &str = include_str!("../../../../deploy/grafana/gramme.json");
 
 /// Repeats `observe` until its text contains all of `expected`.
 pub(crate) fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
@@ -70,7 +71,9 @@ fn what_both_regions_wrote_during_a_cut_is_everywhere_afterwards() {
         wait_for(&["apple", "melon"], || run(port, "get carts bob --siblings"));
         wait_for(&["345"], || redis(port, "GET visits"));
     }
-    let words = ALERTS.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let words = [ALERTS, GRAFANA]
+        .into_iter()
+        .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     let mut expected: Vec<&str> = words.filter(|word| word.starts_with("gramme_region_")).collect();
     expected.extend(["gramme_region_up{region=\"eu\"} 1", "gramme_region_sent_bytes_total{region=\"eu\"}"]);
     wait_for(&expected, || metrics(us));

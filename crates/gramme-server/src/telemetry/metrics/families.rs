@@ -8,6 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use std::sync::atomic::AtomicU64;
 
 type Histograms<L> = Family<L, Histogram, fn() -> Histogram>;
 
@@ -28,6 +29,7 @@ pub(super) struct Families {
     pub(super) refilling: Family<ShardLabel, Gauge>,
     pub(super) unseen: Family<ShardLabel, Gauge>,
     pub(super) unseen_ms: Family<ShardLabel, Gauge>,
+    pub(super) unseen_seconds: Family<ShardLabel, Gauge<f64, AtomicU64>>,
     pub(super) audit_oldest: Family<ShardLabel, Gauge>,
     pub(super) audits_missing: Family<ShardLabel, Gauge>,
     pub(super) audits_different: Family<ShardLabel, Gauge>,
@@ -61,6 +63,7 @@ impl Families {
             refilling: Family::default(),
             unseen: Family::default(),
             unseen_ms: Family::default(),
+            unseen_seconds: Family::default(),
             audit_oldest: Family::default(),
             audits_missing: Family::default(),
             audits_different: Family::default(),
@@ -114,8 +117,13 @@ impl Families {
             f.unseen.clone(),
         );
         registry.register(
-            "unseen_known_milliseconds",
+            "unseen_known_seconds",
             "Longest time that an unseen write has been known to be missing",
+            f.unseen_seconds.clone(),
+        );
+        registry.register(
+            "unseen_known_milliseconds",
+            "Deprecated: use gramme_unseen_known_seconds",
             f.unseen_ms.clone(),
         );
         registry.register(
