@@ -10,7 +10,7 @@ mend makes conflicts through two nodes and resolves them on the page, with the m
 live changes keys while the page shows them, and looks for the latencies from before it was opened.
 hostile stores names and values that would be markup, scripts or unreadable, and looks whether any of it is more than text.
 rights uses the page as users who may do little.
-journey creates a key, edits it, makes a conflict, merges it and deletes it, with nothing but the page.
+journey creates a key, edits it, makes a conflict, merges it and deletes it, with nothing but the page, and edits a key that expires.
 edit changes strings, counters and expiries while other clients write, and lists keys.
 collections pages, searches and edits every type of collection, while other clients change it.
 cluster makes requests fail and kills a zone, and reads the first screen.

@@ -34,6 +34,7 @@ test('a zone that is down is one problem, and failing requests are another', asy
   await see(page, '#problems', 'requests20 of 20 failed in the last 30 s, at node-1');
   assert.match(await page.locator('#requests path.failed').getAttribute('d'), /^M/);
   assert.equal(await page.locator('#requests text.time').count(), 5);
+  await see(page, '#latency .chart > .time', 'Over all five minutes');
   await page.locator('#requests svg').hover();
   await see(page, '#latency .chart > .time', /\d\d:\d\d:\d\d/);
   assert.match(gramme(0, 'status'), /^DEGRADED/);

@@ -97,3 +97,57 @@ test('keys are counted and sorted, unless there are too many', async () => {
   await see(page, '#pages', 'First page');
   assert.equal(new Set([...first, ...await names()]).size, 100);
 });
+
+test('the note of a failure goes with its editor, and a failure outlives its key', async () => {
+  await put(0, 'default', 'noted', 'first');
+  const { page } = await open(browser, '#data/default/noted');
+  await press(page, 'Edit');
+  await put(1, 'default', 'noted', 'second');
+  await press(page, 'Save');
+  await see(page, '#entry-note[data-kind="failure"]', 'shown above');
+  await press(page, 'Cancel');
+  assert.equal(await page.locator('#entry-note').textContent(), '');
+
+  let send;
+  const sent = new Promise((resolve) => { send = resolve; });
+  await page.route('**/v1/kv/default?key=noted', (route) => (route.request().method() === 'PUT' ? send(route) : route.fallback()));
+  await press(page, 'Edit');
+  await press(page, 'Save');
+  const route = await sent;
+  await page.getByRole('link', { name: 'Close' }).click();
+  await page.locator('#entry').waitFor({ state: 'hidden' });
+  await route.abort();
+  await see(page, '#late-failures', /^noted in default: .*whether it was saved/);
+});
+
+test('an empty bucket gets the mode that its first key needs', async () => {
+  const { page, troubles } = await open(browser, '#data');
+  page.once('dialog', (dialog) => dialog.dismiss());
+  await create(page, 'redis-db-2', 'k', '1');
+  await see(page, '#create .problem', /SELECT 2 .* Nothing was saved/);
+  page.on('dialog', (dialog) => dialog.accept());
+  await press(page, 'Create');
+  await see(page, '#entry-title', 'k');
+  assert.equal(redis('-n', '2', 'get', 'k'), '1');
+
+  await put(0, 'carts', 'ann', 'apples');
+  await press(page, 'New key');
+  await page.locator('#new-bucket').fill('carts');
+  await page.locator('#new-key').fill('hits');
+  await page.locator('#new-type').selectOption('Counter');
+  await press(page, 'Create');
+  await see(page, '#create .problem', 'carts has keys that keep siblings');
+  await page.locator('#new-bucket').fill('counts');
+  await press(page, 'Create');
+  await see(page, '#entry-actions', 'Increment');
+  assert.deepEqual(troubles, []);
+});
+
+test('a version from another region says so', async () => {
+  await put(0, 'default', 'abroad', 'v');
+  const { page } = await open(browser, '#data');
+  const json = { members: [], layout: {}, regions: [{ id: '0', name: 'eu' }] };
+  await page.route('**/v1/cluster/status', (route) => route.fulfill({ json }));
+  await page.evaluate(() => { window.location.hash = '#data/default/abroad'; });
+  await see(page, '.facts', /probably region eu \(node [0-9a-f]{16}\)/);
+});

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { ask, create, open, press, see, start } from './browser.mjs';
+import { ask, create, open, press, put, redis, see, start } from './browser.mjs';
 
 let browser;
 before(async () => { browser = await start(); });
@@ -37,7 +37,8 @@ test('a key is created, edited, merged after a conflict, and deleted', async () 
   const tops = await page.locator('.version').evaluateAll((all) => all.map((version) => version.getBoundingClientRect().top));
   assert.equal(tops[0], tops[1], 'the versions are side by side');
   await press(page, 'Merge');
-  await see(page, '.choice [aria-pressed="true"]', 'both["pen","ink"]');
+  await see(page, '.choice [aria-pressed="true"]', 'combined: ["pen","ink"]');
+  await see(page, '.choice', 'version 2: ["ink"]');
   await press(page, 'Save as the only version');
   await see(page, '#entry-note', 'the only version');
   assert.deepEqual(JSON.parse(await stored('carts', 'u/42')), { items: ['pen', 'ink'] });
@@ -52,4 +53,26 @@ test('a key is created, edited, merged after a conflict, and deleted', async () 
   await press(page, 'Save');
   await see(page, '#entry-note', 'Saved.');
   assert.deepEqual([await stored('carts', 'u/42'), troubles], ['back', []]);
+});
+
+test('a value that has expired during an edit is saved only with a new expiry', async () => {
+  await put(0, 'default', 'session', '"ada"', { 'content-type': 'application/json', 'gramme-ttl': '3600' });
+  const { page, troubles } = await open(browser, '#data/default/session');
+  await press(page, 'Edit');
+  await page.locator('#merged').fill('"bob"');
+  // An hour passes, for the page and for the key.
+  await page.clock.setFixedTime(Date.now() + 3700e3);
+  redis('del', 'session');
+  await press(page, 'Save');
+  await see(page, '#entry-note[data-kind="failure"]', 'Nothing was saved, because the value has expired meanwhile. Give it a new expiry');
+  assert.equal(redis('exists', 'session'), '0');
+  const [editor, note] = await Promise.all(['#merge', '#entry-note'].map((part) => page.locator(part).boundingBox()));
+  assert.ok(note.y >= editor.y + editor.height, 'the note covers nothing');
+
+  await page.locator('#ttl').fill('600');
+  await press(page, 'Save');
+  await see(page, '#entry-note[data-kind="success"]', 'Saved.');
+  const saved = await ask(2, 'default', 'session');
+  assert.deepEqual([await saved.text(), saved.headers.get('content-type'), troubles], ['"bob"', 'application/json', []]);
+  assert.ok(saved.headers.has('gramme-expires'));
 });

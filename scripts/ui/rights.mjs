@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { ask, gramme, open, put, see, start } from './browser.mjs';
+import { ask, gramme, open, press, put, see, start } from './browser.mjs';
 
 const tokens = {};
 let browser;
@@ -13,8 +13,10 @@ before(async () => {
   browser = await start();
   await put(0, 'carts', 'ann', 'apples');
   await put(1, 'carts', 'ann', 'pears');
+  await ask(0, 'default', 'shop-cart', { method: 'PATCH', body: '{"pen":"1"}' });
   tokens.ada = add('ada', 'admin');
   tokens.shop = add('shop', 'read:carts');
+  tokens.clerk = add('clerk', 'read:default/shop-', 'write:default/shop-eu/');
   tokens.watch = add('watch', 'metrics');
 });
 after(() => browser.close());
@@ -28,18 +30,56 @@ async function enter(name, fragment) {
   return { page, troubles };
 }
 
-test('a user who may only read sees the versions, and is told which right a change needs', async () => {
+test('a user who may only read sees the versions, is offered no change, and logs out', async () => {
   const { page, troubles } = await enter('shop', '#data/carts/ann');
   await see(page, '#keys', 'ann');
-  await page.locator('.version', { hasText: 'pears' }).getByRole('button', { name: 'Keep this one' }).click();
-  await see(page, '#entry-note', 'shop lacks the permission write:carts');
-  await see(page, '#entry-note', 'Nothing was saved.');
-  assert.equal((await ask(0, 'carts', 'ann', { headers: bearer('ada') })).status, 409, 'both versions are still there');
+  await see(page, '.version', 'pears');
+  await see(page, '#user', 'shop');
+  assert.deepEqual(await page.getByRole('button').allTextContents(), ['Log out', 'Show', 'Read again']);
   await page.getByRole('link', { name: 'All buckets' }).click();
   await see(page, '#keys', /^carts1 key\d+ B$/);
-  await page.getByRole('link', { name: 'Cluster' }).click();
+  assert.equal(await page.getByRole('link', { name: 'Cluster' }).count(), 0);
+  await page.evaluate(() => { window.location.hash = '#cluster'; });
   await see(page, '#banner', 'shop lacks the permission metrics');
+  await press(page, 'Log out');
+  await page.locator('#token').waitFor();
+  assert.doesNotMatch(await page.locator('body').textContent(), /shop|carts/);
   assert.deepEqual(troubles, []);
+});
+
+test('a user with prefixes is told which', async () => {
+  const { page, troubles } = await enter('clerk', '');
+  await page.getByRole('link', { name: 'default: keys that begin with “shop-”' }).click();
+  await page.getByRole('link', { name: 'shop-cart' }).click();
+  await see(page, '.collection tbody', 'pen');
+  assert.deepEqual(await page.locator('#entry').getByRole('button').allTextContents(), ['Read again']);
+  await page.locator('#prefix').fill('');
+  await press(page, 'Show');
+  await see(page, '#keys-note', 'You may read only the keys of default that begin with “shop-”.');
+
+  await press(page, 'New key');
+  assert.equal(await page.locator('#new-key').inputValue(), 'shop-eu/');
+  await page.locator('#new-key').fill('shop-us/1');
+  await press(page, 'Create');
+  await see(page, '#create .problem', 'You may write only the keys of default that begin with “shop-eu/”.');
+  await page.locator('#new-key').fill('shop-eu/1');
+  await press(page, 'Create');
+  await see(page, '#entry-actions', 'Delete');
+  await see(page, '#keys', 'shop-eu/1');
+  assert.deepEqual(troubles, []);
+});
+
+test('a write that has lost its permission fails visibly, and unknown permissions change nothing', async () => {
+  tokens.temp = add('temp', 'read:carts', 'write:carts');
+  const { page } = await enter('temp', '#data/carts/ann');
+  await see(page, '#entry-actions', 'Merge');
+  await page.route('**/v1/whoami', (route) => route.fulfill({ json: { user: 'temp', rights: ['read:carts', 'future', 'future:carts/a'] } }));
+  gramme(0, 'user', 'revoke', 'temp', 'write:carts', '--token', tokens.ada);
+  await page.locator('.version', { hasText: 'pears' }).getByRole('button', { name: 'Keep this one' }).click();
+  await see(page, '#entry-note[data-kind="failure"]', /temp lacks the permission write:carts.*Nothing was saved/);
+  assert.equal((await ask(0, 'carts', 'ann', { headers: bearer('ada') })).status, 409, 'both versions are still there');
+  await press(page, 'Read again');
+  await see(page, '#entry-actions', 'You may read this key, but not change it.');
 });
 
 test('a user who may only watch the cluster reads no keys', async () => {

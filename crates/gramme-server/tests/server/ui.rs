@@ -2,9 +2,10 @@
 //! `pages.rs` tests it in a browser.
 
 use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
-use serde_json::Value as Json;
+use crate::users::{add, request_as};
+use serde_json::{Value as Json, json};
 
-const SCRIPTS: [&str; 34] = [
+const SCRIPTS: [&str; 38] = [
     "main.js",
     "model.js",
     "ring.js",
@@ -39,6 +40,10 @@ const SCRIPTS: [&str; 34] = [
     "nodes.js",
     "requests.js",
     "svg.js",
+    "regions.js",
+    "bucket-mode.js",
+    "note.js",
+    "user.js",
 ];
 
 #[test]
@@ -104,6 +109,20 @@ fn the_page_is_open_and_what_it_asks_for_is_not() {
         overview["nodes"].as_array().unwrap().iter().all(|node| node["says"]["node"]["name"] == node["name"])
     })
     .expect("the token that came with the settings opens the other nodes' doors");
+}
+
+#[test]
+fn every_user_may_ask_for_the_own_name_and_permissions() {
+    let cluster = Cluster::start(&ONE);
+    let whoami = |token: &str| {
+        let user = request_as(&cluster, 0, token, "GET", "/v1/whoami", &Json::Null).is(200).json();
+        json!([user["user"], user["rights"]])
+    };
+    assert_eq!(whoami(""), json!(["default", ["admin"]]));
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let shop = add(&cluster, &admin, "shop", &["read:carts/shop-"]);
+    assert_eq!(whoami(&shop), json!(["shop", ["read:carts/shop-"]]));
+    cluster.get(0, "/v1/whoami").problem(401);
 }
 
 /// Returns the response fields that a script reads, which appear as paths such as 'says.node.hints'.
@@ -231,7 +250,7 @@ fn failed_requests_for_data_change_the_verdict() {
     let overview = cluster.get(0, "/v1/cluster/overview").is(200).json();
     let sentence = overview["verdict"]["sentence"].as_str().unwrap();
     assert!(sentence.ends_with("% of requests failed in the last 30 s"), "{sentence}");
-    assert_eq!(overview["asked"]["latency"]["requests"], serde_json::json!({ "total": 11, "failed": 10 }));
+    assert_eq!(overview["asked"]["latency"]["requests"], json!({ "total": 11, "failed": 10 }));
 }
 
 #[test]

@@ -133,6 +133,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/cluster/records", All(Admin), None, || get(records::get)),
     row(Method::POST, "/v1/cluster/records", All(Admin), Some(Audit::Path), || post(restore::post)),
 
+    row(Method::GET, "/v1/whoami", User, None, || get(users::whoami)),
     row(Method::GET, "/v1/users", All(Admin), None, || get(users::all)),
     row(Method::POST, "/v1/users", All(Admin), Some(Audit::Path), || post(users::restore::post)),
     row(Method::GET, "/v1/users/{user}", All(Admin), None, || get(users::get)),

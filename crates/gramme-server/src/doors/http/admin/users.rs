@@ -3,19 +3,19 @@
 
 pub(crate) mod restore;
 
-use crate::doors::http::input;
 use crate::doors::http::problem::{Problem, unknown};
+use crate::doors::http::{admit, input};
 use crate::service::Service;
 use crate::service::user_changes;
 use crate::service::user_changes::UserChangeError;
-use crate::users::{grants, tokens};
+use crate::users::{Principal, grants, tokens};
 use axum::Json;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::requests::UserChange;
 use gramme_api::settings as api;
-use gramme_core::gossip::user::{Grant, TokenHash, User};
+use gramme_core::gossip::user::{Grant, Right, TokenHash, User};
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -47,6 +47,28 @@ pub(crate) async fn get(
     input::query(&parts.uri, &[])?;
     let known = service.cluster.users.get(&name).ok_or_else(|| user_changes::unknown(&name))?;
     Ok(Json(describe(&known.name, &known.user)))
+}
+
+/// `GET /v1/whoami`: returns the user who sent the request. A client with `security.token`, or of an open cluster, is the administrator
+/// `default`.
+pub(crate) async fn whoami(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<api::User>, Problem> {
+    input::query(&parts.uri, &[])?;
+    let Some(who) = admit::authenticate(&service, &parts.headers) else {
+        return Err(Problem::refused(
+            StatusCode::UNAUTHORIZED,
+            "unauthorized",
+            "this token has just been removed",
+        ));
+    };
+    if let Principal::User(known, _) = &who {
+        return Ok(Json(describe(&known.name, &known.user)));
+    }
+    let right = if who.is_admin() { Right::Admin } else { Right::Metrics };
+    let permissions = vec![right.as_str().to_owned()];
+    Ok(Json(api::User { name: who.name().to_owned(), permissions, ..api::User::default() }))
 }
 
 /// `POST /v1/users/{user}`: adds or changes a user as the body specifies, and returns the user. The response includes a new token if the

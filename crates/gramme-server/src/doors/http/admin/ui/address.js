@@ -30,6 +30,9 @@ export const keyOf = (line) => (line.key === undefined ? coded(unpacked(line.key
 const bytesOf = (codes) => Uint8Array.from([...codes.matchAll(/%([0-9a-f]{2})|[^]/giu)].flatMap(([character, digits]) => (
   digits ? [parseInt(digits, 16)] : [...new TextEncoder().encode(character)])));
 
+/** Returns percent-encoded bytes in the one form that the page uses. */
+export const recoded = (codes) => coded(bytesOf(codes));
+
 /** Returns a key as a text for a person. Bytes that are no text stand as `\xff`. */
 export function name(key) {
   const bytes = bytesOf(key);
@@ -56,10 +59,10 @@ export function read(fragment) {
   return {
     bucket: decoded(bucket),
     // Some programs undo the code of an address that is shared, so the page writes it anew.
-    key: coded(bytesOf(key.join('/'))),
+    key: recoded(key.join('/')),
     prefix: decoded(given.get('prefix') || ''),
     conflicts: given.get('conflicts') === '1',
-    after: coded(bytesOf(given.get('after') || '')),
+    after: recoded(given.get('after') || ''),
   };
 }
 

@@ -66,17 +66,18 @@ function valueAt({ points }, age) {
  * @param {HTMLElement} host
  * @param {string} title
  * @param {[name: string, className: string][]} series
+ * @param {string} period The time that the legend's values cover while nobody points at the chart.
  */
-export function mount(host, title, series) {
+export function mount(host, title, series, period) {
   const values = series.map(() => made('b', '–'));
   const legend = series.map(([name, className], at) => styled('span', `value ${className}`, styled('span', 'quiet', name), values[at]));
   const axes = element('g', {});
   const paths = series.map(([, className]) => element('path', { class: className }));
   const svg = element('svg', { height: HEIGHT, role: 'img', 'aria-label': `${title}, over the last five minutes` });
   const cursor = element('line', { y1: y(0), y2: y(1), class: 'cursor' });
-  const time = styled('span', 'quiet time');
+  const time = styled('p', 'quiet time', period);
   svg.append(axes, ...paths, cursor);
-  host.append(styled('section', 'panel chart', time, made('h2', title), svg, styled('p', 'legend', ...legend)));
+  host.append(styled('section', 'panel chart', made('h2', title), svg, time, styled('p', 'legend', ...legend)));
 
   let [right, drawnAt] = [0, 0];
   /** @type {Line[]} */
@@ -90,7 +91,7 @@ export function mount(host, title, series) {
     pointedAge = age;
     cursor.setAttribute('visibility', age === undefined ? 'hidden' : 'visible');
     cursor.setAttribute('transform', `translate(${x(age ?? 0)})`);
-    write(time, age === undefined ? '' : new Date(drawnAt - age).toLocaleTimeString([], { hourCycle: 'h23' }));
+    write(time, age === undefined ? period : `At ${new Date(drawnAt - age).toLocaleTimeString([], { hourCycle: 'h23' })}`);
     drawn.forEach((line, at) => write(values[at], age === undefined ? line.value : valueAt(line, age)));
   };
   cursors.push(pointAt);

@@ -6,6 +6,7 @@ import * as elements from './elements.js';
 import { count } from './model.js';
 import { shown, styled } from './plain.js';
 import * as session from './session.js';
+import * as user from './user.js';
 import { made, write } from './write.js';
 
 /** @typedef {import('./elements.js').Element} Element */
@@ -47,6 +48,7 @@ export class Viewer {
     this.type = type;
     this.save = save;
     this.kind = elements.KINDS[type];
+    this.isWritable = user.may('write', place.bucket, place.key);
     this.columns = COLUMNS.filter((column) => this.kind[column]);
     this.search = input({ id: 'element-search', type: 'search', placeholder: 'Search', ariaLabel: 'Search the elements' });
     this.reverse = input({ id: 'element-order', type: 'checkbox' });
@@ -58,7 +60,7 @@ export class Viewer {
     const headings = [...this.columns.map((column) => styled('th', column, this.kind[column])), Object.assign(made('th'), { ariaLabel: 'Actions' })];
     this.table = styled('div', 'value scroll', styled('table', type, made('thead', made('tr', ...headings)), this.rows));
     const bar = styled('p', 'row', this.search, made('label', this.reverse, ` ${this.kind.reversed}`), this.range, this.previous, this.next);
-    bar.append(button(`Add ${this.kind.unit}`, () => this.edit(), ''));
+    if (this.isWritable) bar.append(button(`Add ${this.kind.unit}`, () => this.edit(), ''));
     this.host = styled('div', 'collection', bar, this.editing, this.table);
     this.previous.hidden = this.next.hidden = true;
     /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -144,7 +146,8 @@ export class Viewer {
     const texts = { index: String(index), name, value, fields: lines(fields) };
     const remove = () => window.confirm(`Delete the ${this.kind.unit} ${cut(this.kind.name ? name : value, QUESTION_MAX)}? This cannot be undone.`)
       && this.save({ type: this.type, old: element.id }, `The ${this.kind.unit} was deleted.`, 'deleted');
-    const actions = styled('td', 'actions', button('Edit', () => this.edit(element)), button('Delete', remove, 'danger'));
+    const actions = styled('td', 'actions');
+    if (this.isWritable) actions.append(button('Edit', () => this.edit(element)), button('Delete', remove, 'danger'));
     return made('tr', ...this.columns.map((column) => styled('td', column, shown(cut(texts[column], CELL_MAX)))), actions);
   }
 

@@ -1,6 +1,6 @@
 // The part of the page that shows data: the buckets, the keys of one, and the open key.
 
-import { isBucket, keyOf, link, name, read } from './address.js';
+import { code, isBucket, keyOf, link, name, read } from './address.js';
 import * as entry from './entry.js';
 import { showCreate } from './forms.js';
 import { wantToken } from './login.js';
@@ -8,6 +8,7 @@ import { byName, bytes, count, span } from './model.js';
 import { named, styled } from './plain.js';
 import * as session from './session.js';
 import * as store from './store.js';
+import * as user from './user.js';
 import { byId, made, write } from './write.js';
 
 const PAGE = 50;
@@ -111,16 +112,29 @@ const offer = (buckets) => byId('buckets').replaceChildren(...buckets.map((bucke
 
 async function showBuckets(signal) {
   write(byId('keys-title'), 'Buckets');
-  const { buckets, incomplete } = await store.bucketSizes();
+  const { buckets, incomplete } = await store.bucketSizes(user.may('read'));
   if (signal.aborted) return;
-  offer(buckets.map(({ bucket }) => bucket));
+  // The node lists only the buckets in which the user may read all keys, or whose sizes they may see.
+  const isListed = (bucket) => user.may('read', bucket) && buckets.some((size) => size.bucket === bucket);
+  const granted = user.scopes('read').filter(({ bucket }) => bucket !== '' && !isListed(bucket));
+  offer([...new Set([...buckets, ...granted].map(({ bucket }) => bucket))]);
   byId('keys').replaceChildren(...buckets.map((size) => {
     const figures = size.keys === undefined ? [] : [`${count(size.keys)} ${size.keys === 1 ? 'key' : 'keys'}`, bytes(size.bytes)];
     const cells = figures.map((figure) => styled('span', 'quiet', figure));
-    return made('li', anchor(link({ ...place, bucket: size.bucket }), named(size.bucket)), ...cells);
-  }));
-  if (buckets.length === 0) say('There is no data yet.');
+    const title = user.may('read', size.bucket) ? anchor(link({ ...place, bucket: size.bucket }), named(size.bucket)) : made('div', named(size.bucket));
+    return made('li', title, ...cells);
+  }), ...granted.map((scope) => made('li', user.linkTo(scope, scope.prefix === '' ? scope.bucket : `${scope.bucket}: keys that begin with “${name(scope.prefix)}”`))));
+  if (user.scopes('read').length === 0) say('You may not read any keys.');
+  else if (buckets.length + granted.length === 0) say('There is no data yet.');
   else say(incomplete ? `${incomplete[0].toUpperCase()}${incomplete.slice(1)}.` : '');
+}
+
+/** Says which keys the user may list, in the place of those that they asked for. */
+function showScopes() {
+  const readable = user.scopes('read');
+  const links = readable.flatMap((scope, at) => [at === 0 ? '' : ', and ', user.linkTo(scope, user.describe(scope))]);
+  write(byId('keys-title'), `Keys of ${place.bucket}`);
+  byId('keys-note').replaceChildren(...(readable.length === 0 ? ['You may not read any keys.'] : ['You may read only ', ...links, '.']));
 }
 
 /** Shows the buckets or keys. With `isRefresh`, the old list stays until the new one is there. */
@@ -135,9 +149,12 @@ async function fill(isRefresh = false) {
   }
   say('Asking the node …');
   try {
+    await user.refresh();
+    if (signal.aborted) return;
     if (place.bucket === '') await showBuckets(signal);
-    else if (isBucket(place.bucket)) await showKeys(signal);
-    else say('No bucket can have this name: it has 1 to 64 letters, digits and _ - . and does not begin with a dot.');
+    else if (!isBucket(place.bucket)) say('No bucket can have this name: it has 1 to 64 letters, digits and _ - . and does not begin with a dot.');
+    else if (user.may('read', place.bucket, code(place.prefix))) await showKeys(signal);
+    else showScopes();
   } catch (error) {
     if (signal.aborted) return;
     if (error instanceof session.TokenWanted) wantToken(fill);

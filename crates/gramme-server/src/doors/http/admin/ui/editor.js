@@ -31,8 +31,9 @@ function choicesOf(choices, area) {
     group.setAttribute('role', 'group');
     group.setAttribute('aria-label', name);
     for (const value of new Set(both === undefined ? values : [both, ...values])) {
-      const from = values.flatMap((other, at) => (other === value ? [at + 1] : [])).join(', ') || (values.length > 2 ? 'all' : 'both');
-      const choice = button([styled('span', 'from', from), words(value)], () => {
+      const numbers = values.flatMap((other, at) => (other === value ? [at + 1] : []));
+      const from = numbers.length === 0 ? 'combined' : `${numbers.length > 1 ? 'versions' : 'version'} ${numbers.join(', ')}`;
+      const choice = button([styled('span', 'from', `${from}: `), words(value)], () => {
         area.value = changed(area.value, name, value);
         area.dispatchEvent(new Event('input'));
       });
@@ -81,10 +82,11 @@ export function editor(proposal, { save, addSibling, cancel }) {
   form.className = 'panel editor';
   form.append(made('h3', proposal.isEdit ? 'Edit' : 'Merge'));
   if (groups.length > 0) {
-    form.append(styled('p', 'quiet', 'These fields differ. Each number is the version that has it so.'), styled('div', 'choices', ...groups));
+    form.append(styled('p', 'quiet', 'These fields differ. Choose a value for each.'), styled('div', 'choices', ...groups));
   }
   const expiry = proposal.expires ? `expires ${new Date(proposal.expires).toLocaleString()}` : 'never expires';
   const ttl = ttlField('ttl', proposal.isEdit ? 'unchanged' : '');
+  ttl.field.value = proposal.ttl ?? '';
   const facts = proposal.isEdit
     ? styled('p', 'row', ttl.label)
     : styled('p', 'quiet', `It ${expiry}, and has the metadata of all versions; where that differs, of the newest.`);

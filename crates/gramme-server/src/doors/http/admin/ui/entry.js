@@ -2,6 +2,7 @@
 
 import { link, name } from './address.js';
 import { isWhole } from './attributes.js';
+import { prepareBucket } from './bucket-mode.js';
 import { Viewer } from './collection.js';
 import { button } from './controls.js';
 import { editor } from './editor.js';
@@ -10,10 +11,12 @@ import * as follow from './follow.js';
 import { showExpiry, showIncrement } from './forms.js';
 import { wantToken } from './login.js';
 import { draft as draftOf, proposal } from './merging.js';
+import { isFailure, offer, say } from './note.js';
 import { named, shown, styled } from './plain.js';
 import * as session from './session.js';
 import { NAMES, show } from './shapes.js';
 import * as store from './store.js';
+import * as user from './user.js';
 import { forms } from './value.js';
 import { bytes } from './model.js';
 import { byId, made, write } from './write.js';
@@ -21,25 +24,20 @@ import { why } from './why.js';
 
 let place = null;
 let seen = null;
-let nodes = new Map();
+let cluster = { nodes: new Map() };
 let merging = null;
 let form = '';
 let isLong = false;
 let isWriting = false;
 let mode = null;
 let viewer = null;
-/** Whether the note says that a write has failed. Such a note stays while the key keeps changing. */
-let isRefusalShown = false;
 let written = () => {};
 
 /** The ids of the parts of the open key, from top to bottom. */
 const PARTS = ['entry-summary', 'entry-actions', 'entry-form', 'versions', 'elements', 'rest', 'editing', 'why'];
 
 const host = () => byId('entry');
-const say = (text) => {
-  isRefusalShown = false;
-  write(byId('entry-note'), text);
-};
+const mayWrite = () => user.may('write', place.bucket, place.key);
 const day = (iso) => {
   const time = made('time', new Date(iso).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' }));
   time.dateTime = iso;
@@ -54,10 +52,20 @@ export const TYPES = { zset: 'sorted set' };
 const isCollection = (at) => at === 0 && seen.type !== null;
 const strings = () => seen.versions.filter((_, at) => !isCollection(at));
 
+/** Says where a version was written. Regions do not tell each other their members, and a region's id is that of one of its nodes. */
+function origin(id) {
+  const { nodes, regions } = cluster;
+  if (nodes.has(id)) return nodes.get(id);
+  if (regions === undefined) return `another region or a former member (node ${id})`;
+  if (regions.length === 0) return `a former member, or another cluster (node ${id})`;
+  const known = regions.find((region) => region.id === id);
+  return `${known ? `region ${known.name}` : `probably region ${regions.map((region) => region.name).join(' or ')}`} (node ${id})`;
+}
+
 function factsOf(version, at) {
   const facts = [
     ['Written', version.time ? day(version.time) : 'not recorded'],
-    ['At', shown(nodes.get(version.node) || version.node)],
+    ['At', shown(origin(version.node))],
     ['Size', bytes(isCollection(at) ? seen.summary.bytes : version.size)],
     ['Type', shown(isCollection(at) ? TYPES[seen.type] || seen.type : version.content_type || 'string')],
     ['Expires', version.expires ? day(version.expires) : 'never'],
@@ -75,7 +83,7 @@ function versionOf(version, at, element) {
   const article = styled('article', 'version');
   if (length > 1) article.append(made('h3', `Version ${at + 1}`, styled('span', 'quiet', at === 0 ? ' newest' : '')));
   article.append(factsOf(version, at), element);
-  if (seen.canChoose && !isCollection(at)) article.append(button('Keep this one', () => keep(version, at), ''));
+  if (mayWrite() && seen.canChoose && !isCollection(at)) article.append(button('Keep this one', () => keep(version, at), ''));
   return article;
 }
 
@@ -122,15 +130,17 @@ function editable() {
 
 /** Returns the controls for what can be done with the key. */
 function actions() {
+  const [showAs, again] = [strings().length > 0 && chooser(), button('Read again', () => load(''))];
+  if (!mayWrite()) return [showAs, again, styled('span', 'quiet', 'You may read this key, but not change it.')].filter(Boolean);
   const canMerge = seen.canChoose && seen.versions.length > 1 && !isCollection(0) && proposal(seen.versions) !== null;
   const isCounter = mode === 'lww' && seen.shown === 1 && /^(0|-?[1-9]\d{0,18})$/.test(seen.versions[0].text);
   return [
-    strings().length > 0 && chooser(),
+    showAs,
     canMerge && button('Merge', () => merge(proposal(seen.versions)), ''),
     editable() !== null && button(seen.shown === 0 ? 'Write a value' : 'Edit', () => merge(editable()), ''),
     isCounter && button('Increment', () => showIncrement(byId('entry-form'), increment)),
     seen.shown === 1 && button('Set expiry', () => showExpiry(byId('entry-form'), expire)),
-    button('Read again', () => load('')),
+    again,
     seen.shown > 0 && button('Delete', remove, 'danger'),
   ].filter(Boolean);
 }
@@ -192,7 +202,11 @@ const increment = (amount) => change((asked) => store.add(asked, amount), `Added
 const changeElement = (wanted, done, verb) => change((asked) => elements.change(asked, wanted), done, verb);
 
 /** Writes a value in the place of the versions that the person saw. */
-const replace = (value, done) => change((asked) => store.replace(asked, seen, value), done, 'saved');
+const replace = (value, done) => change(async (asked) => {
+  const expected = seen;
+  if (expected.versions.length === 0) await prepareBucket(asked.bucket, false);
+  return store.replace(asked, expected, value);
+}, done, 'saved');
 
 /**
  * Sends a write for the open key, shows the result, and returns whether it succeeded. `verb` says what the write does, for the message if it
@@ -208,40 +222,58 @@ async function change(send, done, verb, insist) {
     // The person may have opened another key meanwhile.
     if (place !== asked) return true;
     merging = null;
-    const isRead = await load(done, context);
+    byId('editing').replaceChildren();
+    const isRead = await load(done, { kind: 'success', min: context });
     if (isRead && done === 'Deleted.' && seen.shown > 0) say('Deleted. Another version came at the same moment, and is kept.');
     else if (isRead && verb === 'saved' && seen.versions.length > 1) say('Saved. Another version came at the same moment, and both are kept.');
     return true;
   } catch (error) {
     if (place === asked) await refused(error, verb, insist);
+    else reportLate(asked, whyFailed(error, verb));
     return false;
   } finally {
     isWriting = false;
   }
 }
 
+/** Returns why a write failed, and whether it may have been applied. */
+function whyFailed(error, verb) {
+  if (error instanceof session.TokenWanted) return `Nothing was ${verb}, because the node did not accept the token.`;
+  if (error instanceof store.Expired) return `Nothing was ${verb}, because the value has expired meanwhile.`;
+  if (error.type === 'urn:gramme:problem:element_exists') return `Nothing was ${verb}, because an element with this name exists.`;
+  if (error.status === 412) return `Nothing was ${verb}, because the key has changed meanwhile.`;
+  return `${session.sentence(error)} ${session.isNotApplied(error) ? `Nothing was ${verb}.` : `Read again to see whether it was ${verb}.`}`;
+}
+
 /** Says why a write failed. If the key has changed, shows it anew. */
 async function refused(error, verb, insist) {
+  const reason = whyFailed(error, verb);
+  say(reason, 'failure');
   if (error instanceof session.TokenWanted) {
-    wantToken(() => say('You can go on now.'));
+    wantToken(() => load(`${reason} Try again.`, { kind: 'failure' }));
+  } else if (error instanceof store.Expired) {
+    await load(`${reason}${merging ? ' Give it a new expiry, and save again.' : ''}`, { kind: 'failure' });
   } else if (error.status === 412) {
-    const advice = merging ? ' Take what you need from it into your text, and save again.' : '';
-    const why = error.type === 'urn:gramme:problem:element_exists' ? 'an element with this name exists' : 'the key has changed meanwhile';
-    if (await load(`Nothing was ${verb}, because ${why}. This is what it has now.${advice}`) && insist && seen.shown > 0) byId('entry-note').append(' ', insist);
-  } else {
-    say(`${session.sentence(error)} ${session.isNotApplied(error) ? `Nothing was ${verb}.` : `Read again to see whether it was ${verb}.`}`);
+    const advice = merging ? 'What it has now is shown above. Take what you need into your text, and save again.' : 'This is what it has now.';
+    if (await load(`${reason} ${advice}`, { kind: 'failure' }) && insist && seen.shown > 0) offer(insist);
   }
-  isRefusalShown = true;
+}
+
+/** Reports a write that failed after the person had closed its key. */
+function reportLate({ bucket, key }, reason) {
+  const line = made('p', named(`${name(key)} in ${bucket}`), `: ${reason} `, button('Dismiss', () => line.remove()));
+  byId('late-failures').append(line);
+  line.scrollIntoView({ block: 'nearest' });
 }
 
 /** Shows a change that somebody else has made. While a person merges, the versions stay, so that a save replaces only what they saw. */
 async function changed(context) {
   if (isWriting) return;
   if (merging === null) {
-    await load('', context, true);
+    await load('', { min: context, isUnasked: true });
   } else {
     follow.stop();
-    say('The key has changed meanwhile. Read again to see how; your text stays.');
+    if (!isFailure()) say('The key has changed meanwhile. Read again to see how; your text stays.');
   }
 }
 
@@ -258,27 +290,35 @@ function redraw() {
 async function showWhy(of, asked) {
   try {
     const { homes } = await store.homes(asked);
-    if (seen === of) byId('why').replaceChildren(...why(of, homes, nodes));
+    if (seen === of) byId('why').replaceChildren(...why(of, homes, cluster.nodes));
   } catch (error) {
     if (seen === of) byId('why').replaceChildren(made('p', session.sentence(error)));
   }
 }
 
 /**
- * Reads the open key and shows it, with a note about what has happened. With `min`, the answer has seen that context. A person who
- * is merging keeps their text. `isUnasked` says that the person did not ask for it. Returns whether the key could be read.
+ * Reads the open key and shows it, with a note of some `kind` about what has happened. With `min`, the answer has seen that context. A
+ * person who is merging keeps their text. `isUnasked` says that the person did not ask for it; the note of a failure then stays. Returns
+ * whether the key could be read.
  */
-async function load(note, min, isUnasked = false) {
+async function load(note, { kind, min, isUnasked = false } = {}) {
   const [asked, before] = [place, seen];
   try {
-    const [read, names, bucketMode] = await Promise.all([store.read(asked, min), isUnasked ? nodes : store.nodes(), mode ?? store.mode(asked.bucket)]);
+    const [read, known, bucketMode] = await Promise.all([
+      store.read(asked, min),
+      isUnasked ? cluster : store.cluster(),
+      isUnasked ? mode : store.mode(asked.bucket),
+      isUnasked || user.refresh(),
+    ]);
     if (place !== asked || (isUnasked && (merging !== null || isWriting || seen !== before))) return false;
     seen = { ...read, cost: { bytes: 0, searchMs: 0 }, versions: read.versions.map((version) => ({ ...version, size: store.bytesOf(version).length })) };
-    [nodes, mode] = [names, bucketMode];
-    const draft = merging && { ...merging, text: byId('merged').value };
+    [cluster, mode] = [known, bucketMode];
+    const draft = merging && { ...merging, text: byId('merged').value, ttl: byId('ttl')?.value };
     redraw();
-    if (draft) merge({ ...(editable() || proposal(seen.versions) || draft), text: draft.text });
-    if (!isUnasked || !isRefusalShown) say(note);
+    // The draft of a key that is gone keeps its type, its metadata and its expiry.
+    if (draft && seen.versions.length === 0) merge({ ...draft, choices: [], isEdit: true });
+    else if (draft) merge({ ...(editable() || proposal(seen.versions) || draft), text: draft.text, ttl: draft.ttl });
+    if (!isUnasked || !isFailure()) say(note, kind);
     const [drawn, began] = [seen, performance.now()];
     showWhy(drawn, asked);
     await viewer?.refresh(read.context);
@@ -289,8 +329,8 @@ async function load(note, min, isUnasked = false) {
     return true;
   } catch (error) {
     if (place !== asked) return false;
-    if (error instanceof session.TokenWanted) wantToken(() => load(note, min));
-    else say(`${note} ${session.sentence(error)}`.trim());
+    if (error instanceof session.TokenWanted) wantToken(() => load(note, { kind, min }));
+    else say(`${note} ${session.sentence(error)}`.trim(), kind === 'success' ? 'neutral' : 'failure');
     return false;
   }
 }
@@ -310,6 +350,7 @@ export function open(next) {
   mode = null;
   viewer = null;
   byId('entry-body').replaceChildren();
+  say('');
   if (place === null) return;
   byId('entry-title').replaceChildren(named(name(next.key)));
   byId('entry-title').focus();

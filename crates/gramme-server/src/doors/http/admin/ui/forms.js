@@ -1,6 +1,7 @@
 // The forms that create a key, change its expiry, and add to a counter.
 
-import { code, isBucket, link } from './address.js';
+import { code, isBucket, link, name } from './address.js';
+import { prepareBucket } from './bucket-mode.js';
 import { area, button, form, input, labelled, present } from './controls.js';
 import { elementInputs } from './element-inputs.js';
 import * as elements from './elements.js';
@@ -9,6 +10,7 @@ import { wrong } from './merging.js';
 import { styled } from './plain.js';
 import * as session from './session.js';
 import * as store from './store.js';
+import * as user from './user.js';
 import { made, write } from './write.js';
 
 /** @typedef {(place: elements.Place, headers: Record<string, string>) => Promise<unknown>} Create */
@@ -63,13 +65,34 @@ function whyNotCreated(error) {
 }
 
 /**
+ * Returns why the user cannot create a key here, or an empty text.
+ * @param {elements.Place} place
+ */
+function whyNotAt({ bucket, key }) {
+  if (!isBucket(bucket)) return 'A bucket name has 1 to 64 letters, digits and _ - . and does not begin with a dot.';
+  return user.may('write', bucket, key) ? '' : `You may write only ${user.scopes('write').map(user.describe).join(', and ')}.`;
+}
+
+/**
+ * Returns the keys among which the user most likely wants a new one.
+ * @param {string} bucket
+ * @returns {user.Scope}
+ */
+function likelyScope(bucket) {
+  const writable = user.scopes('write');
+  return user.may('write', bucket) ? { bucket, prefix: '' } : writable.find((scope) => scope.bucket === bucket) ?? writable[0];
+}
+
+/**
  * Shows the form for a new key in `host`. It never overwrites a key. Calls `created` with the address of the new key.
  * @param {HTMLElement} host
  * @param {string} bucketName
  * @param {(address: string) => void} created
  */
 export function showCreate(host, bucketName, created) {
-  const [bucket, key] = [input({ id: 'new-bucket', value: bucketName || 'default', required: true }), input({ id: 'new-key', required: true })];
+  const scope = likelyScope(bucketName || 'default');
+  const bucket = input({ id: 'new-bucket', value: scope.bucket, required: true });
+  const key = input({ id: 'new-key', value: name(scope.prefix), required: true });
   const type = Object.assign(document.createElement('select'), { id: 'new-type' });
   type.append(...Object.entries(TYPES).map(([value, title]) => new Option(title, value)));
   const ttl = ttlField('new-ttl', 'bucket default');
@@ -84,11 +107,14 @@ export function showCreate(host, bucketName, created) {
 
   async function create() {
     const place = { bucket: bucket.value.trim(), key: code(key.value) };
-    write(problem, isBucket(place.bucket) ? content.check?.() ?? '' : 'A bucket name has 1 to 64 letters, digits and _ - . and does not begin with a dot.');
+    write(problem, whyNotAt(place) || (content.check?.() ?? ''));
     if (problem.textContent !== '') return false;
     try {
+      await prepareBucket(place.bucket, type.value === 'counter' || type.value in elements.KINDS);
       await content.create(place, { 'if-none-match': '*', ...(ttl.field.value && { 'gramme-ttl': String(ttl.field.valueAsNumber) }) });
-      created(link(place));
+      // A user who may read only some keys gets the list of those.
+      const readable = user.may('read', place.bucket) ? undefined : user.scopes('read').find((one) => one.bucket === place.bucket && place.key.startsWith(one.prefix));
+      created(link({ ...place, prefix: name(readable?.prefix ?? '') }));
       return true;
     } catch (error) {
       if (error instanceof session.TokenWanted) wantToken(() => write(problem, 'Nothing was saved yet. Press Create again.'));

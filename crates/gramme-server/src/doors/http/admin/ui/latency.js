@@ -118,7 +118,7 @@ const height = (us) => Math.min((Math.log10(Math.max(us, 100)) - 2) / 5, 1);
 /** Builds the charts once, and returns a function that redraws them. The legends have the quantiles of all five minutes. */
 export function mount(host) {
   const series = QUANTILES.map(([name], i) => [name, `line-${i}`]);
-  const charts = OPERATIONS.map((operation) => [operation, chart.mount(host, TITLES[operation], series)]);
+  const charts = OPERATIONS.map((operation) => [operation, chart.mount(host, TITLES[operation], series, 'Over all five minutes')]);
   return (history, now) => {
     for (const [operation, draw] of charts) {
       draw(TICKS.map(([us, label]) => [height(us), label]), QUANTILES.map(([, q]) => ({

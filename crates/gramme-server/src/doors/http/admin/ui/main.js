@@ -12,6 +12,7 @@ import { showChange, showHistory, showPlan } from './changing.js';
 import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
 import { showRegions } from './regions.js';
+import * as user from './user.js';
 import { byId, write } from './write.js';
 
 const EVERY_MS = 2000;
@@ -68,6 +69,12 @@ function barred(why) {
   byId('banner').hidden = isData();
 }
 
+/** Opens the data view for a user who may not see the cluster, unless the address asks for the cluster. */
+async function greet() {
+  await user.refresh();
+  if (window.location.hash === '' && !user.may('metrics')) window.location.replace('#data');
+}
+
 async function look() {
   if (asking || document.hidden || isData()) return;
   asking = true;
@@ -107,6 +114,7 @@ function route() {
   silent(null);
   if (place === null) {
     data.leave();
+    greet();
     look();
   } else {
     data.show(place);

@@ -95,7 +95,7 @@ function axisTop(highest) {
  * @param {HTMLElement} host
  */
 export function mount(host) {
-  const draw = chart.mount(host, 'Requests and failures per second', [['requests', 'requests'], ['failed', 'failed']]);
+  const draw = chart.mount(host, 'Requests and failures per second', [['requests', 'requests'], ['failed', 'failed']], `In the last ${BIN_MS / 1000} seconds`);
   /**
    * @param {Rates} rates
    * @param {number} now

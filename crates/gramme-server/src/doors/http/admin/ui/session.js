@@ -21,8 +21,14 @@ export class Refused extends NoAnswer {
   }
 }
 
+/** The page has not sent a write. The message is a sentence for a person, without its full stop. */
+export class Declined extends Error {
+  outcome = 'not_applied';
+}
+
 /** Returns a whole sentence for a person about what went wrong. The browser's console has what no person can mend. */
 export function sentence(error) {
+  if (error instanceof Declined) return `${error.message}.`;
   if (!(error instanceof NoAnswer)) {
     console.error(error);
     return 'The answer of the node is not what this page expects.';

@@ -67,25 +67,27 @@ export async function change(place, seen, isPatient, signal) {
 /** Returns what each home of a key holds. */
 export const homes = (place) => session.ask(path('ring', place));
 
-/** Returns the names of the nodes by their ids. */
-export async function nodes() {
-  const { members } = await session.ask('v1/cluster/status');
-  return new Map(members.map(({ id, name }) => [id, name]));
+/** Returns the names of the members by their ids, and the other regions. Those are `undefined` without the permission `metrics`. */
+export async function cluster() {
+  const { members, layout, regions = layout && [] } = await session.ask('v1/cluster/status');
+  return { nodes: new Map(members.map(({ id, name }) => [id, name])), regions };
 }
 
 /** Returns whether a bucket keeps `siblings`, or is of mode `lww`. */
 export const mode = async (bucket) => (await session.ask(`v1/buckets/${bucket}`)).mode;
 
+export const setMode = (bucket, wanted) => session.send(`v1/buckets/${bucket}`, { method: 'PUT', body: JSON.stringify({ mode: wanted }) });
+
 export const buckets = async () => (await session.ask('v1/kv')).buckets;
 
 /**
  * Returns the buckets with their keys and bytes. If those are not known, returns only the names, and the reason as `incomplete`.
+ * @param {boolean} mayListNames
  * @returns {Promise<{buckets: {bucket: string, keys?: number, bytes?: number}[], incomplete: ?string}>}
  */
-export async function bucketSizes() {
+export async function bucketSizes(mayListNames) {
   const sizes = await session.ask('v1/sizes');
-  // An empty list can also mean a missing permission, which the request for the names reports.
-  return sizes.buckets.length > 0 ? sizes : { ...sizes, buckets: (await buckets()).map((bucket) => ({ bucket })) };
+  return sizes.buckets.length > 0 || !mayListNames ? sizes : { ...sizes, buckets: (await buckets()).map((bucket) => ({ bucket })) };
 }
 
 /** Reads up to `limit` keys, and calls `each` with every one. */
@@ -120,15 +122,16 @@ const unchanged = (seen) => ({
 /** Returns the bytes of a version. */
 export const bytesOf = (version) => (version.text === undefined ? unpacked(version.base64) : new TextEncoder().encode(version.text));
 
+/** The value that a person wants to write would have expired already. */
+export class Expired extends session.Declined {}
+
 /** Returns the headers with a value's type, metadata and expiry. */
 function valueHeaders(seen, { headers, expires, ttl }) {
   const now = seen.now + (Date.now() - seen.readAt);
   const seconds = expires ? Math.ceil((Date.parse(expires) - now) / 1000) : 0;
-  if (expires && seconds <= 0 && !ttl) {
-    throw new session.Refused(410, { detail: 'the key has expired meanwhile: give it a new expiry to save it', outcome: 'not_applied' });
-  }
+  if (expires && seconds <= 0 && !ttl) throw new Expired('The value has expired');
   // A new value gets its bucket's time to live, unless the person gave one.
-  const isNew = seen.versions.length === 0;
+  const isNew = seen.versions.length === 0 && !expires;
   return { ...headers, ...((ttl || !isNew) && { 'gramme-ttl': ttl || String(seconds) }) };
 }
 
