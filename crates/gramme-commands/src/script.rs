@@ -35,6 +35,8 @@ pub use watchdog::{Meter, Timer, count_checks};
 pub struct Limits {
     /// Processor time, in milliseconds.
     pub time_ms: u64,
+    /// The memory for each of the things that [`SCRIPT_MEMORY_BYTES_MAX`] limits.
+    pub memory_bytes: usize,
     /// How many elements each command of the script may visit. This is needed because the time limit cannot interrupt a running command.
     pub visits_max: usize,
     pub meter: Meter,
@@ -93,7 +95,7 @@ pub fn compile(text: &Text, timer: Timer) -> Option<Result<(), Reply>> {
 /// Runs a script once. If it is aborted, the draft is left as it was.
 fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
     let (limits, seed) = (draft.script_limits, draft.random());
-    let pending_max = draft.pending_bytes() + SCRIPT_MEMORY_BYTES_MAX;
+    let pending_max = draft.pending_bytes() + limits.memory_bytes;
     draft.begin_undo();
     let mut calls = Calls::new(rules);
     let mut call = |request: Request<'_>| {
@@ -103,12 +105,14 @@ fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
         };
         if draft.pending_bytes() > pending_max { Err(Abort::Memory) } else { Ok(reply) }
     };
-    let result = lua::run(script, seed, (limits.meter)(limits.time_ms), &mut call);
+    let result = lua::run(script, seed, (limits.meter)(limits.time_ms), limits.memory_bytes, &mut call);
     match &result {
         Ok(_) => draft.keep_changes(),
         Err(_) => draft.undo(),
     }
-    if result == Err(Abort::Time) {
+    if result == Err(Abort::Time)
+        || result == Err(Abort::Memory) && limits.memory_bytes < SCRIPT_MEMORY_BYTES_MAX
+    {
         draft.interrupt(Interrupt::ScriptLimit);
     }
     result.unwrap_or_else(|abort| abort.reply(limits.time_ms))

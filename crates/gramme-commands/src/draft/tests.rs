@@ -16,7 +16,7 @@ impl Source for TestSource {
 
 /// Returns a draft that has loaded all these keys.
 pub(crate) fn draft(source: &mut TestSource, now_ms: u64) -> Draft<'_> {
-    let limits = script::Limits { time_ms: 0, visits_max: 0, meter: |_| Box::new(|| false) };
+    let limits = script::Limits { time_ms: 0, memory_bytes: 0, visits_max: 0, meter: |_| Box::new(|| false) };
     let keys: Vec<Key> = source.keys().cloned().collect();
     let mut draft = Draft::new(source, now_ms, limits);
     keys.iter().for_each(|key| _ = draft.load(key));

@@ -42,7 +42,12 @@ impl Executor {
         let conditions = Conditions {
             settings: BTreeMap::from([(0, BucketSettings::default_for("default"))]),
             now_ms: WRITTEN_MS,
-            script_limits: script::Limits { time_ms: 5, visits_max: 1000, meter: script::count_checks },
+            script_limits: script::Limits {
+                time_ms: 5,
+                memory_bytes: 16 << 20,
+                visits_max: 1000,
+                meter: script::count_checks,
+            },
             visits_max: SHARD_VISITS_MAX,
             are_limits_final: false,
             notifications: Default::default(),
@@ -207,6 +212,16 @@ fn exec_aborts_if_a_watched_key_has_changed_also_in_the_same_round() {
 
 const ENDLESS: &str =
     r#"EVAL 'redis.call("set", KEYS[1], 1) redis.call("publish", "c", "lost") while true do end' 1 k"#;
+
+#[test]
+fn a_script_that_is_quick_but_needs_much_memory_leaves_its_shard() {
+    let large = r#"EVAL 'local s = string.rep("x", 1500000) return #(s .. s .. s)' 0"#;
+    let mut executor = Executor::after(&[]);
+    executor.conditions.script_limits.time_ms = 5000;
+    assert_eq!(ran(&executor.run([pipeline(&[large])]), 0).replies, [Reply::Integer(4_500_000)]);
+    executor.conditions.script_limits.memory_bytes = gramme_core::limits::SHARD_SCRIPT_BYTES_MAX;
+    assert!(matches!(executor.run([pipeline(&[large])]).outcomes[..], [Outcome::Slow]));
+}
 
 #[test]
 fn an_aborted_script_writes_and_publishes_nothing() {

@@ -3,9 +3,9 @@
 //! A Lua table can refer to one large string many times, or contain itself. Without limits, a copy of it could be far larger than the Lua
 //! heap.
 
-use super::watchdog::{Abort, Steps};
+use super::watchdog::{self, Abort, Steps};
 use bytes::Bytes;
-use gramme_core::limits::{REPLY_ELEMENT_BYTES, SCRIPT_MEMORY_BYTES_MAX};
+use gramme_core::limits::REPLY_ELEMENT_BYTES;
 use gramme_wire::resp::{Reply, Version, double_text};
 use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
@@ -201,7 +201,7 @@ impl<'l> Conversion<'l> {
 
     fn count_bytes(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes += bytes;
-        if self.bytes > SCRIPT_MEMORY_BYTES_MAX { Err(Abort::Memory.raise()) } else { Ok(()) }
+        if self.bytes > watchdog::memory_bytes() { Err(Abort::Memory.raise()) } else { Ok(()) }
     }
 }
 

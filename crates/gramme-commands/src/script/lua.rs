@@ -14,6 +14,7 @@ use super::watchdog::{self, Abort, Timer};
 use bytes::Bytes;
 use compiled::CompiledScripts;
 use data_encoding::HEXLOWER;
+use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::{Reply, Version};
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Value};
 use ring::digest;
@@ -55,17 +56,26 @@ pub(super) fn sha1(text: &[u8]) -> String {
 
 /// Runs a script. An ordinary Lua error is returned as a reply. After an abort, the caller must discard the script's writes. `seed` seeds
 /// `math.random`, and stays the same across reruns so that the script uses the same keys.
-pub(super) fn run(script: &Script, seed: u64, timer: Timer, call: Call<'_>) -> Result<Reply, Abort> {
-    with_engine(timer, seed, |engine| engine.run(script, call))
+pub(super) fn run(
+    script: &Script,
+    seed: u64,
+    timer: Timer,
+    memory_bytes: usize,
+    call: Call<'_>,
+) -> Result<Reply, Abort> {
+    with_engine(timer, memory_bytes, seed, |engine| engine.run(script, call))
 }
 
 /// Compiles a script. The reply is OK, or the error.
 pub(super) fn compile(script: &Script, timer: Timer) -> Result<Reply, Abort> {
-    with_engine(timer, 0, |engine| Ok(engine.function(script)?.err().unwrap_or(Reply::Ok)))
+    with_engine(timer, SCRIPT_MEMORY_BYTES_MAX, 0, |engine| {
+        Ok(engine.function(script)?.err().unwrap_or(Reply::Ok))
+    })
 }
 
 fn with_engine(
     timer: Timer,
+    memory_bytes: usize,
     seed: u64,
     work: impl FnOnce(&mut Engine) -> mlua::Result<Reply>,
 ) -> Result<Reply, Abort> {
@@ -75,7 +85,7 @@ fn with_engine(
     let heap_bytes = engine.lua.used_memory();
     host::reset(seed);
     libraries::reset_settings();
-    watchdog::start(timer);
+    watchdog::start(timer, memory_bytes);
     let result = work(&mut engine);
     let reply = watchdog::finish().map_or_else(|| result.map_err(|error| Abort::caused_by(&error)), Err);
     let has_grown = engine.lua.used_memory() > heap_bytes + GARBAGE_MAX;

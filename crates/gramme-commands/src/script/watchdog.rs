@@ -23,6 +23,7 @@ pub fn count_checks(time_ms: u64) -> Timer {
 
 thread_local! {
     static TIMER: RefCell<Option<Timer>> = const { RefCell::new(None) };
+    static MEMORY_BYTES: Cell<usize> = const { Cell::new(SCRIPT_MEMORY_BYTES_MAX) };
     /// The size of the heap at the last check; `None` once a large allocation has switched the script to more frequent checks.
     static HEAP_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
     static HEAP_LIMITS: Cell<HeapLimits> = const { Cell::new(HeapLimits { live_bytes_max: 0, collect_from: 0 }) };
@@ -87,9 +88,15 @@ impl Abort {
 }
 
 /// Starts a script's timer.
-pub(super) fn start(timer: Timer) {
+pub(super) fn start(timer: Timer, memory_bytes: usize) {
     ABORT.set(None);
     TIMER.set(Some(timer));
+    MEMORY_BYTES.set(memory_bytes);
+}
+
+/// The memory limit of the running script.
+pub(super) fn memory_bytes() -> usize {
+    MEMORY_BYTES.get()
 }
 
 /// Limits the memory of the compiler, which calls [`check_time`] itself.
@@ -100,16 +107,15 @@ pub(super) fn watch_compiler(lua: &Lua) -> mlua::Result<()> {
 
 /// Limits the memory of a script, and counts its instructions from 0.
 pub(super) fn watch_script(lua: &Lua) -> mlua::Result<()> {
-    limit_memory(lua, SCRIPT_MEMORY_BYTES_MAX)?;
+    limit_memory(lua, memory_bytes())?;
     HEAP_BYTES.set(Some(lua.used_memory()));
     check_every(lua, INSTRUCTIONS)
 }
 
 /// Sets the memory limit. What the Lua state already uses, such as other compiled scripts, does not count towards it.
 fn limit_memory(lua: &Lua, garbage_bytes: usize) -> mlua::Result<()> {
-    let live_bytes_max = lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX;
-    HEAP_LIMITS
-        .set(HeapLimits { live_bytes_max, collect_from: live_bytes_max - SCRIPT_MEMORY_BYTES_MAX / 2 });
+    let live_bytes_max = lua.used_memory() + memory_bytes();
+    HEAP_LIMITS.set(HeapLimits { live_bytes_max, collect_from: live_bytes_max - memory_bytes() / 2 });
     lua.set_memory_limit(live_bytes_max + garbage_bytes).map(drop)
 }
 
@@ -216,7 +222,7 @@ impl<'l> Output<'l> {
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> mlua::Result<()> {
-        if self.bytes.len() + bytes.len() > SCRIPT_MEMORY_BYTES_MAX {
+        if self.bytes.len() + bytes.len() > memory_bytes() {
             return Err(Abort::Memory.raise());
         }
         self.bytes.extend_from_slice(bytes);

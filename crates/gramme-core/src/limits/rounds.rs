@@ -43,6 +43,8 @@ pub const SCRIPT_SENT_BYTES_MAX: usize = 256;
 pub const SCRIPT_THREADS_MAX: usize = 4;
 /// CPU time after which a script moves from its shard's thread to a script thread, in milliseconds.
 pub const SHARD_SCRIPT_MS: u64 = 5;
+/// A script also moves there once it needs more memory than this. Only script threads count against the node's budget.
+pub const SHARD_SCRIPT_BYTES_MAX: usize = 2 << 20;
 /// A command moves from its shard's thread to a script thread once it has visited this many elements.
 pub const SHARD_VISITS_MAX: usize = 1 << 17;
 /// Keyspace notifications of one round. Further ones are dropped; a subscriber could not buffer them anyway.

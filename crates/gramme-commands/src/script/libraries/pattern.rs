@@ -3,8 +3,7 @@
 //! Like Lua, the matcher detects a malformed pattern only when matching reaches the malformed part.
 
 use crate::script::native;
-use crate::script::watchdog::{Abort, Steps};
-use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
+use crate::script::watchdog::{self, Abort, Steps};
 use mlua::Lua;
 use std::ops::Range;
 
@@ -145,7 +144,7 @@ impl<'a> Matcher<'a> {
 
     fn remember(&mut self, choice: Choice) -> mlua::Result<()> {
         self.choices.push((self.state, choice));
-        if size_of_val(&self.choices[..]) > SCRIPT_MEMORY_BYTES_MAX {
+        if size_of_val(&self.choices[..]) > watchdog::memory_bytes() {
             Err(Abort::Memory.raise())
         } else {
             Ok(())

@@ -3,7 +3,6 @@
 use super::pattern::{Capture, Matcher};
 use crate::script::native::{Arguments, define};
 use crate::script::watchdog::{self, Abort, Output, Steps};
-use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use std::ops::Range;
 
@@ -104,7 +103,7 @@ fn write_replacement(
 /// Replaces Lua's `string.rep`, which copies byte by byte, and runs its whole loop even for an empty string.
 fn repeat(args: &Arguments<'_>) -> mlua::Result<LuaString> {
     let (text, times) = (args.string(1)?.as_bytes(), args.integer(2)?.max(0) as usize);
-    if text.len().saturating_mul(times) > SCRIPT_MEMORY_BYTES_MAX {
+    if text.len().saturating_mul(times) > watchdog::memory_bytes() {
         return Err(Abort::Memory.raise());
     }
     let repeated = args.lua.create_string(text.repeat(if text.is_empty() { 0 } else { times }))?;

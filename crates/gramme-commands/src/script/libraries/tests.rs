@@ -19,7 +19,12 @@ fn eval(source: &str, arguments: &[&str]) -> Reply {
     let words = ["eval", source, "0"].into_iter().chain(arguments.iter().copied());
     let words: Vec<Bytes> = words.map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     let (entry, text) = (table::find(b"eval").unwrap(), Text::new(words[1].clone()));
-    let limits = script::Limits { time_ms: 60_000, visits_max: 1 << 20, meter: script::count_checks };
+    let limits = script::Limits {
+        time_ms: 60_000,
+        memory_bytes: 16 << 20,
+        visits_max: 1 << 20,
+        meter: script::count_checks,
+    };
     let mut database = EmptyDatabase;
     let mut draft = Draft::new(&mut database, 0, limits);
     draft.level = LEVEL;

@@ -8,7 +8,9 @@ fn run_with(text: &str, seed: u64, time_max: Duration, reply: &Reply) -> Result<
     let text = Bytes::copy_from_slice(text.as_bytes());
     let script = Script { name: sha1(&text), text, keys: Vec::new(), arguments: Vec::new() };
     let end = Instant::now() + time_max;
-    run(&script, seed, Box::new(move || Instant::now() >= end), &mut |_| Ok(reply.clone()))
+    run(&script, seed, Box::new(move || Instant::now() >= end), SCRIPT_MEMORY_BYTES_MAX, &mut |_| {
+        Ok(reply.clone())
+    })
 }
 
 /// Runs a script with more time than it needs.
@@ -301,7 +303,10 @@ fn a_script_under_the_name_of_another_runs_its_own_text() {
     for number in [1, 2, 1] {
         let text = format!("return {number}").into();
         let script = Script { name: "same".into(), text, keys: Vec::new(), arguments: Vec::new() };
-        assert_eq!(run(&script, 0, Box::new(|| false), &mut |_| Ok(Reply::Ok)), Ok(Reply::Integer(number)));
+        assert_eq!(
+            run(&script, 0, Box::new(|| false), SCRIPT_MEMORY_BYTES_MAX, &mut |_| Ok(Reply::Ok)),
+            Ok(Reply::Integer(number))
+        );
     }
 }
 
@@ -348,7 +353,7 @@ fn count_checks(source: &str) -> (Result<Reply, Abort>, u32) {
     let checks = Rc::new(Cell::new(0));
     let counter = checks.clone();
     let timer = Box::new(move || counter.replace(counter.get() + 1) >= 20_000);
-    (run(&script, 0, timer, &mut |_| Ok(Reply::Ok)), checks.get())
+    (run(&script, 0, timer, SCRIPT_MEMORY_BYTES_MAX, &mut |_| Ok(Reply::Ok)), checks.get())
 }
 
 #[test]
@@ -412,7 +417,7 @@ fn cost_of_a_run() {
             for _ in 0..200 {
                 let end = Instant::now() + Duration::from_secs(60);
                 let timer = Box::new(move || Instant::now() >= end);
-                let reply = run(&script, 0, timer, &mut |_| Ok(text("token")));
+                let reply = run(&script, 0, timer, SCRIPT_MEMORY_BYTES_MAX, &mut |_| Ok(text("token")));
                 assert!(matches!(reply, Ok(Reply::Integer(_) | Reply::Value(_))), "{reply:?}");
             }
             began.elapsed() / 200

@@ -8,7 +8,10 @@ use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
 use gramme_commands::script::{self, Query};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
-use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_SLICE_US, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
+use gramme_core::limits::{
+    COMMAND_VISITS_MAX, SCAN_SLICE_US, SCRIPT_MEMORY_BYTES_MAX, SHARD_SCRIPT_BYTES_MAX, SHARD_SCRIPT_MS,
+    SHARD_VISITS_MAX,
+};
 use gramme_wire::Failure;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Read};
@@ -49,12 +52,13 @@ impl Round {
             }
         }
         let are_limits_final = self.placement != Placement::Shard;
-        let (time_ms, visits_max) = if are_limits_final {
-            (self.node.0.env.script_ms(), COMMAND_VISITS_MAX)
+        let (time_ms, memory_bytes, visits_max) = if are_limits_final {
+            (self.node.0.env.script_ms(), SCRIPT_MEMORY_BYTES_MAX, COMMAND_VISITS_MAX)
         } else {
-            (SHARD_SCRIPT_MS, SHARD_VISITS_MAX)
+            (SHARD_SCRIPT_MS, SHARD_SCRIPT_BYTES_MAX, SHARD_VISITS_MAX)
         };
-        let script_limits = script::Limits { time_ms, visits_max, meter: self.node.0.env.script_meter() };
+        let script_limits =
+            script::Limits { time_ms, memory_bytes, visits_max, meter: self.node.0.env.script_meter() };
         let notifications = self.node.0.env.notifications().flags;
         Conditions { settings, now_ms, script_limits, visits_max, are_limits_final, notifications }
     }

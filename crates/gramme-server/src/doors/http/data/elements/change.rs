@@ -135,7 +135,8 @@ impl Change {
                 .push(["xadd".into(), key, "*".into()].into_iter().chain(fields.iter().cloned()).collect());
         }
         let mut source = OneValue(situation.value);
-        let no_scripts = script::Limits { time_ms: 0, visits_max: 0, meter: script_timer::start };
+        let no_scripts =
+            script::Limits { time_ms: 0, memory_bytes: 0, visits_max: 0, meter: script_timer::start };
         let mut draft = Draft::new(&mut source, situation.now_ms, no_scripts);
         draft.level = situation.level;
         for words in commands {
