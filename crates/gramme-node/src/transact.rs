@@ -68,7 +68,7 @@ pub(crate) use watch::{
 use crate::env::{Envelope, Fact, Mono};
 use crate::shard::state::Mail;
 use crate::shard::{Node, now_or_later};
-use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS_MAX};
+use gramme_core::limits::{BUSY_FROM_MS, COMMIT_WAIT_MS, REQUEST_MS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::PeerRequest;
@@ -111,7 +111,7 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         Transact::Deposed { terms } => handle_deposed(node, from, terms),
         Transact::Resigned { terms } => deposed::handle_resigned(node, from.node, terms),
         Transact::SlowDisk { sync_ms } => watch::record_slow_disk(node, from, sync_ms),
-        Transact::Busy { ms } => extend_timeouts(node, ms.into()),
+        Transact::Busy { ms } => extend_timeouts(node, from.node, ms.into()),
         Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
         Transact::Inquire { owner } if !is_running(node, owner) => abandon(node, from, owner),
         Transact::Inquire { .. } => {}
@@ -249,6 +249,32 @@ async fn announce_work(node: &Node, ms: u64) {
     node.0.env.yield_now().await;
 }
 
-fn extend_timeouts(node: &Node, ms: u64) {
-    node.0.reach.borrow_mut().mark_busy(node.0.env.now() + Duration::from_millis(ms.min(REQUEST_MS_MAX)));
+/// Whether a commit with this much work may outlast the usual deadlines of its doors and locks.
+fn is_long_work(ms: u64) -> bool {
+    WORK_FACTOR * ms > COMMIT_WAIT_MS
 }
+
+/// A short command, such as COPY or a script, can have a large commit. Its door cannot know that in advance.
+fn extend_timeouts(node: &Node, executor: NodeId, ms: u64) {
+    let (now, ms) = (node.0.env.now(), ms.min(REQUEST_MS_MAX));
+    node.0.reach.borrow_mut().mark_busy(now + Duration::from_millis(ms));
+    if !is_long_work(ms) {
+        return;
+    }
+    let until = now + Duration::from_millis(COMMIT_WAIT_MS + WORK_FACTOR * ms);
+    for run in node.0.rounds.submitted.borrow_mut().values_mut() {
+        // Other commits of that executor must not keep a run waiting forever.
+        if run.claim.is_some_and(|(holder, _)| holder.node == executor) {
+            run.deadline = run.deadline.max(until.min(run.sent_at + COMMIT_WAIT_MAX));
+        }
+    }
+    for (_, tenure) in
+        node.0.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == executor)
+    {
+        tenure.ends_at = tenure.ends_at.max(until);
+    }
+}
+
+/// How many times its estimated work a commit may take.
+const WORK_FACTOR: u64 = 4;
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(180);

@@ -30,12 +30,14 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     if let Some(tenure) = locks.tenures.borrow_mut().get_mut(&owner) {
         tenure.is_doubtful |= commit.again.is_some();
     }
-    let (batches, singles) = node.0.env.with_one_clock_reading(|| store_batches(node, &changes, &commit));
+    let bulk_ms = bulk_ms(&changes);
+    let (batches, singles) =
+        node.0.env.with_one_clock_reading(|| store_batches(node, &changes, &commit, bulk_ms));
     let mut started = Vec::with_capacity(singles.len());
     for &(partition, change) in &singles {
         let (holds_lock, is_trusted) = lock_state(node, partition, change, &commit);
         let begun = if is_trusted {
-            Some(begin(node, partition, &change.put, decided(&commit, change)).await)
+            Some(begin(node, partition, &change.put, decided(&commit, change), bulk_ms).await)
         } else {
             None
         };
@@ -84,9 +86,12 @@ fn store_batches<'c>(
     node: &Node,
     changes: &'c [Arc<Change>],
     commit: &Commit,
+    bulk_ms: u64,
 ) -> (Vec<WriteBatch>, Vec<(PartitionId, &'c Change)>) {
     let mut singles: Vec<_> = changes.iter().map(|change| (change.partition, &**change)).collect();
-    let Some(mut builder) = BatchBuilder::new(node, changes.len()) else { return (Vec::new(), singles) };
+    let Some(mut builder) = BatchBuilder::new(node, changes.len(), quorum_timeout(node, bulk_ms)) else {
+        return (Vec::new(), singles);
+    };
     singles.retain(|&(partition, change)| {
         let (_, is_trusted) = lock_state(node, partition, change, commit);
         !(is_trusted && builder.add(partition, &change.put, decided(commit, change)))
@@ -123,12 +128,14 @@ pub(super) fn decided(commit: &Commit, change: &Change) -> Decided {
     Decided { id: change.id, ..Decided::new(commit.stamp, commit.now_ms) }
 }
 
-/// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent.
+/// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent. `bulk_ms` is the
+/// [`bulk_ms`] of the changes that are stored along with it.
 pub(super) async fn begin<'n>(
     node: &'n Node,
     partition: PartitionId,
     put: &Put,
     decided: Decided,
+    bulk_ms: u64,
 ) -> Result<PendingWrite<'n>, Failure> {
     let is_locked = node.0.locks.table.borrow().is_locked_exclusively(partition, &put.key);
     assert!(is_locked, "a change is stored only under its key's lock");
@@ -136,8 +143,15 @@ pub(super) async fn begin<'n>(
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = own.iter().filter(|_| replaces).flat_map(|own| own.large_collections());
     let removal_ms: u64 = replaced.map(|elements| gramme_core::limits::elements_ms(elements.len(), 0)).sum();
-    let deadline = node.0.env.now() + quorum_timeout(node, put.work_ms() + removal_ms);
+    let deadline = node.0.env.now() + quorum_timeout(node, put.work_ms() + removal_ms + bulk_ms);
     coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await
+}
+
+/// Returns how many milliseconds a slow cluster may take for the keys and strings of these changes. [`Put::work_ms`] has their elements.
+pub(super) fn bulk_ms(changes: &[Arc<Change>]) -> u64 {
+    let bytes =
+        changes.iter().map(|change| (change.put.key.as_bytes().len() + change.put.op.value_len()) as u64);
+    gramme_core::limits::elements_ms(changes.len(), bytes.sum())
 }
 
 /// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.

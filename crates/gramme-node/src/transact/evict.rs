@@ -96,7 +96,7 @@ async fn write(
 ) -> Result<(), Reason> {
     let decided = Decided::new(node.next_stamp(), node.0.env.time_ms());
     let mut batches = Vec::new();
-    if let Some(mut builder) = BatchBuilder::new(node, puts.len()) {
+    if let Some(mut builder) = BatchBuilder::new(node, puts.len(), node.timeouts().request()) {
         puts.retain(|put| !builder.add(partition, put, decided));
         batches = builder.send();
     }

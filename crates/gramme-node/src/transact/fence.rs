@@ -72,7 +72,7 @@ pub(super) async fn fence<'n>(
         return if is_outdated {
             Err(conflict())
         } else {
-            begin(node, partition, &put, Decided { is_stored, ..decided }).await
+            begin(node, partition, &put, Decided { is_stored, ..decided }, 0).await
         };
     }
     if node.0.env.now() >= deadline {
@@ -96,7 +96,7 @@ pub(super) async fn fence<'n>(
     if !matches!(put.op, Op::AddRegisters(_)) && put.context.is_some() {
         put.context = Some(Context { clock, ..Context::blind() });
     }
-    let begun = begin(node, partition, &put, decided).await?;
+    let begun = begin(node, partition, &put, decided, 0).await?;
     if is_outdated {
         // The transaction is whole, but its replies may be wrong.
         _ = begun.finish().await;

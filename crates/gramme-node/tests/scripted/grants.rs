@@ -123,3 +123,18 @@ fn a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has() {
     assert!(has_replied(&record));
     assert!(!has_replied(&Record::new()));
 }
+
+/// A short command can have a commit that takes longer than its deadline allows for. Its locks used to end in the middle of it.
+#[test]
+fn a_large_commit_keeps_its_locks_for_as_long_as_its_size_needs() {
+    let harness = primary();
+    let request = |round: u64| {
+        let owner = Owner { round, age: Stamp(round << 50), ..crate::rounds::round(&harness) };
+        granted_in(&request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0))).is_some()
+    };
+    assert!(request(2));
+    deliver(&harness, round(&harness).executor.node, Transact::Busy { ms: 25_000 });
+    (0..200).for_each(|_| harness.pass_ms(100));
+    harness.take_sent();
+    assert!(!request(3), "the lock has outlasted the deadline of 10 s, and the 5 s for a commit");
+}

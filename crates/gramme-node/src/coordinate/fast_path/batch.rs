@@ -41,11 +41,15 @@ struct Write {
 
 impl<'n> BatchBuilder<'n> {
     /// Returns `None` unless a batch is worthwhile for this many changes.
-    pub(crate) fn new(node: &'n Node, changes: usize) -> Option<BatchBuilder<'n>> {
+    pub(crate) fn new(
+        node: &'n Node,
+        changes: usize,
+        timeout: std::time::Duration,
+    ) -> Option<BatchBuilder<'n>> {
         let now = node.0.env.now();
         (changes > 1 && now >= node.0.fast_path.no_batches_until.get()).then(|| BatchBuilder {
             node,
-            deadline: now + node.timeouts().request(),
+            deadline: now + timeout,
             writes: Vec::with_capacity(changes),
             bytes: 0,
             sent: Vec::new(),

@@ -2,8 +2,9 @@
 
 use super::reply::job_result;
 use super::{Attempt, Round};
+use crate::transact::apply::bulk_ms;
 use crate::transact::committer::{Committer, Receipts};
-use crate::transact::{announce_work, queue};
+use crate::transact::{announce_work, is_long_work, queue};
 use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
 use gramme_core::collection::elements_of;
@@ -43,7 +44,9 @@ impl Round {
     }
 
     pub(super) async fn commit(mut self, executed: Executed, plan: Plan) {
-        announce_work(&self.node, plan.work_ms).await;
+        // The bulk blocks no shard for long, so it is announced only if doors and locks might not wait for it.
+        let bulk_ms = Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(ms)).unwrap_or(0);
+        announce_work(&self.node, plan.work_ms + bulk_ms).await;
         let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
         let mut result = self.store(plan).await;
         // As long as a door can finish the proposal, the changes may yet be applied.
@@ -143,8 +146,9 @@ impl Round {
         Plan { mut commit, unsynced_reads, work_ms }: Plan,
     ) -> Result<Receipts, Box<Failure>> {
         let changes = std::mem::take(&mut commit.changes);
-        let mut committer = Committer::new(&self.node, commit, work_ms, std::mem::take(&mut self.avoided));
         let parts = split_into_parts(&changes);
+        let part_ms = work_ms + parts.iter().map(|part| bulk_ms(part)).max().unwrap_or(0);
+        let mut committer = Committer::new(&self.node, commit, part_ms, std::mem::take(&mut self.avoided));
         for (nth, part) in parts.iter().enumerate() {
             let is_last = nth + 1 == parts.len();
             self.send_part(&mut committer, part, is_last).await;
