@@ -119,6 +119,11 @@ impl MemoryLimits {
         self.limit_bytes / 16 / shards as u64
     }
 
+    /// The memory for the long keys in a shard's log of recent writes.
+    pub(crate) fn recent_rows_bytes(&self, shards: usize) -> usize {
+        (self.limit_bytes / 64 / shards as u64).clamp(256 << 10, 16 << 20) as usize
+    }
+
     pub(crate) fn percent(&self, percent: u64) -> u64 {
         self.limit_bytes / 100 * percent
     }

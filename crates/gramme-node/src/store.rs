@@ -127,6 +127,7 @@ impl Store {
     /// Creates a store over the environment's engine, with a cache of at most `cache_bytes`, for one of `shards` shards.
     pub(crate) fn new(env: Env, cache_bytes: usize, shards: usize, admission: Rc<Admission>) -> Rc<Store> {
         let seed = env.random();
+        let recent = Recent::new(env.memory().limits.recent_rows_bytes(shards));
         let collection_bytes = COLLECTION_STATES_BYTES_MIN.max(cache_bytes as u64);
         let collection_bytes = collection_bytes.min(env.memory().limits.collection_cache_bytes(shards));
         let state = State {
@@ -146,7 +147,7 @@ impl Store {
             damage: Signal::default(),
             waiting: RefCell::default(),
             disk: RefCell::default(),
-            recent: RefCell::default(),
+            recent: RefCell::new(recent),
             conflicts: RefCell::default(),
             watched: RefCell::default(),
             loading: tokio::sync::Mutex::default(),

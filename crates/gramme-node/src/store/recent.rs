@@ -13,10 +13,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::task::{Context, Poll, Waker};
 
 /// Recent dots and their rows, oldest first. The dots are stored separately, so that a search reads little memory.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Recent {
     dots: VecDeque<Dot>,
     rows: VecDeque<SmallBytes>,
+    /// The total length of the rows that are too long to be stored inline, and its limit.
+    long_bytes: usize,
+    long_bytes_max: usize,
     /// How many entries have been evicted.
     evicted: u64,
     /// The task that waits for the next entry.
@@ -24,11 +27,20 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
+    pub(crate) fn new(long_bytes_max: usize) -> Recent {
+        let (dots, rows) = Default::default();
+        Recent { dots, rows, long_bytes: 0, long_bytes_max, evicted: 0, reader: None }
+    }
+
     /// Records the row of a dot that this node has assigned or merged.
     pub(crate) fn note(&mut self, dot: Dot, row: &[u8]) {
-        if self.dots.len() == RECENT_DOTS_MAX {
+        let long_bytes = |row: &[u8]| if row.len() >= size_of::<SmallBytes>() { row.len() } else { 0 };
+        self.long_bytes += long_bytes(row);
+        while (self.dots.len() == RECENT_DOTS_MAX || self.long_bytes > self.long_bytes_max)
+            && let Some(oldest) = self.rows.pop_front()
+        {
             self.dots.pop_front();
-            self.rows.pop_front();
+            self.long_bytes -= long_bytes(&oldest);
             self.evicted += 1;
         }
         self.dots.push_back(dot);
@@ -91,7 +103,7 @@ mod tests {
 
     #[test]
     fn all_or_nothing_is_found() {
-        let mut recent = Recent::default();
+        let mut recent = Recent::new(1000);
         for n in 1..=4 {
             recent.note(Dot::new(Incarnation(1), n), &Bytes::from(format!("row {}", n % 2)));
         }
@@ -104,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_oldest_are_forgotten() {
-        let mut recent = Recent::default();
+        let mut recent = Recent::new(1000);
         for n in 1..=RECENT_DOTS_MAX as u64 + 10 {
             recent.note(Dot::new(Incarnation(1), n), &Bytes::from_static(b"row"));
         }
@@ -112,9 +124,17 @@ mod tests {
         assert_eq!(recent.rows_of([run(0, 1)].into_iter(), b"", 9), None);
     }
 
+    /// Long keys used to take a seventh of a small node's memory here, at the expense of its caches.
+    #[test]
+    fn fewer_long_rows_are_remembered() {
+        let mut recent = Recent::new(1000);
+        (1..=50).for_each(|n| recent.note(Dot::new(Incarnation(1), n), &[b'x'; 100]));
+        assert_eq!((recent.since(0).count(), recent.end()), (10, 50));
+    }
+
     #[test]
     fn dots_are_found_in_whatever_order_they_came() {
-        let mut recent = Recent::default();
+        let mut recent = Recent::new(1000);
         for n in [3, 1, 4, 2, 2] {
             recent.note(Dot::new(Incarnation(1), n), &Bytes::from(format!("row {n}")));
         }
