@@ -5,9 +5,9 @@
 //! have seen), [`merkle`] (Merkle trees over the data), [`hlc`] (time), [`quorum`] (counting replies), [`bucket`] (bucket settings),
 //! [`admission`] (the budget for background work), and [`codec`] (encoding).
 //!
-//! After those: [`reclaim`] and [`closed`] (when homes remove tombstones, and which late writes they refuse); [`paxos`] (how members choose
-//! the next layout) and [`gossip`] (the state that all nodes share); [`locks`] and [`terms`] (which Redis command may use a key, and which
-//! node decides that); [`counter`], [`collection`] and [`hyperloglog`] (the CRDTs), and [`lww`] (how a write updates them).
+//! After those: [`reclaim`], [`cache`] and [`closed`] (when homes remove tombstones, and which late writes they refuse); [`paxos`] (how
+//! members choose the next layout) and [`gossip`] (the state that all nodes share); [`locks`] and [`terms`] (which Redis command may use a
+//! key, and which node decides that); [`counter`], [`collection`] and [`hyperloglog`] (the CRDTs), and [`lww`] (how a write updates them).
 //!
 //! The crate has no clock, sockets, files, threads or randomness: it is `no_std` with `alloc`, and the compiler enforces that. If a
 //! function needs the time or a random number, its caller passes one in.
@@ -21,6 +21,7 @@ extern crate std;
 pub mod admission;
 pub mod backup;
 pub mod bucket;
+pub mod cache;
 pub mod change;
 pub mod clock;
 pub mod closed;

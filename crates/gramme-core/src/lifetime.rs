@@ -97,6 +97,17 @@ impl Lifetime {
     }
 }
 
+/// Since when a value's key has existed without a break, in milliseconds since 1970.
+pub(crate) fn created_ms(sibling: &Sibling) -> u64 {
+    Lifetime::from_sibling(sibling).map_or(sibling.stamp.ms(), |lifetime| lifetime.created_ms)
+}
+
+/// When a client last changed a value or its TTL, in milliseconds since 1970.
+pub(crate) fn changed_ms(sibling: &Sibling) -> u64 {
+    let stored = sibling.meta(NAME).and_then(|bytes| Lifetime::read(bytes).ok());
+    stored.map_or(0, |lifetime| lifetime.written_ms.max(lifetime.ttl_changed.ms())).max(sibling.stamp.ms())
+}
+
 /// Whether any sibling of the record stores its times.
 pub(crate) fn is_stored_in(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())

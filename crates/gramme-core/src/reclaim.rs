@@ -19,6 +19,7 @@
 //!
 //! No rule here waits for a certain time after a delete: there is no grace period.
 
+use crate::cache::{self, Outline};
 use crate::clock::{Clock, Interval};
 use crate::frontier::Frontier;
 use crate::id::{Dot, Incarnation};
@@ -332,15 +333,26 @@ fn without_reclaimed<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64)
 }
 
 /// Returns the siblings of `reply` that were reclaimed elsewhere: another reply lacks them, its frontier covers them, and `reply`'s
-/// frontier does not reach that one.
+/// frontier does not reach that one. The values that such a frontier [cuts off](cache::cut_off) count too.
 fn reclaimed_dots(reply: &Reply<'_>, replies: &[Reply<'_>]) -> Vec<Dot> {
+    let has_cutoff =
+        |other: &&Reply<'_>| cache::has_cutoff(other.frontier) && !reply.frontier.reaches(other.frontier);
+    let cut_off_by =
+        |other: &Reply<'_>| cache::cut_off(reply.record, &Outline::from_record(other.record), other.frontier);
+    let cut_off: Vec<Dot> = replies.iter().filter(has_cutoff).flat_map(cut_off_by).collect();
     let is_dead = |dot: Dot| {
         let is_ahead = |other: &Reply<'_>| !reply.frontier.reaches(other.frontier);
         replies
             .iter()
             .any(|other| other.frontier.covers(dot) && other.record.sibling(dot).is_none() && is_ahead(other))
     };
-    reply.record.siblings().iter().map(|s| s.dot).filter(|&dot| is_dead(dot)).collect()
+    reply
+        .record
+        .siblings()
+        .iter()
+        .map(|s| s.dot)
+        .filter(|&dot| is_dead(dot) || cut_off.contains(&dot))
+        .collect()
 }
 
 /// Whether a replica needs read repair: compared with the merged replies, it lacks a sibling, or has one that was overwritten. If only the

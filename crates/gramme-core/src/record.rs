@@ -341,6 +341,11 @@ impl Record {
         self.siblings.iter().max_by_key(|s| (s.stamp, s.content != Content::Tombstone, s.dot))
     }
 
+    /// Returns when a client last changed the key, in milliseconds since 1970; 0 for a counter that was only incremented, below format level 4.
+    pub fn changed_ms(&self) -> u64 {
+        self.siblings.iter().map(lifetime::changed_ms).max().unwrap_or(0)
+    }
+
     /// Returns the writes whose siblings a reader of this record sees; only the newest, if not all fit into a context.
     pub fn requests_seen(&self) -> Vec<Spent> {
         let mut seen: Vec<Spent> = self.siblings.iter().map(Sibling::spent).collect();

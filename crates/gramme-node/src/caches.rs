@@ -5,6 +5,7 @@
 //!
 //! Writes to caches wait, and are refused, before those to other buckets are.
 
+use crate::env::Mono;
 use crate::memory::Memory;
 use gramme_wire::transact::CacheRoom;
 use std::iter::Sum;
@@ -20,6 +21,8 @@ pub struct CacheUsage {
     pub tombstone_bytes: u64,
     /// The memory of keys and tombstones that cannot be freed for now, for example because a home is down.
     pub blocked_bytes: u64,
+    /// The memory that the cache of records has given up for the moment. Keys that took it would have to be evicted again.
+    pub reserved_bytes: u64,
     /// The disk space that the live data of all buckets needs.
     pub stored_bytes: u64,
 }
@@ -46,6 +49,7 @@ impl Sum for CacheUsage {
             },
             tombstone_bytes: sum.tombstone_bytes + usage.tombstone_bytes,
             blocked_bytes: sum.blocked_bytes + usage.blocked_bytes,
+            reserved_bytes: sum.reserved_bytes + usage.reserved_bytes,
             stored_bytes: sum.stored_bytes + usage.stored_bytes,
         })
     }
@@ -101,6 +105,38 @@ pub(crate) fn shortage(
     }
 }
 
+/// The size below which a shard's caches do not shrink for now. An eviction first takes memory, and frees it a second later, by amounts that
+/// are only estimated. A node that followed its usage at once would overshoot, so it evicts as much as is written, and beyond that slowly.
+#[derive(Debug, Default)]
+pub(crate) struct Floor {
+    bytes: u64,
+    at: Mono,
+}
+
+impl Floor {
+    /// Returns how much of the `wanted` memory a shard may free now, if its evictable keys take `evictable_bytes`.
+    pub(crate) fn limit(
+        &mut self,
+        wanted_bytes: u64,
+        evictable_bytes: u64,
+        memory: &Memory,
+        now: Mono,
+    ) -> u64 {
+        let elapsed_ms = now.since(std::mem::replace(&mut self.at, now)).as_millis() as u64;
+        let used_percent = memory.used_bytes / memory.limits.percent(1).max(1);
+        if wanted_bytes == 0 {
+            self.bytes = evictable_bytes - evictable_bytes / 100;
+        } else if used_percent >= OTHERS_WAIT_PERCENT || is_fragmented(memory) {
+            self.bytes = 0;
+        } else {
+            let percent_per_s = used_percent.saturating_sub(MEMORY_TARGET_PERCENT + 4).max(1);
+            self.bytes =
+                self.bytes.saturating_sub((self.bytes * percent_per_s * elapsed_ms).div_ceil(100_000));
+        }
+        wanted_bytes.min(evictable_bytes.saturating_sub(self.bytes))
+    }
+}
+
 /// Returns how much of the excess to free at once. Several homes evict from the same partitions at the same time, so each takes a small
 /// step and then measures again.
 fn step(used_bytes: u64, target_bytes: u64) -> u64 {
@@ -112,7 +148,9 @@ fn step(used_bytes: u64, target_bytes: u64) -> u64 {
 
 /// Returns how much memory all shards together should free in their next step, to get back to the target.
 pub(crate) fn excess_memory(all: &CacheUsage, memory: &Memory) -> u64 {
-    step(memory.used_bytes.saturating_sub(all.tombstone_bytes), memory.limits.percent(MEMORY_TARGET_PERCENT))
+    let lasting_bytes =
+        memory.used_bytes.saturating_add(all.reserved_bytes).saturating_sub(all.tombstone_bytes);
+    step(lasting_bytes, memory.limits.percent(MEMORY_TARGET_PERCENT))
 }
 
 /// Whether the process is close to a system limit. Eviction then continues below the target, until whole pages become free.
@@ -122,7 +160,12 @@ pub(crate) fn is_fragmented(memory: &Memory) -> bool {
 
 /// Whether eviction has begun or is about to, so that tombstones should be reclaimed as soon as possible.
 pub(crate) fn is_near_target(memory: &Memory) -> bool {
-    memory.used_bytes >= memory.limits.percent(MEMORY_TARGET_PERCENT - 5) || is_fragmented(memory)
+    memory.used_bytes >= memory.limits.percent(MEMORY_TARGET_PERCENT - 10) || is_fragmented(memory)
+}
+
+/// Whether expired values should be removed early, so that eviction need not begin.
+pub(crate) fn is_half_full(memory: &Memory) -> bool {
+    memory.used_bytes >= memory.limits.percent(50)
 }
 
 /// Whether tombstones have taken so much memory that writes will soon have to wait.
@@ -155,6 +198,8 @@ pub(crate) fn room(memory: &Memory) -> CacheRoom {
     }
 }
 
+/// A partition's tombstones wait for an absent home until there is one for this many evictable keys.
+pub(crate) const KEYS_PER_WAITING_TOMBSTONE: u64 = 64;
 /// The share of the memory limit at which eviction holds a node.
 const MEMORY_TARGET_PERCENT: u64 = 80;
 const OTHERS_WAIT_PERCENT: u64 = 96;
@@ -198,6 +243,20 @@ mod tests {
         let shards = [usage(2, 21_000), usage(4, 39_000)];
         let all = shards.into_iter().sum();
         assert_eq!(shards.map(|own| shortage(&own, &all, &memory(80_600), None).memory_bytes), [600, 0]);
+    }
+
+    #[test]
+    fn a_cache_gives_up_its_growth_at_once_and_shrinks_only_as_fast_as_the_pressure_demands() {
+        let allowed = |evictable_bytes, used_bytes| {
+            let mut floor = Floor::default();
+            floor.limit(0, 50_000, &memory(80_000), Mono(0));
+            floor.limit(u64::MAX, evictable_bytes, &memory(used_bytes), Mono(1_000_000_000))
+        };
+        assert_eq!(
+            [allowed(50_000, 82_000), allowed(55_000, 82_000), allowed(49_000, 82_000)],
+            [995, 5_995, 0]
+        );
+        assert_eq!([allowed(50_000, 90_000), allowed(50_000, 96_000)], [3_470, 50_000]);
     }
 
     #[test]

@@ -150,6 +150,12 @@ pub enum Probe {
     NobodyToRefillFrom,
     /// A replica that is being refilled has dropped what its source had already reclaimed.
     Purged,
+    /// A tombstone of a cache was removed, although an absent home has not seen it.
+    CacheForgot,
+    /// A home that was absent has dropped a stale value of a cache.
+    CachePurged,
+    /// A value of a cache was evicted, because a tombstone that has been removed may have hidden it.
+    CacheCutOff,
     /// This shard has read a home partition from beginning to end.
     PartitionScanned,
     /// A scan has built a Merkle tree that differs from the incrementally updated one, so one of them is wrong.

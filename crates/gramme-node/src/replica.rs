@@ -10,6 +10,7 @@
 //! refill         the replica's data state, and refills after data loss
 //! members        what the other homes have reported as durably seen
 //! reclaim        the frontier, and the removal of dead records below it
+//! absent         the frontiers of caches while a home is absent, and the purge once it returns
 //! due            the reclaim queue (`timers`: the values that expire soon)
 //! evictable      keeps the LRU index of the keys of caches up to date (`lru`: that index)
 //! ended          the final write sets of dead incarnations
@@ -26,6 +27,7 @@
 //!
 //! A replica never treats a read error as "not found".
 
+mod absent;
 mod announcements;
 mod committed;
 mod deleted;
@@ -50,10 +52,11 @@ mod timers;
 mod trees;
 mod watched;
 
+pub(crate) use absent::PurgeGuard;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
-pub(crate) use lru::{Lru, Policies};
+pub(crate) use lru::{Lru, Policies, Rows};
 pub(crate) use merge::{Merged, receive};
 pub(crate) use put::{Decided, Minted};
 pub(crate) use reclaim::EntryOutcome;
@@ -118,6 +121,7 @@ pub(crate) struct Replica {
     counter: Cell<u64>,
     seen: RefCell<Seen>,
     reclaim: Reclaim,
+    caches: RefCell<absent::Caches>,
     due: ReclaimQueue,
     timers: RefCell<Option<Box<timers::Timers>>>,
     lru: RefCell<Option<Box<Lru>>>,
@@ -167,6 +171,7 @@ impl Replica {
             usage: Cell::default(),
             trees: OnceCell::new(),
             reclaim: Reclaim::default(),
+            caches: RefCell::default(),
             due: ReclaimQueue::new(expiry_after_ms),
             timers: RefCell::default(),
             lru: RefCell::default(),
@@ -298,8 +303,10 @@ impl Replica {
         }
         let mut others: Vec<(Bytes, Bytes)> = changed.into_iter().map(|i| self.seen_row(i)).collect();
         others.extend(self.entry_for(row, before.record(), after));
+        let mut moved = Vec::new();
         if let Some(trees) = self.trees.get() {
             let key = Key::from_joined(rows::rest(row)).expect("a row is made of its key");
+            moved = self.moved_entry(&key, || [before.record(), after].map(|record| self.due.due_s(record)));
             self.index_change(&key, before.record(), after, encoded);
             let old = Footprint::from_record(&key, before.record(), &before.encoded);
             others.extend(trees.changed(
@@ -310,7 +317,7 @@ impl Replica {
             ));
         }
         let others = others.into_iter().map(|(row, value)| (row, Some(value)));
-        Ok(others.chain(changed_elements(row, before, after)).collect())
+        Ok(others.chain(moved).chain(changed_elements(row, before, after)).collect())
     }
 
     /// Returns the reason for refusing a request because a record of this replica cannot be read or written.

@@ -169,6 +169,11 @@ impl Store {
         self.recent.borrow_mut()
     }
 
+    /// See [`Cache::unfilled_bytes`].
+    pub(crate) fn unfilled_cache_bytes(&self) -> u64 {
+        self.state.borrow().cache.unfilled_bytes() as u64
+    }
+
     /// The keys that are known to have siblings.
     pub(crate) fn conflicts(&self) -> RefMut<'_, Conflicts> {
         self.conflicts.borrow_mut()

@@ -55,6 +55,7 @@ pub(crate) use delivery::{finish_deliveries, pop_received, put_back_loop, submit
 pub(crate) use deposed::{fence_reply, handle_deposed};
 pub(crate) use door::submit;
 pub(crate) use evict::evict;
+pub(crate) use expire::read_majority;
 pub(crate) use expire::watch_expiry;
 pub(crate) use forward::set_for_peer;
 pub(crate) use read::latest;

@@ -14,6 +14,7 @@
 //!
 //! The walk has no time, sockets or disks: each step applies a rule or a fault.
 
+mod caches;
 mod check;
 mod cli;
 mod counts;
@@ -44,6 +45,8 @@ pub struct Options {
     pub sets: bool,
     /// Whether the walk is the one over several regions, which has none of the other options.
     pub regions: bool,
+    /// Whether the walk is the one over caches, which has none of the other options either.
+    pub caches: bool,
 }
 
 /// How often each event happened. A walk in which nothing happened proves nothing.
@@ -82,7 +85,7 @@ pub struct Tally {
     /// The number of records that a node refused because of a void dot.
     pub void: u64,
     /// How often a home lacked a value that another home had, although its frontier said that every home had seen that write. With
-    /// regions, how often a home removed values whose delete another region had forgotten.
+    /// regions or caches, how often a home removed values whose delete another home had forgotten.
     pub conflicts: u64,
 }
 
@@ -154,13 +157,14 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Violation { seed, steps, options, invariant, detail } = self;
-        let Options { silent_loss, calm, counts, sets, regions } = *options;
+        let Options { silent_loss, calm, counts, sets, regions, caches } = *options;
         let all = [
             (silent_loss, " --silent"),
             (calm, " --calm"),
             (counts, " --counts"),
             (sets, " --sets"),
             (regions, " --regions"),
+            (caches, " --caches"),
         ];
         let flags: String = all.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
         write!(

@@ -124,7 +124,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 101] = [
+pub const ALL: [Scenario; 103] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -424,6 +424,7 @@ pub const ALL: [Scenario; 101] = [
     regions::LOST,
     regions::LOST_ROWS,
     regions::CACHE,
+    regions::CACHE_APART,
     regions::REDIS,
     regions::REDIS_FAULTS,
     regions::COMMANDS,
@@ -458,6 +459,7 @@ pub const ALL: [Scenario; 101] = [
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,
+    cache::ABSENT,
     jobs::CAPS,
     jobs::DEATH,
     jobs::KEEPER,

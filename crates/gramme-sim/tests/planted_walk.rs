@@ -14,7 +14,7 @@ use gramme_sim::model::{Options, campaign};
 const STEPS: usize = 160;
 
 const PLAIN: Options =
-    Options { silent_loss: false, calm: false, counts: false, sets: false, regions: false };
+    Options { silent_loss: false, calm: false, counts: false, sets: false, regions: false, caches: false };
 /// One key is also lost silently.
 const SILENT: Options = Options { silent_loss: true, ..PLAIN };
 const CALM: Options = Options { calm: true, ..PLAIN };
@@ -24,6 +24,7 @@ const CALM_COUNTS: Options = Options { counts: true, ..CALM };
 /// Clients change sets.
 const SETS: Options = Options { sets: true, ..PLAIN };
 const REGIONS: Options = Options { regions: true, ..PLAIN };
+const CACHES: Options = Options { caches: true, ..PLAIN };
 /// Tombstones need more steps to go in several regions.
 const REGION_STEPS: usize = 400;
 
@@ -66,12 +67,15 @@ fn every_planted_fault_is_found_within_its_budget() {
         (Bug::RegionUnsettled, REGIONS, 20_000),
         (Bug::LinkEarly, REGIONS, 20_000),
         (Bug::ParkedTrusted, REGIONS, 30_000),
+        (Bug::CutoffIgnored, CACHES, 50),
+        (Bug::PurgeUndone, CACHES, 20_000),
     ];
     // The same walks pass without a fault, so a violation is due to the fault.
     let counted = |seed: u64, runs: u64, options: Options| {
-        campaign(seed, runs, if options.regions { REGION_STEPS } else { STEPS }, options).violations()
+        campaign(seed, runs, if options.regions || options.caches { REGION_STEPS } else { STEPS }, options)
+            .violations()
     };
-    for options in [PLAIN, SILENT, CALM, COUNTS, CALM_COUNTS, SETS, REGIONS] {
+    for options in [PLAIN, SILENT, CALM, COUNTS, CALM_COUNTS, SETS, REGIONS, CACHES] {
         let longest = budgets.iter().filter(|it| it.1 == options).map(|it| it.2).max().unwrap_or(0);
         assert_eq!(counted(1, longest, options), 0, "{options:?}");
     }

@@ -203,8 +203,8 @@ pub trait Engine: Clone + 'static {
     /// Never blocks, and may be a second out of date.
     fn is_low_on_space(&self) -> bool;
 
-    /// Estimates the memory that the engine needs for a number of rows whose keys and values total `bytes`.
-    fn memory_bytes(&self, _rows: u64, _bytes: u64) -> u64 {
+    /// Estimates the memory that the engine needs for a number of rows whose keys and values have these total sizes.
+    fn memory_bytes(&self, _rows: u64, _key_bytes: u64, _value_bytes: u64) -> u64 {
         0
     }
 
@@ -236,7 +236,7 @@ pub trait AnyEngine {
     fn is_low_on_space(&self) -> bool;
 
     /// See [`Engine::memory_bytes`].
-    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64;
+    fn memory_bytes(&self, rows: u64, key_bytes: u64, value_bytes: u64) -> u64;
 
     /// See [`Stats::usable_bytes`].
     fn usable_bytes(&self) -> Option<u64>;
@@ -267,8 +267,8 @@ impl<E: Engine> AnyEngine for E {
         Engine::is_low_on_space(self)
     }
 
-    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
-        Engine::memory_bytes(self, rows, bytes)
+    fn memory_bytes(&self, rows: u64, key_bytes: u64, value_bytes: u64) -> u64 {
+        Engine::memory_bytes(self, rows, key_bytes, value_bytes)
     }
 
     fn usable_bytes(&self) -> Option<u64> {

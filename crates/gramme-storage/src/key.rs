@@ -16,6 +16,11 @@ pub(crate) enum Key {
 /// With its length and the enum's tag, a short key takes 40 bytes.
 const SHORT_BYTES: usize = 38;
 
+/// Estimates the memory that keys of this total size take outside an index.
+pub(crate) fn heap_bytes(keys: u64, bytes: u64) -> u64 {
+    if bytes > keys * SHORT_BYTES as u64 { bytes } else { 0 }
+}
+
 impl Key {
     pub(crate) fn new(key: &[u8]) -> Key {
         if key.len() > SHORT_BYTES {

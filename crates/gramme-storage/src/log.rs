@@ -302,8 +302,8 @@ impl Engine for LogEngine {
         self.store.committer.is_low_on_space()
     }
 
-    fn memory_bytes(&self, rows: u64, _bytes: u64) -> u64 {
-        rows * index::BYTES_PER_KEY
+    fn memory_bytes(&self, rows: u64, key_bytes: u64, _value_bytes: u64) -> u64 {
+        rows * index::BYTES_PER_KEY + crate::key::heap_bytes(rows, key_bytes)
     }
 
     fn stats(&self) -> Stats {

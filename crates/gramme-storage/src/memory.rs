@@ -172,8 +172,9 @@ impl Engine for MemoryEngine {
         self.store.stored_bytes.load(Relaxed) >= self.store.stored_bytes_max
     }
 
-    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
-        rows * ROW_OVERHEAD_BYTES + bytes
+    fn memory_bytes(&self, rows: u64, key_bytes: u64, value_bytes: u64) -> u64 {
+        // Each table has its own copy of a long key.
+        rows * ROW_OVERHEAD_BYTES + key_bytes + crate::key::heap_bytes(rows, key_bytes) + value_bytes
     }
 
     fn stats(&self) -> Stats {

@@ -19,7 +19,7 @@ pub mod transact;
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, TimeReport};
 pub use message::{
-    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled,
+    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Purge,
     Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
 };
 pub use message::{

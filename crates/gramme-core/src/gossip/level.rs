@@ -49,7 +49,10 @@ pub const ALL_COMMANDS_FROM: u32 = 3;
 /// The level from which records say when their TTL changed, and which increments of an element were removed.
 pub const LIFETIMES_FROM: u32 = 4;
 
-/// The feature of level 4: merges that respect time ([`crate::lww`]).
+/// The level from which caches remove tombstones without an absent home, and ask other regions which keys they use.
+pub const CACHE_FRONTIERS_FROM: u32 = 4;
+
+/// The feature of level 4: merges that respect time ([`crate::lww`]), and cache frontiers ([`crate::cache`]).
 pub const LIFETIMES: u64 = 1 << 16;
 
 /// For each level from 1, the bit that a node advertises if its data directory was created by a release with that level. If all founding

@@ -41,6 +41,10 @@ pub const RECLAIM_DELAY_MS: u64 = 4000;
 pub const RECLAIM_URGENT_MS: u64 = 200;
 /// [`RECLAIM_DELAY_MS`] in a cluster that has a cache.
 pub const RECLAIM_URGENT_DELAY_MS: u64 = 1000;
+/// A cache frontier takes effect this long after its cutoff. That is the time which a write has to reach the other homes and regions.
+pub const CACHE_FRONTIER_MS: u64 = 500;
+/// A reachable home or region counts as absent from caches once it lags by one to two times this long.
+pub const CACHE_OVERDUE_MS: u64 = 4000;
 /// How many keys of a partition a home asks the primary to evict at once.
 pub const EVICTED_TOGETHER_MAX: usize = 64;
 /// How long a write waits for eviction to catch up.
@@ -117,6 +121,8 @@ pub const SCRUB_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The minimum delay between a value's expiry and its removal. If a home must replace the value with a tombstone instead, it usually does
 /// so within six times this delay.
 pub const EXPIRY_AFTER_MS: u64 = 60 * 1000;
+/// The same at a node that is short of memory or disk space.
+pub const EXPIRY_EARLY_MS: u64 = 2000;
 /// If an expired value still cannot be reclaimed after this long, because a home is down, it is replaced with a tombstone, which is
 /// smaller.
 pub const EXPIRY_HELD_BACK_MS: u64 = 10 * 60 * 1000;

@@ -27,6 +27,7 @@ use crate::shard::{Node, local};
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
+use gramme_core::cache;
 use gramme_core::limits::{HEDGE_PERCENT_MAX, READ_ATTEMPTS_MAX};
 use gramme_core::reclaim::{self, Reply};
 use gramme_core::{Context, Frontier, NodeId, PartitionId, Quorum, Record, Verdict};
@@ -214,6 +215,9 @@ impl Reading {
         for _ in 0..READ_ATTEMPTS_MAX {
             let fastest = self.until_current().await?;
             if self.fetch_elements().await {
+                if self.replies.iter().any(|reply| cache::has_cutoff(&reply.frontier)) {
+                    Box::pin(self.purge_own_copy()).await?;
+                }
                 return Ok(fastest);
             }
             self.restart()?;

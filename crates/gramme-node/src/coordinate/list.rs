@@ -11,6 +11,7 @@ use crate::request::{ListPage, Listed};
 use crate::shard::{Node, fetch, local};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
+use gramme_core::cache::CacheFrontiers;
 use gramme_core::codec::{BadBytes, decode_record};
 use gramme_core::id::BadKey;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
@@ -144,6 +145,8 @@ pub(super) struct MergedPages {
     past_ms: u64,
     /// The records in each reply, with the home that sent it and its frontier.
     pages: Vec<(BTreeMap<Bytes, Record>, NodeId, Frontier)>,
+    /// For a backup: the cache frontiers of the homes that have any.
+    caches: BTreeMap<NodeId, CacheFrontiers>,
     /// The smallest last key of all truncated pages; `None` if none was truncated.
     horizon: Option<Bytes>,
     /// For a backup: one hash from each home, of the writes that it had seen.
@@ -162,8 +165,9 @@ impl MergedPages {
             PeerOutcome::Replied(PeerReply::List { complete, entries, more, frontier }) => {
                 (complete, entries, more, frontier)
             }
-            PeerOutcome::Replied(PeerReply::Copy { complete, entries, more, frontier, seen }) => {
+            PeerOutcome::Replied(PeerReply::Copy { complete, entries, more, frontier, seen, caches }) => {
                 self.seen.push(seen);
+                self.caches.extend((complete && !caches.is_empty()).then_some((from, caches)));
                 (complete, entries, more, frontier)
             }
             PeerOutcome::Replied(PeerReply::Refused { failure }) => {
@@ -205,13 +209,17 @@ impl MergedPages {
     }
 
     /// Merges the pages' records of one key. The key must not be past the end of a truncated page.
-    fn merge_key(&self, key: &Bytes) -> Record {
-        let nothing = Record::new();
-        let replies: Vec<Reply<'_>> = self
-            .pages
-            .iter()
-            .map(|(page, _, frontier)| Reply { record: page.get(key).unwrap_or(&nothing), frontier })
-            .collect();
+    fn merge_key(&self, node: &Node, key: &Bytes) -> Record {
+        let frontier_of = |(_, home, frontier): &(_, NodeId, Frontier)| {
+            let in_cache =
+                self.caches.get(home).and_then(|caches| Some((caches, Key::from_joined(key).ok()?)));
+            let Some((caches, key)) = in_cache else { return frontier.clone() };
+            caches.joined_with(key.bucket(), frontier, || node.settings(key.bucket()).evict)
+        };
+        let (nothing, frontiers) = (Record::new(), Vec::from_iter(self.pages.iter().map(frontier_of)));
+        let records = self.pages.iter().map(|(page, ..)| page.get(key).unwrap_or(&nothing));
+        let replies =
+            Vec::from_iter(records.zip(&frontiers).map(|(record, frontier)| Reply { record, frontier }));
         fill(&replies, self.past_ms).record
     }
 
@@ -236,7 +244,7 @@ impl MergedPages {
         }
         let mut records = BTreeMap::new();
         for name in keys {
-            let mut record = self.merge_key(name);
+            let mut record = self.merge_key(node, name);
             if record.summaries().next().is_some() {
                 let key = key_of(name).map_err(Failure::invalid)?;
                 let replies = self.pages.iter().filter_map(|(page, home, _)| Some((*home, page.get(name)?)));

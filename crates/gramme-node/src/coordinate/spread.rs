@@ -291,13 +291,13 @@ impl Spread {
         }
     }
 
-    /// Whether to skip hints because the record is large and they are not needed: the responsive homes suffice for the quorum, and there
-    /// are at least two. A home that returns then fetches what it has missed from them.
+    /// Whether to skip hints because the record is large or in a cache, and they are not needed: the responsive homes suffice for the
+    /// quorum, and there are at least two. A home that returns then fetches what it has missed from them.
     fn skips_hints(&self) -> bool {
         let is_responsive = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
         let may_ack =
             |&id: &NodeId| self.quorum.has_acked(id) || (self.quorum.is_pending(id) && is_responsive(id));
-        self.element_bytes > COLLECTION_HINT_BYTES_MAX
+        (self.element_bytes > COLLECTION_HINT_BYTES_MAX || self.node.is_cache(self.key.bucket()))
             && self.live.homes(self.partition).into_iter().filter(may_ack).count()
                 >= self.quorum.need().max(2)
     }

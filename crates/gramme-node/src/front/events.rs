@@ -119,6 +119,8 @@ impl Node {
 
     pub(crate) async fn heartbeat_loop(self) {
         let env = &self.0.env;
+        // The first pull may begin before the first beat, and must know which buckets are caches.
+        evict::start_if_needed(&self);
         loop {
             let due = env.now() + BEAT;
             env.sleep_until(due).await;

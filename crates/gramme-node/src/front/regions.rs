@@ -2,7 +2,7 @@
 
 use crate::env::Mono;
 use crate::heal::regions::{audit, compare, fill, push, requests, verify};
-use crate::heal::{closing, exchange};
+use crate::heal::{closing, evict, exchange};
 use crate::peers::refused;
 use crate::request::Get;
 use crate::ring::greetings;
@@ -122,6 +122,7 @@ async fn serve(
         }
         RegionRequest::Received { id } => Ok(transact::pop_received(node, id)),
         RegionRequest::Publish { messages } => Ok(commands::serve_publish(node, &messages)),
+        RegionRequest::LastUsed { keys } => evict::last_used_in_region(node, partition, &keys).await,
         RegionRequest::Ends => closing::ends_for_region(node, partition),
         RegionRequest::Survey { about, regions } => {
             closing::survey_for_region(node, partition, about, regions).await

@@ -61,7 +61,9 @@ pub(crate) fn serve(
             steps::differs(node, from);
             respond(refused(Reason::StaleLayout))
         }
-        PeerRequest::Check { keys } => respond(PeerReply::Checked { latest: transact::latest(node, &keys) }),
+        PeerRequest::Check { keys } => {
+            respond(PeerReply::Checked { latest: transact::latest(node, from, &keys) })
+        }
         PeerRequest::ReadPrimary { key, have, base } if node.may_read_unlocked(partition, &key) => {
             serve(node, from, correlation, partition, PeerRequest::Read { key, have, base }, deadline)
         }

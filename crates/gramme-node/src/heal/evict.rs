@@ -3,20 +3,19 @@
 //! ```text
 //! survey   measures what each partition's evictable keys use, and picks old ones
 //! scan     adds the keys that a cache already has to the LRU indexes
+//! uses     asks the other homes and regions when they last saw these keys used
 //! ```
-//!
-//! A read reaches only some of a key's homes, so no home knows all uses. Before it evicts a key, a home therefore asks the others. Reads
-//! cost no extra message that way, and a node that has restarted does not evict the hottest keys.
 
 mod scan;
 mod survey;
+mod uses;
+
+pub(crate) use uses::{last_used, last_used_in_region};
 
 use crate::caches::{self, CacheUsage, Space};
 use crate::env::Mono;
-use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
-use crate::replica::{Policies, Replica};
-use crate::request::Health;
+use crate::replica::Policies;
 use crate::shard::Node;
 use crate::transact;
 use futures_util::future::join_all;
@@ -57,6 +56,7 @@ struct Evictor {
     alert_until: Mono,
     /// The memory in use at the last check.
     used_bytes: u64,
+    floor: caches::Floor,
 }
 
 impl Evictor {
@@ -78,9 +78,13 @@ impl Evictor {
         {
             self.alert_until = env.now() + ALERT_FOR;
         }
+        let evictable_bytes = survey.usage.evictable.memory_bytes;
+        let memory_bytes = self.floor.limit(wanted.memory_bytes, evictable_bytes, &memory, env.now());
+        let wanted = Space { memory_bytes, ..wanted };
         if wanted.is_empty() {
             return if env.now() < self.alert_until { ALERT_PAUSE } else { IDLE_PAUSE };
         }
+        node.note_shortage();
         // Until the indexes are complete, the oldest keys may not be in them.
         if !survey.is_complete && !node.is_eviction_behind(true) {
             return ALERT_PAUSE;
@@ -137,15 +141,20 @@ fn follow_settings(node: &Node) -> bool {
 /// `None` if the primary has failed.
 async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candidates) -> Option<bool> {
     let (partition, cutoff_ms) = (home.partition(), *cutoff_ms);
-    learn_last_uses(node, home, keys).await;
     let last_used_ms = |key: &Key| home.with_lru(|lru| lru.last_used_ms(key)).flatten();
+    let mut unknown = uses::learn(node, home, keys).await;
+    // If this home was absent, the others may have evicted these keys long ago. A read then purges them.
+    let is_behind = node.0.exchange.behind.borrow().keys().any(|(lagging, _)| *lagging == partition);
+    unknown.retain(|key| is_behind && last_used_ms(key).is_some());
+    let deadline = node.0.env.now() + FAILURE_PAUSE;
+    join_all(unknown.iter().map(|key| transact::read_majority(node, partition, key, deadline))).await;
     let (unused, used): (Vec<&Key>, Vec<&Key>) = keys
         .iter()
         .filter(|key| last_used_ms(key).is_some())
         .partition(|key| last_used_ms(key) <= Some(cutoff_ms));
     used.iter().for_each(|_| node.0.env.probe(Probe::EvictionAverted));
     if unused.is_empty() {
-        return Some(false);
+        return Some(unknown.iter().any(|key| last_used_ms(key).is_none()));
     }
     let keys: Vec<Key> = unused.iter().copied().cloned().collect();
     let (primary, asked) = (primary(node, partition)?, keys.len());
@@ -164,31 +173,6 @@ async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candid
     Some(remaining.len() < asked || primary != node.id())
 }
 
-/// Asks the other homes when they last saw these keys used, and records their replies in the index.
-async fn learn_last_uses(node: &Node, home: &Replica, keys: &[Key]) {
-    let mut peers = node.co_homes(home.partition());
-    peers.retain(|&peer| node.reaches(peer) && node.health(peer) != Health::Down);
-    let (request, deadline) =
-        (PeerRequest::LastUsed { keys: keys.to_vec() }, node.0.env.now() + LAST_USED_WAIT);
-    let mut gather = node.0.routes.fan_out(&peers, home.partition(), request, deadline);
-    while let Step::Outcome(_, outcome) = gather.next(deadline).await {
-        if let PeerOutcome::Replied(PeerReply::LastUsed { times_ms }) = outcome {
-            let now_ms = node.0.env.time_ms();
-            home.with_lru(|lru| {
-                keys.iter().zip(times_ms).for_each(|(key, used_ms)| lru.touch(key, used_ms.min(now_ms)))
-            });
-        }
-    }
-}
-
-/// Replies to another home's `LastUsed`.
-pub(crate) fn last_used(node: &Node, partition: PartitionId, keys: &[Key]) -> Vec<u64> {
-    let home = node.home(partition);
-    keys.iter()
-        .map(|key| home.as_ref().and_then(|home| home.with_lru(|lru| lru.last_used_ms(key))?).unwrap_or(0))
-        .collect()
-}
-
 /// Returns the home that last became the partition's primary if it is reachable, or else the first reachable home.
 fn primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
     let (layout, last) = (node.layout(), node.0.locks.primary_state(partition).primacy.term());
@@ -204,4 +188,3 @@ const IDLE_PAUSE: Duration = Duration::from_millis(100);
 const ALERT_PAUSE: Duration = Duration::from_millis(10);
 const ALERT_FOR: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
-const LAST_USED_WAIT: Duration = Duration::from_millis(150);

@@ -6,6 +6,7 @@
 //!           the clocks that differ, and what the peer remembers about this node
 //! receive   the receiver's side of a pull session. It gets every record with a write that it has not seen, page by
 //!           page. Once all are durable, it adds the sender's seen clock to its own
+//! purge     what the receiver does besides, if the sender has removed tombstones of caches that it has not seen
 //! send      the sender's side of a pull session
 //! refill    after data loss, a home pulls everything from every other home until its replica is complete again
 //! ```
@@ -16,6 +17,7 @@
 //! Seen clocks cannot reveal a record that a disk has silently lost. Merkle trees find those ([`crate::heal::trees`]).
 
 mod compare;
+mod purge;
 mod receive;
 pub(crate) mod refill;
 mod send;

@@ -4,14 +4,20 @@
 //! Reads on every node treat an expired value as deleted immediately, based on its stamp and TTL. Its bytes are removed later by an
 //! ordinary write: a home coordinates a tombstone that covers exactly the expired siblings. The key's first healthy home does this, after a
 //! delay that varies by key. If that home does not, the next one tries a minute later.
+//!
+//! A node that is short of space also [removes expired values early](remove_early), so that they push out no live ones.
 
+use crate::caches;
 use crate::coordinate;
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
 use crate::shard::Node;
+use crate::store::Pages;
+use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
-use gramme_core::limits::EXPIRY_HELD_BACK_MS;
+use gramme_core::limits::{EXPIRY_HELD_BACK_MS, RECLAIM_SLICE_BYTES};
+use gramme_core::notifications::Event;
 use gramme_core::{Key, PartitionId, merkle};
 use gramme_storage::EngineError;
 
@@ -57,6 +63,48 @@ pub(crate) async fn replace(
     Ok(())
 }
 
+/// Whether a home may have expired values that are not due yet, and needs their space. With the notification `expired`, primaries replace
+/// them at once anyway.
+pub(super) fn is_wanted_early(node: &Node, replica: &Replica) -> bool {
+    let env = &node.0.env;
+    (caches::is_half_full(&env.memory()) || node.is_short_of_space())
+        && replica.due().has_entries_until(due_s(node, env.past_ms(node.0.options.upkeep.expiry_early_ms)))
+        && !env.notifications().flags.wants(Event::Expired)
+}
+
+/// Returns the latest time in the reclaim queue whose values have all expired by `expired_ms`.
+fn due_s(node: &Node, expired_ms: u64) -> u32 {
+    (expired_ms.saturating_add(node.0.options.upkeep.expiry_after_ms) / 1000) as u32
+}
+
+/// Removes the values that expired a few seconds ago, and that all homes have seen. It looks at each entry of the queue only once, so a
+/// value that must stay for longer keeps its usual time.
+pub(super) async fn remove_early(node: &Node, replica: &Replica) -> Result<(), EngineError> {
+    let (env, partition, checked) = (&node.0.env, replica.partition(), &replica.due().checked_early);
+    let past_ms = env.past_ms(node.0.options.upkeep.expiry_early_ms);
+    let not_yet_due = rows::due_row(partition, (env.time_ms() / 1000) as u32 + 1, &[]);
+    let after = checked.borrow().clone().max(Some(not_yet_due));
+    let mut pages =
+        Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
+    while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
+        for (entry, _) in &page.rows {
+            let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
+            if at_s > due_s(node, past_ms) {
+                return Ok(());
+            }
+            // A command that has read the key before it expired may still extend its TTL.
+            let is_locked = node.0.locks.table.borrow().is_locked(partition, &key);
+            let must_wait = !is_locked && replica.remove_expired(entry, &key, past_ms).await == Ok(false);
+            if must_wait && at_s > due_s(node, env.past_ms(FRONTIER_WAIT_MS)) {
+                return Ok(());
+            }
+            checked.replace(Some(entry.clone()));
+        }
+        env.yield_now().await;
+    }
+    Ok(())
+}
+
 /// How many healthy homes come before this one in the partition's preference list.
 fn homes_ahead(node: &Node, partition: PartitionId) -> u64 {
     let homes = node.live().homes(partition);
@@ -66,3 +114,5 @@ fn homes_ahead(node: &Node, partition: PartitionId) -> u64 {
 
 /// How long each home has to replace a key's expired values before the next home tries. Also the retry delay after a failure.
 const RETRY_MS: u64 = 60_000;
+/// For how long after its expiry a value that waits for the frontier holds up the early removal of later ones.
+const FRONTIER_WAIT_MS: u64 = 20_000;

@@ -14,8 +14,9 @@
 //!
 //! In a cluster with [regions], "every home" includes the homes of all linked regions.
 //!
-//! While a home is down or refilling, the frontier of its partitions does not advance, and `gramme status` names the home. Nothing is
-//! reclaimed while a pull session reads from this home: the receiver would miss a removed record, but still count its writes as seen.
+//! While a home is down or refilling, the frontier of its partitions does not advance, and `gramme status` names the home. Only caches
+//! [go on without it](gramme_core::cache). Nothing is reclaimed while a pull session reads from this home: the receiver would miss a removed
+//! record, but still count its writes as seen.
 
 use crate::caches;
 use crate::heal::{closing, exchange, expiry, regions};
@@ -25,6 +26,7 @@ use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
 use futures_util::future::join_all;
+use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::{
     COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, RECLAIM_URGENT_MS,
     ROW_COST_BYTES,
@@ -39,7 +41,7 @@ use std::rc::Rc;
 pub(crate) async fn run_loop(node: Node) {
     let mut round = 0;
     loop {
-        match node.0.eviction.is_enabled() {
+        match node.0.eviction.is_enabled() || caches::is_half_full(&node.0.env.memory()) {
             true => hurry_while_needed(&node).await,
             false => node.sleep_with_jitter(RECLAIM_MS).await,
         }
@@ -55,11 +57,10 @@ pub(crate) async fn run_loop(node: Node) {
     }
 }
 
-/// Whether the node needs the memory of its tombstones for new keys.
+/// Whether the node needs the memory of its tombstones or expired values for new keys.
 pub(super) fn is_urgent(node: &Node) -> bool {
-    node.0.eviction.is_enabled()
-        && caches::is_near_target(&node.0.env.memory())
-        && node.0.homes.borrow().values().any(|home| home.tombstones() > 0)
+    let has_garbage = |home: &Rc<Replica>| home.tombstones() > 0 || expiry::is_wanted_early(node, home);
+    caches::is_near_target(&node.0.env.memory()) && node.0.homes.borrow().values().any(has_garbage)
 }
 
 /// Spends the time between two rounds. While reclaiming is urgent, asks for the other homes' reports and checks all partitions several
@@ -117,8 +118,26 @@ async fn settled(node: &Node, partition: PartitionId, replica: &Replica) -> Resu
     if !generation.complete {
         return Ok(Frontier::none());
     }
+    if node.0.eviction.is_enabled() && node.0.env.level() >= CACHE_FRONTIERS_FROM {
+        update_absence(node, replica, &seen);
+    }
     let Report { all, any } = regions::with_regions(node, partition, report_of_homes(node, replica, &seen));
     Ok(replica.reclaim().settle(all, any).unwrap_or_default())
+}
+
+/// Finds out which homes and regions are absent. Their purge costs a scan, so a brief absence or a few tombstones do not justify it.
+fn update_absence(node: &Node, replica: &Replica, seen: &Seen) {
+    let partition = replica.partition();
+    let report_of = |home: NodeId| {
+        let bases = replica.members().get(home).filter(|_| node.reaches(home))?.bases.clone();
+        Some(Report { all: bases.clone(), any: bases })
+    };
+    let homes = node.co_homes(partition).into_iter().map(report_of);
+    let others = Vec::from_iter(homes.chain(regions::current_reports(node, partition)));
+    let keys = replica.with_lru(|lru| lru.evictable().keys).unwrap_or(0);
+    let is_short =
+        node.is_short_of_space() && replica.tombstones() > keys / caches::KEYS_PER_WAITING_TOMBSTONE;
+    replica.update_absence(&replica.bases_of(seen), &others, is_short);
 }
 
 /// Combines what this home has `seen` with the reports of the partition's other homes in this region.
@@ -144,8 +163,8 @@ async fn pass(
     let now_s = (node.0.env.time_ms() / 1000) as u32;
     let due = replica.due();
     let is_paused = || !node.is_complete(replica) || replica.is_serving_session(node.0.env.now());
-    let has_due = due.has_due(now_s);
-    if is_paused() || !(has_due || even_if_quiet) {
+    let removes_early = expiry::is_wanted_early(node, replica);
+    if is_paused() || !(due.has_due(now_s) || removes_early || even_if_quiet) {
         return Ok(());
     }
     let all = settled(node, partition, replica).await?;
@@ -156,6 +175,9 @@ async fn pass(
     replica.advance_frontier(&all)?;
     if replica.frontier().is_crowded() {
         node.0.env.probe(Probe::FrontierCrowded);
+    }
+    if removes_early {
+        expiry::remove_early(node, replica).await?;
     }
     let Some(after) = due.begin(node.0.env.now(), now_s, &replica.frontier()) else { return Ok(()) };
     // Wait until all pending entries are durable, so that a scan of the engine returns them.

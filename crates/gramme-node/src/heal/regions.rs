@@ -44,6 +44,14 @@ pub(crate) fn with_regions(node: &Node, partition: PartitionId, here: Report) ->
     node.awaited_regions().into_iter().fold(here, |report, region| report.with_region(report_of(region)))
 }
 
+/// Returns the last report of each linked region, or `None` for one that cannot be reached.
+pub(crate) fn current_reports(node: &Node, partition: PartitionId) -> Vec<Option<Report>> {
+    let (links, connected) = (node.0.regions.links(), node.connected_regions());
+    let report_of =
+        |region| links.get(&(region, partition)).filter(|_| connected.contains(&region))?.homes.clone();
+    node.awaited_regions().into_iter().map(report_of).collect()
+}
+
 /// The homes that come before this one in the partition's preference list, and are up. The first of them pulls for all.
 fn healthy_homes_ahead(node: &Node, partition: PartitionId) -> Vec<NodeId> {
     let before = node.live().homes(partition).into_iter().take_while(|&home| home != node.id());

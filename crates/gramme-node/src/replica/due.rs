@@ -3,7 +3,7 @@
 //!
 //! Each entry is a small row with a time and a key, stored in the same batch as the record. Later changes to the record leave the entry
 //! alone. When the entry is due, the home checks the record, and removes or reschedules the entry. So a session whose TTL is renewed every
-//! minute does not cost a new entry every minute.
+//! minute does not cost a new entry every minute. Only in a cache does the entry move with each change.
 //!
 //! Invariant: every record that holds only tombstones, or an expiring value, has at least one entry that comes due no later than the time
 //! at which the record should be checked.
@@ -15,6 +15,7 @@ use crate::env::Mono;
 use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
 use gramme_core::clock::Interval;
+use gramme_core::codec::RecordPeek;
 use gramme_core::limits::{RECLAIM_AGAIN_MS, SURVEY_MAX};
 use gramme_core::{Frontier, Incarnation, PartitionId, Record, reclaim};
 use std::cell::{Cell, RefCell};
@@ -47,6 +48,8 @@ pub(crate) struct ReclaimQueue {
     tombstones: Cell<(u64, u64)>,
     /// Whether an entry was deferred since the last full recheck.
     has_deferred: Cell<bool>,
+    /// The last entry that was checked before it was due, by a node that is short of space.
+    pub(crate) checked_early: RefCell<Option<Bytes>>,
 }
 
 impl ReclaimQueue {
@@ -64,6 +67,7 @@ impl ReclaimQueue {
             waited_for: RefCell::default(),
             tombstones: Cell::default(),
             has_deferred: Cell::new(false),
+            checked_early: RefCell::default(),
         }
     }
 
@@ -93,6 +97,11 @@ impl ReclaimQueue {
             return Some(0);
         }
         self.due_s_for_expiry(record.expires_ms()?)
+    }
+
+    /// Like [`ReclaimQueue::due_s`], for a record with a single sibling.
+    pub(super) fn due_s_of_peek(&self, record: &RecordPeek<'_>) -> Option<u32> {
+        record.value.map_or(Some(0), |_| self.due_s_for_expiry(record.expires_ms()?))
     }
 
     /// Returns when a value with this expiry time should be checked.
@@ -133,6 +142,11 @@ impl ReclaimQueue {
     /// Whether any entry may need a check now.
     pub(crate) fn has_due(&self, now_s: u32) -> bool {
         self.recheck.get() || self.has_deferred.get() || self.next_s.get() <= now_s
+    }
+
+    /// Whether there may be unchecked entries up to this time.
+    pub(crate) fn has_entries_until(&self, at_s: u32) -> bool {
+        self.next_s.get() <= at_s
     }
 
     /// Starts a round, which checks the entries up to the time `now_s`. Returns the row after which to start, or `None` if there is nothing

@@ -5,7 +5,7 @@ use crate::replica::lru::{Lru, Policies, Usage};
 use gramme_core::codec::RecordPeek;
 use gramme_core::reclaim::is_dead;
 use gramme_core::size::Size;
-use gramme_core::{Key, Record, Stamp};
+use gramme_core::{Key, Record};
 use gramme_storage::EngineError;
 
 impl Replica {
@@ -26,7 +26,7 @@ impl Replica {
     /// Estimates how many tombstones a home with an index has. The index misses those from before it was created, as after a restart, and
     /// the reclaim queue those since its last round.
     pub(crate) fn tombstones(&self) -> u64 {
-        self.with_lru(|lru| lru.tombstones().max(self.due().tombstones())).unwrap_or(0)
+        self.with_lru(|lru| lru.tombstones().keys.max(self.due().tombstones())).unwrap_or(0)
     }
 
     /// Records that a client reads a key now.
@@ -36,16 +36,20 @@ impl Replica {
 
     /// Updates the index for a changed record. `encoded` is `after` as it will be stored.
     pub(super) fn index_change(&self, key: &Key, before: &Record, after: &Record, encoded: &[u8]) {
-        self.with_lru(|lru| lru.count_tombstone(is_dead(before, 0), is_dead(after, 0)));
+        self.with_lru(|lru| lru.count_tombstone(key, is_dead(before, 0), is_dead(after, 0)));
         self.index_record(key, after, encoded);
     }
 
     /// Like [`Replica::index_change`], for records with a single sibling. `after` must hold a value, not a tombstone.
     pub(super) fn index_overwrite(&self, key: &Key, before: Option<&RecordPeek<'_>>, after: &RecordPeek<'_>) {
         self.with_lru(|lru| {
-            lru.count_tombstone(before.is_some_and(|before| before.value.is_none()), false);
+            lru.count_tombstone(key, before.is_some_and(|before| before.value.is_none()), false);
             match lru.policy(key.bucket()).allows(|| after.ttl_ms > 0) {
-                true => lru.insert(key, self.usage_from_write(after.stamp, Size::from_peek(key, after))),
+                true => {
+                    // Any other value may have kept its stamp.
+                    let written_ms = if after.is_bare_string() { after.stamp.ms() } else { 0 };
+                    lru.insert(key, self.usage_from_write(written_ms, Size::from_peek(key, after)));
+                }
                 false => lru.remove(key),
             }
         });
@@ -54,10 +58,12 @@ impl Replica {
     /// Adds a key to the index or removes it, according to its record.
     pub(crate) fn index_record(&self, key: &Key, record: &Record, encoded: &[u8]) {
         self.with_lru(|lru| {
-            match record.last_written().filter(|_| lru.policy(key.bucket()).applies_to(record)) {
-                Some(last) => lru
-                    .insert(key, self.usage_from_write(last.stamp, Size::from_record(key, record, encoded))),
-                None => lru.remove(key),
+            match lru.policy(key.bucket()).applies_to(record) && !record.siblings().is_empty() {
+                true => lru.insert(
+                    key,
+                    self.usage_from_write(record.changed_ms(), Size::from_record(key, record, encoded)),
+                ),
+                false => lru.remove(key),
             }
         });
     }
@@ -71,8 +77,10 @@ impl Replica {
         Ok(())
     }
 
-    /// A write counts as a use at the time of its stamp, so that a repair or a ring transfer does not make old keys look new.
-    fn usage_from_write(&self, stamp: Stamp, size: Size) -> Usage {
-        Usage { used_ms: stamp.ms().min(self.env.time_ms()), bytes: size.bytes }
+    /// A write counts as a use at its own time, so that a repair or a ring transfer does not make old keys look new. If that time is unknown,
+    /// which is 0, it counts as a use now.
+    fn usage_from_write(&self, written_ms: u64, size: Size) -> Usage {
+        let now_ms = self.env.time_ms();
+        Usage { used_ms: if written_ms == 0 { now_ms } else { written_ms.min(now_ms) }, bytes: size.bytes }
     }
 }

@@ -9,10 +9,13 @@ use crate::data_state::HomeCopy;
 use crate::env::Env;
 use crate::probe::Probe;
 use crate::replica::Members;
-use crate::store::rows::{self, KIND_DUE, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN};
+use crate::store::rows::{
+    self, KIND_CACHE_FRONTIERS, KIND_DUE, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN,
+};
 use crate::store::{Pages, loss};
 use bytes::Bytes;
-use gramme_core::{Frontier, Incarnation, PartitionId, Seen, Stamp};
+use gramme_core::codec::BadBytes;
+use gramme_core::{Incarnation, PartitionId, Seen, Stamp};
 use gramme_storage::EngineError;
 
 impl Replica {
@@ -22,8 +25,10 @@ impl Replica {
         let (seen, last_stamp, corrupt) = load_seen(env, partition).await?;
         let row = load_row(env, partition).await?;
         let members = load_members(env, partition).await?;
-        let frontier = load_frontier(env, partition).await?;
-        let lost_frontier = frontier.is_none();
+        let frontier = load_frontier(env, partition, KIND_FRONTIER, rows::decode_frontier).await?;
+        let caches =
+            load_frontier(env, partition, KIND_CACHE_FRONTIERS, rows::decode_cache_frontiers).await?;
+        let lost_frontier = frontier.is_none() || caches.is_none();
         let loss = loss::unhandled(env, partition.0).await?;
         // The hybrid clock continues from the last stored stamp, unless that stamp is too far ahead.
         if !shared.hlc.borrow_mut().observe(last_stamp, env.time_ms()) {
@@ -45,6 +50,7 @@ impl Replica {
         *replica.seen.borrow_mut() = seen;
         *replica.members.borrow_mut() = members;
         replica.reclaim.set(frontier.unwrap_or_default());
+        replica.caches.borrow_mut().frontiers = caches.unwrap_or_default();
         if has_lost {
             replica.store.change_raw(corrupt.into_iter().map(|row| (row, None)))?;
             replica.begin_refill(0)?;
@@ -128,12 +134,17 @@ async fn load_members(env: &Env, partition: PartitionId) -> Result<Members, Engi
     }
 }
 
-/// Reads the stored reclaim frontier, or returns `None` if it is corrupt. The replica is then refilled, because without its frontier it
-/// could accept late copies of values that it has already reclaimed.
-async fn load_frontier(env: &Env, partition: PartitionId) -> Result<Option<Frontier>, EngineError> {
-    match env.engine().get(&rows::row(partition.0, KIND_FRONTIER, &[])).await {
-        Ok(None) => Ok(Some(Frontier::none())),
-        Ok(Some(bytes)) => Ok(rows::decode_frontier(&bytes).ok()),
+/// Reads the stored reclaim frontier or cache frontiers, or returns `None` if the row is corrupt. The replica is then refilled, because it
+/// could otherwise accept late copies of values that it has already reclaimed.
+async fn load_frontier<T: Default>(
+    env: &Env,
+    partition: PartitionId,
+    kind: u8,
+    decode: fn(&[u8]) -> Result<T, BadBytes>,
+) -> Result<Option<T>, EngineError> {
+    match env.engine().get(&rows::row(partition.0, kind, &[])).await {
+        Ok(None) => Ok(Some(T::default())),
+        Ok(Some(bytes)) => Ok(decode(&bytes).ok()),
         Err(EngineError::Corrupt(_)) => Ok(None),
         Err(cause) => Err(cause),
     }

@@ -16,10 +16,13 @@ pub(crate) type Policies = Rc<BTreeMap<String, Evict>>;
 pub(crate) struct Lru {
     policies: Policies,
     keys: IndexMap<Key, Usage, FixedState>,
-    /// The total size of `keys`.
+    /// The total size of `keys` with their values, and without.
     bytes: u64,
+    key_bytes: u64,
     /// The records of any bucket that have become tombstones since the index was created, and are not reclaimed yet.
-    tombstones: u64,
+    tombstones: Rows,
+    /// Those of them that are in caches.
+    cache_tombstones: Rows,
     /// The buckets whose older keys a scan has yet to add.
     unscanned: Vec<String>,
     /// The position at which the next search for old keys begins.
@@ -33,13 +36,46 @@ pub(crate) struct Usage {
     pub(crate) bytes: u64,
 }
 
+/// A number of records, with the total size of their keys, and of their keys and values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rows {
+    pub(crate) keys: u64,
+    pub(crate) key_bytes: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Rows {
+    pub(crate) fn single(key: &Key, bytes: u64) -> Rows {
+        Rows { keys: 1, key_bytes: key.as_bytes().len() as u64, bytes }
+    }
+
+    /// Counts a tombstone that comes or goes.
+    fn count(&mut self, key: &Key, comes: bool) {
+        let add = |sum: u64, more: u64| if comes { sum + more } else { sum.saturating_sub(more) };
+        (self.keys, self.key_bytes) = (add(self.keys, 1), add(self.key_bytes, key.as_bytes().len() as u64));
+    }
+}
+
 impl Lru {
-    /// The memory that one key takes in the index.
-    pub(crate) const BYTES_PER_KEY: u64 = (size_of::<(u64, Key, Usage)>() + 2 * size_of::<usize>()) as u64;
+    /// Estimates the memory that these keys take in the index. Long ones are on the heap.
+    pub(crate) fn memory_bytes(Rows { keys, key_bytes, .. }: Rows) -> u64 {
+        let heap_bytes = if key_bytes >= keys * size_of::<Key>() as u64 { key_bytes } else { 0 };
+        keys * (size_of::<(u64, Key, Usage)>() + 2 * size_of::<usize>()) as u64 + heap_bytes
+    }
 
     pub(crate) fn new(seed: u64) -> Lru {
         let keys = IndexMap::with_hasher(FixedState::with_seed(seed));
-        Lru { policies: Policies::default(), keys, bytes: 0, tombstones: 0, unscanned: Vec::new(), hand: 0 }
+        let (policies, tombstones, cache_tombstones) = Default::default();
+        Lru {
+            policies,
+            keys,
+            bytes: 0,
+            key_bytes: 0,
+            tombstones,
+            cache_tombstones,
+            unscanned: Vec::new(),
+            hand: 0,
+        }
     }
 
     /// Switches to other policies. A bucket whose policy has changed must be scanned again.
@@ -54,6 +90,11 @@ impl Lru {
         self.keys.retain(|key, _| is_unchanged(key.bucket()));
         self.keys.shrink_to_fit();
         self.bytes = self.keys.values().map(|usage| usage.bytes).sum();
+        self.key_bytes = self.keys.keys().map(|key| key.as_bytes().len() as u64).sum();
+        // Those of a former cache would never be subtracted.
+        if before.keys().any(|bucket| !policies.contains_key(bucket)) {
+            self.cache_tombstones = Rows::default();
+        }
     }
 
     pub(crate) fn policy(&self, bucket: &str) -> Evict {
@@ -88,11 +129,14 @@ impl Lru {
         if self.keys.len() == self.keys.capacity() {
             self.keys.reserve_exact(self.keys.len() / 16 + SPARE_KEYS_MIN);
         }
+        self.key_bytes += key.as_bytes().len() as u64;
         self.keys.insert(key.clone(), usage);
     }
 
     pub(crate) fn remove(&mut self, key: &Key) {
-        self.bytes -= self.keys.swap_remove(key).map_or(0, |usage| usage.bytes);
+        let Some(usage) = self.keys.swap_remove(key) else { return };
+        self.bytes -= usage.bytes;
+        self.key_bytes -= key.as_bytes().len() as u64;
         if self.keys.capacity() > self.keys.len() + self.keys.len() / 4 + 4 * SPARE_KEYS_MIN {
             self.keys.shrink_to(self.keys.len() + self.keys.len() / 16);
         }
@@ -110,18 +154,25 @@ impl Lru {
     }
 
     /// Counts a record that becomes a tombstone, or stops being one.
-    pub(crate) fn count_tombstone(&mut self, was_tombstone: bool, is_tombstone: bool) {
-        self.tombstones =
-            (self.tombstones + u64::from(is_tombstone)).saturating_sub(u64::from(was_tombstone));
+    pub(crate) fn count_tombstone(&mut self, key: &Key, was_tombstone: bool, is_tombstone: bool) {
+        if was_tombstone != is_tombstone {
+            self.tombstones.count(key, is_tombstone);
+            if self.policies.contains_key(key.bucket()) {
+                self.cache_tombstones.count(key, is_tombstone);
+            }
+        }
     }
 
-    pub(crate) fn tombstones(&self) -> u64 {
+    pub(crate) fn tombstones(&self) -> Rows {
         self.tombstones
     }
 
-    /// Returns the number of evictable keys, and their total size.
-    pub(crate) fn size(&self) -> (u64, u64) {
-        (self.keys.len() as u64, self.bytes)
+    pub(crate) fn cache_tombstones(&self) -> Rows {
+        self.cache_tombstones
+    }
+
+    pub(crate) fn evictable(&self) -> Rows {
+        Rows { keys: self.keys.len() as u64, key_bytes: self.key_bytes, bytes: self.bytes }
     }
 
     /// Returns when a random key was last used.
@@ -171,7 +222,7 @@ mod tests {
         let mut found = Vec::new();
         (0..4).for_each(|_| found.extend(lru.older_than(3, 25).map(|(key, _)| key.clone())));
         assert_eq!(found, [key("pages", 3), key("pages", 0)]);
-        assert_eq!(lru.size(), (100, 1010));
+        assert_eq!(lru.evictable(), Rows { keys: 100, key_bytes: 790, bytes: 1010 });
     }
 
     #[test]
@@ -184,7 +235,8 @@ mod tests {
         }
         assert!(lru.is_complete());
         lru.set_policies(&policies(&[("pages", Evict::Lru), ("users", Evict::VolatileLru)]));
-        assert_eq!((lru.size(), lru.last_used_ms(&key("users", 1))), ((1, 10), None));
+        assert_eq!(lru.evictable(), Rows::single(&key("pages", 1), 10));
+        assert_eq!(lru.last_used_ms(&key("users", 1)), None);
         lru.mark_scanned("users", &first);
         assert_eq!(lru.next_to_scan().map(|(bucket, _)| bucket).as_deref(), Some("users"));
     }
@@ -198,7 +250,8 @@ mod tests {
                 let lru = built.insert(index(inserted));
                 (kept..inserted).for_each(|n| lru.remove(&key("pages", n)));
             });
-            let (taken, counted) = (taken.bytes_current as u64, kept * Lru::BYTES_PER_KEY);
+            let rows = built.expect("the index was built").evictable();
+            let (taken, counted) = (taken.bytes_current as u64, Lru::memory_bytes(rows));
             assert!((counted * 9 / 10..counted * 14 / 10).contains(&taken), "{taken} bytes for {kept} keys");
         }
     }

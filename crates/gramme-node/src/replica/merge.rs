@@ -10,6 +10,7 @@ use crate::replica::{Replica, Role, check_clock, union_of_homes};
 use crate::store::large::changed_elements;
 use crate::store::{BatchId, Standing, StoredRecord, disk};
 use bytes::Bytes;
+use gramme_core::cache::evicted_on_arrival;
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::{Admission, admit_while_filling, has_lost_data};
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
@@ -46,10 +47,10 @@ impl Replica {
             return Err(Reason::Void);
         };
         precheck()?;
-        self.check_tripwire(local.record(), incoming.record())?;
+        self.check_tripwire(key, local.record(), incoming.record())?;
         self.observe_stamps(incoming.record());
         let filling = self.reclaim.filling();
-        let (frontier, past_ms) = (self.frontier(), self.past_ms());
+        let (frontier, past_ms) = (self.frontier_in(key.bucket()), self.past_ms());
         let admitted =
             match admit_while_filling(local.record(), valid, &frontier, &filling, sender_frontier, past_ms) {
                 Admission::Join(admitted) => admitted,
@@ -66,8 +67,11 @@ impl Replica {
             // The caller skipped fetching the elements because this replica had seen their write, but that record has been removed since.
             return Err(Reason::Unavailable);
         }
-        let collapsed = joined.collapse_retries().then(|| self.next_dot());
-        if let Some(dot) = collapsed {
+        self.guard_purges(key, &admitted, local.record(), sender_frontier);
+        let cut_off = evicted_on_arrival(&admitted, local.record(), &frontier, sender_frontier);
+        let has_evicted = self.without_cut_off(&joined, &cut_off).map(|rest| joined = rest).is_some();
+        let event = (joined.collapse_retries() || has_evicted).then(|| self.next_dot());
+        if let Some(dot) = event {
             joined = joined.with_event(dot);
         }
         check_clock(&joined)?;
@@ -80,11 +84,11 @@ impl Replica {
             Standing::Committed => self.store.check().map_err(disk)?,
         }
         let homes = union_of_homes(&local.hint_for, hint_for);
-        self.counter.set(collapsed.map_or(self.counter.get(), |dot| dot.n));
-        let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(collapsed);
+        self.counter.set(event.map_or(self.counter.get(), |dot| dot.n));
+        let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(event);
         let fresh = self.note_seen(dots());
         // This replica's earlier dots were logged when it wrote them. Logged again, they would be pushed to other regions again.
-        let is_logged = |dot: &Dot| dot.incarnation == self.incarnation() && Some(*dot) != collapsed;
+        let is_logged = |dot: &Dot| dot.incarnation == self.incarnation() && Some(*dot) != event;
         dots().filter(|dot| !is_logged(dot)).for_each(|dot| self.store.recent().note(dot, &row));
         if joined == *local.record() && homes == local.hint_for && fresh.is_empty() {
             return Ok(Merged { batch: self.store.batch_of(&row) });
@@ -137,8 +141,9 @@ impl Replica {
 
     /// The tripwire: checks whether a peer's record has dots of this replica's current incarnation that the replica does not know. If so,
     /// it has lost data (`docs/protocol.md#refill`): a home starts a refill, and a fallback takes a new incarnation.
-    fn check_tripwire(&self, local: &Record, incoming: &Record) -> Result<(), Reason> {
-        let forgot = has_lost_data(local, incoming, self.incarnation.get(), &self.frontier());
+    fn check_tripwire(&self, key: &Key, local: &Record, incoming: &Record) -> Result<(), Reason> {
+        let removed = self.frontier_in(key.bucket()).join(&self.caches.borrow().purged);
+        let forgot = has_lost_data(local, incoming, self.incarnation.get(), &removed);
         if forgot {
             self.env.probe(Probe::Tripwire);
             match self.role {

@@ -29,7 +29,7 @@ impl Replica {
             Some(old) => {
                 after == Some(old.mark()) && new.replaces(old) && !self.ended.closed().is_void(old.dot)
             }
-            None => true,
+            None => !self.may_get_stale(key),
         };
         // If the record has dots of this home's incarnation that are unknown here, the home has lost data.
         let own = |record: &RecordPeek<'_>| record.last_of(self.incarnation());
@@ -122,6 +122,8 @@ impl Replica {
             trees.changed(self.partition, key, old.map(footprint).unwrap_or_default(), footprint(new))
         });
         let others = seen.into_iter().chain(due).chain(checkpoint).map(|(row, value)| (row, Some(value)));
+        let due_s = |record: &RecordPeek<'_>| self.due.due_s_of_peek(record);
+        let others = others.chain(self.moved_entry(key, || [old.and_then(due_s), due_s(new)]));
         self.assert_seen(new.dot);
         let stored = Rc::new(StoredRecord::from_valid_bytes(encoded));
         self.store.append(row, stored, others).expect("the store was checked")

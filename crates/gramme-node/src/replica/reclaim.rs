@@ -11,6 +11,7 @@ use crate::replica::due::ReclaimQueue;
 use crate::replica::{Replica, Role};
 use crate::store::rows::{self, KIND_FRONTIER};
 use bytes::Bytes;
+use gramme_core::bucket::Evict;
 use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::counter::RUNS_KEPT;
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
@@ -100,7 +101,7 @@ impl Replica {
         let row = rows::row(self.partition.0, KIND_FRONTIER, &[]);
         self.store.append_raw([(row, rows::encode_frontier(&joined))])?;
         *self.reclaim.frontier.borrow_mut() = joined;
-        Ok(())
+        self.retire_cache_frontiers()
     }
 
     /// Notes that a pull session is reading from this home, and may continue for the length of its lease.
@@ -194,6 +195,17 @@ impl Replica {
             self.env.probe(Probe::Reclaimed);
             return self.dequeue(entry, None);
         }
+        if is_dead(record, past_ms) && (self.is_forgetting(key.bucket()) || self.may_get_stale(&key)) {
+            if !self.must_keep_all() && self.forget(key.bucket(), record, past_ms)? {
+                self.remove(row.clone(), &local, [])?;
+                self.env.probe(Probe::CacheForgot);
+                return self.dequeue(entry, None);
+            }
+            // If it were deferred, each recheck would also visit the tombstones of other buckets, which wait for the absent home.
+            if self.is_forgetting(key.bucket()) {
+                return self.dequeue(entry, Some((&key, (self.env.time_ms() / 1000) as u32 + 1)));
+            }
+        }
         let beyond = record.clock.intervals().iter().filter(|run| run.hi > frontier.base(run.incarnation));
         self.due.defer(entry, is_dead(record, 0), beyond.copied());
         let expired_ms = record.expires_ms().filter(|&at_ms| at_ms <= past_ms);
@@ -201,6 +213,29 @@ impl Replica {
             Some(expired_ms) => EntryOutcome::Expired { key, expired_ms, is_dead: is_dead(record, past_ms) },
             None => EntryOutcome::Deferred,
         })
+    }
+
+    /// Removes a record before its entry is due, if it expired by `past_ms` and the frontier allows it. Returns `false` if it must wait for
+    /// the frontier.
+    pub(crate) async fn remove_expired(
+        &self,
+        entry: &Bytes,
+        key: &Key,
+        past_ms: u64,
+    ) -> Result<bool, EngineError> {
+        let row = self.row(key);
+        let _lock = self.store.lock(&row).await;
+        let local = self.store.latest(&row).await?;
+        if !is_dead(local.record(), past_ms) {
+            return Ok(true);
+        }
+        let may_remove = !self.must_keep_all() && self.forget(key.bucket(), local.record(), past_ms)?;
+        if may_remove {
+            self.remove(row.clone(), &local, [])?;
+            self.store.change_raw([(entry.clone(), None)])?;
+            self.env.probe(Probe::Reclaimed);
+        }
+        Ok(may_remove)
     }
 
     /// Returns when a new tombstone should first be checked. It is unlikely that all homes have seen it any sooner.
@@ -230,15 +265,35 @@ impl Replica {
         before: Option<&RecordPeek<'_>>,
         after: &RecordPeek<'_>,
     ) -> Option<(Bytes, Bytes)> {
-        let due_s = |record: &RecordPeek<'_>| match record.value {
-            Some(_) => self.due.due_s_for_expiry(record.expires_ms()?),
-            None => Some(0),
-        };
+        let due_s = |record: &RecordPeek<'_>| self.due.due_s_of_peek(record);
         let after_s = due_s(after)?;
         let entry =
             self.due.entry(self.partition, &rows::rest(row), before.and_then(due_s), after_s, self.soon_ms());
         self.watch_expiry(row, || after.expires_ms(), entry.is_some());
         entry
+    }
+
+    /// Returns the further changes by which the entry of a cache's key follows its due time, given before and after a change. An entry
+    /// that stayed would take memory for the rest of its TTL, in which the cache may evict the key many times.
+    pub(super) fn moved_entry(
+        &self,
+        key: &Key,
+        due_s: impl FnOnce() -> [Option<u32>; 2],
+    ) -> Vec<(Bytes, Option<Bytes>)> {
+        if self.lru.borrow().as_ref().is_none_or(|lru| lru.policy(key.bucket()) == Evict::None) {
+            return Vec::new();
+        }
+        let ([before_s, after_s], soon_ms) = (due_s(), self.env.time_ms() + 2 * RECLAIM_DELAY_MS);
+        let Some(before_s) =
+            before_s.filter(|&at_s| u64::from(at_s) * 1000 > soon_ms && Some(at_s) != after_s)
+        else {
+            return Vec::new();
+        };
+        let later = after_s
+            .filter(|&at_s| at_s > before_s)
+            .map(|at_s| self.due.enter(self.partition, key.as_bytes(), at_s));
+        let removal = (rows::due_row(self.partition, before_s, key.as_bytes()), None);
+        [removal].into_iter().chain(later.map(|(row, value)| (row, Some(value)))).collect()
     }
 
     /// Removes an entry from the reclaim queue, and reschedules its key if `later` is given.

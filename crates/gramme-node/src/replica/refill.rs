@@ -10,7 +10,7 @@ use crate::replica::Replica;
 use crate::replica::seen::forget_oldest_exceptions;
 use crate::replica::watched::TreeState;
 use crate::store::disk;
-use crate::store::rows::{self, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA};
+use crate::store::rows::{self, KIND_CACHE_FRONTIERS, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA};
 use bytes::Bytes;
 use gramme_core::reclaim;
 use gramme_core::{Frontier, Incarnation, NodeId, Record, Seen};
@@ -90,10 +90,12 @@ impl Replica {
         let seen: Vec<Incarnation> = self.seen.borrow().rows().map(|(incarnation, _)| incarnation).collect();
         let removed = seen.into_iter().map(|incarnation| (self.seen_row_key(incarnation), None));
         let (key, row) = self.replica_row(incarnation, &copy);
-        let frontier = rows::row(self.partition.0, KIND_FRONTIER, &[]);
+        let frontiers =
+            [KIND_FRONTIER, KIND_CACHE_FRONTIERS].map(|kind| (rows::row(self.partition.0, kind, &[]), None));
         // The loss may have included entries of the reclaim queue.
         self.due.set_complete(false);
-        self.store.change_raw(removed.chain([(key, Some(row)), (frontier, None)]))?;
+        self.store.change_raw(removed.chain([(key, Some(row))]).chain(frontiers))?;
+        self.caches.take();
         *self.seen.borrow_mut() = Seen::new();
         self.reclaim().forget();
         self.incarnation.set(incarnation);

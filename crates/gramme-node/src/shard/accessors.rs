@@ -84,6 +84,11 @@ impl Node {
         if self.is_complete(replica) { replica.frontier() } else { Frontier::none() }
     }
 
+    /// Like [`Node::vouched_frontier`], for the keys of one bucket.
+    pub(crate) fn vouched_frontier_in(&self, replica: &Replica, bucket: &str) -> Frontier {
+        if self.is_complete(replica) { replica.frontier_in(bucket) } else { Frontier::none() }
+    }
+
     /// The frontier to send with a new write. Most writes need none, which saves 10 bytes for each incarnation that ever wrote.
     pub(crate) fn frontier_for(&self, replica: &Replica, minted: &Minted) -> Frontier {
         if minted.has_old_sibling { self.vouched_frontier(replica) } else { Frontier::none() }

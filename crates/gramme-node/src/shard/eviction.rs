@@ -25,6 +25,16 @@ impl Node {
         self.0.eviction.policies.borrow().contains_key(bucket)
     }
 
+    /// Records that this node or another home evicts, for lack of memory or disk space.
+    pub(crate) fn note_shortage(&self) {
+        self.0.eviction.short_until.set(self.0.env.now() + SHORT_FOR);
+    }
+
+    /// Whether this node or another home has just evicted, or this node is about to.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        caches::is_near_target(&self.0.env.memory()) || self.0.env.now() < self.0.eviction.short_until.get()
+    }
+
     /// Whether another home of a key has reported this `room`. Without a key, any peer counts.
     fn is_reported(&self, room: CacheRoom, key: Option<&Key>) -> bool {
         let (capacities, now) = (self.0.capacities.borrow(), self.0.env.now());
@@ -69,5 +79,6 @@ impl Node {
     }
 }
 
+const SHORT_FOR: Duration = Duration::from_secs(10);
 const POLL_MS: u64 = 8;
 const CACHES_FULL: &str = "a node has no memory left for caches because the tombstones of evicted keys wait for another node: `gramme status` names it";

@@ -31,7 +31,8 @@ pub(crate) async fn read(
             let row = replica.row(key);
             let read_once =
                 async || node.0.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause));
-            let (encoded, frontier) = at_one_frontier(node, &replica, read_once).await?;
+            let current = || node.vouched_frontier_in(&replica, key.bucket());
+            let (encoded, frontier) = at_one_frontier(current, read_once).await?;
             (encoded, frontier, node.is_complete(&replica))
         }
         None => (read_for_homes(node, partition, key).await?, Frontier::none(), false),
@@ -69,21 +70,20 @@ pub(crate) async fn read_home(
     key: &Key,
 ) -> Result<(Rc<StoredRecord>, Frontier), Reason> {
     let read_once = async || replica.read(key).await.map_err(|cause| replica.refusal(cause));
-    at_one_frontier(node, replica, read_once).await
+    at_one_frontier(|| node.vouched_frontier_in(replica, key.bucket()), read_once).await
 }
 
 /// Runs a read, and returns the frontier that was in effect throughout it, retrying if that changes. A later frontier would claim writes
 /// that the read has not seen. An earlier one would not cover dots pruned from the clock in the meantime, and overwritten values would come
 /// back.
-async fn at_one_frontier<T>(
-    node: &Node,
-    replica: &Replica,
+async fn at_one_frontier<T, F: PartialEq>(
+    current: impl Fn() -> F,
     read_once: impl AsyncFn() -> Result<T, Reason>,
-) -> Result<(T, Frontier), Reason> {
-    let mut before = node.vouched_frontier(replica);
+) -> Result<(T, F), Reason> {
+    let mut before = current();
     for _ in 0..READ_ATTEMPTS_MAX {
         let result = read_once().await?;
-        let after = node.vouched_frontier(replica);
+        let after = current();
         if after == before {
             return Ok((result, before));
         }
@@ -292,7 +292,11 @@ pub(crate) async fn rows_here(
     let rows_max = (keys_max as usize).clamp(1, LIST_PAGE_KEYS_MAX);
     let scan = Scan { prefix, after, rows_max, bytes_max: LIST_PAGE_BYTES_MAX };
     let read_once = async || replica.scan(scan.clone()).await.map_err(|cause| replica.refusal(cause));
-    let (page, frontier) = at_one_frontier(node, &replica, read_once).await?;
+    let current = || match request {
+        PeerRequest::List { bucket, .. } => (node.vouched_frontier_in(&replica, bucket), Default::default()),
+        _ => (node.vouched_frontier(&replica), replica.cache_frontiers().clone()),
+    };
+    let (page, (frontier, caches)) = at_one_frontier(current, read_once).await?;
     if !page.is_intact && replica.alone.get() {
         return Err(Reason::Damaged);
     }
@@ -318,7 +322,7 @@ pub(crate) async fn rows_here(
         }
     }
     Ok(match seen {
-        Some(seen) => PeerReply::Copy { complete, entries, more, frontier, seen },
+        Some(seen) => PeerReply::Copy { complete, entries, more, frontier, seen, caches },
         None => PeerReply::List { complete, entries, more, frontier },
     })
 }

@@ -3,7 +3,7 @@
 use crate::data_state::DataState;
 use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
-use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, REGION_AUDIT_MS, SCRUB_MS};
+use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, EXPIRY_EARLY_MS, REGION_AUDIT_MS, SCRUB_MS};
 use gramme_core::{Layout, NodeId, PartitionId, StoreId};
 use std::sync::Arc;
 
@@ -51,6 +51,8 @@ pub struct Upkeep {
     /// The minimum delay between a value's expiry and its replacement by a tombstone, in milliseconds. The maximum is six times as long, so
     /// that values that expired together are not all replaced together.
     pub expiry_after_ms: u64,
+    /// The same at a node that is short of space.
+    pub expiry_early_ms: u64,
     /// The time in which all partitions are audited against each other region once, in milliseconds.
     pub region_audit_ms: u64,
     /// How fast the node may pull from other regions, in bytes per second; 0 for no limit.
@@ -63,6 +65,7 @@ impl Default for Upkeep {
             audit_ms: AUDIT_MS,
             scrub_ms: SCRUB_MS,
             expiry_after_ms: EXPIRY_AFTER_MS,
+            expiry_early_ms: EXPIRY_EARLY_MS,
             region_audit_ms: REGION_AUDIT_MS,
             region_bytes_per_s: 0,
         }

@@ -40,6 +40,11 @@ impl Cache {
         self.bytes_max > 0
     }
 
+    /// How much the cache will grow before it drops a generation again; 0 if it has never filled one.
+    pub(crate) fn unfilled_bytes(&self) -> usize {
+        if self.old.is_empty() { 0 } else { (self.bytes_max / 2).saturating_sub(self.young_bytes) }
+    }
+
     /// Returns the record of a row, if the cache has it, and moves it to the young generation.
     pub(crate) fn get(&mut self, row: &[u8]) -> Option<Rc<StoredRecord>> {
         if let Some((stored, _)) = self.young.get(row) {

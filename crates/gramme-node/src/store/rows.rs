@@ -5,6 +5,7 @@
 
 use crate::data_state::{DataState, HomeCopy};
 use bytes::Bytes;
+use gramme_core::cache::{CacheFrontiers, read_cache_frontiers, write_cache_frontiers};
 use gramme_core::closed::{End, read_end, write_end};
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, seal, unseal};
 use gramme_core::collection::rows::{Row, shortened};
@@ -66,6 +67,8 @@ pub const KIND_ELEMENT: u8 = 0x22;
 pub const KIND_HINT_ELEMENT: u8 = 0x23;
 /// The sizes of a home's buckets, valid while the checkpoint in [`KIND_TREE`] has the root that this row names: `rest` empty.
 pub const KIND_SIZES: u8 = 0x24;
+/// A home's cache frontiers, if it has any: `rest` empty.
+pub const KIND_CACHE_FRONTIERS: u8 = 0x25;
 
 /// The row key of an element of the record in `row`.
 pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {
@@ -240,6 +243,21 @@ pub(crate) fn decode_frontier(bytes: &[u8]) -> Result<Frontier, BadBytes> {
     let frontier = read_frontier(&mut r)?;
     r.end()?;
     Ok(frontier)
+}
+
+pub(crate) fn encode_cache_frontiers(frontiers: &CacheFrontiers) -> Bytes {
+    let mut w = Writer::new();
+    w.u8(VERSION);
+    write_cache_frontiers(&mut w, frontiers);
+    finish_sealed(w)
+}
+
+/// Decodes the output of [`encode_cache_frontiers`].
+pub(crate) fn decode_cache_frontiers(bytes: &[u8]) -> Result<CacheFrontiers, BadBytes> {
+    let mut r = unseal(bytes, VERSION)?;
+    let frontiers = read_cache_frontiers(&mut r)?;
+    r.end()?;
+    Ok(frontiers)
 }
 
 /// Encodes the set of a dead incarnation's valid writes, and whether that set is final.

@@ -100,7 +100,7 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
 }
 
 /// Reads a key into this node's own copy, from a majority of its homes or from all reachable nodes if there are fewer.
-pub(super) async fn read_majority(
+pub(crate) async fn read_majority(
     node: &Node,
     partition: PartitionId,
     key: &Key,

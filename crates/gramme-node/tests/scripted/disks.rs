@@ -372,7 +372,17 @@ fn the_rows_that_a_damaged_page_hides_are_found_by_the_keys_of_the_other_homes()
             let entries = vec![Entry { key: key("k").joined(), record: encode_record(&foreign(77, 1, "v")) }];
             let (frontier, seen) = (Frontier::none(), 0);
             let complete = true;
-            harness.reply(&sent, PeerReply::Copy { complete, entries, more: false, frontier, seen });
+            harness.reply(
+                &sent,
+                PeerReply::Copy {
+                    complete,
+                    entries,
+                    more: false,
+                    frontier,
+                    seen,
+                    caches: Default::default(),
+                },
+            );
         }
     }
     assert_eq!(asked, harness.list[1..3], "each other home is asked once");

@@ -53,6 +53,7 @@ fn page(pulled: Vec<Pulled>, next: Option<&str>, sender_seen: Option<Seen>) -> P
         frontier: Frontier::none(),
         generation: generation(5),
         unreadable: 0,
+        purge: None,
     })
 }
 

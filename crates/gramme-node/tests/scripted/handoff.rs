@@ -194,6 +194,7 @@ fn a_home_pulls_what_it_lacks_of_an_offer_and_then_says_that_it_has_it() {
         frontier: Frontier::none(),
         generation: Generation { number: 1, complete: false },
         unreadable: 0,
+        purge: None,
     });
     harness.reply(&asked[0], page);
     harness.pass_ms(50);

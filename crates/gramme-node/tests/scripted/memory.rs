@@ -187,6 +187,7 @@ fn anti_entropy_under_full_memory_brings_deletes_at_once_and_values_later() {
         frontier: Frontier::none(),
         generation: GENERATION,
         unreadable: 0,
+        purge: None,
     });
 
     set_pressure(&harness, Pressure::Critical);

@@ -154,11 +154,11 @@ impl Engine for Store {
         }
     }
 
-    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
+    fn memory_bytes(&self, rows: u64, key_bytes: u64, value_bytes: u64) -> u64 {
         match self {
-            Store::Fjall(engine) => engine.memory_bytes(rows, bytes),
-            Store::Log(engine) => engine.memory_bytes(rows, bytes),
-            Store::Memory(engine) => engine.memory_bytes(rows, bytes),
+            Store::Fjall(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
+            Store::Log(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
+            Store::Memory(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
         }
     }
 

@@ -6,6 +6,7 @@ use crate::check::evidence::{Evidence, Violation};
 use crate::workload::cache::{Access, Kind, parse_version};
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, Outcome};
+use gramme_wire::Reason;
 
 pub const RULE: &str = "cache";
 
@@ -13,6 +14,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history.cache;
     let judge = |(key, (kind, accesses)): (&Key, &(Kind, Vec<Access>))| {
         let during = history.is_healthy.then(|| wrong_access(*kind, accesses)).flatten();
+        let during =
+            during.or_else(|| history.has_majority.then(|| wrong_beside_faults(*kind, accesses)).flatten());
         let wrong = during.or_else(|| wrong_record(evidence, key, *kind, accesses))?;
         Some(Violation::for_key(RULE, key, format!("{key:?} ({kind:?}) {wrong}: {accesses:?}")))
     };
@@ -36,6 +39,19 @@ fn wrong_access(kind: Kind, accesses: &[Access]) -> Option<String> {
         };
     }
     None
+}
+
+/// Like [`wrong_access`], but requests may fail, except for lack of memory. After a write that may have been applied, anything is possible.
+fn wrong_beside_faults(kind: Kind, accesses: &[Access]) -> Option<String> {
+    if accesses.iter().any(|access| matches!(access, Access::Failed(_, Reason::OutOfMemory(_)))) {
+        return Some("was refused for lack of memory".to_owned());
+    }
+    let certain =
+        accesses.iter().take_while(|access| !matches!(access, Access::Failed(Outcome::MaybeApplied, _)));
+    wrong_access(
+        kind,
+        &Vec::from_iter(certain.filter(|access| !matches!(access, Access::Failed(..))).cloned()),
+    )
 }
 
 fn wrong_record(evidence: &Evidence, key: &Key, kind: Kind, accesses: &[Access]) -> Option<String> {

@@ -188,6 +188,7 @@ impl Cluster {
                 timeouts: Default::default(),
                 upkeep: gramme_node::Upkeep {
                     expiry_after_ms: self.0.options.expiry_after_ms,
+                    expiry_early_ms: self.0.options.expiry_after_ms / 2,
                     audit_ms: self.0.options.audit_ms,
                     scrub_ms: self.0.options.scrub_ms,
                     region_audit_ms: match self.0.options.regions {

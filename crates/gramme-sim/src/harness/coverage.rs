@@ -128,6 +128,9 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::Refilled => "refilled",
         Probe::NobodyToRefillFrom => "nobody to refill from",
         Probe::Purged => "purged",
+        Probe::CacheForgot => "cache forgot",
+        Probe::CachePurged => "cache purged",
+        Probe::CacheCutOff => "cache cut off",
     }
 }
 

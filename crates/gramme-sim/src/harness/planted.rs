@@ -133,6 +133,9 @@ pub const ALL: &[Planted] = &[
     within(Bug::HandoverUnconfirmed, "jobs-regions", 200),
     within(Bug::EvictsWithoutTtl, "cache-healthy", 50),
     within(Bug::EvictsUnlocked, "cache-healthy", 500),
+    within(Bug::CacheNotPurged, "cache-absent", 20),
+    within(Bug::StalePrimaryConfirmed, "cache-absent", 200),
+    within(Bug::CutoffIgnored, "regions-cache-apart", 20),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

@@ -33,6 +33,9 @@ pub struct WalkArguments {
     /// Walk over two or three regions that are linked and parked
     #[arg(long, conflicts_with_all = ["counts", "sets", "silent", "calm"])]
     pub regions: bool,
+    /// Walk over a cache whose homes remove tombstones without each other
+    #[arg(long, conflicts_with_all = ["counts", "sets", "silent", "calm", "regions"])]
+    pub caches: bool,
     /// Print every step; meant for a single walk
     #[arg(long)]
     pub trace: bool,
@@ -40,8 +43,8 @@ pub struct WalkArguments {
 
 /// Runs the command and prints the results. Fails if a walk broke an invariant.
 pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
-    let WalkArguments { silent: silent_loss, calm, counts, sets, regions, .. } = *arguments;
-    let options = Options { silent_loss, calm, counts, sets, regions };
+    let WalkArguments { silent: silent_loss, calm, counts, sets, regions, caches, .. } = *arguments;
+    let options = Options { silent_loss, calm, counts, sets, regions, caches };
     if arguments.trace {
         let (outcome, lines) = trace(arguments.first_seed, arguments.steps, options);
         lines.iter().for_each(|line| println!("{line}"));

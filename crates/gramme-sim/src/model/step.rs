@@ -14,6 +14,9 @@ pub(super) fn walk(
     if options.regions {
         return super::regions::walk(seed, steps, trace);
     }
+    if options.caches {
+        return super::caches::walk(seed, steps, trace);
+    }
     let mut world = World::new(seed, trace);
     if options.counts {
         (world.counts, world.clients_retry) = (true, false);

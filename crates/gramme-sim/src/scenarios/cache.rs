@@ -58,6 +58,34 @@ pub(super) const FAULTS: Scenario = Scenario {
     })
 };
 
+pub(super) const ABSENT: Scenario = Scenario {
+    set: |options, rng| {
+        (options.hosts, options.net.straggler_permille) = (3, 0);
+        add_long_caches(options, rng).has_majority = true;
+    },
+    must_cover: &["evicted", "cache forgot", "cache purged"],
+    ..scenario("cache-absent", "a home is away while the caches turn over several times", |s| {
+        let (host, from) = (s.host(), BEGIN_MS + s.rng.between(1_000, 4_000));
+        let span = from..from + s.rng.between(5_000, 9_000);
+        match s.rng.below(3) {
+            0 => s.down(span, host),
+            1 => s.frozen(span, host),
+            _ => s.cut_off(span, &[host], false),
+        }
+    })
+};
+
+/// Adds caches whose clients work for a quarter of a minute.
+pub(super) fn add_long_caches<'o>(options: &'o mut RunOptions, rng: &mut Rng) -> &'o mut CacheOptions {
+    add_caches(options, rng, false);
+    (options.length_ms, options.think_ms) = (BEGIN_MS + 16_000, 500);
+    // Long enough that nodes which are short of space remove expired values before they are due.
+    options.expiry_after_ms = options.expiry_after_ms.max(8_000);
+    let cache = options.cache.as_mut().expect("the scenario has caches");
+    (cache.requests, cache.think_us) = (600, 25_000);
+    cache
+}
+
 pub(super) fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bool) {
     options.length_ms = BEGIN_MS + 5_000;
     let (scarce, room) =
@@ -74,5 +102,7 @@ pub(super) fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bo
         scale_bits: 6,
         is_healthy,
         may_be_full: false,
+        has_majority: false,
+        roams: false,
     });
 }

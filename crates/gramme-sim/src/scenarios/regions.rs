@@ -5,7 +5,6 @@ use super::faults::Script;
 use super::large::ordinary_faults;
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::workload::admin::AdminCommand;
-use crate::workload::cache::Scarce;
 use crate::workload::nemesis::{self, Fault};
 use crate::workload::options::{FaultClass, Healer, RegionOptions, RunOptions};
 use crate::workload::redis::RedisOptions;
@@ -243,17 +242,30 @@ pub(super) const CACHE: Scenario = Scenario {
         // Without fallbacks, no hint can bring back a value that was evicted.
         (options.hosts, options.net.straggler_permille, options.think_ms) = (6, 0, 300);
         super::cache::add_caches(options, rng, false);
-        // If tombstones are as large as their keys, they can exhaust the memory for good (`docs/regions.md#limits`).
-        let cache = options.cache.as_mut().expect("the scenario has caches");
-        if cache.scarce == Scarce::MemoryForKeys {
-            cache.scarce = Scarce::MemoryForValues;
-        }
     },
     must_cover: &["evicted", "reclaimed", "region pulled"],
     ..scenario("regions-cache", "two regions evict from the same caches, and their link fails", |s| {
         let span = s.span(3_000, 6_000, 3_000);
         cut_region(s, span, 1);
     })
+};
+
+pub(super) const CACHE_APART: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        (options.hosts, options.net.straggler_permille) = (6, 0);
+        super::cache::add_long_caches(options, rng).roams = true;
+    },
+    must_cover: &["cache forgot", "cache purged", "cache cut off"],
+    ..scenario(
+        "regions-cache-apart",
+        "clients write the same keys of a cache in two regions that are cut apart",
+        |s| {
+            let from = s.rng.between(3_500, 6_000);
+            let span = from..from + s.rng.between(6_000, 10_000);
+            cut_region(s, span, 1);
+        },
+    )
 };
 
 pub(super) const REDIS: Scenario = Scenario {

@@ -39,6 +39,12 @@ pub struct CacheOptions {
     pub is_healthy: bool,
     /// Whether a healthy cluster may still refuse writes for lack of memory.
     pub may_be_full: bool,
+    /// Whether a majority has all acknowledged writes throughout. Then no write may fail for lack of memory, and every read must be current.
+    #[serde(default)]
+    pub has_majority: bool,
+    /// Whether the clients move to the next region now and then.
+    #[serde(default)]
+    pub roams: bool,
 }
 
 /// What runs short.
@@ -79,6 +85,7 @@ pub enum Access {
 #[derive(Debug, Default)]
 pub struct CacheHistory {
     pub is_healthy: bool,
+    pub has_majority: bool,
     pub keys: BTreeMap<Key, (Kind, Vec<Access>)>,
 }
 
@@ -107,6 +114,7 @@ pub fn clients(
 ) -> Vec<LocalBoxFuture<'static, ()>> {
     let Some(cache) = &options.cache else { return Vec::new() };
     history.borrow_mut().is_healthy = cache.is_healthy;
+    history.borrow_mut().has_majority = cache.has_majority;
     let client = |number: usize| CacheClient {
         number,
         options: cache.clone(),
@@ -139,6 +147,12 @@ impl CacheClient {
         Sleep::until(world.clone(), BEGIN_MS * 1_000_000).await;
         for _ in 0..self.options.requests {
             Sleep::span(world.clone(), self.rng.spread(self.options.think_us) * 1000).await;
+            if self.options.roams && self.rng.chance(20) {
+                let (hosts, regions) = (self.cluster.options().hosts, self.cluster.options().region_count());
+                self.hosts = ((self.hosts[0] + 1) % regions..hosts).step_by(regions).collect();
+                // The regions' clocks differ a little, and decide which write is the last.
+                Sleep::span(world.clone(), 100_000_000).await;
+            }
             let (key, kind) = self.draw_key();
             let is_write = self.rng.chance(650);
             let access = self.access(&key, kind, is_write).await;

@@ -84,8 +84,8 @@ impl Engine for SimEngine {
         self.world.with_disk(self.host, |disk| disk.is_low_on_space())
     }
 
-    fn memory_bytes(&self, rows: u64, bytes: u64) -> u64 {
-        self.world.hosts.borrow()[self.host].memory.row_bytes(rows, bytes)
+    fn memory_bytes(&self, rows: u64, key_bytes: u64, value_bytes: u64) -> u64 {
+        self.world.hosts.borrow()[self.host].memory.row_bytes(rows, key_bytes + value_bytes)
     }
 
     fn stats(&self) -> Stats {

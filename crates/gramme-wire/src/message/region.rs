@@ -111,6 +111,10 @@ pub enum RegionRequest {
     Publish {
         messages: Vec<(Subject, Bytes, Bytes)>,
     },
+    /// A home that is about to evict keys asks when this region last used them. The reply is `LastUsed`.
+    LastUsed {
+        keys: Vec<Key>,
+    },
     /// Within a region: a coordinator asks a home whether the other regions' old data has arrived. The reply is `Merge`, or
     /// the refusal `Stale`.
     IsFilled,

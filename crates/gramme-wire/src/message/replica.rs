@@ -1,6 +1,7 @@
 //! What replicas exchange about their data: generations, digests, pull pages and Merkle roots.
 
 use bytes::Bytes;
+use gramme_core::cache::{CacheFrontiers, Outline};
 use gramme_core::codec::Mark;
 use gramme_core::{Frontier, Key, PartitionId, Seen};
 
@@ -97,6 +98,17 @@ pub struct PullPage {
     /// How many unreadable records the sender has skipped. If there are any, the requester may be missing writes, so it does not add
     /// `sender_seen` to its seen clock.
     pub unreadable: u32,
+    /// Present in every page of a session if the sender has removed tombstones of caches that the requester has not seen.
+    pub purge: Option<Box<Purge>>,
+}
+
+/// What the requester of a pull session needs to purge its copy of some caches (`docs/protocol.md#caches`).
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Purge {
+    /// The buckets to purge.
+    pub frontiers: CacheFrontiers,
+    /// The sender's other records of these buckets in the page's range of keys, which the requester has already seen.
+    pub kept: Vec<(Key, Outline)>,
 }
 
 /// One record of a pull session.

@@ -3,6 +3,7 @@
 use super::{Compared, Done, Entry, Failure, Generation, PullPage, TimeReport};
 use crate::transact::Latest;
 use bytes::Bytes;
+use gramme_core::cache::CacheFrontiers;
 use gramme_core::closed::Closed;
 use gramme_core::paxos::Reply;
 use gramme_core::seen::SeenRow;
@@ -75,6 +76,8 @@ pub enum PeerReply {
         frontier: Frontier,
         /// [`gramme_core::Seen::digest`] of what the replica had seen before it read the page.
         seen: u64,
+        /// The frontiers that apply to the keys of caches.
+        caches: CacheFrontiers,
     },
     /// Reply to `Ping`.
     Ping {

@@ -7,9 +7,10 @@ use super::write::put_frontier;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::Receipt;
-use crate::{Failure, Put, Reason, Replicated};
+use crate::{Failure, Purge, Put, Reason, Replicated};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
+use gramme_core::cache::{CacheFrontiers, Outline, read_cache_frontiers, write_cache_frontiers};
 use gramme_core::closed::{Closed, read_closed, write_closed};
 use gramme_core::codec::{Mark, read_clock, read_sibling, write_clock, write_sibling};
 use gramme_core::collection::{Kind, elements_of};
@@ -108,6 +109,7 @@ fields! { value, w, r;
     Reason: write_reason(w, value), read_reason(r)?;
     Failure: write_failure(w, value), read_failure(r)?;
     Frontier: put_frontier(w, value), r.frontier()?;
+    CacheFrontiers: w.core(|w| write_cache_frontiers(w, value)), read_cache_frontiers(&mut r.r)?;
     Sibling: write_visible(w, value), read_sibling(&mut r.r, r.buffer)?;
     // A put ends with optional fields, so it needs a length prefix.
     Put: w.nested(|w| write_put(w, value)), r.nested(read_put)?;
@@ -115,6 +117,8 @@ fields! { value, w, r;
 
 structs! {
     Dot { incarnation, n }
+    Outline { dots, created_ms }
+    Purge { frontiers, kept }
     Receipt { partition, incarnation, first, last, copies, durable }
     Entry { stamp, tie, bytes }
     Replicated { partition, key, record, sender_frontier, buffered, after }

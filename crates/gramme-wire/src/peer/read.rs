@@ -173,7 +173,8 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         COPY_REPLY => {
             let seen = r.r.u64()?;
             let (complete, entries, more, frontier) = read_page(r)?;
-            PeerReply::Copy { complete, entries, more, frontier, seen }
+            let caches = if r.r.skip_if(CACHES_FOLLOW) { Field::read(r)? } else { Default::default() };
+            PeerReply::Copy { complete, entries, more, frontier, seen, caches }
         }
         PONG => PeerReply::Ping { time: read_time_report(r)? },
         TREE_NODES_REPLY => {
@@ -247,7 +248,17 @@ fn read_pull_reply(r: &mut Source<'_>) -> Result<PeerReply, WireError> {
     for _ in 0..count {
         pulled.push(Pulled { key: r.key()?, record: r.bytes()? });
     }
-    Ok(PeerReply::Pull(PullPage { session, pulled, next, sender_seen, frontier, generation, unreadable }))
+    let purge = if r.r.skip_if(CACHES_FOLLOW) { Some(Box::new(Field::read(r)?)) } else { None };
+    Ok(PeerReply::Pull(PullPage {
+        session,
+        pulled,
+        next,
+        sender_seen,
+        frontier,
+        generation,
+        unreadable,
+        purge,
+    }))
 }
 
 fn read_numbers(r: &mut Source<'_>, max: usize) -> Result<Vec<u32>, BadBytes> {

@@ -44,6 +44,7 @@ enums! {
         15 => IsFilled,
         16 => Overwritten(overwritten),
         25 => Received { id },
+        26 => LastUsed { keys },
     }
     Subject { 0 => Channel, 1 => Pattern, 2 => ShardChannel, }
     RegionReply {

@@ -69,3 +69,6 @@ pub(super) const ROOTS_REPLY: u8 = 2;
 
 pub(super) const FORWARD_DONE: u8 = 0;
 pub(super) const FORWARD_FAILED: u8 = 1;
+
+/// The byte that begins the optional last part of a `PullReply` or a `CopyReply`.
+pub(super) const CACHES_FOLLOW: u8 = 128;

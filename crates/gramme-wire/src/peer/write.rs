@@ -290,9 +290,13 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         PeerReply::List { complete, entries, more, frontier } => {
             write_page(w, *complete, entries, *more, frontier);
         }
-        PeerReply::Copy { complete, entries, more, frontier, seen } => {
+        PeerReply::Copy { complete, entries, more, frontier, seen, caches } => {
             w.u64(*seen);
             write_page(w, *complete, entries, *more, frontier);
+            if !caches.is_empty() {
+                w.u8(CACHES_FOLLOW);
+                caches.write(w);
+            }
         }
         PeerReply::TreeNodes { depth, hashes } => {
             w.u8(*depth);
@@ -321,6 +325,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             frontier,
             generation,
             unreadable,
+            purge,
         }) => {
             w.u64(*session);
             write_generation(w, *generation);
@@ -335,6 +340,10 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             for item in pulled {
                 w.slice(item.key.as_bytes());
                 w.bytes(&item.record);
+            }
+            if let Some(purge) = purge {
+                w.u8(CACHES_FOLLOW);
+                purge.write(w);
             }
         }
         PeerReply::Offer { covered } => w.u8((*covered).into()),

@@ -4,10 +4,11 @@ use super::{Reading, ReplicaReply};
 use crate::peers::PeerOutcome;
 use crate::probe::Probe;
 use bytes::Bytes;
+use gramme_core::cache::{CacheFrontier, Outline};
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::{self, Reply};
-use gramme_core::{Frontier, NodeId, Record};
-use gramme_wire::{PeerReply, Reason};
+use gramme_core::{Dot, Frontier, NodeId, Record};
+use gramme_wire::{Failure, PeerReply, Reason};
 use std::rc::Rc;
 
 impl Reading {
@@ -64,7 +65,11 @@ impl Reading {
         if !adds_nothing {
             let replies: Vec<Reply<'_>> = self.replies.iter().map(ReplicaReply::reply).collect();
             let filled = reclaim::fill(&replies, self.node.past_ms());
-            (self.merged, self.conflicts) = (filled.record, !filled.conflicts.is_empty());
+            // A home that is short of space removes expired values early.
+            let is_live = |&dot: &Dot| {
+                filled.record.sibling(dot).is_some_and(|value| value.is_live(self.node.0.env.time_ms()))
+            };
+            (self.conflicts, self.merged) = (filled.conflicts.iter().any(is_live), filled.record);
         }
         match (home, complete) {
             (true, true) => {
@@ -78,6 +83,23 @@ impl Reading {
             }
             (false, _) => self.quorum.ack(from, false),
         }
+    }
+
+    /// If this home was absent while the others removed tombstones of the key's cache, removes its stale values. The next write would
+    /// otherwise build on them.
+    pub(super) async fn purge_own_copy(&self) -> Result<(), Failure> {
+        let Some(home) = self.node.home(self.partition) else { return Ok(()) };
+        for reply in self.replies.iter().filter(|reply| reply.node != self.node.id()) {
+            let is_unseen = |cache: &CacheFrontier| !home.bases_of(&home.seen()).reaches(&cache.frontier);
+            if let Some(cache) = CacheFrontier::from_joined(&reply.frontier).filter(is_unseen) {
+                let purged = home.purge(&self.get.key, &Outline::from_record(&reply.record), &cache).await;
+                // A home that cannot read or write the row builds no write on it either.
+                purged.or_else(|reason| {
+                    if matches!(reason, Reason::Disk(_)) { Ok(()) } else { Err(Failure::not_applied(reason)) }
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Decodes a reply's record and verifies its values.

@@ -2,8 +2,9 @@
 
 use crate::caches::{CacheUsage, Space};
 use crate::heal::reclaim;
-use crate::replica::{Lru, Replica};
+use crate::replica::{Lru, Replica, Rows};
 use crate::shard::Node;
+use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
 use gramme_core::{Key, PartitionId};
 use std::rc::Rc;
@@ -20,7 +21,7 @@ pub(super) struct Survey {
 
 struct Partition {
     home: Rc<Replica>,
-    /// Whether its tombstones cannot be reclaimed for now, for example because a home is down.
+    /// Whether the tombstones of evicted keys cannot be reclaimed for now.
     is_blocked: bool,
     /// What evicting all its evictable keys would free.
     evictable: Space,
@@ -35,31 +36,38 @@ pub(super) struct Candidates {
 
 impl Survey {
     pub(super) fn take(node: &Node) -> Survey {
-        let hints = CacheUsage { stored_bytes: node.0.hints.bytes(), ..CacheUsage::default() };
-        let mut survey =
-            Survey { usage: hints, is_complete: true, frees_at_once: false, partitions: Vec::new() };
+        let (hint_bytes, reserved_bytes) = (node.0.hints.bytes(), node.0.store.unfilled_cache_bytes());
+        let usage = CacheUsage { stored_bytes: hint_bytes, reserved_bytes, ..CacheUsage::default() };
+        let mut survey = Survey { usage, is_complete: true, frees_at_once: false, partitions: Vec::new() };
         for (partition, home) in node.homes() {
-            let Some(((keys, bytes), is_complete)) = home.with_lru(|lru| (lru.size(), lru.is_complete()))
-            else {
-                continue;
+            let summary = |lru: &mut Lru| {
+                (lru.evictable(), lru.tombstones(), lru.cache_tombstones(), lru.is_complete())
             };
-            let is_blocked =
-                !node.is_complete(&home) || !reclaim::blocked_by(node, partition, &home).is_empty();
-            let evictable = freed_by(node, keys, bytes, is_blocked);
-            let of_tombstones = tombstone_memory(node, home.tombstones());
-            let tombstone_bytes = if is_blocked { 0 } else { of_tombstones };
-            let memory_bytes = freed_by(node, keys, bytes, false).memory_bytes + of_tombstones;
+            let Some((rows, tombstones, of_caches, is_complete)) = home.with_lru(summary) else { continue };
+            let is_waiting = home.has_absent()
+                || !node.is_complete(&home)
+                || !reclaim::blocked_by(node, partition, &home).is_empty();
+            let is_blocked = home.is_incomplete() || is_waiting && node.0.env.level() < CACHE_FRONTIERS_FROM;
+            let evictable = freed_by(node, rows, is_blocked);
+            let of_tombstones = tombstone_memory(node, Rows { keys: home.tombstones(), ..tombstones });
+            let tombstone_bytes = match () {
+                () if is_blocked => 0,
+                () if is_waiting => tombstone_memory(node, of_caches).min(of_tombstones),
+                () => of_tombstones,
+            };
+            let memory_bytes = freed_by(node, rows, false).memory_bytes + of_tombstones;
             let usage = CacheUsage {
                 partitions: 1,
                 evictable,
                 tombstone_bytes,
                 blocked_bytes: memory_bytes - evictable.memory_bytes - tombstone_bytes,
+                reserved_bytes: 0,
                 stored_bytes: stored_bytes(node, partition),
             };
             survey.usage = [survey.usage, usage].into_iter().sum();
-            survey.frees_at_once |= freed_by(node, keys, bytes, true).memory_bytes > 0;
+            survey.frees_at_once |= freed_by(node, rows, true).memory_bytes > 0;
             survey.is_complete &= is_complete;
-            survey.partitions.extend((keys > 0).then_some(Partition { home, is_blocked, evictable }));
+            survey.partitions.extend((rows.keys > 0).then_some(Partition { home, is_blocked, evictable }));
         }
         survey
     }
@@ -81,7 +89,7 @@ impl Survey {
             home.with_lru(|lru| {
                 for (key, bytes) in lru.older_than(cutoff_ms, EVICTED_TOGETHER_MAX * OLDEST_DIVISOR) {
                     keys.push(key.clone());
-                    wanted = wanted.minus(freed_by(node, 1, bytes, is_blocked));
+                    wanted = wanted.minus(freed_by(node, Rows::single(key, bytes), is_blocked));
                     if wanted.is_empty() || keys.len() == EVICTED_TOGETHER_MAX {
                         break;
                     }
@@ -111,16 +119,20 @@ impl Survey {
 }
 
 /// Estimates what evicting keys of this total size frees. In a blocked partition their tombstones stay, so it may free no memory at all.
-fn freed_by(node: &Node, keys: u64, bytes: u64, is_blocked: bool) -> Space {
-    let disk_bytes = bytes + keys * RECORD_OVERHEAD_BYTES;
-    let memory_bytes = node.0.env.engine().memory_bytes(keys, disk_bytes) + keys * Lru::BYTES_PER_KEY;
-    let kept_bytes = if is_blocked { tombstone_memory(node, keys) } else { 0 };
-    Space { memory_bytes: memory_bytes.saturating_sub(kept_bytes), disk_bytes }
+fn freed_by(node: &Node, rows: Rows, is_blocked: bool) -> Space {
+    let disk_bytes = rows.bytes + rows.keys * RECORD_OVERHEAD_BYTES;
+    let in_engine = node.0.env.engine().memory_bytes(
+        rows.keys,
+        rows.key_bytes,
+        disk_bytes.saturating_sub(rows.key_bytes),
+    );
+    let kept_bytes = if is_blocked { tombstone_memory(node, rows) } else { 0 };
+    Space { memory_bytes: (in_engine + Lru::memory_bytes(rows)).saturating_sub(kept_bytes), disk_bytes }
 }
 
 /// Each tombstone has two rows: its record, and its entry in the reclaim queue.
-fn tombstone_memory(node: &Node, tombstones: u64) -> u64 {
-    node.0.env.engine().memory_bytes(2 * tombstones, tombstones * RECORD_OVERHEAD_BYTES)
+fn tombstone_memory(node: &Node, Rows { keys, key_bytes, .. }: Rows) -> u64 {
+    node.0.env.engine().memory_bytes(2 * keys, 2 * key_bytes, keys * RECORD_OVERHEAD_BYTES)
 }
 
 /// Estimates the disk space that a partition's live data needs. The engine's own figure would include data that awaits compaction.

@@ -9,12 +9,13 @@
 //! The receiver skips a broken record, and does not count the writes in its clock as seen. A shard runs only a few sessions at a time, and
 //! at most one per partition, peer and [`PullSource`]. Each page waits for a slice of the background budget.
 
+use crate::caches;
 use crate::heal::closing;
 use crate::heal::exchange::refill;
 use crate::heal::regions::pace;
 use crate::memory::Pressure;
 use crate::probe::{Probe, Work};
-use crate::replica::Replica;
+use crate::replica::{PurgeGuard, Replica};
 use crate::shard::state::Source;
 use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
@@ -43,7 +44,7 @@ pub(crate) fn next(node: &Node) {
         return;
     }
     let exchange = &node.0.exchange;
-    while let Some((partition, peer)) = exchange.next_wanted() {
+    while let Some((partition, peer)) = exchange.next_wanted(node.0.eviction.is_enabled()) {
         let Some(replica) = node.home(partition) else { continue };
         let full = replica.is_incomplete();
         if full && !replica.awaited(&node.co_homes(partition)).contains(&peer) {
@@ -132,8 +133,8 @@ impl Drop for PullSlot {
 
 /// The receiver's state of one session.
 pub(in crate::heal) struct PullReceiver<'a> {
-    node: &'a Node,
-    replica: &'a Rc<Replica>,
+    pub(super) node: &'a Node,
+    pub(super) replica: &'a Rc<Replica>,
     partition: PartitionId,
     sender: Source,
     work: Work,
@@ -145,6 +146,9 @@ pub(in crate::heal) struct PullReceiver<'a> {
     void: bool,
     /// Whether a record is still missing here because of a local disk error, a lack of memory, or a failed fetch of its elements.
     unsaved: bool,
+    pub(super) purge: Option<Rc<PurgeGuard>>,
+    /// The key after which the next page begins.
+    after: Option<Key>,
     pub(in crate::heal) stats: PullStats,
 }
 
@@ -167,8 +171,8 @@ async fn run(
     let mut request = PeerRequest::Pull { generation, seen, source, full };
     let mut after: Option<Key> = None;
     let frontier = loop {
-        let page = receiver.page(peer, request).await?;
-        if let Some(sender_seen) = page.sender_seen {
+        let mut page = receiver.page(peer, request).await?;
+        if let Some(sender_seen) = page.sender_seen.take() {
             receiver.sender_seen = *sender_seen;
             if source == PullSource::Home {
                 replica.note_member(peer, page.generation, replica.bases_of(&receiver.sender_seen));
@@ -179,7 +183,7 @@ async fn run(
         if full {
             replica.reclaim().filling_begins(peer, &page.frontier);
         }
-        let records = receiver.merge_all(&page.pulled, &page.frontier).await?;
+        let records = receiver.merge_page(&page, &page.frontier).await?;
         if full {
             node.0.transfers.record_page(partition, &page.pulled, node.0.env.now());
             // `settle` scans the engine, which shows the merged records only once they are durable.
@@ -204,11 +208,12 @@ async fn run(
     if receiver.unsaved && full {
         return Err(Reason::Disk("this node could not store all records of a refill".to_string()));
     }
-    if !replica.join_seen(&receiver.sender_seen, generation.number).await.map_err(disk)? {
-        return Err(Reason::Unsuitable);
-    }
     if receiver.void {
         closing::send_closed(node, peer, partition);
+    }
+    receiver.end_purge(generation.number)?;
+    if !replica.join_seen(&receiver.sender_seen, generation.number).await.map_err(disk)? {
+        return Err(Reason::Unsuitable);
     }
     if receiver.void && full {
         // The refused records may also have writes that are not void and are still missing here.
@@ -248,13 +253,22 @@ impl<'a> PullReceiver<'a> {
             has_unreadable: false,
             void: false,
             unsaved: false,
+            purge: None,
+            after: None,
             stats: PullStats::default(),
         }
     }
 
     /// Waits until the background budget allows another page.
     pub(in crate::heal) async fn pace(&self) {
-        self.node.admission().slice(self.work, PULL_PAGE_BYTES_MAX as u64 / 4).await;
+        if !self.is_urgent() {
+            self.node.admission().slice(self.work, PULL_PAGE_BYTES_MAX as u64 / 4).await;
+        }
+    }
+
+    /// Whether this home needs the session to free memory. Until it ends, stale values and all new tombstones stay.
+    fn is_urgent(&self) -> bool {
+        self.purge.is_some() && caches::is_pressed(&self.node.0.env.memory())
     }
 
     async fn page(&self, peer: NodeId, request: PeerRequest) -> Result<PullPage, Reason> {
@@ -267,8 +281,23 @@ impl<'a> PullReceiver<'a> {
         }
     }
 
-    /// Merges a page. Returns its records by key; `None` stands for a record that could not be decoded.
-    pub(in crate::heal) async fn merge_all(
+    /// Merges a page, and purges its range of keys if the sender asks for that. Returns its records by key; `None` stands for a record that
+    /// could not be decoded.
+    pub(in crate::heal) async fn merge_page(
+        &mut self,
+        page: &PullPage,
+        frontier: &Frontier,
+    ) -> Result<BTreeMap<Key, Option<Record>>, Reason> {
+        if let Some(purge) = page.purge.as_ref().filter(|_| self.purge.is_none()) {
+            self.purge = Some(self.replica.begin_purge(purge.frontiers.clone()));
+        }
+        let (records, after) = (self.merge_all(&page.pulled, frontier).await?, self.after.take());
+        self.purge_page(after.as_ref(), page, &records).await?;
+        self.after.clone_from(&page.next);
+        Ok(records)
+    }
+
+    async fn merge_all(
         &mut self,
         pulled: &[Pulled],
         frontier: &Frontier,
@@ -279,10 +308,10 @@ impl<'a> PullReceiver<'a> {
         for Pulled { key, record } in pulled {
             let key = key.clone();
             // A refill or a handoff restores redundancy, so it is not slowed down.
-            if self.work == Work::Exchange && !self.replica.is_incomplete() {
+            if self.work == Work::Exchange && !self.replica.is_incomplete() && !self.is_urgent() {
                 pace::wait_for_record(self.node).await;
             }
-            unpaid_bytes += record.len() as u64 + RECORD_COST_BYTES;
+            unpaid_bytes += if self.is_urgent() { 0 } else { record.len() as u64 + RECORD_COST_BYTES };
             if unpaid_bytes >= SLICE_BYTES {
                 self.node.admission().slice(self.work, unpaid_bytes).await;
                 unpaid_bytes = 0;
@@ -290,7 +319,7 @@ impl<'a> PullReceiver<'a> {
             let decoded = decode_record(record).ok();
             let local_bytes =
                 self.node.0.store.base(&self.replica.row(&key)).map_or(0, |base| base.bytes() as usize);
-            let merged = self.merge(&key, record, frontier).await;
+            let merged = self.merge(&key, record, &self.frontier_of(&key, frontier)).await;
             // Fetched elements are charged to the budget only afterwards. Waiting first could outlast the sender's short-lived snapshot of
             // them.
             let fetched = decoded

@@ -15,11 +15,12 @@ use crate::shard::state::Session;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use bytes::Bytes;
+use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_KEYS_MAX, PULL_PAGE_BYTES_MAX, PULL_PAGE_RECORDS_MAX, PULL_SCAN_BYTES_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, RegionId, Seen};
 use gramme_storage::{EngineError, Scan};
-use gramme_wire::{Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Reason};
+use gramme_wire::{Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Purge, Reason};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -76,13 +77,14 @@ pub(crate) async fn begin(
         PullSource::Home if !replica.is_incomplete() => replica.frontier(),
         _ => Frontier::none(),
     };
+    let caches = replica.cache_frontiers().beyond(&replica.bases_of(&seen));
     let directory = if is_home { node.0.directory.get() } else { DataState::Unverified };
     // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
     // all.
     let (generation, sender_seen) = replica.durably_seen(directory).await.map_err(disk)?;
     let kind = if source == PullSource::Hints { KIND_HINT } else { KIND_DATA };
     let prefix = rows::row(partition.0, kind, &[]);
-    let rows = match full {
+    let rows = match full || !caches.is_empty() {
         true => None,
         false => node.0.store.recent().rows_of(seen.lacking(&sender_seen), &prefix, PULL_KEYS_MAX),
     };
@@ -98,6 +100,7 @@ pub(crate) async fn begin(
         seen,
         rows,
         frontier,
+        caches,
         generation,
     };
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
@@ -117,13 +120,24 @@ pub(crate) async fn begin_for_region(
         return Err(Reason::Overloaded);
     }
     replica.serve_session(number, now);
-    let frontier = replica.frontier();
+    let (frontier, caches) = (replica.frontier(), replica.cache_frontiers().beyond(&replica.bases_of(&seen)));
     let (generation, sender_seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
     let prefix = rows::row(partition.0, KIND_DATA, &[]);
     let rows = node.0.store.recent().rows_of(seen.lacking(&sender_seen), &prefix, PULL_KEYS_MAX);
+    let rows = rows.filter(|_| caches.is_empty());
     let (receiver, kind, seen) = (NodeId(region.0), KIND_DATA, Some(seen));
-    let session =
-        Session { receiver, replica, _reading: None, partition, kind, seen, rows, frontier, generation };
+    let session = Session {
+        receiver,
+        replica,
+        _reading: None,
+        partition,
+        kind,
+        seen,
+        rows,
+        frontier,
+        caches,
+        generation,
+    };
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
@@ -138,6 +152,7 @@ fn empty_session(node: &Node) -> PeerReply {
         frontier: Frontier::none(),
         generation: Generation { number: 0, complete: false },
         unreadable: 0,
+        purge: None,
     })
 }
 
@@ -162,7 +177,7 @@ async fn page(
         Some(rows) => page_from_rows(node, &session, rows, after.as_ref()).await,
         None => page_from_scan(node, &session, after.as_ref()).await,
     };
-    let PageBuilder { pulled, next, unreadable } = batch.map_err(disk)?;
+    let PageBuilder { pulled, kept, next, unreadable } = batch.map_err(disk)?;
     let now = node.0.env.now();
     if next.is_some() {
         session.replica.serve_session(number, now);
@@ -179,12 +194,15 @@ async fn page(
         frontier: session.frontier.clone(),
         generation: session.generation,
         unreadable,
+        purge: (!session.caches.is_empty())
+            .then(|| Box::new(Purge { frontiers: session.caches.clone(), kept })),
     }))
 }
 
 #[derive(Default)]
 struct PageBuilder {
     pulled: Vec<Pulled>,
+    kept: Vec<(Key, Outline)>,
     next: Option<Key>,
     unreadable: u32,
 }
@@ -284,6 +302,9 @@ async fn page_from_scan(
                     Err(EngineError::Corrupt(_)) => page.unreadable += 1,
                     Err(cause) => return Err(cause),
                 }
+            }
+            Some((record, _)) if session.caches.get(key.bucket()).is_some() => {
+                page.kept.push((key.clone(), Outline::from_record(&record)));
             }
             Some(_) => {}
             None => {

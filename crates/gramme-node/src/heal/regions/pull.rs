@@ -76,11 +76,12 @@ async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(
             deleted = verify::find_deleted(node, &replica, &homes, &frontier).await?;
         }
     }
-    let receiver = pull_records(node, &replica, remote, Some(&frontier)).await?;
+    let mut receiver = pull_records(node, &replica, remote, Some(&frontier)).await?;
     if receiver.has_unreadable || receiver.stats.broken > 0 && !deleted.is_empty() {
         return Err(Reason::Unavailable);
     }
     verify::remove_deleted(node, &replica, deleted).await?;
+    receiver.end_purge(generation)?;
     let sender_seen =
         if unverified.is_some() { receiver.sender_seen.above(&frontier) } else { receiver.sender_seen };
     if !replica.join_seen(&sender_seen, generation).await.map_err(disk)? {
@@ -117,18 +118,18 @@ pub(super) async fn pull_records<'a>(
     let mut request = RegionRequest::Pull { seen };
     loop {
         receiver.pace().await;
-        let PeerReply::Pull(page) = node.ask_region(remote, replica.partition(), request).await? else {
+        let PeerReply::Pull(mut page) = node.ask_region(remote, replica.partition(), request).await? else {
             return Err(Reason::Unavailable);
         };
         // The region has forgotten more since its last report. The next report has the new frontier.
         if known.as_ref().is_some_and(|known| !known.reaches(&page.frontier)) && !page.frontier.is_full() {
             return Err(Reason::Stale);
         }
-        if let Some(sender_seen) = page.sender_seen {
+        if let Some(sender_seen) = page.sender_seen.take() {
             receiver.sender_seen = *sender_seen;
         }
         receiver.has_unreadable |= page.unreadable > 0;
-        let records = receiver.merge_all(&page.pulled, &Frontier::none()).await?;
+        let records = receiver.merge_page(&page, &Frontier::none()).await?;
         let elements = records.values().flatten().map(element_bytes);
         limit_bandwidth(node, page.pulled.iter().map(|pulled| pulled.record.len()).chain(elements).sum())
             .await;

@@ -303,8 +303,7 @@ impl Audit<'_> {
             env.probe(Probe::AuditCorrupt);
         }
         // One home may reclaim a tombstone or an expired value before another. That is not data loss.
-        let past_ms = self.node.past_ms();
-        let is_value = |s: &&Sibling| !s.is_dead(past_ms);
+        let is_value = |s: &&Sibling| s.is_live(env.time_ms());
         let lost = |holder: &Record, other: &Record| {
             let mut values = holder.siblings().iter().filter(is_value);
             values.any(|s| mine.frontier.covers(s.dot) && !other.clock.covers(s.dot))

@@ -1,5 +1,6 @@
 //! A shard's eviction state.
 
+use crate::env::Mono;
 use crate::replica::Policies;
 use std::cell::{Cell, RefCell};
 
@@ -11,6 +12,8 @@ pub(crate) struct Eviction {
     pub(crate) is_scanning: Cell<bool>,
     /// Whether the node had more data than it should at the last check.
     pub(crate) is_short: Cell<bool>,
+    /// Until when the node counts as short of space, because it or another home has just evicted.
+    pub(crate) short_until: Cell<Mono>,
     /// Whether any shard had keys to evict at the last check.
     pub(crate) has_evictable_keys: Cell<bool>,
 }

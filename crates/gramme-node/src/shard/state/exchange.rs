@@ -3,6 +3,7 @@
 use crate::env::Mono;
 use crate::replica::{HintGuard, Replica};
 use bytes::Bytes;
+use gramme_core::cache::CacheFrontiers;
 use gramme_core::limits::{PULL_LEASE_MS, PULLS_RUNNING_MAX, PULLS_SERVED_MAX, REMEMBER_MS};
 use gramme_core::{Frontier, NodeId, PartitionId, Record, Seen};
 use gramme_wire::{Compared, Generation, PullSource};
@@ -137,10 +138,13 @@ impl Exchange {
         }
     }
 
-    /// Takes the next session out of the queue, if one more may run.
-    pub(crate) fn next_wanted(&self) -> Option<(PartitionId, NodeId)> {
-        let has_slot = self.pulling.borrow().len() < PULLS_RUNNING_MAX;
-        has_slot.then(|| self.wanted.borrow_mut().pop_front()).flatten()
+    /// Takes the next session out of the queue, if one more may run. With `one_per_partition`, a partition waits for its running session,
+    /// whose purge a second one could void.
+    pub(crate) fn next_wanted(&self, one_per_partition: bool) -> Option<(PartitionId, NodeId)> {
+        let (pulling, mut wanted) = (self.pulling.borrow(), self.wanted.borrow_mut());
+        let is_running = |partition| pulling.iter().any(|id| (id.0, id.2) == (partition, PullSource::Home));
+        let next = wanted.iter().position(|&(partition, _)| !(one_per_partition && is_running(partition)));
+        wanted.remove(next.filter(|_| pulling.len() < PULLS_RUNNING_MAX)?)
     }
 
     /// Whether this shard may serve one more session.
@@ -237,6 +241,8 @@ pub(crate) struct Session {
     /// The rows that the receiver lacks, if they are known without a full scan.
     pub(crate) rows: Option<BTreeSet<Bytes>>,
     pub(crate) frontier: Frontier,
+    /// The caches that the receiver must purge.
+    pub(crate) caches: CacheFrontiers,
     pub(crate) generation: Generation,
 }
 
@@ -261,7 +267,7 @@ mod tests {
             (0..3).for_each(|partition| exchange.want(PartitionId(partition), NodeId(peer)));
         }
         let order =
-            std::iter::from_fn(|| exchange.next_wanted()).map(|(partition, peer)| (partition.0, peer.0));
+            std::iter::from_fn(|| exchange.next_wanted(false)).map(|(partition, peer)| (partition.0, peer.0));
         assert_eq!(order.collect::<Vec<_>>(), [(0, 1), (0, 2), (1, 1), (1, 2), (2, 1), (2, 2)]);
     }
 }

@@ -18,6 +18,7 @@ const BOOKMARK: &str = "01 efcdab8967452301 01 CHECKSUM";
 const ELEMENT: &str = "01 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
 const ELEMENT_OF_SIBLINGS: &str = "01 00 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
 const SIZES: &str = "01 07000000000000000000000000000000 02 01 62 01 00 04 05 6361727473 02 01 ac02 CHECKSUM";
+const CACHE_FRONTIERS: &str = "01 01 05 7061676573 e807 01 efcdab8967452301 ac02 CHECKSUM";
 const INCARNATION: &str = "01 efcdab8967452301 CHECKSUM";
 
 fn golden(text: &str, sum: &str) -> Bytes {
@@ -61,6 +62,16 @@ fn stored_sizes_open_for_ever() {
     sizes.change(b"\x01bk", Size::default(), Size { keys: 1, deleted_last: 0, bytes: 4 });
     assert_eq!(encode_sizes(7, &sizes), golden(SIZES, SIZES_SUM));
     assert_eq!(decode_sizes(&golden(SIZES, SIZES_SUM)), Ok((7, sizes)));
+}
+
+#[test]
+fn stored_cache_frontiers_open_for_ever() {
+    let (stored, mut frontiers) = (golden(CACHE_FRONTIERS, CACHE_FRONTIERS_SUM), CacheFrontiers::default());
+    let frontier = Frontier::from_bases([(Incarnation(0x0123_4567_89ab_cdef), 300)]);
+    frontiers.advance("pages", &gramme_core::cache::CacheFrontier { frontier, cutoff_ms: 1000 });
+    assert_eq!(encode_cache_frontiers(&frontiers), stored);
+    assert_eq!(decode_cache_frontiers(&stored), Ok(frontiers));
+    damage(stored, |b| decode_cache_frontiers(b), encode_cache_frontiers);
 }
 
 #[test]
@@ -258,6 +269,7 @@ fn tree_with_flags(tree: &Tree, flags: u8) -> Bytes {
     finish_sealed(w)
 }
 
+const CACHE_FRONTIERS_SUM: &str = "8a431cd1";
 const SIZES_SUM: &str = "9f72f40e";
 const SEEN_SUM: &str = "75936371";
 const GOSSIP_SUM: &str = "262b9aeb";

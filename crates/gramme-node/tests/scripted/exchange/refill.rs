@@ -13,6 +13,7 @@ fn serve_refill(harness: &Harness, pull: &Sent, pulled: Vec<Pulled>, frontier: F
         frontier,
         generation: generation(5),
         unreadable: 0,
+        purge: None,
     });
     harness.reply(pull, body);
 }
@@ -221,6 +222,7 @@ fn what_is_late_for_a_member_is_not_taken_while_that_refills_a_home() {
             frontier: frontier.clone(),
             generation: generation(5),
             unreadable: 0,
+            purge: None,
         })
     };
     let alive = Pulled { key: key("alive"), record: encode_record(&foreign(9, 2, "alive")) };

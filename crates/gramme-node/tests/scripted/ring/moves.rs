@@ -52,6 +52,7 @@ fn page_of(record: Option<&gramme_core::Record>) -> PullPage {
         frontier: gramme_core::Frontier::none(),
         generation: generation(),
         unreadable: 0,
+        purge: None,
     }
 }
 

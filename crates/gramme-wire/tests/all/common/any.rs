@@ -104,7 +104,14 @@ fn body() -> impl Strategy<Value = Body> {
         (any::<bool>(), vec((short(), value()), 0..20), any::<bool>(), frontier(), any::<u64>()).prop_map(
             |(complete, entries, more, frontier, seen)| {
                 let entries = entries.into_iter().map(|(key, record)| Entry { key, record }).collect();
-                Body::Reply(PeerReply::Copy { complete, entries, more, frontier, seen })
+                Body::Reply(PeerReply::Copy {
+                    complete,
+                    entries,
+                    more,
+                    frontier,
+                    seen,
+                    caches: Default::default(),
+                })
             }
         ),
         (any::<bool>(), vec((any::<u16>(), any::<u128>()), 0..9)).prop_map(|(reply, roots)| {
@@ -195,6 +202,7 @@ fn exchange() -> impl Strategy<Value = Body> {
                     frontier,
                     generation,
                     unreadable,
+                    purge: None,
                 }))
             }
         ),

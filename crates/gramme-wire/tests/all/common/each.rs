@@ -183,6 +183,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 more: false,
                 frontier: frontier.clone(),
                 seen: 0x5ee,
+                caches: Default::default(),
             }),
         ),
         ("ping", Body::Request(PeerRequest::Ping)),
@@ -285,6 +286,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 frontier: frontier.clone(),
                 generation,
                 unreadable: 0,
+                purge: None,
             })),
         ),
         (
@@ -297,6 +299,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 frontier: Frontier::none(),
                 generation: unproven,
                 unreadable: 2,
+                purge: None,
             })),
         ),
         ("refused_hints_full", Body::Reply(PeerReply::Refused { failure: failure(Reason::HintsFull) })),
