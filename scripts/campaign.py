@@ -55,7 +55,8 @@ def parts(first, scale):
         "kept": [[SIM, "replay"]],
         "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
         + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(200_000), kind] for kind in ["--counts", "--sets"]]
-        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(1_000_000), "--steps", "400", "--regions"]],
+        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(1_000_000), "--steps", "400", "--regions"]]
+        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(500_000), "--steps", "300", "--caches"]],
         "properties": [
             ["env", f"PROPTEST_RNG_SEED={first}", f"PROPTEST_CASES={runs(10_000)}", "cargo", "test", "--release"]
             + ["-p", "gramme-core", "-p", "gramme-wire", "--test", "all"],
@@ -75,6 +76,7 @@ def parts(first, scale):
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
         "caches": [build, ["scripts/caches.py"]],
+        "soak": [build, ["scripts/soak.py", "--minutes", str(max(3, 30 * scale))]],
         "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],
         "regions": [build, ["scripts/region-faults.py", "--rounds", runs(30)]]
         + [["target/release/gramme", "chaos", "--rounds", runs(200), *REGION_CHAOS.split()]],
