@@ -28,6 +28,9 @@ pub struct Status {
     pub conflicts: Conflicts,
     pub load: LoadSummary,
     pub machine: Machine,
+    /// `None` from releases before 0.3.0, which cannot rotate the cluster secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Secret>,
     /// `None` from release 5ab0ddf3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recent: Option<Recent>,
@@ -352,4 +355,19 @@ pub struct Certificate {
     /// Its expiry, in Unix milliseconds.
     pub ends_ms: u64,
     pub problem: Option<Problem>,
+}
+
+/// The cluster secrets that the node has loaded. An id is the start of a hash, and does not reveal the secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Secret {
+    /// The id of the secret in use.
+    pub id: String,
+    /// The id of the secret that will replace it, while a rotation is unfinished.
+    pub next: Option<String>,
+    /// The connections that were authenticated with a secret that is no longer valid, and are about to close.
+    pub closing: u64,
+    /// Why the node cannot load its cluster file, which has changed.
+    pub error: Option<String>,
 }

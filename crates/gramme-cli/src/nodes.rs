@@ -85,7 +85,7 @@ impl Nodes {
     }
 
     /// Returns the addresses that the user gave. Here and below, a flag overrides the environment.
-    fn addresses(&self) -> Vec<String> {
+    pub fn addresses(&self) -> Vec<String> {
         if !self.node.is_empty() {
             return self.node.clone();
         }

@@ -5,7 +5,7 @@
 //! The state is a set of [`Entry`]s, each under a [`Name`]. Of two entries under one name the greater wins, compared by `stamp`, then
 //! `tie`, then `bytes`. So merging is commutative, associative and idempotent, whatever the entries contain. A layout's name includes both
 //! its decree (its number in Paxos) *and* its hash. If two layouts were ever certified for one decree, every node would therefore keep both
-//! and raise an alarm.
+//! and raise an alarm. The entries of a user are the exception: [`user::join`] merges them, by the same laws.
 //!
 //! Two nodes compare short summaries first, and stop as soon as nothing differs: [`Gossip::digest`] (eight bytes),
 //! [`Gossip::sums`], a [`Gossip::listing`] of the parts whose sums differ, and the entries of the
@@ -27,7 +27,7 @@ use crate::layout::LayoutHash;
 use crate::limits::{
     CHAIN_MAX, DESCRIPTION_BYTES_MAX, DESCRIPTIONS_MAX, FACT_BYTES_MAX, GOSSIP_BYTES_MAX, LAYOUT_BYTES_MAX,
     LEVELS_MAX, MEMBERS_MAX, NOTIFICATIONS_BYTES_MAX, STAGED_BYTES_MAX, STAGED_KEY_BYTES_MAX, STAGED_MAX,
-    USER_BYTES_MAX, USER_NAME_BYTES_MAX, USERS_MAX,
+    USER_ENTRY_BYTES_MAX, USER_NAME_BYTES_MAX, USERS_MAX,
 };
 use crate::paxos::{Decree, read_decree, write_decree};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ pub enum Name {
     Region(RegionId),
 }
 
-/// The content under one name. Of two entries under one name the greater wins.
+/// The content under one name. Of two entries under one name the greater wins, unless they are about a user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     /// When the entry was made, in the hybrid time of its node; 0 for layouts, which never change.
@@ -165,22 +165,33 @@ impl Gossip {
         self.get(name).map_or(now, |entry| now.max(Stamp(entry.stamp.0.saturating_add(1))))
     }
 
-    /// Whether an entry is greater than the known entry under its name, and within the limits.
+    /// Whether merging an entry would change the known entry under its name, and it is within the limits.
     pub fn is_newer(&self, name: &Name, entry: &Entry) -> bool {
         is_within_limits(name, entry)
             && match self.get(name) {
-                Some(mine) => mine < entry,
+                Some(_) => !self.includes(name, entry),
                 None => self.has_capacity(name),
             }
     }
 
-    /// Adds an entry if it is newer, and returns whether it was.
+    /// Whether this entry has been merged, or has lost to one that has.
+    pub fn includes(&self, name: &Name, entry: &Entry) -> bool {
+        self.get(name).is_some_and(|mine| match name {
+            Name::User(_) => user::join(mine, entry) == *mine,
+            _ => mine >= entry,
+        })
+    }
+
+    /// Merges an entry if it is newer, and returns whether it was.
     pub fn merge_one(&mut self, name: &Name, entry: &Entry) -> bool {
         if !self.is_newer(name, entry) {
             return false;
         }
+        let hashed = match (name, self.get(name)) {
+            (Name::User(_), Some(mine)) => Hashed::new(name, &user::join(mine, entry)),
+            _ => Hashed::new(name, entry),
+        };
         self.remove(name);
-        let hashed = Hashed::new(name, entry);
         let part = &mut self.sums[hashed.part()];
         *part = part.wrapping_add(hashed.hash);
         self.counts[name.tag() as usize] += 1;
@@ -277,11 +288,13 @@ impl Gossip {
             match theirs.remove(&mine.name) {
                 Some(line) if line == mine => {}
                 Some(line) => {
-                    // If the stamps are equal, both sides need both entries to find the greater one.
-                    if line.stamp <= mine.stamp {
+                    // If the stamps are equal, both sides need both entries to find the greater one. So they do for a user, since
+                    // an earlier removal beats a later edit.
+                    let is_user = matches!(name, Name::User(_));
+                    if is_user || line.stamp <= mine.stamp {
                         send.push(name);
                     }
-                    if line.stamp >= mine.stamp {
+                    if is_user || line.stamp >= mine.stamp {
                         want.push(mine.name);
                     }
                 }
@@ -391,7 +404,7 @@ fn is_within_limits(name: &Name, entry: &Entry) -> bool {
         Name::Staged(key) => key.len() <= STAGED_KEY_BYTES_MAX && entry.bytes.len() <= STAGED_BYTES_MAX,
         Name::Node(_) | Name::Progress(_) => entry.bytes.len() <= FACT_BYTES_MAX,
         Name::Level(level) => *level <= LEVELS_MAX && entry.bytes.is_empty(),
-        Name::User(user) => user.len() <= USER_NAME_BYTES_MAX && entry.bytes.len() <= USER_BYTES_MAX,
+        Name::User(user) => user.len() <= USER_NAME_BYTES_MAX && entry.bytes.len() <= USER_ENTRY_BYTES_MAX,
         Name::Notifications => entry.bytes.len() <= NOTIFICATIONS_BYTES_MAX,
         Name::Region(_) => entry.bytes.len() <= DESCRIPTION_BYTES_MAX,
     }

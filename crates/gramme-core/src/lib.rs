@@ -48,6 +48,7 @@ pub mod reclaim;
 pub mod record;
 pub mod region;
 pub mod ring;
+pub mod secrets;
 pub mod seen;
 pub mod size;
 pub mod small_bytes;

@@ -127,6 +127,11 @@ pub fn revealed_key<'m>(channel: &'m [u8], message: &'m [u8]) -> Option<(&'stati
     Some((bucket, if keyspace.is_some() { name } else { message }))
 }
 
+/// If a channel's name contains a key, as that of a keyspace channel does, returns the bucket and the key.
+pub fn channel_key(channel: &[u8]) -> Option<(&'static str, &[u8])> {
+    revealed_key(channel, &[]).filter(|_| channel.starts_with(KEYSPACE.as_bytes()))
+}
+
 fn bit_of(letter: u8) -> Option<u16> {
     LETTERS.iter().position(|&known| known == letter).map(|position| 1 << position)
 }

@@ -74,11 +74,11 @@ pub fn write_cluster_files(
     layouts: &[Layout],
     path: impl Fn(usize) -> PathBuf,
 ) -> Result<(), Failure> {
-    let mut secret = None;
+    let mut secrets = None;
     for index in 0..layouts.len() {
         let mut file = ClusterFile::create(linked_layout(names, layouts, index)?)
             .map_err(|e| Failure::failed(format!("no cluster id could be made: {e}")))?;
-        file.secret = *secret.get_or_insert(file.secret);
+        file.secrets = *secrets.get_or_insert(file.secrets);
         file.write(&path(index)).map_err(|e| Failure::failed(e.to_string()))?;
     }
     Ok(())

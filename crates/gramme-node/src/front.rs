@@ -229,9 +229,11 @@ impl Node {
                 let start = async |node: &Node| upgrade::upgrade(node).await.map(|()| Response::Published);
                 self.change("upgrade", start).await?
             }
-            Request::SetUser(name, user) => {
+            Request::SetUser { name, before, after } => {
                 let set = async move |node: &Node| {
-                    users::set(node, &name, user.as_deref()).await.map(|()| Response::Published)
+                    users::set(node, &name, before.as_deref(), after.as_deref())
+                        .await
+                        .map(|()| Response::Published)
                 };
                 self.change("user", set).await?
             }

@@ -112,8 +112,8 @@ pub enum Request {
     /// Switch the cluster to the newest formats that this release supports. Declined while a member is down or does not support these
     /// formats; shard 0 only.
     Upgrade,
-    /// Set a user, or remove it (`None`); shard 0 only.
-    SetUser(String, Option<Box<User>>),
+    /// Create, change or remove a user. `None` stands for no user. Declined if the user is no longer as `before` says; shard 0 only.
+    SetUser { name: String, before: Option<Box<User>>, after: Option<Box<User>> },
     /// Show which partitions this shard is receiving and handing over in a ring change.
     Transfers,
     /// Pause (`true`) or resume all transfers to and from this shard.

@@ -9,6 +9,8 @@
 //! In a large cluster, two idle nodes have one connection, which all their shards share ([`trunks`]). Others open under load, and close
 //! when idle.
 //!
+//! When the secret that has authenticated a connection is rotated out ([`keyring`]), a new connection replaces it ([`renewal`]).
+//!
 //! Nodes of other regions use the same port, but are no peers ([`regions`]).
 //!
 //! Invariant: a shard receives messages only from peers that have proved that they know the cluster's secret, and that are not
@@ -21,10 +23,12 @@ mod deliveries;
 mod dial;
 mod handshake;
 mod interests;
+mod keyring;
 mod links;
 mod presence;
 mod regions;
 mod relay;
+mod renewal;
 mod scripts;
 pub(crate) mod sentinel_events;
 mod trunks;
@@ -41,12 +45,12 @@ use crate::config::tls::{HANDSHAKE, Secured};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mailbox::{Envelope, MovedConnection, Shards};
 use crate::telemetry::metrics::ShardMetrics;
-use bytes::BytesMut;
 use connection::Origin;
 use gramme_node::Fact;
 use gramme_text::canonical_address;
 use gramme_wire::hello::Hello;
 use handshake::{Accepted, Established, PeerError};
+use renewal::Renewal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -55,6 +59,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// The peer connections of one shard.
@@ -121,16 +126,17 @@ impl Peers {
     }
 
     async fn run_adopted(&self, connection: MovedConnection) -> io::Result<()> {
-        let MovedConnection { socket, secured, peer, read, registration } = connection;
+        let MovedConnection { socket, secured, peer, read, registration, secret } = connection;
+        let met = Established { peer, read, registration, secret };
         match secured {
             None => {
                 let (reader, writer) = TcpStream::from_std(socket)?.into_split();
-                self.run(&peer, false, reader, writer, read, registration).await;
+                self.run(met, None, reader, writer).await;
             }
             Some(mut secured) => {
                 secured.put_socket(socket)?;
                 let (reader, writer) = tokio::io::split(secured);
-                self.run(&peer, false, reader, writer, read, registration).await;
+                self.run(met, None, reader, writer).await;
             }
         }
         Ok(())
@@ -143,12 +149,12 @@ impl Peers {
         let Some(tls) = &self.cluster.tls else {
             let met = match within_handshake_timeout(handshake::accept(self, &mut socket)).await? {
                 Accepted::Peer(met) => *met,
-                Accepted::Region(read) => return regions::receive(self, socket, read).await,
+                Accepted::Region(secret, read) => return regions::receive(self, socket, secret, read).await,
             };
             self.links.wake_dialer(met.peer.node);
             if self.owns_connection(&met.peer) {
                 let (reader, writer) = socket.into_split();
-                self.run(&met.peer, false, reader, writer, met.read, met.registration).await;
+                self.run(met, None, reader, writer).await;
             } else {
                 self.hand_over(socket.into_std()?, None, met);
             }
@@ -162,12 +168,12 @@ impl Peers {
         let (mut secured, met) = met.await?;
         let met = match met {
             Accepted::Peer(met) => *met,
-            Accepted::Region(read) => return regions::receive(self, secured, read).await,
+            Accepted::Region(secret, read) => return regions::receive(self, secured, secret, read).await,
         };
         self.links.wake_dialer(met.peer.node);
         if self.owns_connection(&met.peer) {
             let (reader, writer) = tokio::io::split(secured);
-            self.run(&met.peer, false, reader, writer, met.read, met.registration).await;
+            self.run(met, None, reader, writer).await;
         } else {
             let socket = secured.take_socket()?;
             self.hand_over(socket, Some(secured), met);
@@ -193,20 +199,21 @@ impl Peers {
             peer: met.peer,
             read: met.read,
             registration: met.registration,
+            secret: met.secret,
         };
         self.shards.post(shard, Envelope::Peer(Box::new(connection)));
     }
 
-    /// Sends and receives messages until the connection ends.
+    /// Sends and receives messages until the connection ends. If this node has dialled it, `redial` is notified when it needs a
+    /// replacement.
     async fn run(
         &self,
-        peer: &Hello,
-        dialed: bool,
+        met: Established,
+        redial: Option<Rc<Notify>>,
         reader: impl AsyncRead + Unpin,
         writer: impl AsyncWrite + Unpin + 'static,
-        read: BytesMut,
-        registration: Registration,
     ) {
+        let (Established { peer, read, registration, secret }, dialed) = (met, redial.is_some());
         // Checks whether the peer has been decommissioned, since the ring may have changed during the handshake.
         if self.cluster.ring().decommissioned.contains(&peer.node) {
             return;
@@ -221,11 +228,24 @@ impl Peers {
         if self.shard == 0 {
             self.relay.compare_scripts(&connection);
         }
-        let ended = tokio::select! {
+        let (keyring, links) = (&self.cluster.keyring, self.links.clone());
+        let _admission = keyring.admit(secret);
+        let renewal = Renewal { links, connection: connection.clone(), redial };
+        let retirement = tokio::task::spawn_local(renewal.clone().close_after(keyring.retirement_of(secret)));
+        let read_all = async {
+            connection::read_to_end(self, &connection, registration.session, reader, read).await?;
+            // The peer may have retired the secret before this node. If so, it still reads.
+            if keyring.secrets().for_peers().next_back() != Some(secret) {
+                renewal.await_replacement().await;
+            }
+            Ok(())
+        };
+        let ended: Result<(), PeerError> = tokio::select! {
             biased;
             () = connection.severed() => Ok(()),
-            ended = connection::read_to_end(self, &connection, registration.session, reader, read) => ended,
+            ended = read_all => ended,
         };
+        retirement.abort();
         if ended.is_err() {
             connection.close();
         }

@@ -44,6 +44,7 @@ use opening::Opening;
 use place::{address_warning, advertised, http, name, place};
 use signals::Signals;
 use sockets::{accept_loop, warn_about_client_limit};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -201,7 +202,7 @@ impl Server {
         let first = Arc::new(file.layout);
         let cluster = ClusterState::new(
             hello,
-            file.secret,
+            file.secrets,
             identity,
             tls.clone(),
             first,
@@ -251,7 +252,7 @@ impl Server {
         };
         let opened = server.open_shards(&plan).and_then(|()| {
             drop(opening);
-            server.open_doors(service, doors, sockets)
+            server.open_doors(service, doors, sockets, settings.cluster_file.clone())
         });
         match opened {
             Ok(()) => {
@@ -347,15 +348,22 @@ impl Server {
         Ok(())
     }
 
-    fn open_doors(&mut self, service: Arc<Service>, doors: Doors, sockets: Sockets) -> Result<(), RunError> {
+    fn open_doors(
+        &mut self,
+        service: Arc<Service>,
+        doors: Doors,
+        sockets: Sockets,
+        cluster_file: PathBuf,
+    ) -> Result<(), RunError> {
         service.connection_limit.measure();
         warn_about_client_limit(&service);
         let runtime = runtime()?;
-        let memory = service.memory.clone();
+        let (memory, cluster) = (service.memory.clone(), service.cluster.clone());
         let serve = async move {
             tokio::select! {
                 () = accept_loop(service, doors, sockets) => {}
                 () = memory.monitor() => {}
+                () = cluster.keyring.reload_loop(cluster_file, cluster.hello.cluster) => {}
             }
         };
         self.spawn("gramme-doors".into(), move || runtime.block_on(serve))

@@ -15,6 +15,7 @@ use crate::net::Phase;
 use crate::net::memory_limit::MemoryLimit;
 use crate::peers::ClusterState;
 use crate::runtime::mailbox::Shards;
+use crate::telemetry::audit::Backups;
 use crate::telemetry::host_report::HostReport;
 use crate::telemetry::load::Load;
 use crate::telemetry::memory::MemoryGauge;
@@ -82,6 +83,7 @@ pub(crate) struct Service {
     /// Serializes changes to users.
     pub(crate) user_changes: tokio::sync::Mutex<()>,
     pub(crate) refusals: Refusals,
+    pub(crate) backups: Backups,
 }
 
 impl Service {
@@ -123,6 +125,7 @@ impl Service {
             memory,
             user_changes: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),
+            backups: Backups::default(),
         })
     }
 

@@ -72,9 +72,21 @@ impl Principal {
             Principal::Anyone | Principal::Token => true,
             Principal::Node => false,
             Principal::User(entry, _) => entry.user.grants.iter().any(|grant| match &grant.scope {
-                Scope::Everything => grant.right != Right::Metrics,
+                Scope::Everything => grant.right.covers_keys(),
                 Scope::Bucket(granted) | Scope::Keys(granted, _) => granted == bucket,
             }),
+        }
+    }
+
+    /// Returns why the client may not run scripts, as words that follow its name, or `None` if it may.
+    pub(crate) fn script_obstacle(&self) -> Option<&'static str> {
+        match self {
+            Principal::Anyone | Principal::Token => None,
+            Principal::User(entry, _) if entry.user.may_run_scripts() => None,
+            Principal::User(entry, _) if entry.user.is_denied_scripts() => {
+                Some("has the restriction no-scripts")
+            }
+            Principal::User(..) | Principal::Node => Some("lacks a permission to read or write some keys"),
         }
     }
 

@@ -125,6 +125,12 @@ impl fmt::Display for OpenError {
 
 impl std::error::Error for OpenError {}
 
+/// Creates a directory to which only its owner has access, and its missing parents. An existing directory keeps its mode.
+fn create_private(path: &Path) -> std::io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(path)
+}
+
 /// A store's directory, locked against other processes until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Directory {
@@ -137,7 +143,7 @@ impl Directory {
     /// Locks the directory and checks that its FORMAT file names this engine; creates both if there is no store yet.
     pub(crate) fn open(path: &Path, kind: Kind) -> Result<Directory, OpenError> {
         let created: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
-        fs::create_dir_all(path).map_err(|e| io_error(path, &e))?;
+        create_private(path).map_err(|e| io_error(path, &e))?;
         let lock_path = path.join("lock");
         let lock = OpenOptions::new().create(true).write(true).truncate(false).open(&lock_path);
         let lock = lock.map_err(|e| io_error(&lock_path, &e))?;

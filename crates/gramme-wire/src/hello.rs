@@ -14,6 +14,9 @@
 //! The "facts" are the fields of a `Hello`. A proof is a 128-bit SipHash keyed with the cluster's secret. It covers both sides' facts and
 //! nonces, the sender's role, and what the sender remembers, so it cannot be replayed on another connection or reflected to its sender.
 //!
+//! While the secret is [rotated](gramme_core::secrets), a node knows two. The Welcome then has a proof for each, and the dialer goes on
+//! with the newest secret that both know.
+//!
 //! Each node remembers its peers' store ids, so that a peer can find out that its disk was emptied or swapped. A node reveals the
 //! remembered id only after the peer has authenticated and the peer's current id is on disk. So the peer can trust the answer "I never knew
 //! you", and a stranger cannot make a node remember a false store id.
@@ -33,6 +36,7 @@ use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::context::Secret;
 use gramme_core::gossip::level::{COUNTERS, GROUPS, LIFETIMES, USERS};
+use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::collections::BTreeSet;
@@ -143,25 +147,25 @@ impl Dialer {
         self,
         frame: &Frame,
         decommissioned: &BTreeSet<NodeId>,
-        secret: &Secret,
+        secrets: impl Into<Secrets>,
     ) -> Result<Handshake, HandshakeError> {
         let body = expect(frame, Kind::Welcome)?;
         let mut r = Reader::new(body);
         let welcome_bytes = r.bytes_of(body)?;
-        let proof = r.u128()?;
+        let proofs = [Some(r.u128()?), r.u128().ok()];
         let peer = Hello::from_bytes(&welcome_bytes)?;
         let agreed = check_hello(&self.mine, &peer, decommissioned)?;
-        let handshake = Handshake {
+        let secrets = secrets.into();
+        let mut handshake = Handshake {
             peer,
             agreed,
             role: Role::Dialer,
             hello: self.hello_bytes,
             welcome: welcome_bytes,
-            secret: *secret,
+            secrets,
         };
-        if proof != handshake.proof(Kind::Welcome, &[]) {
-            return Err(Refusal::BadProof.into());
-        }
+        let is_proven = |secret: &Secret| proofs.contains(&Some(handshake.proof(secret, Kind::Welcome, &[])));
+        handshake.secrets = Secrets::from(&secrets.for_peers().rfind(is_proven).ok_or(Refusal::BadProof)?);
         Ok(handshake)
     }
 }
@@ -172,17 +176,23 @@ pub fn accept(
     mine: &Hello,
     frame: &Frame,
     decommissioned: &BTreeSet<NodeId>,
-    secret: &Secret,
+    secrets: impl Into<Secrets>,
     out: &mut BytesMut,
 ) -> Result<Handshake, HandshakeError> {
     let hello = expect(frame, Kind::Hello)?.clone();
     let peer = Hello::from_bytes(&hello)?;
     let agreed = check_hello(mine, &peer, decommissioned)?;
-    let handshake =
-        Handshake { peer, agreed, role: Role::Acceptor, hello, welcome: mine.to_bytes(), secret: *secret };
-    let mut w = Writer::with_capacity(handshake.welcome.len() + 24);
+    let handshake = Handshake {
+        peer,
+        agreed,
+        role: Role::Acceptor,
+        hello,
+        welcome: mine.to_bytes(),
+        secrets: secrets.into(),
+    };
+    let mut w = Writer::with_capacity(handshake.welcome.len() + 40);
     w.slice(&handshake.welcome);
-    w.u128(handshake.proof(Kind::Welcome, &[]));
+    handshake.secrets.for_peers().for_each(|secret| w.u128(handshake.proof(&secret, Kind::Welcome, &[])));
     append(Kind::Welcome, out, w.as_slice());
     Ok(handshake)
 }
@@ -198,10 +208,16 @@ pub struct Handshake {
     /// Both sides' encoded `Hello`, as they were sent.
     hello: Bytes,
     welcome: Bytes,
-    secret: Secret,
+    /// The secrets that the peer may use. Once it has proved that it knows one, only that one is left.
+    secrets: Secrets,
 }
 
 impl Handshake {
+    /// Returns the secret with which the peer has authenticated.
+    pub fn secret(&self) -> Secret {
+        self.secrets.current
+    }
+
     /// Appends this side's last frame: its proof, and the store id that it remembers for the peer (`None` if it has never met the peer).
     /// Call this only after the store id in [`Handshake::peer`] has been stored durably.
     pub fn remember(&self, remembered: Option<StoreId>, out: &mut BytesMut) {
@@ -209,23 +225,23 @@ impl Handshake {
         let mut w = Writer::with_capacity(32);
         w.u8(remembered.is_some().into());
         w.u64(remembered.map_or(0, |store| store.0));
-        let proof = self.proof(kind, w.as_slice());
+        let proof = self.proof(&self.secret(), kind, w.as_slice());
         w.u128(proof);
         append(kind, out, w.as_slice());
     }
 
     /// Processes the peer's last frame, Proof or Ready, and checks that the peer knows the secret. Returns the store id that the peer
     /// remembers for this node.
-    pub fn take_remembered(&self, frame: &Frame) -> Result<Option<StoreId>, HandshakeError> {
+    pub fn take_remembered(&mut self, frame: &Frame) -> Result<Option<StoreId>, HandshakeError> {
         let kind = self.role.other().final_frame();
         let body = expect(frame, kind)?;
         let mut r = Reader::new(body);
         let known = r.u8()?;
         let store = StoreId(r.u64()?);
         let payload = &body[..r.position()];
-        if r.u128()? != self.proof(kind, payload) {
-            return Err(Refusal::BadProof.into());
-        }
+        let proof = r.u128()?;
+        let proven = self.secrets.for_peers().find(|secret| proof == self.proof(secret, kind, payload));
+        self.secrets = Secrets::from(&proven.ok_or(Refusal::BadProof)?);
         match known {
             0 => Ok(None),
             1 => Ok(Some(store)),
@@ -234,8 +250,8 @@ impl Handshake {
     }
 
     /// Returns the proof as a single integer, so that callers compare it in constant time.
-    fn proof(&self, kind: Kind, payload: &[u8]) -> u128 {
-        let mut sip = SipHasher24::new_with_key(&self.secret);
+    fn proof(&self, secret: &Secret, kind: Kind, payload: &[u8]) -> u128 {
+        let mut sip = SipHasher24::new_with_key(secret);
         sip.write(PROOF_LABEL);
         sip.write(&[kind as u8]);
         for part in [&self.hello[..], &self.welcome[..], payload] {

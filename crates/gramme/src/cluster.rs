@@ -8,6 +8,7 @@ mod history;
 mod init;
 mod plan;
 mod region;
+mod secret;
 mod show;
 mod stage;
 mod upgrade;
@@ -20,6 +21,7 @@ use history::History;
 use init::Init;
 use plan::Plan;
 use region::Region;
+use secret::Secret;
 use show::Show;
 use stage::{Abort, Clear, Copies, Join, Leave, Replace, Weight, Zone};
 use upgrade::Upgrade;
@@ -39,6 +41,8 @@ enum Action {
     Init(Init),
     /// Create and renew the certificates of nodes, and show when they expire
     Cert(Cert),
+    /// Rotate the cluster secret while the nodes run
+    Secret(Secret),
     /// Show what is in a cluster file
     Show(Show),
     /// Stage adding a node
@@ -76,6 +80,7 @@ impl Cluster {
         match self.action {
             Action::Init(init) => init.run(),
             Action::Cert(cert) => cert.run(),
+            Action::Secret(secret) => secret.run(),
             Action::Show(show) => show.run(),
             Action::Join(join) => join.run(),
             Action::Leave(leave) => leave.run(),

@@ -224,7 +224,7 @@ pub(super) const ROWS: &[Entry] = &[
         RUNS, Script),
     row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a cached, read-only Lua script."),
         RUNS, Script),
-    row("script", -2, &["noscript"], (NONE, ANYONE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
+    row("script", -2, &["noscript"], (NONE, Needs::Arguments), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
         "LOAD, EXISTS, FLUSH and KILL, which never stops a script. LOAD and FLUSH reach all nodes. FLUSH needs the permission to write the whole database.", Door),
 
     row("ping", -1, &["fast"], (NONE, ANYONE), ("connection", "1.0.0", "Returns the server's liveliness response."),

@@ -49,6 +49,12 @@ pub const ALL_COMMANDS_FROM: u32 = 3;
 /// The level from which records say when their TTL changed, and which increments of an element were removed.
 pub const LIFETIMES_FROM: u32 = 4;
 
+/// The level from which the removal of a user or a token beats a concurrent edit, and users can have `backup` and `no-scripts`.
+pub const USER_EDITS_FROM: u32 = 4;
+
+/// The level from which all nodes can read the cluster file of a [rotation](crate::secrets).
+pub const ROTATION_FROM: u32 = 4;
+
 /// The level from which caches remove tombstones without an absent home, and ask other regions which keys they use.
 pub const CACHE_FRONTIERS_FROM: u32 = 4;
 

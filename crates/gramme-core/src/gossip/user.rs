@@ -1,5 +1,10 @@
 //! The users of a cluster: the hashes of their tokens, and their permissions. Gossip spreads one entry per user.
 
+mod edits;
+
+pub use edits::join;
+
+use super::level::{USER_EDITS_FROM, USERS_FROM};
 use super::{Entry, Name};
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::hlc::Stamp;
@@ -8,6 +13,7 @@ use crate::limits::{USER_GRANTS_MAX, USER_NAME_BYTES_MAX, USER_TOKENS_MAX};
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use bytes::Bytes;
+use edits::Edited;
 
 /// A permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,10 +25,15 @@ pub enum Right {
     Admin,
     /// Read the state of the cluster and of its nodes, but no data.
     Metrics,
+    /// Read all that a backup holds, and change nothing.
+    Backup,
+    /// A restriction: the user may run no scripts, even as an administrator. See [`User::may_run_scripts`].
+    NoScripts,
 }
 
 impl Right {
-    pub const ALL: [Right; 4] = [Right::Read, Right::Write, Right::Admin, Right::Metrics];
+    pub const ALL: [Right; 6] =
+        [Right::Read, Right::Write, Right::Admin, Right::Metrics, Right::Backup, Right::NoScripts];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -30,7 +41,19 @@ impl Right {
             Right::Write => "write",
             Right::Admin => "admin",
             Right::Metrics => "metrics",
+            Right::Backup => "backup",
+            Right::NoScripts => "no-scripts",
         }
+    }
+
+    /// Whether this permission allows clients to read or write keys.
+    pub fn covers_keys(self) -> bool {
+        matches!(self, Right::Read | Right::Write | Right::Admin)
+    }
+
+    /// Returns the format level from which all nodes know this permission.
+    pub fn level(self) -> u32 {
+        if matches!(self, Right::Backup | Right::NoScripts) { USER_EDITS_FROM } else { USERS_FROM }
     }
 
     /// Parses the output of [`Right::as_str`].
@@ -64,7 +87,7 @@ impl Scope {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
     pub right: Right,
-    /// The keys; [`Scope::Everything`] for [`Right::Admin`] and [`Right::Metrics`].
+    /// The keys; [`Scope::Everything`] for all but [`Right::Read`] and [`Right::Write`].
     pub scope: Scope,
 }
 
@@ -96,45 +119,53 @@ impl User {
         self.has(right, |scope| scope.has(bucket, prefix))
     }
 
+    /// Whether the user has a permission on some keys or channels, and is not denied scripts.
+    pub fn may_run_scripts(&self) -> bool {
+        self.grants.iter().any(|grant| grant.right.covers_keys()) && !self.is_denied_scripts()
+    }
+
+    pub fn is_denied_scripts(&self) -> bool {
+        self.grants.contains(&Grant { right: Right::NoScripts, scope: Scope::Everything })
+    }
+
     fn has(&self, right: Right, covers: impl Fn(&Scope) -> bool) -> bool {
         let allows =
             |grant: &Grant| grant.right == Right::Admin || grant.right == right && covers(&grant.scope);
         !self.is_off && self.grants.iter().any(allows)
     }
 
-    /// Returns a user's gossip entry. `None` marks the user as removed: the entry stays, so that a node that was offline does not bring the
-    /// user back.
+    /// Returns a gossip entry that creates a user, and replaces all that came before. `None` marks the user as removed: the entry stays, so
+    /// that a node that was offline does not bring the user back.
     pub fn entry(name: &str, user: Option<&User>, stamp: Stamp, author: NodeId) -> (Name, Entry) {
         let mut w = Writer::new();
         if let Some(user) = user {
             w.u8(user.is_off.into());
-            w.varint(user.tokens.len() as u64);
-            user.tokens.iter().for_each(|token| w.raw(token));
-            w.varint(user.grants.len() as u64);
-            user.grants.iter().for_each(|grant| write_grant(&mut w, grant));
+            write_tokens(&mut w, &user.tokens);
+            write_grants(&mut w, &user.grants);
         }
         let name = Name::User(Bytes::copy_from_slice(name.as_bytes()));
         (name, Entry { stamp, tie: author.0, bytes: w.into_bytes() })
     }
 
-    /// Reads the bytes of an entry that [`User::entry`] made; `None` if the user was removed.
+    /// Returns a gossip entry that changes the user of the entry `before` into this one, or `None` if that entry has no user. The change
+    /// loses to a concurrent removal ([`join`]). `stamp` must be later than that of `before`. Needs format level [`USER_EDITS_FROM`].
+    pub fn edit_entry(&self, before: &Entry, stamp: Stamp, author: NodeId) -> Option<Entry> {
+        Some(Edited::from_entry(before)?.edit(self, stamp).entry(stamp, author.0))
+    }
+
+    /// Reads an entry that [`User::entry`] or [`User::edit_entry`] made; `None` if the user was removed.
     pub fn read(entry: &Entry) -> Result<Option<User>, BadBytes> {
         if entry.bytes.is_empty() {
             return Ok(None);
         }
+        if let Ok(edited) = Edited::read(entry) {
+            return Ok(Some(edited.user()));
+        }
         let mut r = Reader::new(&entry.bytes);
-        let is_off = match r.u8()? {
-            0 => false,
-            1 => true,
-            _ => return Err(BadBytes::Malformed),
-        };
-        let count = r.count(USER_TOKENS_MAX)?;
-        let token = |_| r.raw(32)?.try_into().map_err(|_| BadBytes::Malformed);
-        let tokens = (0..count).map(token).collect::<Result<_, _>>()?;
-        let count = r.count(USER_GRANTS_MAX)?;
-        let grants = (0..count).map(|_| read_grant(&mut r)).collect::<Result<_, _>>()?;
+        let user =
+            User { is_off: read_flag(&mut r)?, tokens: read_tokens(&mut r)?, grants: read_grants(&mut r)? };
         r.end()?;
-        Ok(Some(User { is_off, tokens, grants }))
+        Ok(Some(user))
     }
 }
 
@@ -145,12 +176,42 @@ pub fn is_user_name(name: &str) -> bool {
     (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
+fn read_flag(r: &mut Reader<'_>) -> Result<bool, BadBytes> {
+    match r.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(BadBytes::Malformed),
+    }
+}
+
+fn write_tokens(w: &mut Writer, tokens: &BTreeSet<TokenHash>) {
+    w.varint(tokens.len() as u64);
+    tokens.iter().for_each(|token| w.raw(token));
+}
+
+fn read_tokens(r: &mut Reader<'_>) -> Result<BTreeSet<TokenHash>, BadBytes> {
+    let count = r.count(USER_TOKENS_MAX)?;
+    (0..count).map(|_| r.raw(32)?.try_into().map_err(|_| BadBytes::Malformed)).collect()
+}
+
+fn write_grants(w: &mut Writer, grants: &BTreeSet<Grant>) {
+    w.varint(grants.len() as u64);
+    grants.iter().for_each(|grant| write_grant(w, grant));
+}
+
+fn read_grants(r: &mut Reader<'_>) -> Result<BTreeSet<Grant>, BadBytes> {
+    let count = r.count(USER_GRANTS_MAX)?;
+    (0..count).map(|_| read_grant(r)).collect()
+}
+
 fn write_grant(w: &mut Writer, grant: &Grant) {
     w.u8(match grant.right {
         Right::Read => 1,
         Right::Write => 2,
         Right::Admin => 3,
         Right::Metrics => 4,
+        Right::Backup => 5,
+        Right::NoScripts => 6,
     });
     match &grant.scope {
         Scope::Everything => w.u8(0),
@@ -172,6 +233,8 @@ fn read_grant(r: &mut Reader<'_>) -> Result<Grant, BadBytes> {
         2 => Right::Write,
         3 => Right::Admin,
         4 => Right::Metrics,
+        5 => Right::Backup,
+        6 => Right::NoScripts,
         _ => return Err(BadBytes::Malformed),
     };
     let scope = match r.u8()? {

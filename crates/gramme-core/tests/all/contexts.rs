@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use gramme_core::context::BadContext;
 use gramme_core::limits::{CONTEXT_INTERVALS_MAX, SIBLINGS_MAX};
+use gramme_core::secrets::Secrets;
 use gramme_core::{Clock, Context, NodeId, Record};
 use proptest::prelude::*;
 
@@ -32,6 +33,24 @@ fn a_token_comes_back_as_the_context_that_it_was() {
     assert!(token.bytes().all(url_safe), "{token}");
     let blind = Context::blind().to_token(&key("k"), &SECRET);
     assert_eq!(read(&blind), Ok(Context::blind()));
+}
+
+#[test]
+fn a_token_stays_valid_until_the_second_rotation_finishes() {
+    let during = Secrets::from(&SECRET).begin_rotation([2; 16]);
+    let after = during.finish_rotation();
+    let again = after.begin_rotation([3; 16]);
+    let [old, new] = [SECRET, after.current].map(|secret| context().to_token(&key("k"), &secret));
+    for secrets in [during, after, again] {
+        assert_eq!(
+            [&old, &new].map(|token| secrets.read_context(token, &key("k"))),
+            [Ok(context()), Ok(context())]
+        );
+        assert_eq!(secrets.read_context(&old, &key("other")), Err(BadContext::OtherKey));
+    }
+    assert_eq!(again.finish_rotation().read_context(&old, &key("k")), Err(BadContext::Garbled));
+    assert!(after.follows(&during) && again.follows(&after) && !during.follows(&after));
+    assert!(!during.follows(&Secrets::from(&SECRET).begin_rotation([4; 16])), "two rotations have begun");
 }
 
 #[test]

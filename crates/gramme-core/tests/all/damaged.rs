@@ -268,6 +268,7 @@ fn entries() -> Vec<(Name, Entry)> {
     vec![
         fact.entry(NodeId(3), Stamp(9), 4),
         User::entry("ada", Some(&user), Stamp(9), NodeId(3)),
+        (Name::User("bob".into()), crate::users::edited().1),
         Progress::at(decree).entry(NodeId(3), Stamp(9), 4),
         Link { decree, layout, cause: Cause::Forced { by: NodeId(1) } }.entry(),
     ]

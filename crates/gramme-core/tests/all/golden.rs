@@ -413,6 +413,14 @@ fn the_context_of_format_1_opens_and_is_written_alike() {
 }
 
 #[test]
+fn the_entry_of_an_edited_user_opens_and_is_written_alike() {
+    let (user, entry) = crate::users::edited();
+    let bytes = golden("user_edit.bin", &entry.bytes);
+    assert_eq!(entry.bytes, bytes);
+    assert_eq!(gramme_core::gossip::user::User::read(&entry), Ok(Some(user)));
+}
+
+#[test]
 fn the_bucket_fact_of_format_1_opens_and_is_written_alike() {
     let bytes = golden("bucket_v1.bin", &bucket_bytes());
     let mut r = Reader::new(&bytes);

@@ -33,7 +33,7 @@ fn joined(a: &Gossip, b: &Gossip) -> Gossip {
 }
 
 /// Runs a full exchange between two nodes, and returns how many entries were sent.
-fn exchange(from: &mut Gossip, to: &mut Gossip) -> usize {
+pub(crate) fn exchange(from: &mut Gossip, to: &mut Gossip) -> usize {
     if from.digest() == to.digest() {
         return 0;
     }

@@ -36,5 +36,6 @@ mod retries;
 mod skipping;
 mod time;
 mod trees;
+mod users;
 mod versions;
 mod views;

@@ -119,7 +119,7 @@ fn may_reconcile(node: &Node, peer: NodeId) -> bool {
     peers.contains(&peer)
 }
 
-/// Merges the new and valid entries into `updated`, and layouts also into `chain`. Returns those entries.
+/// Merges the new and valid entries into `updated`, and layouts also into `chain`. Returns the results of their merges.
 fn merge_entries(
     node: &Node,
     mut arrived: Vec<(Name, Entry)>,
@@ -153,8 +153,10 @@ fn merge_entries(
                 }
             }
         }
-        if updated.merge_one(&name, &entry) {
-            accepted.push((name, entry));
+        if updated.merge_one(&name, &entry)
+            && let Some(merged) = updated.get(&name).cloned()
+        {
+            accepted.push((name, merged));
         }
     }
     accepted
@@ -201,7 +203,7 @@ pub(crate) async fn publish(node: &Node, entries: Vec<(Name, Entry)>) -> Result<
     }
     let is_known = || {
         let known = node.0.cluster.known();
-        entries.iter().all(|(name, entry)| known.get(name).is_some_and(|known| known >= entry)).then_some(())
+        entries.iter().all(|(name, entry)| known.includes(name, entry)).then_some(())
     };
     let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
     node.wait_until(until, &node.0.ring_change.news, is_known).await.ok_or_else(|| {

@@ -261,7 +261,7 @@ fn settings(node: &Node) -> RegionRequest {
     }
 }
 
-/// Merges another region's bucket settings and users. The later change of each wins, as within a cluster.
+/// Merges another region's bucket settings and users. The rules are the same as within a cluster.
 pub(crate) fn merge_settings(
     node: &Node,
     buckets: Vec<NamedBucket>,

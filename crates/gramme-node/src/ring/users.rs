@@ -1,15 +1,21 @@
-//! Changes the users of the cluster, and passes them to the runtime. If one user is changed concurrently at two nodes, the last write wins.
+//! Changes the users of the cluster, and passes them to the runtime. [`gramme_core::gossip::user::join`] merges concurrent changes.
 
 use crate::env::Accounts;
 use crate::ring::{cluster_gossip, stage};
 use crate::shard::Node;
+use gramme_core::gossip::level::USER_EDITS_FROM;
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Name};
 use gramme_core::limits::{USER_BYTES_MAX, USER_GRANTS_MAX, USER_NAME_BYTES_MAX, USER_TOKENS_MAX, USERS_MAX};
 use std::sync::Arc;
 
-/// Durably sets a user, or removes it (`None`), and gossips the change.
-pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<(), String> {
+/// Durably sets a user, or removes it (`None`), and gossips the change. `expected` is the user that the change was derived from.
+pub(crate) async fn set(
+    node: &Node,
+    name: &str,
+    expected: Option<&User>,
+    user: Option<&User>,
+) -> Result<(), String> {
     let (_, head) = stage::head(node);
     if head.removed().contains(&node.id()) || node.0.rejected.get() {
         return Err("this node was removed from the cluster: ask a member".to_string());
@@ -24,8 +30,21 @@ pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<
         if known.level() == 0 {
             return Err("this cluster does not use the formats that users need yet, so that nodes of an older release can come back: enable them with `gramme cluster upgrade`".to_string());
         }
+        let mut rights = user.iter().flat_map(|user| &user.grants).map(|grant| grant.right);
+        if let Some(right) = rights.find(|right| right.level() > known.level()) {
+            return Err(format!(
+                "nodes of older releases do not know `{}`, and may still be in this cluster: upgrade all nodes, and run `gramme cluster upgrade`",
+                right.as_str()
+            ));
+        }
         let key = Name::User(name.to_string().into());
         let before = known.get(&key);
+        // A change that was derived from an older state could undo a removal that has just arrived.
+        if before.and_then(|before| User::read(before).ok().flatten()).as_ref() != expected {
+            return Err(format!(
+                "{name} has just been changed at another node: look at the user, and try again"
+            ));
+        }
         let count = known.entries().filter(|(name, _)| matches!(name, Name::User(_))).count();
         if before.is_none() && count >= USERS_MAX {
             return Err(format!(
@@ -33,9 +52,11 @@ pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<
             ));
         }
         let stamp = node.stamp_after(before.map(|before| before.stamp).unwrap_or_default());
-        User::entry(name, user, stamp, node.id())
+        let (_, whole) = User::entry(name, user, stamp, node.id());
+        check(name, user, &whole)?;
+        let edited = user.zip(before).filter(|_| known.level() >= USER_EDITS_FROM);
+        (key, edited.and_then(|(user, before)| user.edit_entry(before, stamp, node.id())).unwrap_or(whole))
     };
-    check(name, user, &entry.1)?;
     cluster_gossip::publish(node, vec![entry]).await
 }
 

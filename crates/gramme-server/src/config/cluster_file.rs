@@ -3,22 +3,23 @@
 //! `docs/format/cluster-file.md` describes its format.
 //!
 //! It also holds the secret with which nodes sign contexts and authenticate each other, so only its owner may read it. A server never
-//! changes the file.
+//! changes the file, but reloads the secrets when `gramme cluster secret` has changed them.
 
 use gramme_core::codec::{BadBytes, Reader, Writer, checksum32};
 use gramme_core::context::Secret;
+use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, Layout};
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterFile {
     pub cluster: ClusterId,
-    /// The secret that only the nodes of the cluster know.
-    pub secret: Secret,
+    /// The secrets that only the nodes of the cluster know.
+    pub secrets: Secrets,
     /// The first layout: the members, and the partitions that each stores.
     pub layout: Layout,
 }
@@ -63,7 +64,7 @@ impl fmt::Display for ClusterFileError {
             ),
             ClusterFileError::Newer(path, version) => write!(
                 f,
-                "the cluster file {} has format version {version}, and this release supports {VERSION}: start the newer release",
+                "the cluster file {} has format version {version}, and this release supports {ROTATED_VERSION}: start the newer release",
                 path.display()
             ),
             ClusterFileError::Io(path, e) => {
@@ -78,20 +79,17 @@ impl std::error::Error for ClusterFileError {}
 impl ClusterFile {
     /// Makes a new cluster with this layout, a new id and a new secret.
     pub fn create(layout: Layout) -> Result<ClusterFile, io::Error> {
-        let mut random = [0u8; 32];
-        getrandom::fill(&mut random).map_err(|e| io::Error::other(e.to_string()))?;
-        let (id, secret) = random.split_at(16);
-        let id = u128::from_be_bytes(id.try_into().expect("a half of 32 bytes"));
-        let secret = secret.try_into().expect("a half of 32 bytes");
-        Ok(ClusterFile { cluster: ClusterId(id), secret, layout })
+        let cluster = ClusterId(u128::from_be_bytes(random_secret()?));
+        Ok(ClusterFile { cluster, secrets: Secrets::from(&random_secret()?), layout })
     }
 
     pub fn read(path: &Path) -> Result<ClusterFile, ClusterFileError> {
-        let bytes = std::fs::read(path).map_err(|e| match e.kind() {
-            io::ErrorKind::NotFound => ClusterFileError::Missing(path.to_owned()),
-            _ => ClusterFileError::Io(path.to_owned(), e),
-        })?;
-        ClusterFile::decode(&bytes).map_err(|cause| match cause {
+        ClusterFile::parse(path, &read_bytes(path)?)
+    }
+
+    /// Decodes the bytes of the file at `path`.
+    pub(crate) fn parse(path: &Path, bytes: &[u8]) -> Result<ClusterFile, ClusterFileError> {
+        ClusterFile::decode(bytes).map_err(|cause| match cause {
             BadBytes::Version(version) => ClusterFileError::Newer(path.to_owned(), version),
             cause => ClusterFileError::Garbled(path.to_owned(), cause),
         })
@@ -116,14 +114,40 @@ impl ClusterFile {
         })
     }
 
-    /// Returns the bytes of the file.
+    /// Replaces an existing file atomically and durably. The new file has the same owner and mode.
+    pub fn replace(&self, path: &Path) -> Result<(), ClusterFileError> {
+        let temporary = path.with_extension("new");
+        let replace = || {
+            let before = std::fs::metadata(path)?;
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+            fchown(&file, Some(before.uid()), Some(before.gid()))?;
+            file.set_permissions(before.permissions())?;
+            file.write_all(&self.encode())?;
+            file.sync_all()?;
+            std::fs::rename(&temporary, path)?;
+            sync_parent_dir(path)
+        };
+        // An interrupted attempt may have left this file. If it cannot be removed, creating it fails.
+        let _ = std::fs::remove_file(&temporary);
+        replace().map_err(|e| {
+            let _ = std::fs::remove_file(&temporary);
+            ClusterFileError::Io(path.to_owned(), e)
+        })
+    }
+
+    /// Returns the bytes of the file. Until the first rotation, they are in the format that all releases read.
     pub fn encode(&self) -> Vec<u8> {
+        let Secrets { current, next, previous } = &self.secrets;
+        let is_rotated = next.is_some() || previous.is_some();
         let mut w = Writer::new();
         w.raw(MAGIC);
-        w.u8(VERSION);
+        w.u8(if is_rotated { ROTATED_VERSION } else { FIRST_VERSION });
         w.u128(self.cluster.0);
-        w.raw(&self.secret);
+        w.raw(current);
         w.slice(&self.layout.encode());
+        if is_rotated {
+            [next, previous].iter().for_each(|secret| w.slice(secret.as_ref().map_or(&[], |secret| secret)));
+        }
         let sum = checksum32(w.as_slice());
         w.u32(sum);
         w.into_vec()
@@ -140,16 +164,41 @@ impl ClusterFile {
         if checksum32(body).to_le_bytes() != *sum {
             return Err(BadBytes::Checksum);
         }
-        match r.u8()? {
-            VERSION => {}
+        let is_rotated = match r.u8()? {
+            FIRST_VERSION => false,
+            ROTATED_VERSION => true,
             newer => return Err(BadBytes::Version(newer)),
-        }
+        };
         let cluster = ClusterId(r.u128()?);
-        let secret = r.raw(16)?.try_into().map_err(|_| BadBytes::Malformed)?;
+        let current = r.raw(16)?.try_into().map_err(|_| BadBytes::Malformed)?;
         let layout = Layout::decode(r.slice()?)?;
+        let mut optional = || match if is_rotated { r.slice()? } else { &[] } {
+            [] => Ok(None),
+            secret => secret.try_into().map(Some).map_err(|_| BadBytes::Malformed),
+        };
+        let secrets = Secrets { current, next: optional()?, previous: optional()? };
         r.end()?;
-        Ok(ClusterFile { cluster, secret, layout })
+        Ok(ClusterFile { cluster, secrets, layout })
     }
+}
+
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, ClusterFileError> {
+    std::fs::read(path).map_err(|e| match e.kind() {
+        io::ErrorKind::NotFound => ClusterFileError::Missing(path.to_owned()),
+        _ => ClusterFileError::Io(path.to_owned(), e),
+    })
+}
+
+pub fn random_secret() -> io::Result<Secret> {
+    let mut secret = Secret::default();
+    getrandom::fill(&mut secret).map_err(|e| io::Error::other(e.to_string()))?;
+    Ok(secret)
+}
+
+/// Returns the name under which a secret appears in logs and in the status. It does not reveal the secret.
+pub fn secret_id(secret: &Secret) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, &[b"gramme secret id 1", &secret[..]].concat());
+    data_encoding::HEXLOWER.encode(&hash.as_ref()[..4])
 }
 
 /// Syncs the directory that contains a file. Otherwise even a synced file may be missing after a power failure.
@@ -159,7 +208,9 @@ pub(crate) fn sync_parent_dir(path: &Path) -> io::Result<()> {
 }
 
 const MAGIC: &[u8; 8] = b"GRAMCLUS";
-const VERSION: u8 = 1;
+const FIRST_VERSION: u8 = 1;
+/// The version that also has the next and the previous secret.
+const ROTATED_VERSION: u8 = 2;
 
 #[cfg(test)]
 mod tests {
@@ -179,18 +230,39 @@ mod tests {
             weight: 1,
         };
         let layout = Layout::first((0..3).map(member).collect(), 3, 4).unwrap();
-        ClusterFile { cluster: ClusterId(0x0123_4567_89ab_cdef), secret: *b"sixteen secrets!", layout }
+        ClusterFile { cluster: ClusterId(0x0123_4567_89ab_cdef), secrets: b"sixteen secrets!".into(), layout }
+    }
+
+    /// Returns the sample during its second rotation.
+    fn rotated() -> ClusterFile {
+        let secrets = sample().secrets.begin_rotation(*b"the second one..").finish_rotation();
+        ClusterFile { secrets: secrets.begin_rotation(*b"and a third one."), ..sample() }
     }
 
     #[test]
-    fn the_golden_file_of_version_1_is_read_and_written() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/cluster-1.gramme");
-        if std::env::var_os("GRAMME_WRITE_GOLDEN").is_some() {
-            std::fs::write(path, sample().encode()).unwrap();
+    fn the_golden_file_of_each_version_is_read_and_written() {
+        for (version, file) in [(1, sample()), (2, rotated())] {
+            let path = format!("{}/tests/golden/cluster-{version}.gramme", env!("CARGO_MANIFEST_DIR"));
+            if std::env::var_os("GRAMME_WRITE_GOLDEN").is_some() {
+                std::fs::write(&path, file.encode()).unwrap();
+            }
+            let golden = std::fs::read(path).unwrap();
+            assert_eq!(file.encode(), golden);
+            assert_eq!(ClusterFile::decode(&golden), Ok(file));
         }
-        let golden = std::fs::read(path).unwrap();
-        assert_eq!(ClusterFile::decode(&golden), Ok(sample()));
-        assert_eq!(sample().encode(), golden);
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_mode_even_after_an_interrupted_attempt() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.gramme");
+        sample().write(&path).unwrap();
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
+        std::fs::write(path.with_extension("new"), "half").unwrap();
+        rotated().replace(&path).unwrap();
+        assert_eq!(ClusterFile::read(&path).unwrap(), rotated());
+        assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1);
     }
 
     #[test]
@@ -218,7 +290,7 @@ mod tests {
     fn two_clusters_never_share_an_id_or_a_secret() {
         let (a, b) =
             (ClusterFile::create(sample().layout).unwrap(), ClusterFile::create(sample().layout).unwrap());
-        assert!(a.cluster != b.cluster && a.secret != b.secret);
+        assert!(a.cluster != b.cluster && a.secrets != b.secrets);
     }
 
     #[test]
@@ -250,11 +322,13 @@ mod tests {
             }
             damaged::reseal(bytes);
         };
-        Samples { reseal, ..damaged::samples(&[sample().encode()], &[]) }.damage(|input| {
-            let Ok(read) = ClusterFile::decode(input) else { return false };
-            assert_eq!(ClusterFile::decode(&read.encode()), Ok(read));
-            true
-        });
+        Samples { reseal, ..damaged::samples(&[sample().encode(), rotated().encode()], &[]) }.damage(
+            |input| {
+                let Ok(read) = ClusterFile::decode(input) else { return false };
+                assert_eq!(ClusterFile::decode(&read.encode()), Ok(read));
+                true
+            },
+        );
     }
 
     #[test]

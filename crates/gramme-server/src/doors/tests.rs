@@ -4,7 +4,7 @@ use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::Settings;
 use crate::net::Addresses;
 use crate::run::{Server, Sockets};
-use gramme_core::gossip::user::Right::{self, Admin, Metrics, Read, Write};
+use gramme_core::gossip::user::Right::{self, Admin, Backup, Metrics, NoScripts, Read, Write};
 use gramme_core::{Layout, Member};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -28,15 +28,16 @@ pub(super) fn without(right: Right) -> &'static str {
         Read => "no-reader",
         Write => "no-writer",
         Metrics => "no-watcher",
-        Admin => "no-administrator",
+        Admin | Backup | NoScripts => "no-administrator",
     }
 }
 
-const USERS: [(&str, &[&str]); 5] = [
+const USERS: [(&str, &[&str]); 6] = [
     ("no-reader", &["write", "metrics", "read:other"]),
     ("no-writer", &["read", "metrics", "write:other"]),
     ("no-watcher", &["read", "write"]),
     ("no-administrator", &["read", "write", "metrics"]),
+    ("archivist", &["backup"]),
     ("shopkeeper", &["read:carts", "write:carts"]),
 ];
 

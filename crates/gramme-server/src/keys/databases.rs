@@ -2,6 +2,7 @@
 
 use super::{ShardHandle, buckets};
 use crate::service::{Service, failure_of};
+use crate::telemetry::audit;
 pub(crate) use gramme_core::bucket::BUCKETS_OF_DATABASES as BUCKETS;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::limits::{DATABASES, GOSSIP_MS, REQUEST_MS};
@@ -58,7 +59,11 @@ async fn prepare(service: &Service, number: usize) -> Result<(), Closed> {
         if !buckets::is_used(service, bucket).await.map_err(Closed::Failed)? {
             let request = Request::SetBucket(bucket.to_owned(), default_settings(bucket));
             return match service.call(REQUEST_MS, request).await {
-                Response::Bucket(_) => Ok(()),
+                Response::Bucket(_) => {
+                    let action = format!("SELECT {number}: give the unused bucket {bucket} the mode lww");
+                    audit::log(audit::THIS_NODE, "a Redis client", &action, "done");
+                    Ok(())
+                }
                 other => Err(Closed::Failed(failure_of(other))),
             };
         }

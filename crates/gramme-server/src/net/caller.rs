@@ -13,6 +13,17 @@ pub(crate) fn serve<F: Future>(address: SocketAddr, connection: F) -> impl Futur
     ADDRESS.scope(canonical_address(address), connection)
 }
 
+/// Passes the current client's address on to work that runs in another task.
+pub(crate) fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    let address = ADDRESS.try_with(|address| *address);
+    async move {
+        match address {
+            Ok(address) => ADDRESS.scope(address, work).await,
+            Err(_) => work.await,
+        }
+    }
+}
+
 /// The client's address, as logs show it.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller;

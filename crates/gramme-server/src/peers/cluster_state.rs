@@ -3,14 +3,15 @@
 
 use super::channels::Channels;
 use super::interests::{Audience, Interests};
+use super::keyring::Keyring;
 use super::scripts::Scripts;
 use super::{Presence, Roster};
 use crate::config::identity::Identity;
 use crate::config::tls::Tls;
 use crate::os::clock::wall_ms;
 use crate::users::Users;
-use gramme_core::context::Secret;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
+use gramme_core::secrets::Secrets;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_node::Timeouts;
 use gramme_node::{Peer, Ring};
@@ -23,7 +24,7 @@ use tokio::sync::watch;
 pub(crate) struct ClusterState {
     /// The template of this node's handshake message. Each handshake sends a copy with the current layout, its shard and a new nonce.
     pub(crate) hello: Hello,
-    pub(crate) secret: Secret,
+    pub(crate) keyring: Arc<Keyring>,
     pub(crate) identity: tokio::sync::Mutex<Identity>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) tls: Option<Tls>,
@@ -53,7 +54,7 @@ impl ClusterState {
     /// Starts with the ring that the cluster file describes.
     pub(crate) fn new(
         hello: Hello,
-        secret: Secret,
+        secrets: Secrets,
         identity: Identity,
         tls: Option<Tls>,
         first: Arc<Layout>,
@@ -64,7 +65,7 @@ impl ClusterState {
         let (identity, roster) = (tokio::sync::Mutex::new(identity), Arc::new(Roster::default()));
         ClusterState {
             hello,
-            secret,
+            keyring: Keyring::new(secrets),
             identity,
             roster,
             tls,
@@ -87,6 +88,10 @@ impl ClusterState {
     /// Returns the cluster time, as Unix time in milliseconds.
     pub(crate) fn time_ms(&self) -> u64 {
         wall_ms().saturating_add_signed(-self.clock_ahead_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn secrets(&self) -> Secrets {
+        self.keyring.secrets()
     }
 
     pub(crate) fn ring(&self) -> Arc<Ring> {

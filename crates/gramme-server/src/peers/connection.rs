@@ -40,6 +40,8 @@ pub(super) struct Connection {
     pub(super) origin: Origin,
     /// Whether the connection has carried traffic in either direction in the current interval.
     pub(super) was_used: Cell<bool>,
+    /// Whether the secret that has authenticated the connection is being rotated out, so that it needs a replacement.
+    pub(super) is_retired: Cell<bool>,
     pub(super) queue_bytes_max: usize,
     /// Which published messages each side wants on this connection.
     pub(super) interests: Exchange,
@@ -65,6 +67,7 @@ impl Connection {
             features,
             origin,
             was_used: Cell::new(true),
+            is_retired: Cell::new(false),
             queue_bytes_max: PEER_QUEUE_BYTES_MAX,
             interests: Exchange::default(),
             queued: RefCell::default(),
@@ -128,7 +131,7 @@ impl Connection {
         !self.closed.get() && !self.finishing.get()
     }
 
-    /// Whether this node may end the connection with [`Connection::finish`]. Only the side that dialled does so.
+    /// Whether this node may end an idle connection with [`Connection::finish`]. Only the side that dialled does so.
     pub(super) fn may_finish(&self) -> bool {
         self.origin.is_dialed
     }

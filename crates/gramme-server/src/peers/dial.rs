@@ -5,7 +5,7 @@
 //! Only shard 0 dials seeds, since they serve only to discover the peers and their addresses.
 
 use super::handshake;
-use super::handshake::PeerError;
+use super::handshake::{Established, PeerError};
 use super::{Absence, Peers, prepare, within_handshake_timeout};
 use gramme_core::NodeId;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
@@ -15,6 +15,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -162,7 +163,7 @@ impl Peers {
         is_missing && !self.cluster.roster.at_seed(seed).is_some_and(is_connected)
     }
 
-    /// Opens a connection to a node and uses it until it ends. Returns `Ok` if the handshake succeeded.
+    /// Opens a connection to a node and uses it until it ends, or needs a replacement. Returns `Ok` if the handshake succeeded.
     pub(super) async fn dial(
         self: &Rc<Self>,
         address: &str,
@@ -178,7 +179,7 @@ impl Peers {
                     return Ok(());
                 }
                 let (reader, writer) = socket.into_split();
-                self.run(&met.peer, true, reader, writer, met.read, met.registration).await;
+                self.run_dialed(met, reader, writer).await;
             }
             Some(tls) => {
                 let met = within_handshake_timeout(async {
@@ -191,10 +192,27 @@ impl Peers {
                     return Ok(());
                 }
                 let (reader, writer) = tokio::io::split(socket);
-                self.run(&met.peer, true, reader, writer, met.read, met.registration).await;
+                self.run_dialed(met, reader, writer).await;
             }
         }
         Ok(())
+    }
+
+    /// Runs a connection, and returns when it ends or needs a replacement. In that case it stays open while the caller dials again.
+    async fn run_dialed(
+        self: &Rc<Self>,
+        met: Established,
+        reader: impl AsyncRead + Unpin + 'static,
+        writer: impl AsyncWrite + Unpin + 'static,
+    ) {
+        let (peers, redial) = (self.clone(), Rc::new(Notify::new()));
+        let to_notify = Some(redial.clone());
+        let running =
+            tokio::task::spawn_local(async move { peers.run(met, to_notify, reader, writer).await });
+        tokio::select! {
+            _ = running => {}
+            () = redial.notified() => {}
+        }
     }
 
     /// Returns whether this node still wants the connection, since the ring may have changed during the handshake. A connection to a seed

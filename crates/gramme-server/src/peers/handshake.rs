@@ -4,6 +4,7 @@
 use super::dial::ExpectedPeer;
 use super::{Absence, ClusterState, Peers, Registration};
 use bytes::{Buf, BytesMut};
+use gramme_core::context::Secret;
 use gramme_core::gossip::level::features_of;
 use gramme_core::{NodeId, StoreId};
 use gramme_node::Fact;
@@ -23,13 +24,15 @@ pub(super) struct Established {
     /// The bytes that the peer has sent after the handshake.
     pub(super) read: BytesMut,
     pub(super) registration: Registration,
+    /// The secret that has authenticated the peer.
+    pub(super) secret: Secret,
 }
 
 /// Who has opened a connection to this node.
 pub(super) enum Accepted {
     Peer(Box<Established>),
-    /// A node of another region; carries the bytes that it has sent after the handshake.
-    Region(BytesMut),
+    /// A node of another region; carries the secret that has authenticated it, and the bytes that it has sent after the handshake.
+    Region(Secret, BytesMut),
 }
 
 /// Why a connection to a peer failed or ended.
@@ -153,15 +156,16 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         let dialer = Dialer::start(own_hello(peers), &mut stream.out);
         stream.flush().await?;
         let welcome = stream.read_frame().await?;
-        let met =
-            dialer.take_welcome(&welcome, &peers.cluster.ring().decommissioned, &peers.cluster.secret)?;
+        let mut met =
+            dialer.take_welcome(&welcome, &peers.cluster.ring().decommissioned, peers.cluster.secrets())?;
         check_expected(expected, met.peer.node)?;
         let registration = register(peers, &met).await?;
         let remembered = peers.cluster.identity.lock().await.meet(met.peer.node, met.peer.store).await?;
         met.remember(remembered, &mut stream.out);
         stream.flush().await?;
         let ready = stream.read_frame().await?;
-        record_remembered_store(peers, &met, met.take_remembered(&ready)?).await?;
+        let remembered = met.take_remembered(&ready)?;
+        record_remembered_store(peers, &met, remembered).await?;
         Ok((met, registration))
     };
     let met = met.await;
@@ -177,11 +181,11 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let first = stream.read_frame().await?;
     if Hello::parse_unverified(&first).is_ok_and(|hello| hello.cluster == REGIONS) {
         let met = accept_region(&peers.cluster, &mut stream, &first).await;
-        return stream.end(met).await.map(|((), read)| Accepted::Region(read));
+        return stream.end(met).await.map(|(secret, read)| Accepted::Region(secret, read));
     }
     let met = async {
-        let (decommissioned, secret) = (&peers.cluster.ring().decommissioned, &peers.cluster.secret);
-        let met = hello::accept(&own_hello(peers), &first, decommissioned, secret, &mut stream.out)?;
+        let (decommissioned, secrets) = (&peers.cluster.ring().decommissioned, peers.cluster.secrets());
+        let mut met = hello::accept(&own_hello(peers), &first, decommissioned, secrets, &mut stream.out)?;
         stream.flush().await?;
         let proof = stream.read_frame().await?;
         let remembered = met.take_remembered(&proof)?;
@@ -197,36 +201,37 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 fn established(((met, registration), read): ((Handshake, Registration), BytesMut)) -> Established {
-    Established { peer: met.peer, read, registration }
+    Established { secret: met.secret(), peer: met.peer, read, registration }
 }
 
-/// Runs the handshake with a node of another region, on the dialling side. Each side only proves that it knows the secret.
+/// Runs the handshake with a node of another region, on the dialling side. Each side only proves that it knows the secret, which
+/// this returns.
 pub(super) async fn dial_region<S: AsyncRead + AsyncWrite + Unpin>(
     cluster: &ClusterState,
     socket: &mut S,
-) -> Result<(), PeerError> {
+) -> Result<Secret, PeerError> {
     let mut stream = HandshakeStream::new(socket);
     let met = async {
         let dialer = Dialer::start(region_hello(cluster), &mut stream.out);
         stream.flush().await?;
-        let met = dialer.take_welcome(&stream.read_frame().await?, &BTreeSet::new(), &cluster.secret)?;
+        let met = dialer.take_welcome(&stream.read_frame().await?, &BTreeSet::new(), cluster.secrets())?;
         met.remember(None, &mut stream.out);
-        stream.flush().await
+        stream.flush().await.map(|()| met.secret())
     };
     let met = met.await;
-    stream.end(met).await.map(drop)
+    stream.end(met).await.map(|(secret, _)| secret)
 }
 
 async fn accept_region<S: AsyncRead + AsyncWrite + Unpin>(
     cluster: &ClusterState,
     stream: &mut HandshakeStream<'_, S>,
     first: &Frame,
-) -> Result<(), PeerError> {
-    let met =
-        hello::accept(&region_hello(cluster), first, &BTreeSet::new(), &cluster.secret, &mut stream.out)?;
+) -> Result<Secret, PeerError> {
+    let mut met =
+        hello::accept(&region_hello(cluster), first, &BTreeSet::new(), cluster.secrets(), &mut stream.out)?;
     stream.flush().await?;
     met.take_remembered(&stream.read_frame().await?)?;
-    Ok(())
+    Ok(met.secret())
 }
 
 fn region_hello(cluster: &ClusterState) -> Hello {

@@ -218,12 +218,18 @@ impl Links {
     /// Whether this shard should dial a peer. In a small cluster it always does, so that there is a spare connection.
     pub(super) fn should_dial(&self, peer: NodeId) -> bool {
         let by_peer = self.by_peer.borrow();
-        let best = by_peer.get(&peer).and_then(|all| best_of(all));
+        let best = by_peer.get(&peer).and_then(|all| best_lasting(all));
         match self.shard {
             _ if !self.is_large() => true,
             0 => best.is_none_or(|best| !best.origin.is_trunk),
             _ => best.is_none() && self.trunks.needs_connection(peer),
         }
+    }
+
+    /// Whether this shard can reach a peer without its retired connections.
+    pub(super) fn has_replacement(&self, peer: NodeId) -> bool {
+        self.by_peer.borrow().get(&peer).and_then(|all| best_lasting(all)).is_some()
+            || self.uses_trunks() && self.trunks.contains(peer)
     }
 
     pub(super) fn wake_dialer(&self, peer: NodeId) {
@@ -282,6 +288,11 @@ const LINGER_STEPS_MAX: usize = 10;
 /// Returns the connection to send on.
 fn best_of(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
     connections.iter().find(|connection| connection.is_open())
+}
+
+/// Returns the connection to send on once the retired ones have ended.
+fn best_lasting(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
+    connections.iter().find(|connection| connection.is_open() && !connection.is_retired.get())
 }
 
 #[cfg(test)]

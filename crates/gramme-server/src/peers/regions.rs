@@ -4,15 +4,20 @@
 //! A connection carries messages in one direction only. Each shard dials the addresses that it sends to, and closes a connection that has
 //! been idle for a while. The shard that accepts a connection routes each message to the shard that it is for.
 //!
+//! When its secret is rotated out, the dialer sends what it has queued, and uses a new connection for the rest. If the acceptor learns of
+//! the rotation first, it asks for that with a single byte.
+//!
 //! Invariant: a message from such a connection reaches the node only as [`Event::Region`], so it can never pass for one from a member.
 
 use super::connection::{Connection, Origin};
 use super::dial::connect;
 use super::handshake::{self, PeerError};
+use super::keyring::RETIRED_MAX;
 use super::{ClusterState, Peers, prepare, within_handshake_timeout};
 use crate::runtime::inbox::Inbox;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
+use gramme_core::context::Secret;
 use gramme_node::Event;
 use gramme_wire::block::{BLOCK_BYTES_MAX, BlockWriter, read_block};
 #[cfg(doc)]
@@ -27,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// What all shards share about the connections to other regions.
 #[derive(Default)]
@@ -197,29 +202,49 @@ impl RegionSender {
         }
     }
 
-    /// Runs the handshake, and then sends until the connection is idle or the other side closes it.
+    /// Runs the handshake, and then sends until the connection is idle, its secret is retired, or the other side closes it.
     async fn send_all(
         &self,
         mut socket: impl AsyncRead + AsyncWrite + Unpin,
         outbound: &Outbound,
     ) -> Result<(), PeerError> {
-        within_handshake_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
+        let secret = within_handshake_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
+        let _admission = self.cluster.keyring.admit(secret);
         outbound.is_established.set(true);
         outbound.destination.error().take();
         let (mut reader, writer) = tokio::io::split(socket);
+        let finish = || {
+            self.forget(outbound);
+            outbound.requests.take();
+            outbound.connection.finish();
+        };
         let finish_when_idle = async {
             while outbound.connection.was_used.replace(false) {
                 sleep(IDLE_INTERVAL).await;
             }
-            self.forget(outbound);
-            outbound.requests.take();
-            outbound.connection.finish();
+            finish();
             std::future::pending().await
+        };
+        let finish_when_asked = async {
+            while reader.read_u8().await.is_ok() {
+                finish();
+            }
+        };
+        let finish_when_retired = async {
+            self.cluster.keyring.retirement_of(secret).await;
+            finish();
+            sleep(RETIRED_MAX).await;
         };
         let blocks = BlockWriter::new(self.cluster.regions.compresses.load(Ordering::Relaxed));
         tokio::select! {
-            _ = write_blocks(outbound, blocks, writer) => {}
-            _ = reader.read_u8() => {}
+            // Waits for the other side to close. Closing with its byte unread would reset the connection, and discard what is in flight.
+            () = async {
+                if write_blocks(outbound, blocks, writer).await.is_ok() {
+                    sleep(RETIRED_MAX).await;
+                }
+            } => {}
+            () = finish_when_asked => {}
+            () = finish_when_retired => {}
             () = finish_when_idle => {}
         }
         Ok(())
@@ -271,8 +296,29 @@ async fn tunnel(proxy: &str, address: &str) -> Result<TcpStream, PeerError> {
     }
 }
 
-/// Reads the messages of another region's node, and routes each to its shard, until that node disconnects.
+/// Serves a connection from another region's node, until that node disconnects or the secret that has authenticated it is retired.
 pub(super) async fn receive(
+    peers: &Peers,
+    socket: impl AsyncRead + AsyncWrite,
+    secret: Secret,
+    read: BytesMut,
+) -> Result<(), PeerError> {
+    let (keyring, (reader, mut writer)) = (&peers.cluster.keyring, tokio::io::split(socket));
+    let _admission = keyring.admit(secret);
+    let retire = async {
+        keyring.retirement_of(secret).await;
+        let ask = async { writer.write_u8(RECONNECT).await.and(writer.flush().await) };
+        // An error means that the dialer has closed the connection already.
+        let _ = tokio::join!(timeout(RETIRED_MAX, ask), sleep(RETIRED_MAX));
+    };
+    tokio::select! {
+        ended = read_messages(peers, reader, read) => ended,
+        () = retire => Ok(()),
+    }
+}
+
+/// Reads messages, and routes each to its shard.
+async fn read_messages(
     peers: &Peers,
     mut socket: impl AsyncRead + Unpin,
     mut read: BytesMut,
@@ -318,6 +364,8 @@ const DESTINATIONS_MAX: usize = 4 * gramme_core::limits::MEMBERS_MAX;
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// How many of a connection's requests fail with it. Older ones time out.
 const REQUESTS_KEPT: usize = 1024;
+/// The byte with which the acceptor asks for a new connection.
+const RECONNECT: u8 = 1;
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const REDIAL_PAUSE: Duration = Duration::from_millis(500);
 const PROXY_RESPONSE_BYTES_MAX: usize = 8 << 10;

@@ -65,7 +65,15 @@ async fn cluster_state(id: u64, shards: u8, features: u64, seeds: Vec<String>) -
     };
     let store = Store::Memory(MemoryEngine::new());
     let identity = Identity::open(store, NodeId(id), FILE.map(NodeId)).await.unwrap();
-    Arc::new(ClusterState::new(hello, *b"sixteen secrets!", identity, None, first, seeds, Default::default()))
+    Arc::new(ClusterState::new(
+        hello,
+        b"sixteen secrets!".into(),
+        identity,
+        None,
+        first,
+        seeds,
+        Default::default(),
+    ))
 }
 
 fn start_shard(cluster: Arc<ClusterState>, shard: usize, shards: Shards, address: String) -> Host {
@@ -270,5 +278,22 @@ fn a_call_to_a_seed_stands_though_the_two_have_connected_meanwhile() {
             _ = a.peers.dial(&seed.address, dial::ExpectedPeer::Anyone) => panic!("the node has hung up"),
             () = until(|| a.peers.cluster.roster.at_seed(&seed.address).is_some()) => {}
         }
+    });
+}
+
+#[test]
+fn a_node_keeps_using_a_connection_of_the_old_secret_until_it_has_a_new_one_itself() {
+    run(async {
+        let (dialer, acceptor) = (host(1, &[]).await, host(4, &[]).await);
+        acceptor.ring(&[], &[]);
+        dialer.ring(&[&acceptor], &[]);
+        until(|| dialer.sees(&acceptor) && acceptor.sees(&dialer)).await;
+        let keyrings = [&dialer, &acceptor].map(|host| &host.peers.cluster.keyring);
+        keyrings.iter().for_each(|keyring| keyring.set(keyring.secrets().begin_rotation([1; 16])));
+        // The acceptor ends its direction as if it had a new connection, of which the dialer knows nothing yet.
+        let old = dialer.peers.links.best_connections()[0].clone();
+        acceptor.peers.links.best_connections()[0].finish();
+        until(|| !old.is_open()).await;
+        assert_eq!(dialer.peer_events(), [(acceptor.id, true)]);
     });
 }

@@ -73,6 +73,8 @@ pub(crate) struct MovedConnection {
     pub(crate) read: BytesMut,
     /// This connection's registration in the roster.
     pub(crate) registration: crate::net::roster::Registration,
+    /// The secret that has authenticated the peer.
+    pub(crate) secret: gramme_core::context::Secret,
 }
 
 /// Starts a call on a shard's own thread, and sends its response back.

@@ -4,14 +4,17 @@
 use crate::peers::ClusterState;
 use crate::users::tokens::{hex, unhex};
 use gramme_core::NodeId;
+use gramme_core::context::Secret;
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 
 pub(crate) const HEADER: &str = "peer-proof";
 
-/// Returns the value of the header for a request that this node sends.
-pub(crate) fn proof(cluster: &ClusterState) -> String {
+/// Returns the values of the header for a request that this node sends. During a rotation there are two, since the receiver may accept
+/// only the old secret or only the new one.
+pub(crate) fn proofs(cluster: &ClusterState) -> impl Iterator<Item = String> {
     let payload = signed_payload(cluster.hello.node, cluster.time_ms() / 1000);
-    format!("{payload}.{}", hex(sign(&key(cluster), payload.as_bytes()).as_ref()))
+    let proof = move |secret| format!("{payload}.{}", hex(sign(&key(&secret), payload.as_bytes()).as_ref()));
+    cluster.secrets().for_peers().map(proof)
 }
 
 /// Returns whether this header was signed recently by a node of this cluster.
@@ -23,8 +26,9 @@ pub(crate) fn is_valid(cluster: &ClusterState, header: &[u8]) -> bool {
         return false;
     };
     let age = (cluster.time_ms() / 1000).abs_diff(seconds);
-    age <= SECONDS_MAX
-        && unhex(mac.as_bytes()).is_some_and(|mac| verify(&key(cluster), payload.as_bytes(), &mac).is_ok())
+    let Some(mac) = unhex(mac.as_bytes()) else { return false };
+    let has_signed = |secret| verify(&key(&secret), payload.as_bytes(), &mac).is_ok();
+    age <= SECONDS_MAX && cluster.secrets().for_peers().any(has_signed)
 }
 
 fn signed_payload(node: NodeId, seconds: u64) -> String {
@@ -32,8 +36,8 @@ fn signed_payload(node: NodeId, seconds: u64) -> String {
 }
 
 /// Derives the signing key from the cluster secret, which also signs other things.
-fn key(cluster: &ClusterState) -> Key {
-    let secret = Key::new(HMAC_SHA256, &cluster.secret);
+fn key(secret: &Secret) -> Key {
+    let secret = Key::new(HMAC_SHA256, secret);
     Key::new(HMAC_SHA256, sign(&secret, b"gramme http peer proof 1").as_ref())
 }
 

@@ -42,7 +42,11 @@ pub(crate) async fn change<T>(
         return Ok(result);
     }
     check_administrator(service, name, after.as_ref()).map_err(UserChangeError::Declined)?;
-    let request = Request::SetUser(name.to_owned(), after.map(Box::new));
+    if let Some(level) = after.iter().flat_map(|user| &user.grants).map(|grant| grant.right.level()).max() {
+        service.reaches_level(level).await;
+    }
+    let request =
+        Request::SetUser { name: name.to_owned(), before: before.map(Box::new), after: after.map(Box::new) };
     match service.call(REQUEST_MS, request).await {
         Response::Published => Ok(result),
         Response::Declined(reason) => Err(UserChangeError::Declined(reason)),

@@ -11,6 +11,7 @@ mod memory;
 mod outages;
 mod problems;
 mod regions;
+mod secret;
 mod verdict;
 
 pub(crate) use verdict::Layouts;
@@ -108,6 +109,8 @@ pub(crate) fn overview(
             let (links, summary) = (BrokenLinks::find(&members), verdict::summary(&members, &outages));
             for (node, member) in nodes.iter_mut().zip(&members) {
                 node.problems.extend(links.problem(member.name));
+                node.problems
+                    .extend(member.status.as_ref().ok().and_then(|status| secret::problem(status, &local)));
             }
             let verdict = links.lower(Verdict { level, sentence }, &summary);
             match &failures {

@@ -10,11 +10,11 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 pub(crate) fn parse(text: &str) -> Result<Grant, String> {
     let (word, keys) = text.split_once(':').map_or((text, None), |(word, keys)| (word, Some(keys)));
     let right = Right::parse(word).ok_or_else(|| {
-        format!("{word:?} is not a permission: use read, write, metrics or admin, such as read:BUCKET or write:BUCKET/PREFIX")
+        format!("{word:?} is not a permission: use read, write, metrics, backup, no-scripts or admin, such as read:BUCKET or write:BUCKET/PREFIX")
     })?;
     let scope = match keys {
         None => Scope::Everything,
-        Some(_) if matches!(right, Right::Admin | Right::Metrics) => {
+        Some(_) if !matches!(right, Right::Read | Right::Write) => {
             return Err(format!("{word} is a cluster-wide permission: write it without a bucket"));
         }
         Some(keys) => {
@@ -58,6 +58,8 @@ mod tests {
             "write",
             "admin",
             "metrics",
+            "backup",
+            "no-scripts",
             "read:carts",
             "write:carts/u4",
             "read:b/a/b:c",

@@ -50,7 +50,7 @@ fn send_as_peer(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream 
     };
     let dialer = Dialer::start(hello, &mut output);
     let welcome = exchange(&mut output);
-    let met = dialer.take_welcome(&welcome, &BTreeSet::new(), &file.secret).unwrap();
+    let mut met = dialer.take_welcome(&welcome, &BTreeSet::new(), file.secrets).unwrap();
     met.remember(None, &mut output);
     met.take_remembered(&exchange(&mut output)).unwrap();
     let message = Message {

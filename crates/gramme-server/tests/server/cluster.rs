@@ -14,6 +14,8 @@ use tempfile::TempDir;
 pub(crate) struct Cluster {
     pub directory: TempDir,
     pub nodes: Vec<Node>,
+    /// The token with which [`Cluster::wait`] asks for the status.
+    pub token: Option<String>,
 }
 
 pub(crate) struct Node {
@@ -211,7 +213,9 @@ impl Cluster {
 
     /// Waits until a node's status satisfies `wanted`.
     pub(crate) fn wait(&self, node: usize, wanted: impl FnMut(&serde_json::Value) -> bool) {
-        self.wait_with(node, &[], wanted);
+        let bearer = self.token.as_ref().map(|token| format!("Bearer {token}"));
+        let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", &**bearer)).collect();
+        self.wait_with(node, &headers, wanted);
     }
 
     fn wait_with(
@@ -244,7 +248,7 @@ impl Prepared {
             let server = Some(Server::start(settings.clone(), sockets).unwrap());
             Node { settings, addresses, server }
         });
-        Cluster { nodes: nodes.collect(), directory: self.directory }
+        Cluster { nodes: nodes.collect(), directory: self.directory, token: None }
     }
 }
 

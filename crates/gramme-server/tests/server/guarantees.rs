@@ -9,6 +9,7 @@ mod notifications;
 mod partitions;
 mod scripts;
 mod transactions;
+mod users;
 mod wait;
 
 use crate::cluster::{Cluster, THREE};

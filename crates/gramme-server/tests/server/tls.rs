@@ -144,3 +144,27 @@ fn files_that_are_no_certificates_are_refused_by_name() {
     let refused = gramme_server::run::Server::start(settings, sockets).err().unwrap().to_string();
     assert!(refused.starts_with("tls.ca ") && refused.ends_with("contains no certificates"), "{refused}");
 }
+
+#[test]
+fn a_node_whose_certificate_is_revoked_is_cut_off_until_it_gets_a_new_key() {
+    let ours = authority();
+    let mut prepared = Cluster::prepare(&tls_config(), |directory| write_files(directory, &ours, &ours));
+    let (shared, stolen) = (prepared.directory.path().to_owned(), prepared.directory.path().join("stolen"));
+    std::fs::create_dir(&stolen).unwrap();
+    write_files(&stolen, &ours, &ours);
+    let files = prepared.sockets[2].0.tls.as_mut().unwrap();
+    [files.cert, files.key, files.ca] = ["node.pem", "node.key", "ca.pem"].map(|name| stolen.join(name));
+    let cluster = prepared.run();
+    cluster.wait_connected(&[0, 1, 2]);
+
+    std::fs::copy(stolen.join("node.pem"), shared.join("revoked.pem")).unwrap();
+    for (node, peer) in [(0, 2), (1, 2), (2, 0), (2, 1)] {
+        cluster.wait(node, |status| status["members"][peer]["connected"] == false);
+    }
+    cluster.put(0, "/v1/kv/b/k", b"secret").is(204);
+    cluster.request(2, "GET", "/v1/kv/b/k", &[("gramme-consistency", "r=1")], b"").is(404);
+
+    write_files(&stolen, &ours, &ours);
+    cluster.wait_connected(&[0, 1, 2]);
+    gramme_testing::until(|| cluster.get(2, "/v1/kv/b/k").text() == "secret").unwrap();
+}

@@ -10,6 +10,7 @@ use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::hello::{Dialer, HELLO_BYTES_MAX, Hello, accept};
 use gramme_wire::resp::{Parser, ProtocolError};
 use gramme_wire::{FrameReader, Kind, Message, peer};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 const SECRET: [u8; 16] = *b"sixteen secrets!";
@@ -103,8 +104,8 @@ fn damaged_handshakes() {
     let first = capture(&|out| _ = Dialer::start(hello(1), out));
     let frame = read(first.clone()).unwrap();
     let welcome = capture(&|out| _ = accept(&hello(2), &frame, &nobody, &SECRET, out));
-    let handshake = accept(&hello(2), &frame, &nobody, &SECRET, &mut BytesMut::new()).unwrap();
-    let proof = capture(&|out| handshake.remember(Some(StoreId(7)), out));
+    let handshake = RefCell::new(accept(&hello(2), &frame, &nobody, &SECRET, &mut BytesMut::new()).unwrap());
+    let proof = capture(&|out| handshake.borrow().remember(Some(StoreId(7)), out));
     let valid = [first.to_vec(), welcome.to_vec(), proof.to_vec()];
     frames(&valid).damage(|input| {
         let Some(frame) = read(BytesMut::from(input)) else { return false };
@@ -112,7 +113,7 @@ fn damaged_handshakes() {
         // Feed the frame to each step of each side. Every error must have a message.
         let accepted = accept(&hello(2), &frame, &nobody, &SECRET, &mut out).map(drop);
         let welcomed = Dialer::start(hello(1), &mut out).take_welcome(&frame, &nobody, &SECRET).map(drop);
-        let remembered = handshake.take_remembered(&frame).map(drop);
+        let remembered = handshake.borrow_mut().take_remembered(&frame).map(drop);
         let all = [accepted, welcomed, remembered];
         assert!(all.iter().filter_map(|step| step.as_ref().err()).all(|error| !error.to_string().is_empty()));
         true

@@ -3,6 +3,7 @@
 use crate::common::{golden, golden_names};
 use bytes::{Bytes, BytesMut};
 use gramme_core::context::Secret;
+use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use gramme_wire::hello::{
     Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, Negotiated, REQUIRED, accept, check_hello,
@@ -68,7 +69,7 @@ fn meet(dialing: Hello, accepting: &Hello) -> Result<(Handshake, Handshake), Han
 
 #[test]
 fn two_nodes_meet_and_tell_what_they_remember() {
-    let (dialed, accepted) = meet(hello(1), &hello(2)).unwrap();
+    let (mut dialed, mut accepted) = meet(hello(1), &hello(2)).unwrap();
     assert_eq!(dialed.peer, hello(2));
     assert_eq!(accepted.peer, hello(1));
     assert_eq!(dialed.agreed, Negotiated { protocol: 1, features: 0b11 });
@@ -96,8 +97,9 @@ fn the_handshake_of_the_first_release_opens_for_ever() {
     ];
     let committed = golden("handshake.txt", &current);
     let frame = |at: usize| one_frame(BytesMut::from(&committed[at].1[..]));
-    let accepted = accept(&hello(2), &frame(0), &decommissioned(), &SECRET, &mut BytesMut::new()).unwrap();
-    let dialed = dial(hello(1)).0.take_welcome(&frame(1), &decommissioned(), &SECRET).unwrap();
+    let mut accepted =
+        accept(&hello(2), &frame(0), &decommissioned(), &SECRET, &mut BytesMut::new()).unwrap();
+    let mut dialed = dial(hello(1)).0.take_welcome(&frame(1), &decommissioned(), &SECRET).unwrap();
     assert_eq!(accepted.take_remembered(&frame(2)), Ok(Some(StoreId(0x52))));
     assert_eq!(dialed.take_remembered(&frame(3)), Ok(None));
 }
@@ -224,7 +226,7 @@ fn an_acceptor_without_the_secret_is_refused() {
 #[test]
 fn a_dialer_without_the_secret_is_refused() {
     let (_, first) = dial(hello(1));
-    let accepted = accept(&hello(2), &first, &decommissioned(), &SECRET, &mut BytesMut::new()).unwrap();
+    let mut accepted = accept(&hello(2), &first, &decommissioned(), &SECRET, &mut BytesMut::new()).unwrap();
     // The best that an impostor can do is a proof with a made-up secret.
     let made_up = b"another secret!!";
     let (dialer, first) = dial(hello(1));
@@ -235,17 +237,70 @@ fn a_dialer_without_the_secret_is_refused() {
     assert_eq!(accepted.take_remembered(&proof), Err(HandshakeError::Refused(Refusal::BadProof)));
 }
 
+/// Runs a whole handshake, and returns the secret on which both sides have agreed.
+fn agreed_secret(dialing: Secrets, accepting: Secrets) -> Result<Secret, HandshakeError> {
+    let ((dialer, first), mut welcome) = (dial(hello(1)), BytesMut::new());
+    let mut accepted = accept(&hello(2), &first, &decommissioned(), accepting, &mut welcome)?;
+    let mut dialed = dialer.take_welcome(&one_frame(welcome), &decommissioned(), dialing)?;
+    accepted.take_remembered(&one_frame(capture(|out| dialed.remember(None, out))))?;
+    dialed.take_remembered(&one_frame(capture(|out| accepted.remember(None, out))))?;
+    assert_eq!(dialed.secret(), accepted.secret());
+    Ok(dialed.secret())
+}
+
+const NEXT: Secret = *b"the next secret!";
+
+#[test]
+fn during_a_rotation_two_nodes_use_the_newest_secret_that_both_admit() {
+    let before = Secrets::from(&SECRET);
+    let during = before.begin_rotation(NEXT);
+    let after = during.finish_rotation();
+    for (one, other, expected) in [
+        (before, during, Ok(SECRET)),
+        (during, during, Ok(NEXT)),
+        (during, after, Ok(NEXT)),
+        (before, after, Err(Refusal::BadProof.into())),
+    ] {
+        assert_eq!(agreed_secret(one, other), expected);
+        assert_eq!(agreed_secret(other, one), expected);
+    }
+}
+
+#[test]
+fn a_dialer_that_insists_on_the_previous_secret_is_refused() {
+    let after = Secrets::from(&SECRET).begin_rotation(NEXT).finish_rotation();
+    let mut accepted =
+        accept(&hello(2), &dial(hello(1)).1, &decommissioned(), after, &mut BytesMut::new()).unwrap();
+    let (outdated, _) = meet(hello(1), &hello(2)).unwrap();
+    let proof = one_frame(capture(|out| outdated.remember(None, out)));
+    assert_eq!(accepted.take_remembered(&proof), Err(Refusal::BadProof.into()));
+}
+
+#[test]
+fn the_welcome_of_a_rotation_opens_for_ever() {
+    let (during, first) = (Secrets::from(&SECRET).begin_rotation(NEXT), dial(hello(1)).1);
+    let welcome = capture(|out| _ = accept(&hello(2), &first, &decommissioned(), during, out));
+    let committed = golden("handshake_rotation.txt", &[("welcome".to_owned(), welcome.to_vec())]);
+    for secret in [SECRET, NEXT] {
+        let frame = one_frame(BytesMut::from(&committed[0].1[..]));
+        assert_eq!(
+            dial(hello(1)).0.take_welcome(&frame, &decommissioned(), &secret).unwrap().secret(),
+            secret
+        );
+    }
+}
+
 #[test]
 fn a_proof_of_one_connection_is_worth_nothing_on_another() {
     let (earlier, _) = meet(hello(1), &hello(2)).unwrap();
-    let (_, later) = meet(hello(1), &Hello { nonce: [99; 16], ..hello(2) }).unwrap();
+    let (_, mut later) = meet(hello(1), &Hello { nonce: [99; 16], ..hello(2) }).unwrap();
     let replayed = one_frame(capture(|out| earlier.remember(None, out)));
     assert_eq!(later.take_remembered(&replayed), Err(HandshakeError::Refused(Refusal::BadProof)));
 }
 
 #[test]
 fn a_proof_cannot_be_sent_back_to_its_maker() {
-    let (_, accepted) = meet(hello(1), &hello(2)).unwrap();
+    let (_, mut accepted) = meet(hello(1), &hello(2)).unwrap();
     let mut ready = one_frame(capture(|out| accepted.remember(None, out)));
     ready.kind = Kind::Proof;
     assert_eq!(accepted.take_remembered(&ready), Err(HandshakeError::Refused(Refusal::BadProof)));
@@ -253,7 +308,7 @@ fn a_proof_cannot_be_sent_back_to_its_maker() {
 
 #[test]
 fn an_altered_memory_is_noticed() {
-    let (dialed, accepted) = meet(hello(1), &hello(2)).unwrap();
+    let (dialed, mut accepted) = meet(hello(1), &hello(2)).unwrap();
     let mut proof = one_frame(capture(|out| dialed.remember(Some(StoreId(5)), out)));
     let mut body = proof.body.to_vec();
     body[0] = 0;
@@ -284,7 +339,7 @@ proptest! {
         let frame = Frame { kind, body: Bytes::from(bytes) };
         let (dialer, _) = dial(hello(1));
         prop_assert!(dialer.take_welcome(&frame, &decommissioned(), &SECRET).is_err());
-        let (dialed, accepted) = meet(hello(1), &hello(2)).unwrap();
+        let (mut dialed, mut accepted) = meet(hello(1), &hello(2)).unwrap();
         prop_assert!(dialed.take_remembered(&frame).is_err());
         prop_assert!(accepted.take_remembered(&frame).is_err());
         prop_assert!(accept(&hello(2), &frame, &decommissioned(), &SECRET, &mut BytesMut::new()).is_err());

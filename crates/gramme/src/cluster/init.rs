@@ -109,7 +109,7 @@ impl Init {
         let mut file = ClusterFile::create(layout)
             .map_err(|e| Failure::failed(format!("no cluster id could be generated: {e}")))?;
         if let Some(origin) = &origin {
-            file.secret = origin.file.secret;
+            file.secrets = origin.file.secrets;
             file.layout = file.layout.with_regions(origin.regions.clone());
         }
         let shared = origin.as_ref().and_then(|origin| origin.operator.as_deref());

@@ -5,7 +5,7 @@ use gramme_cli::failure::Failure;
 use gramme_cli::natural;
 use gramme_cli::output::{counted, lines, print_json, print_text, table};
 use gramme_core::{Layout, Member};
-use gramme_server::cluster_file::ClusterFile;
+use gramme_server::cluster_file::{ClusterFile, secret_id};
 use serde_json::{Value as Json, json};
 use std::path::PathBuf;
 
@@ -22,7 +22,15 @@ pub(super) struct Show {
 impl Show {
     pub(super) fn run(self) -> Result<(), Failure> {
         let file = ClusterFile::read(&self.file).map_err(|e| Failure::failed(e.to_string()))?;
-        if self.json { print_json(&as_json(&file)) } else { print(&file) }
+        let (current, next) = (secret_id(&file.secrets.current), file.secrets.next.as_ref().map(secret_id));
+        if self.json {
+            let mut json = as_json(&file);
+            json["secret"] = json!({ "id": current, "next": next });
+            return print_json(&json);
+        }
+        print(&file)?;
+        let rotation = next.map(|next| format!(", which {next} is about to replace")).unwrap_or_default();
+        print_text(&format!("\nsecret {current}{rotation}"))
     }
 }
 

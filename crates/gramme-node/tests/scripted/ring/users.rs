@@ -1,9 +1,9 @@
 //! Tests that users are gossiped only after `gramme cluster upgrade`, because older releases cannot read their entries.
 
 use super::*;
-use gramme_core::gossip::NodeFact;
 use gramme_core::gossip::level::{LEVEL, features_of};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
+use gramme_core::gossip::{Entry, NodeFact};
 
 /// Gossips this release for every other member.
 fn others_run(harness: &Harness, at: u64, release: &str, features: u64) {
@@ -31,7 +31,8 @@ fn run_admin(harness: &Harness, request: Request) -> Result<(), String> {
 
 fn reader() -> Request {
     let grants = [Grant { right: Right::Read, scope: Scope::Everything }].into();
-    Request::SetUser("ada".into(), Some(Box::new(User { grants, ..User::default() })))
+    let after = Some(Box::new(User { grants, ..User::default() }));
+    Request::SetUser { name: "ada".into(), before: None, after }
 }
 
 /// The names of all gossip entries that the node has sent since the last call.
@@ -78,4 +79,42 @@ fn the_order_waits_for_a_member_that_is_down() {
     let reason =
         run_admin(&harness, Request::Upgrade).expect_err("one of them may come back with an older release");
     assert!(reason.starts_with(&format!("n{} is down:", away.0)), "{reason}");
+}
+
+#[test]
+fn a_change_that_is_derived_from_an_outdated_user_is_declined() {
+    let harness = Harness::open(0, MemoryEngine::new(), DataState::Complete);
+    others_run(&harness, 1, "0.3.0", features_of(LEVEL));
+    assert_eq!(run_admin(&harness, Request::Upgrade), Ok(()));
+    gossip(&harness, vec![User::entry("ada", None, Stamp::from_ms(WALL_MS), harness.others()[0])]);
+    harness.pass_ms(10);
+    let before = Some(Box::new(User { tokens: [[1; 32]].into(), ..User::default() }));
+    let stale = Request::SetUser { name: "ada".into(), before: before.clone(), after: before };
+    let reason = run_admin(&harness, stale).expect_err("it would bring the removed user back");
+    assert!(reason.contains("has just been changed"), "{reason}");
+    assert_eq!(run_admin(&harness, reader()), Ok(()), "the name can be used again");
+}
+
+#[test]
+fn before_level_4_users_keep_the_format_of_release_0_2_0() {
+    let harness = Harness::open(0, MemoryEngine::new(), DataState::Complete);
+    let level = Entry { stamp: Stamp::default(), tie: 0, bytes: Default::default() };
+    gossip(&harness, vec![(Name::Level(3), level)]);
+    harness.pass_ms(10);
+    let with = |right| {
+        Some(Box::new(User { grants: [Grant { right, scope: Scope::Everything }].into(), ..User::default() }))
+    };
+    let change_to =
+        |right| Request::SetUser { name: "ada".into(), before: with(Right::Read), after: with(right) };
+    assert_eq!(run_admin(&harness, reader()), Ok(()));
+    for right in [Right::Backup, Right::NoScripts] {
+        let reason = run_admin(&harness, change_to(right)).expect_err("an older node would refuse the user");
+        assert!(reason.contains("`gramme cluster upgrade`"), "{reason}");
+    }
+    harness.take_gossip();
+    assert_eq!(run_admin(&harness, change_to(Right::Write)), Ok(()));
+    let expected = User::entry("ada", with(Right::Write).as_deref(), Stamp::default(), NodeId(0)).1.bytes;
+    assert!(harness.take_gossip().into_iter().any(|(_, step)| {
+        matches!(step, Reconcile::Entries(difference) if difference.send.iter().any(|(_, entry)| entry.bytes == expected))
+    }));
 }

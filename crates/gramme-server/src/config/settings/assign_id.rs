@@ -6,6 +6,7 @@ use crate::config::cluster_file::sync_parent_dir;
 use gramme_core::NodeId;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use toml::Table;
 use toml::de::DeTable;
@@ -67,7 +68,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn write(path: &Path, text: &str, permissions: std::fs::Permissions) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.set_permissions(permissions)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()

@@ -4,7 +4,7 @@ use super::problem::Problem;
 use super::routes::{self, Audit, Needs, Route};
 use super::{STALL_TIMEOUT, input};
 use crate::config::settings::Token;
-use crate::net::caller::Caller;
+use crate::net::caller::{self, Caller};
 use crate::service::Service;
 use crate::service::node_auth;
 use crate::telemetry::audit;
@@ -20,6 +20,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::gossip::user::Right;
+use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 
 /// Rejects a request that the client is not allowed to make, or that has unknown `Gramme-` headers.
@@ -71,8 +72,8 @@ pub(super) fn may_read(service: &Service, headers: &HeaderMap, key: &Key) -> boo
 /// Identifies the sender of a request. Returns `None` if the headers have no valid credentials.
 pub(super) fn authenticate(service: &Service, headers: &HeaderMap) -> Option<Principal> {
     let is_peer = || {
-        let proof = headers.get(node_auth::HEADER)?;
-        node_auth::is_valid(&service.cluster, proof.as_bytes()).then_some(Principal::Node)
+        let mut proofs = headers.get_all(node_auth::HEADER).iter();
+        proofs.any(|proof| node_auth::is_valid(&service.cluster, proof.as_bytes())).then_some(Principal::Node)
     };
     authenticate_among(&service.cluster.users, service.token.as_ref(), headers).or_else(is_peer)
 }
@@ -119,7 +120,8 @@ fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> 
     let (right, keys) = match route.needs {
         Needs::Nothing | Needs::User => return Ok(()),
         Needs::All(right) if who.may(right) => return Ok(()),
-        Needs::All(right) => (right, None),
+        Needs::OrBackup(right) if who.may(right) || who.may(Right::Backup) => return Ok(()),
+        Needs::All(right) | Needs::OrBackup(right) => (right, None),
         Needs::Keys(right) | Needs::ReadAnd(right) => {
             let (bucket, prefix) = routes::keys_in(uri)?;
             let read = matches!(route.needs, Needs::ReadAnd(_)).then_some(Right::Read);
@@ -142,24 +144,39 @@ fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> 
         Caller,
         format_args!("{method} {}", uri.path()),
     );
-    Err(forbidden(who, right, keys.as_deref()))
+    Err(forbidden(who, right, keys.as_deref(), route.needs))
 }
 
-fn forbidden(who: &Principal, right: Right, bucket: Option<&str>) -> Problem {
+fn forbidden(who: &Principal, right: Right, bucket: Option<&str>, needs: Needs) -> Problem {
     let (name, right) = (who.name(), right.as_str());
     let grant = bucket.map_or_else(|| right.to_owned(), |bucket| format!("{right}:{bucket}"));
+    let alternative =
+        if matches!(needs, Needs::OrBackup(_)) { "; to create backups, `backup` is enough" } else { "" };
     Problem::refused(
         StatusCode::FORBIDDEN,
         "forbidden",
         format!(
-            "{name} lacks the permission {grant}: an administrator can grant it with `gramme user grant {name} {grant}`"
+            "{name} lacks the permission {grant}: an administrator can grant it with `gramme user grant {name} {grant}`{alternative}"
         ),
     )
 }
 
-/// Runs an admin command, and records its user and outcome in the audit log.
+/// Runs an admin command, and records its user and outcome in the audit log. It has a task of its own, since a client that disconnects
+/// could otherwise cancel it between the change and the log entry.
 pub(super) async fn audited(
     State((service, route)): State<(Arc<Service>, &'static Route)>,
+    request: Request,
+    next: Next,
+) -> Response<Body> {
+    let command = tokio::spawn(caller::inherit(run_audited(service, route, request, next)));
+    command
+        .await
+        .unwrap_or_else(|_| Problem::from(Failure::maybe_applied(Reason::Unavailable)).into_response())
+}
+
+async fn run_audited(
+    service: Arc<Service>,
+    route: &'static Route,
     request: Request,
     next: Next,
 ) -> Response<Body> {

@@ -197,7 +197,7 @@ pub(super) fn context(
     key: &Key,
 ) -> Result<Option<Context>, Problem> {
     match text_of(headers, name)? {
-        Some(token) => Ok(Some(Context::from_token(token, key, &service.cluster.secret)?)),
+        Some(token) => Ok(Some(service.cluster.secrets().read_context(token, key)?)),
         None => Ok(None),
     }
 }

@@ -30,6 +30,8 @@ pub(super) enum Needs {
     Nothing,
     User,
     All(Right),
+    /// Like `All`, but `backup` suffices too, since a backup holds what the route returns.
+    OrBackup(Right),
     /// This permission on the key, bucket or key prefix that the URI names.
     Keys(Right),
     /// Like `Keys`, but also needs `read`, since the response reveals the value.
@@ -66,7 +68,7 @@ pub(super) fn at(path: &str) -> &'static [&'static Route] {
     PATHS.at(path).map_or(&[], |found| found.value)
 }
 
-use Needs::{All, InBucket, Keys, Nothing, ReadAnd, User};
+use Needs::{All, InBucket, Keys, Nothing, OrBackup, ReadAnd, User};
 use Right::{Admin, Metrics, Read, Write};
 
 #[rustfmt::skip]
@@ -102,7 +104,7 @@ pub(super) static ROUTES: &[Route] = &[
 
     row(Method::GET, "/v1/kv", All(Read), None, || get(buckets::names)),
     row(Method::GET, "/v1/sizes", User, None, || get(overview::sizes::for_cluster)),
-    row(Method::GET, "/v1/buckets", All(Read), None, || get(buckets::all)),
+    row(Method::GET, "/v1/buckets", OrBackup(Read), None, || get(buckets::all)),
     row(Method::GET, "/v1/buckets/{bucket}", InBucket(Read), None, || get(buckets::get)),
     row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Audit::Body), || put(buckets::put)),
     row(Method::POST, "/v1/buckets/{bucket}/remove", All(Admin), Some(Audit::Path), || post(buckets::remove)),
@@ -130,11 +132,11 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::POST, "/v1/cluster/transfers", All(Admin), Some(Audit::Body), || post(transfers::post)),
     row(Method::POST, "/v1/cluster/repair/now", All(Admin), Some(Audit::Path), || post(repair::now)),
     row(Method::POST, "/v1/cluster/repair/verify", All(Admin), Some(Audit::Path), || post(repair::verify)),
-    row(Method::GET, "/v1/cluster/records", All(Admin), None, || get(records::get)),
+    row(Method::GET, "/v1/cluster/records", OrBackup(Admin), None, || get(records::get)),
     row(Method::POST, "/v1/cluster/records", All(Admin), Some(Audit::Path), || post(restore::post)),
 
     row(Method::GET, "/v1/whoami", User, None, || get(users::whoami)),
-    row(Method::GET, "/v1/users", All(Admin), None, || get(users::all)),
+    row(Method::GET, "/v1/users", OrBackup(Admin), None, || get(users::all)),
     row(Method::POST, "/v1/users", All(Admin), Some(Audit::Path), || post(users::restore::post)),
     row(Method::GET, "/v1/users/{user}", All(Admin), None, || get(users::get)),
     row(Method::POST, "/v1/users/{user}", All(Admin), Some(Audit::Body), || post(users::post)),

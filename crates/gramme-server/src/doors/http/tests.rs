@@ -9,7 +9,7 @@ use gramme_core::gossip::user::Right::{Admin, Read};
 fn underprivileged_users(route: &Route) -> Vec<&'static str> {
     match route.needs {
         Needs::Nothing | Needs::User => Vec::new(),
-        Needs::All(right) | Needs::Keys(right) => vec![without(right)],
+        Needs::All(right) | Needs::OrBackup(right) | Needs::Keys(right) => vec![without(right)],
         Needs::ReadAnd(right) => vec![without(right), without(Read)],
         Needs::InBucket(_) => vec!["shopkeeper"],
     }
@@ -37,10 +37,15 @@ fn every_route_is_closed_to_those_who_lack_its_right() {
         for user in underprivileged_users(route) {
             assert_eq!(status(Some(&node.tokens[user])), 403, "{label} by {user}");
         }
+        let is_for_backups = matches!(route.needs, Needs::User | Needs::OrBackup(_));
+        assert_eq!(status(Some(&node.tokens["archivist"])) != 403, is_for_backups, "{label}");
+        assert!(!is_for_backups || route.method.is_safe(), "{label}");
         for user in node.tokens.keys().filter(|user| {
-            **user != "shopkeeper" && route.audit.is_none() && !underprivileged_users(route).contains(user)
+            !["shopkeeper", "archivist"].contains(*user)
+                && route.audit.is_none()
+                && !underprivileged_users(route).contains(user)
         }) {
-            let is_enough = route.needs != Needs::All(Admin);
+            let is_enough = !matches!(route.needs, Needs::All(Admin) | Needs::OrBackup(Admin));
             assert_eq!(status(Some(&node.tokens[user])) != 403, is_enough, "{label} by {user}");
         }
     }

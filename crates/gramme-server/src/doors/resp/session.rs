@@ -135,6 +135,7 @@ impl Session {
             |check: fn(&Principal) -> bool| who.as_ref().is_some_and(|who| who.is_admin() || check(who));
         self.scope.may_list_channels = may(|who| who.may_with(Right::Read, permissions::CHANNELS, b""));
         self.scope.may_use_all_databases = may(|who| who.may(Right::Read) && who.may(Right::Write));
+        self.scope.may_read_all = may(|who| who.may(Right::Read));
         self.scope.is_admin = may(|_| false);
         self.who = who;
     }
@@ -165,11 +166,11 @@ impl Session {
         self.refresh_permissions(service);
         table_entry(args).and_then(|entry| match &self.who {
             None if !entry.needs_no_auth() => Err(Reply::Error("NOAUTH Authentication required.".into())),
-            Some(who) if !who.is_admin() => {
+            Some(who) => {
                 let address = self.client_entry.client().address;
                 permissions::check(service, who, self.scope, entry, args, address).map(|()| entry)
             }
-            _ => Ok(entry),
+            None => Ok(entry),
         })
     }
 

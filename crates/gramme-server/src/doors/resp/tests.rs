@@ -6,7 +6,7 @@ use gramme_commands::table::{self, Entry, Needs};
 use gramme_core::gossip::user::Right;
 
 /// Commands whose permission depends on their arguments, each with a user who may not run it.
-const BY_ARGUMENTS: [(&str, &str); 35] = [
+const BY_ARGUMENTS: [(&str, &str); 37] = [
     ("acl list", "no-administrator"),
     ("acl setuser no-reader allkeys +@all", "no-administrator"),
     ("client list", "no-administrator"),
@@ -31,6 +31,8 @@ const BY_ARGUMENTS: [(&str, &str); 35] = [
     ("evalsha x 1 k", "no-writer"),
     ("eval_ro x 1 k", "no-reader"),
     ("evalsha_ro x 1 k", "no-reader"),
+    ("script load x", "archivist"),
+    ("eval x 0", "archivist"),
     ("sort k", "no-reader"),
     ("sort k store v", "no-writer"),
     ("sort k by w*", "no-reader"),
@@ -71,7 +73,9 @@ fn every_command_is_closed_to_those_who_lack_its_right() {
             let refused = by(without(*right), &command);
             assert!(refused.starts_with("-NOPERM"), "{command} without {right:?}: {refused}");
         }
-        if permissions.is_empty() {
+        if !permissions.is_empty() {
+            assert!(by("archivist", &command).starts_with("-NOPERM"), "{command} with the permission backup");
+        } else {
             let reply = by("shopkeeper", &command);
             assert!(!reply.starts_with("-NO"), "{command}: {reply}");
         }

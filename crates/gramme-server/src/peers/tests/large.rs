@@ -222,3 +222,32 @@ fn any_shard_knows_without_the_first_that_no_peer_wants_a_message_until_one_subs
         assert!(is_passed_on().await);
     });
 }
+
+#[test]
+fn a_rotation_replaces_the_trunk_and_loses_no_message_whichever_node_finishes_first() {
+    run(async {
+        let (a, b) = (Node::start(1).await, Node::start(4).await);
+        a.ring(&b, SMALL_CLUSTER_PEERS_MAX);
+        b.ring(&a, SMALL_CLUSTER_PEERS_MAX);
+        until(|| a.second.sees(&b.second) && b.second.sees(&a.second)).await;
+        let mut sent = 0;
+        for (next, order) in [([1; 16], [&a, &b]), ([2; 16], [&b, &a])] {
+            let keyrings = order.map(|node| &node.first.peers.cluster.keyring);
+            keyrings.iter().for_each(|keyring| keyring.set(keyring.secrets().begin_rotation(next)));
+            for (index, keyring) in keyrings.into_iter().enumerate() {
+                keyring.set(keyring.secrets().finish_rotation());
+                assert!(index > 0 || keyring.status().closing > 0);
+                until(|| {
+                    assert!(a.send(&b, sent) && b.send(&a, sent));
+                    sent += 1;
+                    keyring.status().closing == 0
+                })
+                .await;
+            }
+        }
+        for node in [&a, &b] {
+            node.expect(sent).await;
+            assert!(!node.events.borrow().iter().any(|event| matches!(event, Event::PeerDown(_))));
+        }
+    });
+}

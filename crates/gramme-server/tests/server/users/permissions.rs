@@ -112,3 +112,84 @@ fn elements_and_expiries_follow_the_permissions_on_their_key() {
         send("GET", format!("/v1/elements/default?search=cart:&key={key}"), &Value::Null).is(read);
     }
 }
+
+fn log_in(cluster: &Cluster, token: &str) -> Redis {
+    let mut redis = Redis::connect(cluster.resp(0));
+    assert_eq!(redis.call(&format!("AUTH {token}")), "+OK");
+    redis
+}
+
+#[test]
+fn a_user_can_be_denied_scripts_even_on_an_open_connection_and_in_a_transaction() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let mut ada = log_in(&cluster, &admin);
+    let name = ada.call_words(&["SCRIPT", "LOAD", "return(1)"]);
+    let commands = [
+        "EVAL return(1) 0".to_owned(),
+        "EVAL_RO return(1) 0".to_owned(),
+        format!("EVALSHA {name} 1 k"),
+        format!("EVALSHA_RO {name} 0"),
+        "GRAMME.EXPLAIN EVAL return(1) 0".to_owned(),
+        "SCRIPT LOAD return(2)".to_owned(),
+        "SCRIPT FLUSH".to_owned(),
+    ];
+    for (user, permissions, rules) in
+        [("shop", &["read", "write"][..], "+@write -@scripting"), ("root", &["admin"], "+@all -@scripting")]
+    {
+        let mut redis = log_in(&cluster, &add(&cluster, &admin, user, permissions));
+        assert_eq!(
+            ["EVAL return(1) 0", "MULTI", "EVAL return(1) 0"].map(|command| redis.call(command)),
+            [":1", "+OK", "+QUEUED"]
+        );
+        assert_eq!(ada.call(&format!("ACL SETUSER {user} -@scripting")), "+OK");
+        assert!(redis.call("EXEC").starts_with("[-NOPERM"));
+        for command in &commands {
+            let reply = redis.call(command);
+            assert!(reply.starts_with("-NOPERM") && reply.ends_with("no-scripts"), "{command}: {reply}");
+        }
+        assert_eq!(redis.call("MULTI"), "+OK");
+        assert!(
+            redis.call(&commands[0]).starts_with("-NOPERM") && redis.call("EXEC").starts_with("-EXECABORT")
+        );
+        assert_eq!(redis.call("SET k v"), "+OK");
+        assert!(ada.call(&format!("ACL GETUSER {user}")).contains(rules));
+
+        let revoke = json!({ "revoke": ["no-scripts"] });
+        request_as(&cluster, 0, &admin, "POST", &format!("/v1/users/{user}"), &revoke).is(200);
+        assert_eq!(redis.call(&commands[2]), ":1");
+    }
+    let mut monitor = log_in(&cluster, &add(&cluster, &admin, "monitor", &["metrics"]));
+    assert!(commands.iter().all(|command| monitor.call(command).starts_with("-NOPERM")));
+}
+
+#[test]
+fn pubsub_hides_the_keyspace_channels_of_keys_that_a_user_may_not_read() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let mut shop =
+        log_in(&cluster, &add(&cluster, &admin, "shop", &["read:redis-channels", "read:default/shop-"]));
+    let channels = ["__keyevent@0__:set", "__keyspace@0__:secret", "__keyspace@0__:shop-1"];
+    let _subscribers = channels.map(|channel| {
+        let mut subscriber = log_in(&cluster, &admin);
+        subscriber.call(&format!("SUBSCRIBE {channel}"));
+        subscriber
+    });
+    assert_eq!(shop.call("PUBSUB CHANNELS"), "[__keyevent@0__:set __keyspace@0__:shop-1]");
+    let counts = shop.call("PUBSUB NUMSUB __keyspace@0__:secret __keyspace@0__:shop-1");
+    assert_eq!(counts, "[__keyspace@0__:secret :0 __keyspace@0__:shop-1 :1]");
+    let script = ["EVAL", "return redis.call('PUBSUB', 'CHANNELS')", "0"];
+    assert_eq!(shop.call_words(&script), "[__keyevent@0__:set]");
+    let (mut ada, all) = (log_in(&cluster, &admin), format!("[{}]", channels.join(" ")));
+    assert_eq!([ada.call("PUBSUB CHANNELS"), ada.call_words(&script)], [all.clone(), all]);
+}
+
+#[test]
+fn info_in_an_administrators_script_shows_all_databases() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = log_in(&cluster, &add(&cluster, "", "ada", &["admin"]));
+    assert_eq!(["SET a 1", "SELECT 3", "SET b 1"].map(|command| redis.call(command)), ["+OK"; 3]);
+    let script = ["EVAL", "return redis.call('INFO', 'keyspace')", "0"];
+    gramme_testing::until(|| ["db0:", "db3:"].iter().all(|line| redis.call_words(&script).contains(line)))
+        .unwrap();
+}

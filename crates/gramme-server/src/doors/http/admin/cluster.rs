@@ -39,15 +39,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// `GET /v1/cluster/status`. Clients use it to discover the other nodes, so any user may call it, but without the `metrics` permission it
-/// returns only the members' addresses.
+/// `GET /v1/cluster/status`. Clients use it to discover the other nodes, so any user may call it, but without the `metrics` or `backup`
+/// permission it returns only the members' addresses.
 pub(crate) async fn status(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
     let mut status = local_status(&service).await;
-    if admit::authenticate(&service, &parts.headers).is_some_and(|user| user.may(Right::Metrics)) {
+    if admit::authenticate(&service, &parts.headers)
+        .is_some_and(|user| user.may(Right::Metrics) || user.may(Right::Backup))
+    {
         if Form::preferred(&parts.headers) == Form::Compact {
             compact::status(&mut status);
         }
@@ -101,6 +103,7 @@ pub(super) async fn local_status(service: &Service) -> api::Status {
         region_id: (!ring.newest.regions().is_empty()).then(|| service.region_id().to_string()),
         regions: regions::status(service, &shards),
         regions_ever_linked: ring.newest.regions().all().iter().map(|region| region.id.to_string()).collect(),
+        secret: Some(service.cluster.keyring.status()),
         machine: service.host.status().await,
     }
 }

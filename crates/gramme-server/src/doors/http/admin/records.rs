@@ -18,6 +18,7 @@ use gramme_core::codec::{Writer, encode_record};
 use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS, VALUE_BYTES_DEFAULT_MAX};
 use gramme_node::request::{self, Call, CopyPage};
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Returns a page of one partition's records, in the row format of `docs/format/backup.md`.
 pub(crate) async fn get(
@@ -25,15 +26,10 @@ pub(crate) async fn get(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let page = parse_page(&parts)?;
-    // One line for a backup, which begins with this page.
-    if page.partition == PartitionId(0) && page.after.is_none() {
-        let who = admit::authenticate(&service, &parts.headers);
-        audit::log(
-            who.as_ref().map_or("nobody", Principal::name),
-            Caller,
-            "GET /v1/cluster/records",
-            "begun",
-        );
+    let who = admit::authenticate(&service, &parts.headers);
+    let who = who.as_ref().map_or("nobody", Principal::name);
+    if service.backups.note_read(who, Instant::now()) {
+        audit::log(who, Caller, "GET /v1/cluster/records", "begun");
     }
     let call = Call::new(COPY_MS, request::Request::Copy(page));
     let copied = match service.shards.call(call).await {

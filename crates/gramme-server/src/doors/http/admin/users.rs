@@ -27,7 +27,12 @@ pub(crate) async fn all(
 ) -> Result<Json<api::Users>, Problem> {
     let describe = match input::query(&parts.uri, &["tokens"])?.pop() {
         None => describe,
-        Some((_, value)) if value == b"whole" => restore::describe,
+        Some((_, value)) if value == b"whole" => {
+            if let Some(who) = admit::authenticate(&service, &parts.headers) {
+                service.backups.note_end(who.name());
+            }
+            restore::describe
+        }
         Some(_) => {
             return Err(Problem::bad_request("tokens must be whole; leave it out to get only the ids"));
         }

@@ -199,5 +199,5 @@ pub(crate) fn put_key(object: &mut Value, key: &[u8]) {
 
 /// Encodes a context as a signed token that is valid only for `key`.
 pub(crate) fn token(service: &crate::service::Service, context: &gramme_core::Context, key: &Key) -> String {
-    context.to_token(key, &service.cluster.secret)
+    context.to_token(key, &service.cluster.secrets().current)
 }

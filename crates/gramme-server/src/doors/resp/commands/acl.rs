@@ -157,7 +157,7 @@ fn password(bits: usize) -> Reply {
 }
 
 const SUBCOMMANDS: [&str; 8] = ["whoami", "users", "list", "getuser", "setuser", "deluser", "cat", "genpass"];
-const CATEGORIES: [&str; 16] = [
+const CATEGORIES: [&str; 17] = [
     "read",
     "write",
     "fast",
@@ -174,4 +174,5 @@ const CATEGORIES: [&str; 16] = [
     "connection",
     "transaction",
     "pubsub",
+    "scripting",
 ];

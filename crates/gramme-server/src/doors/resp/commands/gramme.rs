@@ -95,7 +95,7 @@ fn read_reply(service: &Service, key: &Key, got: &Got) -> Reply {
     };
     // A key that was never written has no context.
     let known = view != View::Missing;
-    let context = known.then(|| got.context.to_token(key, &service.cluster.secret));
+    let context = known.then(|| got.context.to_token(key, &service.cluster.secrets().current));
     let etag = known.then(|| tag_text(keys::etag(service, got)));
     let siblings = got.record.siblings().iter().map(|sibling| sibling_reply(sibling, got.now_ms)).collect();
     let map = Reply::Map(vec![
@@ -133,7 +133,7 @@ fn write_reply(service: &Service, key: &Key, request: RequestId, done: &Done) ->
     // Return an ETag only if the key has no siblings, since the tag would cover all of them.
     let etag = (done.siblings == 1 && done.dot.n > 0).then(|| tag_text(tag_of([done.dot])));
     Reply::Map(vec![
-        pair("context", Reply::Text(done.context.to_token(key, &service.cluster.secret))),
+        pair("context", Reply::Text(done.context.to_token(key, &service.cluster.secrets().current))),
         pair("etag", text_or_null(etag)),
         pair("siblings", Reply::Integer(done.siblings.into())),
         pair("acks", Reply::Integer(done.acks.total().into())),

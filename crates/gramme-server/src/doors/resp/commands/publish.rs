@@ -5,6 +5,7 @@ use crate::doors::resp::session::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use crate::peers::sentinel_events;
 use bytes::Bytes;
+use gramme_core::notifications::channel_key;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 
@@ -33,8 +34,13 @@ impl Publish {
     }
 }
 
-/// `PUBSUB subcommand [argument...]`.
-pub(crate) async fn pubsub(shard: &RespShard, args: &[Bytes]) -> Reply {
+/// `PUBSUB subcommand [argument...]`. A keyspace channel appears to have no subscribers unless `may_read` accepts its bucket and key.
+pub(crate) async fn pubsub(
+    shard: &RespShard,
+    args: &[Bytes],
+    may_read: impl Fn(&str, &[u8]) -> bool,
+) -> Reply {
+    let is_visible = |name: &Bytes| channel_key(name).is_none_or(|(bucket, key)| may_read(bucket, key));
     let relay = &shard.relay;
     let subcommand = &*word(&args[1]);
     let subject = if subcommand.starts_with("shard") { Subject::ShardChannel } else { Subject::Channel };
@@ -42,12 +48,12 @@ pub(crate) async fn pubsub(shard: &RespShard, args: &[Bytes]) -> Reply {
         ("channels" | "shardchannels", pattern @ ([] | [_])) => {
             let pattern = pattern.first().cloned().unwrap_or(Bytes::from_static(b"*"));
             let names = relay.list(subject, pattern).await;
-            Reply::values(names.into_keys())
+            Reply::values(names.into_keys().filter(is_visible))
         }
         ("numsub" | "shardnumsub", names) => {
             let counts = relay.count(subject, names).await;
             let pair = |name: &Bytes| {
-                let count = counts.get(name).copied().unwrap_or_default();
+                let count = counts.get(name).filter(|_| is_visible(name)).copied().unwrap_or_default();
                 [Reply::Value(name.clone()), Reply::Integer(count as i64)]
             };
             Reply::Array(names.iter().flat_map(pair).collect())

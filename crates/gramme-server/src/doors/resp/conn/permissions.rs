@@ -1,4 +1,4 @@
-//! Checks that a user has the permissions for a command. Administrators skip this check.
+//! Checks that a user has the permissions for a command. Administrators can only be denied scripts.
 
 use super::scope::Scope;
 use crate::doors::resp::dispatch::handlers::{Handler, handler};
@@ -26,13 +26,27 @@ pub(crate) fn check(
     args: &[Bytes],
     address: SocketAddr,
 ) -> Result<(), Reply> {
-    let Some(missing) = missing_permission(service, who, scope, entry, args) else { return Ok(()) };
+    let obstacle = match who.script_obstacle().filter(|_| is_scripting(entry, args)) {
+        Some(obstacle) => obstacle.to_owned(),
+        None if who.is_admin() => return Ok(()),
+        None => match missing_permission(service, who, scope, entry, args) {
+            Some(missing) => format!("lacks the permission {missing}"),
+            None => return Ok(()),
+        },
+    };
     service.refusals.log(RefusalReason::Forbidden, who.name(), address, entry.name);
     let name = who.name();
     Err(Reply::Error(format!(
-        "NOPERM this user has no permissions to run the '{}' command here: {name} lacks the permission {missing}",
+        "NOPERM this user has no permissions to run the '{}' command here: {name} {obstacle}",
         entry.name
     )))
+}
+
+/// Returns whether a command runs or manages scripts.
+fn is_scripting(entry: &Entry, args: &[Bytes]) -> bool {
+    let explained = || args.get(1).and_then(|name| table::find(name));
+    let entry = if entry.name == "gramme.explain" { explained() } else { Some(entry) };
+    entry.is_some_and(|entry| entry.is_in_category("scripting"))
 }
 
 /// Returns the permission that the client lacks, in the syntax of `gramme user grant`.
@@ -115,7 +129,7 @@ fn missing_permission(
                 check_prefix(Read, CHANNELS, args.get(2).map_or(b"", |pattern| glob::prefix(pattern)))
             }
             "cluster" if word(&args[1]) == "countkeysinslot" => check_prefix(Read, scope.bucket(), b""),
-            "cluster" => None,
+            "cluster" | "script" => None,
             "acl" if matches!(&*word(&args[1]), "whoami" | "cat" | "genpass" | "help") => None,
             "client" if !matches!(&*word(&args[1]), "list" | "kill" | "unblock") => None,
             _ => check_global(Admin),

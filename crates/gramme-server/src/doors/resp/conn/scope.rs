@@ -18,6 +18,8 @@ pub(crate) struct Scope {
     pub(crate) may_list_channels: bool,
     /// Whether the user may read and write every bucket, so that its scripts may call SELECT and FLUSHALL.
     pub(crate) may_use_all_databases: bool,
+    /// Whether the user may read every bucket, so that its scripts may see the sizes of databases and the keys in channel names.
+    pub(crate) may_read_all: bool,
     pub(crate) is_admin: bool,
     /// R and W for commands that do not specify them. With `None`, the bucket's settings apply.
     pub(crate) r: Option<Level>,

@@ -8,6 +8,7 @@ use crate::doors::resp::session::{Session as Client, cluster, sentinel, server};
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_commands::table::Entry;
+use gramme_core::gossip::user::Right;
 use gramme_wire::resp::Reply;
 use std::pin::Pin;
 
@@ -74,7 +75,12 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
             Connection(|session, _, args| Box::pin(session.subscribe(args)))
         }
         "unsubscribe" | "punsubscribe" | "sunsubscribe" => Session(Client::unsubscribe),
-        "pubsub" => Server(|shard, _, args| Box::pin(publish::pubsub(shard, args))),
+        "pubsub" => Connection(|session, shard, args| {
+            let who = session.who();
+            let may_read =
+                move |bucket: &str, key: &[u8]| who.is_some_and(|who| who.may_with(Right::Read, bucket, key));
+            Box::pin(publish::pubsub(shard, args, may_read))
+        }),
         "gramme.get" => Gramme(gramme::get),
         "gramme.put" => Gramme(gramme::put),
         "gramme.resolve" => Gramme(gramme::resolve),

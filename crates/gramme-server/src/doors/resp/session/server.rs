@@ -39,8 +39,8 @@ pub(in crate::doors::resp) async fn info(
             Some(who) => who.is_none_or(|who| {
                 who.may(Right::Metrics) || who.may_with(Right::Read, databases::BUCKETS[database], b"")
             }),
-            // A script knows only whether its user has all permissions in the current database.
-            None => !scope.has_limits && database == scope.database,
+            // A script knows only whether its user may read everything, or has all permissions in the current database.
+            None => scope.may_read_all || !scope.has_limits && database == scope.database,
         };
         let mut sizes = InfoStats::sizes(shard).await;
         sizes.retain(|(name, _)| name.trim_start_matches("db").parse().is_ok_and(may_see));

@@ -89,9 +89,10 @@ async fn send_get(
         bearer.set_sensitive(true);
         request.headers_mut().insert(header::AUTHORIZATION, bearer);
     }
-    if let Ok(mut proof) = HeaderValue::from_str(&node_auth::proof(&service.cluster)) {
+    for mut proof in node_auth::proofs(&service.cluster).filter_map(|proof| HeaderValue::try_from(proof).ok())
+    {
         proof.set_sensitive(true);
-        request.headers_mut().insert(node_auth::HEADER, proof);
+        request.headers_mut().append(node_auth::HEADER, proof);
     }
     let reading = async {
         let response = sender.send_request(request).await.map_err(|e| e.to_string())?;

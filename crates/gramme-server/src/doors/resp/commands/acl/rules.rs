@@ -21,6 +21,8 @@ pub(super) struct Rules {
     read: bool,
     write: bool,
     metrics: bool,
+    backup: bool,
+    no_scripts: bool,
     /// The key scopes, each with its read flag and its write flag.
     keys: Vec<(Scope, bool, bool)>,
 }
@@ -32,6 +34,8 @@ impl Rules {
             match right {
                 Right::Admin => rules.all = true,
                 Right::Metrics => rules.metrics = true,
+                Right::Backup => rules.backup = true,
+                Right::NoScripts => rules.no_scripts = true,
                 Right::Read => rules.add_keys(scope.clone(), true, false),
                 Right::Write => rules.add_keys(scope.clone(), false, true),
             }
@@ -58,13 +62,15 @@ impl Rules {
         let everything = || Scope::Everything;
         let mut keys = self.keys.iter().filter(|(scope, ..)| !self.all || !is_channel_scope(scope));
         let is_limited = keys.any(|(scope, read, write)| *scope != everything() || !read || !write);
+        let mut grants = BTreeSet::new();
+        grants.extend(self.no_scripts.then(|| Grant { right: Right::NoScripts, scope: everything() }));
         if self.all {
+            grants.insert(Grant { right: Right::Admin, scope: everything() });
             return match self.keys.is_empty() || is_limited {
-                false => Ok([Grant { right: Right::Admin, scope: everything() }].into()),
+                false => Ok(grants),
                 true => Err("+@all includes admin commands for the whole cluster, and needs all keys: use +@read +@write for some keys, or allkeys for an administrator".to_owned()),
             };
         }
-        let mut grants = BTreeSet::new();
         for (scope, read, write) in &self.keys {
             let (read, write) = (*read && self.read, *write && self.write);
             if !read && !write {
@@ -83,16 +89,23 @@ impl Rules {
             }
         }
         grants.extend(self.metrics.then(|| Grant { right: Right::Metrics, scope: everything() }));
+        grants.extend(self.backup.then(|| Grant { right: Right::Backup, scope: everything() }));
         Ok(grants)
     }
 
     pub(super) fn commands(&self) -> String {
+        let scripts = if self.no_scripts { " -@scripting" } else { "" };
         if self.all {
-            return "+@all".to_owned();
+            return format!("+@all{scripts}");
         }
-        let words = [(self.read, " +@read"), (self.write, " +@write"), (self.metrics, " +@metrics")];
+        let words = [
+            (self.read, " +@read"),
+            (self.write, " +@write"),
+            (self.metrics, " +@metrics"),
+            (self.backup, " +@backup"),
+        ];
         let words = words.into_iter().filter_map(|(has, word)| has.then_some(word));
-        format!("-@all{}", words.collect::<String>())
+        format!("-@all{}{scripts}", words.collect::<String>())
     }
 
     pub(super) fn keys(&self) -> String {
@@ -160,13 +173,19 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
             }
             "allkeys" | "~*" => rules.add_keys(Scope::Everything, true, true),
             "resetkeys" => rules.keys.clear(),
-            "allcommands" | "+@all" => (rules.all, rules.read, rules.write) = (true, true, true),
+            "allcommands" | "+@all" => {
+                (rules.all, rules.read, rules.write, rules.no_scripts) = (true, true, true, false);
+            }
             "nocommands" | "-@all" => {
-                (rules.all, rules.read, rules.write, rules.metrics) = (false, false, false, false);
+                rules = Rules { keys: rules.keys, no_scripts: rules.no_scripts, ..Rules::default() };
             }
             "+@read" => rules.read = true,
             "+@write" => rules.write = true,
             "+@metrics" => rules.metrics = true,
+            "+@backup" => rules.backup = true,
+            "+@scripting" => rules.no_scripts = false,
+            "-@scripting" => rules.no_scripts = true,
+            "-@backup" if !rules.all => rules.backup = false,
             "-@read" if !rules.all => rules.read = false,
             "-@write" if !rules.all => rules.write = false,
             "-@metrics" if !rules.all => rules.metrics = false,
@@ -249,7 +268,7 @@ fn keys(pattern: &[u8]) -> Result<Scope, String> {
 
 fn unknown(rule: &[u8]) -> String {
     format!(
-        "the rule '{}' is not supported: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, and reset, resetkeys, resetpass or -@all to start over",
+        "the rule '{}' is not supported: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, -@scripting, and reset, resetkeys, resetpass or -@all to start over",
         String::from_utf8_lossy(&rule[..rule.len().min(SHOWN_BYTES_MAX)])
     )
 }
@@ -326,6 +345,9 @@ mod tests {
             &["read:default/a%20b", "read:b/x*y)z", "read:b/%FF%25"],
             &["metrics"],
             &["admin"],
+            &["backup"],
+            &["admin", "no-scripts"],
+            &["read", "no-scripts"],
             &[],
         ] {
             let grants = granted.iter().map(|right| grants::parse(right).expect(right)).collect();

@@ -160,7 +160,7 @@ impl Options {
     }
 
     fn context(&self, key: &Key, service: &Service) -> Result<Option<Context>, Reply> {
-        let read = |token| Context::from_token(token, key, &service.cluster.secret).map_err(Reply::err);
+        let read = |token| service.cluster.secrets().read_context(token, key).map_err(Reply::err);
         self.context.as_deref().map(read).transpose()
     }
 

@@ -87,7 +87,7 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         ("dbsize", _) => keyspace::dbsize(shard, scope).await,
         ("randomkey", _) => keyspace::randomkey(shard, scope).await,
         ("info", _) => server::info(None, shard, scope, words).await,
-        ("pubsub", Some(_)) => publish::pubsub(shard, words).await,
+        ("pubsub", Some(_)) => publish::pubsub(shard, words, |_, _| scope.may_read_all).await,
         ("cluster", Some(_)) => cluster::cluster(shard, scope, words).await,
         ("command", _) => command::command(words),
         _ => unknown(),
