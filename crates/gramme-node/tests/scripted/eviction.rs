@@ -6,6 +6,7 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
 use gramme_core::codec::encode_record;
 use gramme_core::{Content, Key, Record, Sibling, Stamp};
 use gramme_node::request::Request;
+use gramme_node::rows::{self, KIND_DUE};
 use gramme_node::{Memory, MemoryLimits, Probe};
 use gramme_wire::transact::{CacheRoom, Capacity, Latest, Read, Shortage, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
@@ -57,7 +58,7 @@ fn evict(harness: &Harness, name: &str, cutoff_ms: u64) -> Option<Record> {
     merges.first().map(|merge| record_in(merge))
 }
 
-fn set_used(harness: &Harness, percent: u64) {
+pub(crate) fn set_used(harness: &Harness, percent: u64) {
     let limits = MemoryLimits { limit_bytes: 100 << 20, ceiling_bytes: 120 << 20 };
     let used_bytes = percent << 20;
     harness.world.memory.set(Memory {
@@ -148,6 +149,38 @@ fn a_home_that_is_short_spares_what_another_home_has_seen_used() {
         Vec::from_iter(requests.iter().map(|one| (one.to, keys_in(one)))),
         [(harness.list[0], vec![key("cold")])]
     );
+}
+
+/// A new counter has the lowest stamp, so it used to be the first key to go.
+#[test]
+fn the_first_increment_of_a_counter_is_a_use() {
+    let harness = primary(Evict::Lru);
+    let counter = Sibling { stamp: Stamp(1), ..foreign(7, 1, "1").siblings()[0].clone() };
+    store(&harness, "k", &Record::with_only(counter));
+    assert_eq!(evict(&harness, "k", wall_ms(&harness) - 1000), None);
+    assert!(evict(&harness, "k", u64::MAX).is_some());
+}
+
+/// Such entries used to stay for the whole TTL, and crowded out the cache's keys.
+#[test]
+fn an_evicted_key_leaves_no_entry_for_its_expiry() {
+    let harness = primary(Evict::VolatileLru);
+    let far_entries = || {
+        harness.pass_ms(50);
+        let entries = harness.world.disk.rows(&rows::row(PARTITION.0, KIND_DUE, &[]));
+        let soon = rows::due_row(PARTITION, (wall_ms(&harness) / 1000) as u32 + 100, &[]);
+        entries.iter().filter(|(row, _)| *row > soon).count()
+    };
+    let mut record = Record::new();
+    for n in 1..=2 {
+        let (stamp, ttl_ms) = (Stamp::from_ms(wall_ms(&harness)), n * 3_600_000);
+        let renewed = Sibling { stamp, ttl_ms, ..foreign(7, n, "session").siblings()[0].clone() };
+        record = record.put(&gramme_core::Context::from_record(&record, None), renewed);
+        store(&harness, "k", &record);
+        assert_eq!(far_entries(), 1);
+    }
+    evict(&harness, "k", u64::MAX).expect("the key is evicted");
+    assert_eq!(far_entries(), 0);
 }
 
 #[test]

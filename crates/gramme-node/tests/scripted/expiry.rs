@@ -54,6 +54,23 @@ fn an_expired_value_that_every_home_has_seen_goes_without_another_write() {
     );
 }
 
+/// It used to stay for a minute, while the node evicted live keys or refused writes.
+#[test]
+fn an_expired_value_goes_within_seconds_at_a_node_that_is_filling_up() {
+    let harness = Harness::at_home();
+    crate::eviction::set_used(&harness, 60);
+    harness.request(write(short_lived("k", 5_000)));
+    merges_within(&harness, 2_000);
+    let removed_after = |ms: u64| {
+        for _ in 0..ms / 500 {
+            harness.pass_ms(500);
+            harness.agree();
+        }
+        harness.world.probed(Probe::Reclaimed)
+    };
+    assert_eq!([removed_after(4_000), removed_after(14_000)], [0, 1]);
+}
+
 #[test]
 fn an_expired_value_that_a_silent_home_holds_up_is_replaced_by_a_tombstone() {
     let harness = Harness::at_home();
