@@ -76,7 +76,7 @@ def parts(first, scale):
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
         "caches": [build, ["scripts/caches.py"]],
-        "soak": [build, ["scripts/soak.py", "--minutes", str(max(3, 30 * scale))]],
+        "soak": [build, ["scripts/soak.py", "--minutes", str(max(10, 30 * scale))]],
         "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],
         "regions": [build, ["scripts/region-faults.py", "--rounds", runs(30)]]
         + [["target/release/gramme", "chaos", "--rounds", runs(200), *REGION_CHAOS.split()]],

@@ -68,7 +68,7 @@ class Soak:
                 try:
                     step()
                 except (Refused, OSError, ValueError) as error:
-                    self.faults.append(f"{name}: {error}")
+                    self.faults.append(f"{time.strftime('%X')} {name}: {error}")
                     print(self.faults[-1], flush=True)
                     self.stop.wait(1)
 
@@ -170,7 +170,7 @@ class Soak:
 
 
 def states(cluster: Local) -> list[Any]:
-    return [(node["state"], node.get("pid")) for node in json.loads(cluster.order("dev", "status", "--json"))["nodes"]]
+    return [(node["process"], node.get("pid")) for node in json.loads(cluster.order("dev", "status", "--json"))["nodes"]]
 
 
 def run(cluster: Local, minutes: float) -> None:
@@ -188,9 +188,8 @@ def run(cluster: Local, minutes: float) -> None:
     soak.run_queue()
     soak.take_orders()
     began, processes, samples = time.monotonic(), states(cluster), []
-    backup = [("backup", "create", backups)]
-    rotation = [("cluster", "secret", "begin", "gramme-dev"), ("cluster", "secret", "finish", "gramme-dev", "--wait")]
-    kill, start = [("dev", "kill", str(VICTIM))], [("dev", "start", str(VICTIM))]
+    backup, kill, start = [["backup", "create", backups]], [["dev", "kill", str(VICTIM)]], [["dev", "start", str(VICTIM)]]
+    rotation = [["cluster", "secret", "begin", "gramme-dev"], ["cluster", "secret", "finish", "gramme-dev", "--wait"]]
     for sixth, commands in enumerate([backup, kill, backup + rotation, start, backup, []], start=1):
         time.sleep(max(0, began + sixth * third / 2 - time.monotonic()))
         samples.append((soak.hit_rate(third / 4), int(connect(soak.ports[0], CACHE).ask("DBSIZE"))))
@@ -199,21 +198,21 @@ def run(cluster: Local, minutes: float) -> None:
         if states(cluster) != processes:
             require(False, "no node has ended")
         for words in commands:
-            print(f"gramme {' '.join(words)}", flush=True)
+            print(f"{time.strftime('%X')} gramme {' '.join(words)}", flush=True)
             cluster.order(*words)
         processes = states(cluster) if commands in (kill, start) else processes
     soak.stop.set()
     for thread in soak.threads:
         thread.join()
-    require(not soak.faults, "no node has ended, no request has failed, and the cache has shown no old value")
-    (hit_rate, size), later = samples[1], samples[2:]
-    require(all(sample[0] > 0.9 * hit_rate and sample[1] > 0.9 * size for sample in later), "the cache has kept its hit rate and size")
     soak.check_lasting_data(soak.ports[VICTIM], "the cluster")
     cluster.order("backup", "create", backups)
     os.environ["GRAMME_STORAGE__MEMORY_MB"] = "1024"
     with Local(size=1) as copy:
         copy.order("restore", backups, "--anew")
         soak.check_lasting_data(copy.redis[0], "a new cluster with the last backup")
+    require(not soak.faults, "no node has ended, no request has failed, and the cache has shown no old value")
+    (hit_rate, size), later = samples[1], samples[2:]
+    require(all(sample[0] > 0.9 * hit_rate and sample[1] > 0.9 * size for sample in later), "the cache has kept its hit rate and size")
 
 
 def main() -> None:
