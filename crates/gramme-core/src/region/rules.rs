@@ -78,18 +78,21 @@ pub fn may_prune(record: &Record, frontier: &Frontier) -> bool {
     is_huge || !record.siblings().iter().any(|sibling| frontier.covers(sibling.dot))
 }
 
-/// Returns the siblings of a record that a region with this frontier may have deleted or overwritten, and then forgotten. A record of
-/// tombstones has none, since it shows nothing either way.
+/// Returns the siblings of a record that a region with this frontier may have deleted or overwritten, and then forgotten. That includes
+/// tombstones, since a pull may put a newer value beside them.
 pub fn doubtful(record: &Record, frontier: &Frontier) -> Vec<Dot> {
-    let has_value = record.siblings().iter().any(|sibling| sibling.content != Content::Tombstone);
     let dots = record.siblings().iter().map(|sibling| sibling.dot);
-    dots.filter(|&dot| has_value && frontier.covers(dot)).collect()
+    dots.filter(|&dot| frontier.covers(dot)).collect()
 }
 
 /// Returns a record without the siblings that another region has deleted, or `None` if it has none of them. The removal is a new event, so
 /// that anti-entropy spreads it: `tombstone` has its dot, and is stored if no other sibling remains. It takes the latest stamp of the
-/// removed siblings, so in an `lww` bucket it hides nothing that they did not.
+/// removed siblings, so in an `lww` bucket it hides nothing that they did not. A record of tombstones stays as it is, since it shows nothing
+/// either way.
 pub fn without_deleted(record: &Record, deleted: &[Dot], tombstone: Sibling) -> Option<Record> {
+    if record.siblings().iter().all(|sibling| sibling.content == Content::Tombstone) {
+        return None;
+    }
     let (gone, mut kept): (Vec<Sibling>, Vec<Sibling>) =
         record.siblings().iter().cloned().partition(|sibling| deleted.contains(&sibling.dot));
     let (stamp, mut clock) = (gone.iter().map(|sibling| sibling.stamp).max()?, record.clock.clone());

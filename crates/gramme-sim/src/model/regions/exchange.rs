@@ -4,7 +4,7 @@ use super::world::{HOMES, KEYS, REMOVAL, Store, World, neighbour, region_of};
 use crate::model::Invariant;
 use gramme_core::region::LinkState;
 use gramme_core::region::rules::{Report, doubtful, third_regions_to_verify, without_deleted};
-use gramme_core::{Dot, Frontier, Record, Seen};
+use gramme_core::{Content, Dot, Frontier, Record, Seen};
 use std::rc::Rc;
 
 #[derive(Clone)]
@@ -203,7 +203,8 @@ impl World<'_> {
         self.merge_news(at, &source, &seen, &Frontier::none());
         for (key, dots) in deleted.iter().enumerate() {
             let record = self.homes[at].live.records[key].clone();
-            if dots.iter().all(|&dot| record.sibling(dot).is_none()) {
+            let has_value = record.siblings().iter().any(|sibling| sibling.content != Content::Tombstone);
+            if !has_value || dots.iter().all(|&dot| record.sibling(dot).is_none()) {
                 continue;
             }
             // A region may keep a tombstone beside a value, although another had removed it before they were linked.
