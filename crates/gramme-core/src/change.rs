@@ -156,7 +156,7 @@ pub fn change_state(
     let read_by = present.filter_map(|node| assumed.get(node)).map(|progress| progress.reads);
     // A new member may report an old layout before it catches up. A removed node that has handed over everything must not become a home of
     // that layout again: no node talks to it any more, so it would never learn that it may drop those replicas.
-    let has_handed_over = chain.last_as_member(me).is_some_and(|last| mine.emptied > last);
+    let has_handed_over = chain.has_handed_over(me, mine) == Some(true);
     let read_by = read_by.filter(|reads| !has_handed_over || *reads >= mine.emptied);
     let live = [mine.reads, mine.filled, mine.adopted, target].into_iter().chain(read_by);
     let live = live.chain(missed.live.into_iter().filter(|decree| *decree < target));

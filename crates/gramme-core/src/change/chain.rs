@@ -212,12 +212,13 @@ impl Chain {
         self.line().rev().take_while(is_removed).last().map(|(decree, _)| decree)
     }
 
-    /// If a node is not a member of the latest layout, returns the number of the last layout in which it was.
-    pub fn last_as_member(&self, node: NodeId) -> Option<Decree> {
+    /// Whether a node that is no longer a member has reported that it has handed over all its data; `None` if it is a member, or never was.
+    pub fn has_handed_over(&self, node: NodeId, progress: Progress) -> Option<bool> {
         if self.head().1.member(node).is_some() {
             return None;
         }
-        self.known.iter().rfind(|(_, layout)| layout.member(node).is_some()).map(|(decree, _)| *decree)
+        let (last, _) = self.known.iter().rfind(|(_, layout)| layout.member(node).is_some())?;
+        Some(progress.emptied > *last)
     }
 
     /// Returns the layout to move to next, or the adopted layout if this node must not move yet. `is_settled` says whether all nodes read

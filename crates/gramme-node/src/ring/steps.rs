@@ -159,12 +159,6 @@ fn publish_progress(node: &Node, progress: Progress) {
     node.0.cluster.publish_progress(node.id(), progress, stamp);
 }
 
-/// Whether a node that is no longer a member has reported that it has handed over all its data; `None` if it is a
-/// member, or never was.
-fn has_handed_over(chain: &Chain, node: NodeId, progress: Progress) -> Option<bool> {
-    chain.last_as_member(node).map(|last| progress.emptied > last)
-}
-
 /// The nodes that were removed and have handed over everything.
 fn decommissioned(
     chain: &Chain,
@@ -175,7 +169,7 @@ fn decommissioned(
     let removed = chain.head().1.removed();
     let is_decommissioned = |(node, progress): (NodeId, Progress)| {
         let is_decommissioned =
-            removed.contains(&node) && has_handed_over(chain, node, progress) == Some(true);
+            removed.contains(&node) && chain.has_handed_over(node, progress) == Some(true);
         is_decommissioned.then_some(node)
     };
     let all = reported.iter().map(|(node, progress)| (*node, *progress)).chain([(me, mine)]);
@@ -186,7 +180,7 @@ fn decommissioned(
 fn leaving(chain: &Chain, reported: &BTreeMap<NodeId, Progress>) -> Vec<NodeId> {
     let was_lost = |node: NodeId| chain.line().any(|(_, layout)| layout.lost().contains(&node));
     let leaves = |(&node, &progress): (&NodeId, &Progress)| {
-        (has_handed_over(chain, node, progress) == Some(false) && !was_lost(node)).then_some(node)
+        (chain.has_handed_over(node, progress) == Some(false) && !was_lost(node)).then_some(node)
     };
     reported.iter().filter_map(leaves).collect()
 }

@@ -231,65 +231,41 @@ pub(crate) fn decode_members(bytes: &[u8]) -> Result<BTreeMap<NodeId, Remembered
 }
 
 pub(crate) fn encode_frontier(frontier: &Frontier) -> Bytes {
-    let mut w = Writer::new();
-    w.u8(VERSION);
-    write_frontier(&mut w, frontier);
-    finish_sealed(w)
+    encode_sealed(|w| write_frontier(w, frontier))
 }
 
 /// Decodes the output of [`encode_frontier`].
 pub(crate) fn decode_frontier(bytes: &[u8]) -> Result<Frontier, BadBytes> {
-    let mut r = unseal(bytes, VERSION)?;
-    let frontier = read_frontier(&mut r)?;
-    r.end()?;
-    Ok(frontier)
+    decode_sealed(bytes, read_frontier)
 }
 
 pub(crate) fn encode_cache_frontiers(frontiers: &CacheFrontiers) -> Bytes {
-    let mut w = Writer::new();
-    w.u8(VERSION);
-    write_cache_frontiers(&mut w, frontiers);
-    finish_sealed(w)
+    encode_sealed(|w| write_cache_frontiers(w, frontiers))
 }
 
 /// Decodes the output of [`encode_cache_frontiers`].
 pub(crate) fn decode_cache_frontiers(bytes: &[u8]) -> Result<CacheFrontiers, BadBytes> {
-    let mut r = unseal(bytes, VERSION)?;
-    let frontiers = read_cache_frontiers(&mut r)?;
-    r.end()?;
-    Ok(frontiers)
+    decode_sealed(bytes, read_cache_frontiers)
 }
 
 /// Encodes the set of a dead incarnation's valid writes, and whether that set is final.
 pub fn encode_end(end: &End) -> Bytes {
-    let mut w = Writer::new();
-    w.u8(VERSION);
-    write_end(&mut w, end);
-    finish_sealed(w)
+    encode_sealed(|w| write_end(w, end))
 }
 
 /// Decodes the output of [`encode_end`].
 pub fn decode_end(bytes: &[u8]) -> Result<End, BadBytes> {
-    let mut r = unseal(bytes, VERSION)?;
-    let end = read_end(&mut r)?;
-    r.end()?;
-    Ok(end)
+    decode_sealed(bytes, read_end)
 }
 
 /// Encodes a gossip entry about the cluster, with its name.
 pub(crate) fn encode_gossip(name: &Name, entry: &Entry) -> Bytes {
-    let mut w = Writer::new();
-    w.u8(VERSION);
-    write_entry(&mut w, name, entry);
-    finish_sealed(w)
+    encode_sealed(|w| write_entry(w, name, entry))
 }
 
 /// Decodes the output of `encode_gossip`.
 pub fn decode_gossip(bytes: &[u8]) -> Result<(Name, Entry), BadBytes> {
-    let mut r = unseal(bytes, VERSION)?;
-    let named_entry = read_entry(&mut r)?;
-    r.end()?;
-    Ok(named_entry)
+    decode_sealed(bytes, read_entry)
 }
 
 pub fn encode_incarnation(incarnation: Incarnation) -> Bytes {
@@ -425,6 +401,22 @@ pub fn decode_element(row: &[u8], bytes: &Bytes) -> Result<(Bytes, Row), BadByte
     } else {
         Ok((Bytes::copy_from_slice(name), entries))
     }
+}
+
+/// Returns the version, what `write` writes, and a checksum.
+fn encode_sealed(write: impl FnOnce(&mut Writer)) -> Bytes {
+    let mut w = Writer::new();
+    w.u8(VERSION);
+    write(&mut w);
+    finish_sealed(w)
+}
+
+/// Decodes the output of [`encode_sealed`].
+fn decode_sealed<T>(bytes: &[u8], read: fn(&mut Reader<'_>) -> Result<T, BadBytes>) -> Result<T, BadBytes> {
+    let mut r = unseal(bytes, VERSION)?;
+    let decoded = read(&mut r)?;
+    r.end()?;
+    Ok(decoded)
 }
 
 fn finish_sealed(mut w: Writer) -> Bytes {

@@ -83,26 +83,21 @@ pub(crate) async fn begin(
     // all.
     let (generation, sender_seen) = replica.durably_seen(directory).await.map_err(disk)?;
     let kind = if source == PullSource::Hints { KIND_HINT } else { KIND_DATA };
-    let prefix = rows::row(partition.0, kind, &[]);
-    let rows = match full || !caches.is_empty() {
-        true => None,
-        false => node.0.store.recent().rows_of(seen.lacking(&sender_seen), &prefix, PULL_KEYS_MAX),
-    };
-    let probe = if rows.is_some() { Probe::PullServedByKeys } else { Probe::PullServedByScan };
-    node.0.env.probe(probe);
     let seen = (!full).then_some(seen);
-    let session = Session {
+    let mut session = Session {
         receiver: from,
         replica,
         _reading: reading,
         partition,
         kind,
         seen,
-        rows,
+        rows: None,
         frontier,
         caches,
         generation,
     };
+    session.rows = lacking_rows(node, &session, &sender_seen);
+    node.0.env.probe(if session.rows.is_some() { Probe::PullServedByKeys } else { Probe::PullServedByScan });
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
@@ -122,23 +117,27 @@ pub(crate) async fn begin_for_region(
     replica.serve_session(number, now);
     let (frontier, caches) = (replica.frontier(), replica.cache_frontiers().beyond(&replica.bases_of(&seen)));
     let (generation, sender_seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
-    let prefix = rows::row(partition.0, KIND_DATA, &[]);
-    let rows = node.0.store.recent().rows_of(seen.lacking(&sender_seen), &prefix, PULL_KEYS_MAX);
-    let rows = rows.filter(|_| caches.is_empty());
-    let (receiver, kind, seen) = (NodeId(region.0), KIND_DATA, Some(seen));
-    let session = Session {
-        receiver,
+    let mut session = Session {
+        receiver: NodeId(region.0),
         replica,
         _reading: None,
         partition,
-        kind,
-        seen,
-        rows,
+        kind: KIND_DATA,
+        seen: Some(seen),
+        rows: None,
         frontier,
         caches,
         generation,
     };
+    session.rows = lacking_rows(node, &session, &sender_seen);
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
+}
+
+/// Returns the rows that the receiver lacks, if the log of recent writes has them all. A full pull and a purge always need a scan.
+fn lacking_rows(node: &Node, session: &Session, sender_seen: &Seen) -> Option<BTreeSet<Bytes>> {
+    let seen = session.seen.as_ref().filter(|_| session.caches.is_empty())?;
+    let prefix = rows::row(session.partition.0, session.kind, &[]);
+    node.0.store.recent().rows_of(seen.lacking(sender_seen), &prefix, PULL_KEYS_MAX)
 }
 
 /// Returns an empty session, for a former home that has deleted its data. That is safe, because it deleted the data only after every home,
