@@ -82,7 +82,8 @@ fn a_value_that_another_region_has_deleted_is_removed_and_stays_removed() {
     assert_eq!(values(&without_old.join(&home.record)), ["new"]);
     let without_both = remove(&[dot(1, 1), dot(1, 2)]).expect("the record has them");
     assert_eq!(without_both.siblings().iter().map(|sibling| sibling.dot).collect::<Vec<_>>(), [dot(2, 1)]);
-    assert!(remove(&[dot(1, 3)]).is_none());
+    assert!(doubtful(&without_both, &up_to(2)).is_empty() && remove(&[dot(1, 3)]).is_none());
+    assert_eq!(doubtful(&without_both, &Frontier::from_bases([(Incarnation(2), 1)])), [dot(2, 1)]);
     assert!(without_deleted(&without_both, &[dot(2, 1)], tombstone(dot(2, 2), 10)).is_none());
 }
 

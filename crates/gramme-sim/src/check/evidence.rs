@@ -17,8 +17,8 @@ use gramme_core::record::{Content, Sibling};
 use gramme_core::seen::Seen;
 use gramme_core::{Dot, Incarnation, Key, Layout, LayoutHash, NodeId, PartitionId, Record, RequestId};
 use gramme_node::rows::{
-    self, KIND_CLUSTER, KIND_DATA, KIND_ELEMENT, KIND_END, KIND_FRONTIER, KIND_HINT, KIND_HINT_ELEMENT,
-    KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_gossip,
+    self, KIND_CACHE_FRONTIERS, KIND_CLUSTER, KIND_DATA, KIND_ELEMENT, KIND_END, KIND_FRONTIER, KIND_HINT,
+    KIND_HINT_ELEMENT, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_gossip,
 };
 use gramme_storage::NODE_ROWS;
 use std::cell::OnceCell;
@@ -300,7 +300,17 @@ impl Dump {
             }
             let (Some(partition), Some(kind)) = (partition, kind) else { continue };
             let rest = rows::rest(&row);
-            if [KIND_DATA, KIND_SEEN, KIND_REPLICA, KIND_MEMBERS, KIND_TREE, KIND_FRONTIER].contains(&kind) {
+            if [
+                KIND_DATA,
+                KIND_SEEN,
+                KIND_REPLICA,
+                KIND_MEMBERS,
+                KIND_TREE,
+                KIND_FRONTIER,
+                KIND_CACHE_FRONTIERS,
+            ]
+            .contains(&kind)
+            {
                 dump.kept.insert(partition);
             }
             let decoded = match kind {
