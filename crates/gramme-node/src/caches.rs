@@ -105,8 +105,8 @@ pub(crate) fn shortage(
     }
 }
 
-/// The size below which a shard's caches do not shrink for now. An eviction first takes memory, and frees it a second later, by amounts that
-/// are only estimated. A node that followed its usage at once would overshoot, so it evicts as much as is written, and beyond that slowly.
+/// The lower bound of the size of a shard's caches, which sinks slowly. An eviction first takes memory, and frees it a second later, by
+/// amounts that are only estimated. A node that followed its usage at once would overshoot.
 #[derive(Debug, Default)]
 pub(crate) struct Floor {
     bytes: u64,

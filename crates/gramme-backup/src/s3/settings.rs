@@ -21,10 +21,10 @@ pub(super) fn locate_bucket(
     let endpoint = custom.unwrap_or_else(|| amazon_endpoint("s3", &region));
     let url = format!("{}/", endpoint.trim_end_matches('/')).parse().ok();
     url.and_then(|url| Bucket::new(url, style, bucket.to_string(), region).ok()).ok_or_else(|| {
-            Failure::usage(format!(
-                "{endpoint:?} is not an endpoint for s3://{bucket}: set AWS_ENDPOINT_URL to a URL such as https://HOST:9000"
-            ))
-        })
+        Failure::usage(format!(
+            "{endpoint:?} is not an endpoint for s3://{bucket}: set AWS_ENDPOINT_URL to a URL such as https://HOST:9000"
+        ))
+    })
 }
 
 pub(super) fn amazon_endpoint(service: &str, region: &str) -> String {

@@ -277,7 +277,7 @@ fn a_dialer_that_insists_on_the_previous_secret_is_refused() {
 }
 
 #[test]
-fn the_welcome_of_a_rotation_opens_for_ever() {
+fn the_golden_welcome_of_a_rotation_is_accepted_with_either_secret() {
     let (during, first) = (Secrets::from(&SECRET).begin_rotation(NEXT), dial(hello(1)).1);
     let welcome = capture(|out| _ = accept(&hello(2), &first, &decommissioned(), during, out));
     let committed = golden("handshake_rotation.txt", &[("welcome".to_owned(), welcome.to_vec())]);

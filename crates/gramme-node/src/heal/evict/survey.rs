@@ -21,7 +21,7 @@ pub(super) struct Survey {
 
 struct Partition {
     home: Rc<Replica>,
-    /// Whether the tombstones of evicted keys cannot be reclaimed for now.
+    /// Whether the tombstones of evicted keys must wait for a refill, or for an absent home before format level 4.
     is_blocked: bool,
     /// What evicting all its evictable keys would free.
     evictable: Space,

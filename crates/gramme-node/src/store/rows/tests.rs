@@ -65,7 +65,7 @@ fn stored_sizes_open_for_ever() {
 }
 
 #[test]
-fn stored_cache_frontiers_open_for_ever() {
+fn stored_cache_frontiers_keep_their_bytes() {
     let (stored, mut frontiers) = (golden(CACHE_FRONTIERS, CACHE_FRONTIERS_SUM), CacheFrontiers::default());
     let frontier = Frontier::from_bases([(Incarnation(0x0123_4567_89ab_cdef), 300)]);
     frontiers.advance("pages", &gramme_core::cache::CacheFrontier { frontier, cutoff_ms: 1000 });
