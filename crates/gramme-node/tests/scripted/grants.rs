@@ -5,6 +5,7 @@ use crate::world::*;
 use gramme_core::codec::encode_record;
 use gramme_core::locks::Owner;
 use gramme_core::{Frontier, Key, NodeId, Record, Stamp};
+use gramme_node::env::Event;
 use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
 use gramme_wire::transact::{DoorCopy, Insist, Latest, Lock, Read, Transact};
@@ -39,6 +40,20 @@ fn primary() -> Harness {
 fn deliver(harness: &Harness, from: NodeId, message: Transact) {
     let request = PeerRequest::Transact { shard: 0, message: Box::new(message) };
     harness.receive(from, harness.world.now_ms(), 10_000_000, request);
+}
+
+fn shared_lock(owner: Owner, read: Read) -> Lock {
+    Lock {
+        owner,
+        exclusive: false,
+        is_slow: false,
+        insist: Insist::No,
+        r: None,
+        w: None,
+        bytes_max: 1 << 20,
+        returned_doors: Vec::new(),
+        keys: wanted(read, Latest::Unknown),
+    }
 }
 
 /// Returns the kinds of messages that a primary sends first for a run from the node at `door` in the preference list.
@@ -78,21 +93,32 @@ fn a_primary_whose_disk_stalls_during_a_read_sends_the_round_to_the_next_home() 
     harness.world.disk.hold_commits(true);
     let _write = harness.request(write(put("k", "v", 1)));
     let owner = Owner { round: 2, ..round(&harness) };
-    let lock = Lock {
-        owner,
-        exclusive: false,
-        is_slow: false,
-        insist: Insist::No,
-        r: None,
-        w: None,
-        bytes_max: 1 << 20,
-        returned_doors: Vec::new(),
-        keys: wanted(Read::Value, Latest::Unknown),
-    };
-    deliver(&harness, owner.executor.node, Transact::Lock(lock));
+    deliver(&harness, owner.executor.node, Transact::Lock(shared_lock(owner, Read::Value)));
     (0..500).for_each(|_| harness.pass_ms(1));
     let moved = Transact::Moved { owner, keys: vec![key("k")], to: None };
     assert!(find(&harness.take_sent(), |message| (message == moved).then_some(())).is_some());
+}
+
+/// The door may come from the other side of a network partition, with writes that the primary lacks.
+#[test]
+fn a_primary_grants_nothing_for_a_returned_door_until_it_reaches_the_door_itself() {
+    let harness = primary();
+    let (door, owner) = (harness.list[2], Owner { round: 2, ..round(&harness) });
+    harness.lose(&[door]);
+    harness.pass_ms(1000);
+    harness.take_sent();
+    let is_granted_within = |ms| {
+        (0..ms).any(|_| {
+            harness.pass_ms(1);
+            granted_in(&accept_term(&harness, Stamp(0))).is_some()
+        })
+    };
+    let lock = shared_lock(owner, Read::Nothing);
+    deliver(&harness, owner.executor.node, Transact::Lock(Lock { returned_doors: vec![door], ..lock }));
+    assert!(!is_granted_within(50));
+    harness.world.unreachable.borrow_mut().clear();
+    harness.post(Event::PeerUp(door));
+    assert!(is_granted_within(50));
 }
 
 #[test]

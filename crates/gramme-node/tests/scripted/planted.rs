@@ -124,6 +124,10 @@ const FOUND_BY: &[(Bug, &str)] = &[
     ),
     (Bug::ClaimedBeforeKept, "deliveries::a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door"),
     (Bug::PeerCapacityIgnored, "refusals::every_limit_refuses_a_whole_transaction_before_its_commit"),
+    (
+        Bug::DoorNotAwaited,
+        "grants::a_primary_grants_nothing_for_a_returned_door_until_it_reaches_the_door_itself",
+    ),
     (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
     (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),
     (

@@ -116,7 +116,6 @@ pub const ALL: &[Planted] = &[
     within(Bug::NoRecovery, "redis-kill", 300),
     within(Bug::SumStoredPlain, "redis-split", 300),
     within(Bug::QuorumSuffices, "redis-restart-two", 300),
-    within(Bug::DoorNotAwaited, "redis-heal", 300),
     within(Bug::IdlePrimaryStays, "redis-heal", 1_000),
     within(Bug::NoRelay, "redis-link", 100),
     within(Bug::SlowDiskUnreported, "redis-disk", 100),
