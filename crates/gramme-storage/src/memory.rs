@@ -44,6 +44,15 @@ struct Rows {
     batches: u64,
 }
 
+impl Rows {
+    /// Large collections come and go in all partitions. Without this, each would keep the table for the most rows that it ever had.
+    fn release_spare_capacity(&mut self) {
+        if self.by_key.len() < self.by_key.capacity() / 4 {
+            self.by_key.shrink_to(self.by_key.len() * 3 / 2);
+        }
+    }
+}
+
 impl MemoryEngine {
     /// Returns an empty store without a limit.
     pub fn new() -> MemoryEngine {
@@ -94,6 +103,7 @@ impl MemoryEngine {
                     if let Some(old) = rows.by_key.remove(&key[..]) {
                         rows.in_order.remove(&Key::new(key));
                         shrunk += key.len() + old.len();
+                        rows.release_spare_capacity();
                     }
                 }
             }
@@ -222,6 +232,19 @@ mod tests {
         let unpolled = engine.commit(batch);
         assert_eq!(block_on(engine.get(b"\0\x01key")), Ok(Some(Bytes::from_static(b"value"))));
         drop(unpolled);
+    }
+
+    /// A cache of large collections used to lose two thirds of its keys to empty tables.
+    #[test]
+    fn the_memory_of_removed_rows_comes_back() {
+        let (engine, row) = (MemoryEngine::new(), |n: u32| format!("\0\x01{n}"));
+        let left = allocation_counter::measure(|| {
+            let (mut writes, mut removals) = (Batch::new(), Batch::new());
+            (0..5000).for_each(|n| writes.set(row(n), &b"value"[..]));
+            (10..5000).for_each(|n| removals.remove(row(n)));
+            [writes, removals].into_iter().for_each(|batch| engine.apply(&batch).unwrap());
+        });
+        assert!(left.bytes_current < 10_000, "{} bytes are left", left.bytes_current);
     }
 
     #[test]
