@@ -168,6 +168,8 @@ pub enum Probe {
     Evicted,
     /// A home has kept a key that it was about to evict, because another home had seen it used.
     EvictionAverted,
+    /// Another region had used a candidate for eviction more recently than this one.
+    UsedInOtherRegion,
     /// A client's write has had to wait for eviction to free memory or disk space.
     WaitedForEviction,
     /// An audit has found two replicas of a partition equal, or has made them so.

@@ -65,6 +65,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::ExpiredTombstoned => "buried",
         Probe::Evicted => "evicted",
         Probe::EvictionAverted => "eviction averted",
+        Probe::UsedInOtherRegion => "used in other region",
         Probe::WaitedForEviction => "waited for eviction",
         Probe::AuditVerified => "audit verified",
         Probe::AuditDiffered => "audit differed",

@@ -243,7 +243,7 @@ pub(super) const CACHE: Scenario = Scenario {
         (options.hosts, options.net.straggler_permille, options.think_ms) = (6, 0, 300);
         super::cache::add_caches(options, rng, false);
     },
-    must_cover: &["evicted", "reclaimed", "region pulled"],
+    must_cover: &["evicted", "reclaimed", "region pulled", "used in other region"],
     ..scenario("regions-cache", "two regions evict from the same caches, and their link fails", |s| {
         let span = s.span(3_000, 6_000, 3_000);
         cut_region(s, span, 1);

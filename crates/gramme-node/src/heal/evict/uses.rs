@@ -4,6 +4,7 @@
 //! therefore asks the others. Reads cost no extra message that way, and a node that has restarted does not evict the hottest keys.
 
 use crate::peers::{PeerOutcome, Step};
+use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
 use crate::shard::Node;
@@ -47,16 +48,23 @@ async fn ask_region(node: &Node, region: RegionId, home: &Replica, keys: &[Key])
     let request = RegionRequest::LastUsed { keys: keys.to_vec() };
     if let Ok(PeerReply::LastUsed { times_ms }) =
         node.call_region(&remote, home.partition(), request, deadline).await
+        && record_uses(node, home, keys, &times_ms)
     {
-        record_uses(node, home, keys, &times_ms);
+        node.0.env.probe(Probe::UsedInOtherRegion);
     }
 }
 
-fn record_uses(node: &Node, home: &Replica, keys: &[Key], times_ms: &[u64]) {
-    let now_ms = node.0.env.time_ms();
+/// Returns whether any of the uses was news.
+fn record_uses(node: &Node, home: &Replica, keys: &[Key], times_ms: &[u64]) -> bool {
+    let (now_ms, mut has_news) = (node.0.env.time_ms(), false);
     home.with_lru(|lru| {
-        keys.iter().zip(times_ms).for_each(|(key, &used_ms)| lru.touch(key, used_ms.min(now_ms)))
+        for (key, &used_ms) in keys.iter().zip(times_ms) {
+            let before_ms = lru.last_used_ms(key);
+            lru.touch(key, used_ms.min(now_ms));
+            has_news |= lru.last_used_ms(key) > before_ms;
+        }
     });
+    has_news
 }
 
 /// Replies to another home's `LastUsed`.

@@ -112,6 +112,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::ExpiredTombstoned => "buried",
         Probe::Evicted => "evicted",
         Probe::EvictionAverted => "eviction_averted",
+        Probe::UsedInOtherRegion => "used_in_other_region",
         Probe::WaitedForEviction => "waited_for_eviction",
         Probe::AuditVerified => "audit_verified",
         Probe::AuditDiffered => "audit_differed",
