@@ -5,7 +5,10 @@
 //!
 //! Writes to caches wait, and are refused, before those to other buckets are.
 
-use crate::env::Mono;
+mod level;
+
+pub(crate) use level::Level;
+
 use crate::memory::Memory;
 use gramme_wire::transact::CacheRoom;
 use std::iter::Sum;
@@ -81,17 +84,14 @@ impl Space {
     }
 }
 
-/// Returns what a shard should free in its next step. `usable_bytes` is the disk space that the store may fill, if it has a disk.
+/// Returns what a shard should free in its next step. `memory_excess` is the memory that all shards together should free, and
+/// `usable_bytes` the disk space that the store may fill, if it has a disk.
 pub(crate) fn shortage(
     own: &CacheUsage,
     all: &CacheUsage,
-    memory: &Memory,
+    memory_excess: u64,
     usable_bytes: Option<u64>,
 ) -> Space {
-    let memory_excess = match excess_memory(all, memory) {
-        0 if is_fragmented(memory) => memory.limits.percent(MEMORY_TARGET_PERCENT) / STEP_MAX_DIVISOR,
-        excess => excess,
-    };
     // The last third is for garbage that awaits compaction.
     let disk_excess = usable_bytes.map_or(0, |usable| step(all.stored_bytes, usable / 3 * 2));
     // Each shard keeps a share in proportion to its partitions. Otherwise the least busy shard would do all the evicting, and lose its keys.
@@ -102,38 +102,6 @@ pub(crate) fn shortage(
     Space {
         memory_bytes: own_part(memory_excess, own.evictable.memory_bytes, all.evictable.memory_bytes),
         disk_bytes: own_part(disk_excess, own.evictable.disk_bytes, all.evictable.disk_bytes),
-    }
-}
-
-/// The lower bound of the size of a shard's caches, which sinks slowly. An eviction first takes memory, and frees it a second later, by
-/// amounts that are only estimated. A node that followed its usage at once would overshoot.
-#[derive(Debug, Default)]
-pub(crate) struct Floor {
-    bytes: u64,
-    at: Mono,
-}
-
-impl Floor {
-    /// Returns how much of the `wanted` memory a shard may free now, if its evictable keys take `evictable_bytes`.
-    pub(crate) fn limit(
-        &mut self,
-        wanted_bytes: u64,
-        evictable_bytes: u64,
-        memory: &Memory,
-        now: Mono,
-    ) -> u64 {
-        let elapsed_ms = now.since(std::mem::replace(&mut self.at, now)).as_millis() as u64;
-        let used_percent = memory.used_bytes / memory.limits.percent(1).max(1);
-        if wanted_bytes == 0 {
-            self.bytes = evictable_bytes - evictable_bytes / 100;
-        } else if used_percent >= OTHERS_WAIT_PERCENT || is_fragmented(memory) {
-            self.bytes = 0;
-        } else {
-            let percent_per_s = used_percent.saturating_sub(MEMORY_TARGET_PERCENT + 4).max(1);
-            self.bytes =
-                self.bytes.saturating_sub((self.bytes * percent_per_s * elapsed_ms).div_ceil(100_000));
-        }
-        wanted_bytes.min(evictable_bytes.saturating_sub(self.bytes))
     }
 }
 
@@ -200,7 +168,7 @@ pub(crate) fn room(memory: &Memory) -> CacheRoom {
 
 /// A partition's tombstones wait for an absent home until there is one for this many evictable keys.
 pub(crate) const KEYS_PER_WAITING_TOMBSTONE: u64 = 64;
-/// The share of the memory limit at which eviction holds a node.
+/// The share of the memory limit at which caches stop growing.
 const MEMORY_TARGET_PERCENT: u64 = 80;
 const OTHERS_WAIT_PERCENT: u64 = 96;
 const NOTICEABLE_PERCENT: u64 = 5;
@@ -214,12 +182,12 @@ mod tests {
     use super::*;
     use crate::memory::MemoryLimits;
 
-    fn memory(used_bytes: u64) -> Memory {
+    pub(super) fn memory(used_bytes: u64) -> Memory {
         let limits = MemoryLimits { limit_bytes: 100_000, ceiling_bytes: 120_000 };
         Memory { used_bytes, limits, ..Memory::UNLIMITED }
     }
 
-    fn usage(partitions: u64, bytes: u64) -> CacheUsage {
+    pub(super) fn usage(partitions: u64, bytes: u64) -> CacheUsage {
         let evictable = Space { memory_bytes: bytes, disk_bytes: bytes };
         CacheUsage { partitions, evictable, stored_bytes: bytes, ..CacheUsage::default() }
     }
@@ -227,14 +195,14 @@ mod tests {
     #[test]
     fn memory_above_the_target_is_freed_in_small_steps() {
         let own = usage(8, 50_000);
-        let wanted = |used| shortage(&own, &own, &memory(used), None).memory_bytes;
+        let wanted = |used| excess_memory(&own, &memory(used));
         assert_eq!([80_000, 80_001, 80_500, 95_000].map(wanted), [0, 200, 500, 800]);
     }
 
     #[test]
     fn tombstones_that_will_be_reclaimed_count_as_free() {
         let own = CacheUsage { tombstone_bytes: 5_000, ..usage(8, 50_000) };
-        let wanted = |used| shortage(&own, &own, &memory(used), None).memory_bytes;
+        let wanted = |used| excess_memory(&own, &memory(used));
         assert_eq!([85_000, 85_500].map(wanted), [0, 500]);
     }
 
@@ -242,33 +210,13 @@ mod tests {
     fn the_shard_with_more_than_its_share_evicts() {
         let shards = [usage(2, 21_000), usage(4, 39_000)];
         let all = shards.into_iter().sum();
-        assert_eq!(shards.map(|own| shortage(&own, &all, &memory(80_600), None).memory_bytes), [600, 0]);
-    }
-
-    #[test]
-    fn a_cache_gives_up_its_growth_at_once_and_shrinks_only_as_fast_as_the_pressure_demands() {
-        let allowed = |evictable_bytes, used_bytes| {
-            let mut floor = Floor::default();
-            floor.limit(0, 50_000, &memory(80_000), Mono(0));
-            floor.limit(u64::MAX, evictable_bytes, &memory(used_bytes), Mono(1_000_000_000))
-        };
-        assert_eq!(
-            [allowed(50_000, 82_000), allowed(55_000, 82_000), allowed(49_000, 82_000)],
-            [995, 5_995, 0]
-        );
-        assert_eq!([allowed(50_000, 90_000), allowed(50_000, 96_000)], [3_470, 50_000]);
+        assert_eq!(shards.map(|own| shortage(&own, &all, 600, None).memory_bytes), [600, 0]);
     }
 
     #[test]
     fn live_data_may_fill_two_thirds_of_the_disk() {
         let own = usage(8, 60_500);
-        let wanted = |usable| shortage(&own, &own, &memory(0), usable).disk_bytes;
+        let wanted = |usable| shortage(&own, &own, 0, usable).disk_bytes;
         assert_eq!([None, Some(91_000), Some(90_000), Some(0)].map(wanted), [0, 0, 500, 1]);
-    }
-
-    #[test]
-    fn a_fragmented_heap_makes_the_node_evict_below_the_target() {
-        let (own, fragmented) = (usage(8, 50_000), Memory { headroom_bytes: 19_000, ..memory(60_000) });
-        assert_eq!(shortage(&own, &own, &fragmented, None).memory_bytes, 800);
     }
 }

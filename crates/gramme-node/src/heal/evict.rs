@@ -48,7 +48,7 @@ async fn run(node: &Node) {
 
 #[derive(Default)]
 struct Evictor {
-    /// The partition at which the next search for candidates begins.
+    /// The [turn](survey::turn) at which the next search for candidates begins.
     next: u16,
     /// Partitions whose primary has failed to evict, and until when they are skipped.
     failed: BTreeMap<PartitionId, Mono>,
@@ -56,7 +56,7 @@ struct Evictor {
     alert_until: Mono,
     /// The memory in use at the last check.
     used_bytes: u64,
-    floor: caches::Floor,
+    level: caches::Level,
 }
 
 impl Evictor {
@@ -65,22 +65,20 @@ impl Evictor {
         let (env, state) = (&node.0.env, &node.0.eviction);
         let mut survey = Survey::take(node);
         let (all, memory) = (env.share_cache_usage(survey.usage), env.memory());
-        let wanted = caches::shortage(&survey.usage, &all, &memory, env.engine().usable_bytes());
+        let memory_excess = self.level.excess(&all, &memory, env.now());
+        let wanted = caches::shortage(&survey.usage, &all, memory_excess, env.engine().usable_bytes());
         state.has_evictable_keys.set(!all.evictable.is_empty());
-        state.is_short.set(!wanted.is_empty());
+        state.is_short.set(!wanted.is_empty() || caches::excess_memory(&all, &memory) > 0);
         // The other homes must learn quickly that their writes must wait.
         transact::report_capacity(node);
         // An eviction takes memory before it frees any, so a backlog from one idle pause could push the node over its limit.
         let before = std::mem::replace(&mut self.used_bytes, memory.used_bytes);
-        if !wanted.is_empty()
+        if state.is_short.get()
             || before.abs_diff(memory.used_bytes) >= memory.limits.percent(1)
             || caches::is_behind(&memory, true)
         {
             self.alert_until = env.now() + ALERT_FOR;
         }
-        let evictable_bytes = survey.usage.evictable.memory_bytes;
-        let memory_bytes = self.floor.limit(wanted.memory_bytes, evictable_bytes, &memory, env.now());
-        let wanted = Space { memory_bytes, ..wanted };
         if wanted.is_empty() {
             return if env.now() < self.alert_until { ALERT_PAUSE } else { IDLE_PAUSE };
         }
@@ -106,7 +104,8 @@ impl Evictor {
     /// Returns whether any key may have been evicted.
     async fn evict(&mut self, node: &Node, survey: Survey, wanted: Space) -> bool {
         let candidates = survey.candidates(node, wanted, self.next);
-        self.next = candidates.last().map_or(self.next, |last| last.home.partition().0.wrapping_add(1));
+        self.next =
+            candidates.last().map_or(self.next, |last| survey::turn(last.home.partition()).wrapping_add(1));
         let results = join_all(candidates.iter().map(|candidates| evict_unused(node, candidates))).await;
         for (candidates, _) in candidates.iter().zip(&results).filter(|(_, result)| result.is_none()) {
             self.failed.insert(candidates.home.partition(), node.0.env.now() + FAILURE_PAUSE);

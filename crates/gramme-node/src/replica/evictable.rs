@@ -3,6 +3,7 @@
 use crate::replica::Replica;
 use crate::replica::lru::{Lru, Policies, Usage};
 use gramme_core::codec::RecordPeek;
+use gramme_core::limits::REQUEST_MS;
 use gramme_core::reclaim::is_dead;
 use gramme_core::size::Size;
 use gramme_core::{Key, Record};
@@ -37,7 +38,19 @@ impl Replica {
     /// Updates the index for a changed record. `encoded` is `after` as it will be stored.
     pub(super) fn index_change(&self, key: &Key, before: &Record, after: &Record, encoded: &[u8]) {
         self.with_lru(|lru| lru.count_tombstone(key, is_dead(before, 0), is_dead(after, 0)));
+        if before.large_collections().next().is_some() && after.large_collections().next().is_none() {
+            self.forget_if_idle(key);
+        }
         self.index_record(key, after, encoded);
+    }
+
+    /// Keeps the store from retaining the last state of a collection that no request in flight has used. Otherwise each eviction would take
+    /// more memory at first than it frees, and cause further ones.
+    fn forget_if_idle(&self, key: &Key) {
+        let used_ms = self.with_lru(|lru| lru.last_used_ms(key)).flatten();
+        if used_ms.is_some_and(|used_ms| used_ms + REQUEST_MS < self.env.time_ms()) {
+            self.store.forget_cached(&self.row(key));
+        }
     }
 
     /// Like [`Replica::index_change`], for records with a single sibling. `after` must hold a value, not a tombstone.
@@ -48,7 +61,7 @@ impl Replica {
                 true => {
                     // Any other value may have kept its stamp.
                     let written_ms = if after.is_bare_string() { after.stamp.ms() } else { 0 };
-                    lru.insert(key, self.usage_from_write(written_ms, Size::from_peek(key, after)));
+                    lru.insert(key, self.usage_from_write(written_ms, Size::from_peek(key, after), 0));
                 }
                 false => lru.remove(key),
             }
@@ -59,10 +72,12 @@ impl Replica {
     pub(crate) fn index_record(&self, key: &Key, record: &Record, encoded: &[u8]) {
         self.with_lru(|lru| {
             match lru.policy(key.bucket()).applies_to(record) && !record.siblings().is_empty() {
-                true => lru.insert(
-                    key,
-                    self.usage_from_write(record.changed_ms(), Size::from_record(key, record, encoded)),
-                ),
+                true => {
+                    // The siblings of a collection share nearly all their rows.
+                    let elements = record.large_collections().map(|elements| elements.len()).max();
+                    let size = Size::from_record(key, record, encoded);
+                    lru.insert(key, self.usage_from_write(record.changed_ms(), size, elements.unwrap_or(0)));
+                }
                 false => lru.remove(key),
             }
         });
@@ -79,8 +94,12 @@ impl Replica {
 
     /// A write counts as a use at its own time, so that a repair or a ring transfer does not make old keys look new. If that time is unknown,
     /// which is 0, it counts as a use now.
-    fn usage_from_write(&self, written_ms: u64, size: Size) -> Usage {
+    fn usage_from_write(&self, written_ms: u64, size: Size, elements: usize) -> Usage {
         let now_ms = self.env.time_ms();
-        Usage { used_ms: if written_ms == 0 { now_ms } else { written_ms.min(now_ms) }, bytes: size.bytes }
+        Usage {
+            used_ms: if written_ms == 0 { now_ms } else { written_ms.min(now_ms) },
+            bytes: u32::try_from(size.bytes).unwrap_or(u32::MAX),
+            elements: u32::try_from(elements).unwrap_or(u32::MAX),
+        }
     }
 }

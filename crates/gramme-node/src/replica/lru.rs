@@ -8,6 +8,7 @@ use gramme_core::Key;
 use gramme_core::bucket::Evict;
 use indexmap::IndexMap;
 use std::collections::BTreeMap;
+use std::ops::{Add, Sub};
 use std::rc::Rc;
 
 /// The buckets that allow eviction.
@@ -16,9 +17,8 @@ pub(crate) type Policies = Rc<BTreeMap<String, Evict>>;
 pub(crate) struct Lru {
     policies: Policies,
     keys: IndexMap<Key, Usage, FixedState>,
-    /// The total size of `keys` with their values, and without.
-    bytes: u64,
-    key_bytes: u64,
+    /// The sum of `keys`.
+    evictable: Rows,
     /// The records of any bucket that have become tombstones since the index was created, and are not reclaimed yet.
     tombstones: Rows,
     /// Those of them that are in caches.
@@ -29,11 +29,14 @@ pub(crate) struct Lru {
     hand: usize,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// The cluster time of the last read or write, in milliseconds since 1970.
     pub(crate) used_ms: u64,
-    pub(crate) bytes: u64,
+    /// The size of the key and its value.
+    pub(crate) bytes: u32,
+    /// How many elements have rows of their own.
+    pub(crate) elements: u32,
 }
 
 /// A number of records, with the total size of their keys, and of their keys and values.
@@ -42,17 +45,37 @@ pub(crate) struct Rows {
     pub(crate) keys: u64,
     pub(crate) key_bytes: u64,
     pub(crate) bytes: u64,
+    /// The number of their element rows, and the total size of the records' keys that those rows repeat.
+    pub(crate) elements: u64,
+    pub(crate) element_key_bytes: u64,
 }
 
 impl Rows {
-    pub(crate) fn single(key: &Key, bytes: u64) -> Rows {
-        Rows { keys: 1, key_bytes: key.as_bytes().len() as u64, bytes }
+    fn single(key: &Key, usage: Usage) -> Rows {
+        let (key_bytes, elements) = (key.as_bytes().len() as u64, u64::from(usage.elements));
+        Rows {
+            keys: 1,
+            key_bytes,
+            bytes: usage.bytes.into(),
+            elements,
+            element_key_bytes: elements * key_bytes,
+        }
+    }
+
+    /// Adds or subtracts other rows, field by field.
+    fn apply(&mut self, operation: impl Fn(u64, u64) -> u64, other: Rows) {
+        *self = Rows {
+            keys: operation(self.keys, other.keys),
+            key_bytes: operation(self.key_bytes, other.key_bytes),
+            bytes: operation(self.bytes, other.bytes),
+            elements: operation(self.elements, other.elements),
+            element_key_bytes: operation(self.element_key_bytes, other.element_key_bytes),
+        };
     }
 
     /// Counts a tombstone that comes or goes.
     fn count(&mut self, key: &Key, comes: bool) {
-        let add = |sum: u64, more: u64| if comes { sum + more } else { sum.saturating_sub(more) };
-        (self.keys, self.key_bytes) = (add(self.keys, 1), add(self.key_bytes, key.as_bytes().len() as u64));
+        self.apply(if comes { u64::add } else { u64::saturating_sub }, Rows::single(key, Usage::default()));
     }
 }
 
@@ -65,17 +88,8 @@ impl Lru {
 
     pub(crate) fn new(seed: u64) -> Lru {
         let keys = IndexMap::with_hasher(FixedState::with_seed(seed));
-        let (policies, tombstones, cache_tombstones) = Default::default();
-        Lru {
-            policies,
-            keys,
-            bytes: 0,
-            key_bytes: 0,
-            tombstones,
-            cache_tombstones,
-            unscanned: Vec::new(),
-            hand: 0,
-        }
+        let (policies, evictable, tombstones, cache_tombstones) = Default::default();
+        Lru { policies, keys, evictable, tombstones, cache_tombstones, unscanned: Vec::new(), hand: 0 }
     }
 
     /// Switches to other policies. A bucket whose policy has changed must be scanned again.
@@ -89,8 +103,8 @@ impl Lru {
         self.unscanned.extend(policies.keys().filter(|bucket| !is_unchanged(bucket)).cloned());
         self.keys.retain(|key, _| is_unchanged(key.bucket()));
         self.keys.shrink_to_fit();
-        self.bytes = self.keys.values().map(|usage| usage.bytes).sum();
-        self.key_bytes = self.keys.keys().map(|key| key.as_bytes().len() as u64).sum();
+        self.evictable = Rows::default();
+        self.keys.iter().for_each(|(key, &usage)| self.evictable.apply(u64::add, Rows::single(key, usage)));
         // Those of a former cache would never be subtracted.
         if before.keys().any(|bucket| !policies.contains_key(bucket)) {
             self.cache_tombstones = Rows::default();
@@ -119,9 +133,9 @@ impl Lru {
 
     /// Adds or updates an evictable key. The time of its last use never goes back.
     pub(crate) fn insert(&mut self, key: &Key, usage: Usage) {
-        self.bytes += usage.bytes;
+        self.evictable.apply(u64::add, Rows::single(key, usage));
         if let Some(known) = self.keys.get_mut(key) {
-            self.bytes -= known.bytes;
+            self.evictable.apply(u64::sub, Rows::single(key, *known));
             *known = Usage { used_ms: known.used_ms.max(usage.used_ms), ..usage };
             return;
         }
@@ -129,14 +143,12 @@ impl Lru {
         if self.keys.len() == self.keys.capacity() {
             self.keys.reserve_exact(self.keys.len() / 16 + SPARE_KEYS_MIN);
         }
-        self.key_bytes += key.as_bytes().len() as u64;
         self.keys.insert(key.clone(), usage);
     }
 
     pub(crate) fn remove(&mut self, key: &Key) {
         let Some(usage) = self.keys.swap_remove(key) else { return };
-        self.bytes -= usage.bytes;
-        self.key_bytes -= key.as_bytes().len() as u64;
+        self.evictable.apply(u64::sub, Rows::single(key, usage));
         if self.keys.capacity() > self.keys.len() + self.keys.len() / 4 + 4 * SPARE_KEYS_MIN {
             self.keys.shrink_to(self.keys.len() + self.keys.len() / 16);
         }
@@ -172,7 +184,7 @@ impl Lru {
     }
 
     pub(crate) fn evictable(&self) -> Rows {
-        Rows { keys: self.keys.len() as u64, key_bytes: self.key_bytes, bytes: self.bytes }
+        self.evictable
     }
 
     /// Returns when a random key was last used.
@@ -182,12 +194,12 @@ impl Lru {
     }
 
     /// Continues the search for keys that were last used at or before `cutoff_ms`. Looks at no more than `count` keys, and at none twice.
-    pub(crate) fn older_than(&mut self, cutoff_ms: u64, count: usize) -> impl Iterator<Item = (&Key, u64)> {
+    pub(crate) fn older_than(&mut self, cutoff_ms: u64, count: usize) -> impl Iterator<Item = (&Key, Rows)> {
         let (keys, hand) = (&self.keys, &mut self.hand);
         (0..count.min(keys.len())).filter_map(move |_| {
             *hand = (*hand + 1) % keys.len();
             let (key, usage) = keys.get_index(*hand)?;
-            (usage.used_ms <= cutoff_ms).then_some((key, usage.bytes))
+            (usage.used_ms <= cutoff_ms).then(|| (key, Rows::single(key, *usage)))
         })
     }
 }
@@ -202,6 +214,10 @@ mod tests {
         Key::new(bucket, n.to_string().as_bytes()).expect("the key is valid")
     }
 
+    fn usage(used_ms: u64, bytes: u32) -> Usage {
+        Usage { used_ms, bytes, elements: 0 }
+    }
+
     fn policies(all: &[(&str, Evict)]) -> Policies {
         Rc::new(all.iter().map(|(bucket, evict)| (bucket.to_string(), *evict)).collect())
     }
@@ -209,7 +225,7 @@ mod tests {
     /// Returns an index in which key `n` was last used at time `n`.
     fn index(keys: u64) -> Lru {
         let mut lru = Lru::new(7);
-        (0..keys).for_each(|n| lru.insert(&key("pages", n), Usage { used_ms: n, bytes: 10 }));
+        (0..keys).for_each(|n| lru.insert(&key("pages", n), usage(n, 10)));
         lru
     }
 
@@ -217,12 +233,25 @@ mod tests {
     fn the_search_finds_each_old_key_once_and_skips_those_used_since() {
         let mut lru = index(100);
         lru.touch(&key("pages", 1), 500);
-        lru.insert(&key("pages", 2), Usage { used_ms: 500, bytes: 30 });
-        lru.insert(&key("pages", 2), Usage { used_ms: 0, bytes: 20 });
+        lru.insert(&key("pages", 2), usage(500, 30));
+        lru.insert(&key("pages", 2), usage(0, 20));
         let mut found = Vec::new();
         (0..4).for_each(|_| found.extend(lru.older_than(3, 25).map(|(key, _)| key.clone())));
         assert_eq!(found, [key("pages", 3), key("pages", 0)]);
-        assert_eq!(lru.evictable(), Rows { keys: 100, key_bytes: 790, bytes: 1010 });
+        assert_eq!(lru.evictable(), Rows { keys: 100, key_bytes: 790, bytes: 1010, ..Rows::default() });
+    }
+
+    /// Without them, a cache of collections looked like other buckets' data, and filled the node.
+    #[test]
+    fn the_rows_of_elements_count_while_a_collection_has_them() {
+        let mut lru = index(3);
+        let elements = |lru: &Lru| (lru.evictable().elements, lru.evictable().element_key_bytes);
+        lru.insert(&key("pages", 1), Usage { elements: 500, ..usage(9, 20_000) });
+        lru.insert(&key("pages", 2), Usage { elements: 300, ..usage(9, 10_000) });
+        assert_eq!(elements(&lru), (800, 800 * 7));
+        lru.insert(&key("pages", 1), usage(10, 10));
+        lru.remove(&key("pages", 2));
+        assert_eq!(elements(&lru), (0, 0));
     }
 
     #[test]
@@ -230,12 +259,12 @@ mod tests {
         let (mut lru, first) = (Lru::new(7), policies(&[("pages", Evict::Lru), ("users", Evict::Lru)]));
         lru.set_policies(&first);
         for bucket in ["pages", "users"] {
-            lru.insert(&key(bucket, 1), Usage { used_ms: 1, bytes: 10 });
+            lru.insert(&key(bucket, 1), usage(1, 10));
             lru.mark_scanned(bucket, &first);
         }
         assert!(lru.is_complete());
         lru.set_policies(&policies(&[("pages", Evict::Lru), ("users", Evict::VolatileLru)]));
-        assert_eq!(lru.evictable(), Rows::single(&key("pages", 1), 10));
+        assert_eq!(lru.evictable(), Rows::single(&key("pages", 1), usage(1, 10)));
         assert_eq!(lru.last_used_ms(&key("users", 1)), None);
         lru.mark_scanned("users", &first);
         assert_eq!(lru.next_to_scan().map(|(bucket, _)| bucket).as_deref(), Some("users"));

@@ -132,7 +132,7 @@ fn a_home_that_is_short_spares_what_another_home_has_seen_used() {
     harness.pass_ms(500);
     assert!(take(&harness, "last used").is_empty());
 
-    set_used(&harness, 81);
+    set_used(&harness, 86);
     harness.pass_ms(100);
     let questions = take(&harness, "last used");
     assert_eq!(questions.len(), 2);

@@ -15,7 +15,7 @@ pub(super) struct Survey {
     pub(super) is_complete: bool,
     /// Whether an eviction frees memory even before its tombstone is reclaimed.
     pub(super) frees_at_once: bool,
-    /// The partitions that have evictable keys, in order.
+    /// The partitions that have evictable keys.
     partitions: Vec<Partition>,
 }
 
@@ -62,7 +62,7 @@ impl Survey {
                 tombstone_bytes,
                 blocked_bytes: memory_bytes - evictable.memory_bytes - tombstone_bytes,
                 reserved_bytes: 0,
-                stored_bytes: stored_bytes(node, partition),
+                stored_bytes: stored_bytes(node, partition) + element_overhead_bytes(rows),
             };
             survey.usage = [survey.usage, usage].into_iter().sum();
             survey.frees_at_once |= freed_by(node, rows, true).memory_bytes > 0;
@@ -76,20 +76,20 @@ impl Survey {
         self.partitions.retain(|partition| !is_skipped(partition.home.partition()));
     }
 
-    /// Returns old keys whose eviction frees about `wanted`, or less if one step cannot find enough. Visits the partitions in turn,
-    /// beginning at `first`.
+    /// Returns old keys whose eviction frees about `wanted`, or less if one step cannot find enough. Visits the partitions by their
+    /// [`turn`], beginning at `first`.
     pub(super) fn candidates(mut self, node: &Node, mut wanted: Space, first: u16) -> Vec<Candidates> {
         self.partitions.retain(|partition| wanted.is_reduced_by(partition.evictable));
         let Some(cutoff_ms) = self.cutoff_ms(node) else { return Vec::new() };
-        let before = self.partitions.partition_point(|partition| partition.home.partition().0 < first);
-        self.partitions.rotate_left(before);
+        self.partitions
+            .sort_unstable_by_key(|partition| turn(partition.home.partition()).wrapping_sub(first));
         let mut all = Vec::new();
         for Partition { home, is_blocked, .. } in self.partitions {
             let mut keys = Vec::new();
             home.with_lru(|lru| {
-                for (key, bytes) in lru.older_than(cutoff_ms, EVICTED_TOGETHER_MAX * OLDEST_DIVISOR) {
+                for (key, rows) in lru.older_than(cutoff_ms, EVICTED_TOGETHER_MAX * OLDEST_DIVISOR) {
                     keys.push(key.clone());
-                    wanted = wanted.minus(freed_by(node, Rows::single(key, bytes), is_blocked));
+                    wanted = wanted.minus(freed_by(node, rows, is_blocked));
                     if wanted.is_empty() || keys.len() == EVICTED_TOGETHER_MAX {
                         break;
                     }
@@ -118,16 +118,30 @@ impl Survey {
     }
 }
 
+/// Returns a partition's place in the order of visits. A visit takes up to an eighth of its keys, so neighbors are far apart in this
+/// order. Otherwise DBSIZE, which counts only the first partitions, would swing by as much.
+pub(super) fn turn(partition: PartitionId) -> u16 {
+    partition.0.reverse_bits()
+}
+
 /// Estimates what evicting keys of this total size frees. In a blocked partition their tombstones stay, so it may free no memory at all.
 fn freed_by(node: &Node, rows: Rows, is_blocked: bool) -> Space {
-    let disk_bytes = rows.bytes + rows.keys * RECORD_OVERHEAD_BYTES;
-    let in_engine = node.0.env.engine().memory_bytes(
-        rows.keys,
-        rows.key_bytes,
-        disk_bytes.saturating_sub(rows.key_bytes),
-    );
+    let (engine, record_bytes) = (node.0.env.engine(), rows.bytes + rows.keys * RECORD_OVERHEAD_BYTES);
+    let in_engine =
+        engine.memory_bytes(rows.keys, rows.key_bytes, record_bytes.saturating_sub(rows.key_bytes))
+            + engine.memory_bytes(
+                rows.elements,
+                rows.element_key_bytes,
+                rows.elements * ELEMENT_OVERHEAD_BYTES,
+            );
+    let disk_bytes = record_bytes + element_overhead_bytes(rows);
     let kept_bytes = if is_blocked { tombstone_memory(node, rows) } else { 0 };
     Space { memory_bytes: (in_engine + Lru::memory_bytes(rows)).saturating_sub(kept_bytes), disk_bytes }
+}
+
+/// Estimates the disk space of element rows beyond the names and values in them.
+fn element_overhead_bytes(rows: Rows) -> u64 {
+    rows.element_key_bytes + rows.elements * ELEMENT_OVERHEAD_BYTES
 }
 
 /// Each tombstone has two rows: its record, and its entry in the reclaim queue.
@@ -145,6 +159,8 @@ fn stored_bytes(node: &Node, partition: PartitionId) -> u64 {
 
 /// The bytes of a stored record beyond its key and value: its bucket, clock, stamp and checksums.
 const RECORD_OVERHEAD_BYTES: u64 = 112;
+/// The same for an element row.
+const ELEMENT_OVERHEAD_BYTES: u64 = 48;
 const SAMPLES: usize = 128;
 const OLDEST_DIVISOR: usize = 8;
 const PARTITIONS_PER_STEP: usize = 32;

@@ -1,0 +1,116 @@
+//! Keeps the size of a node's caches level, although its other uses of memory fluctuate.
+//!
+//! Scripts, buffers and the caches of records come and go, and an eviction takes memory before it frees any. Caches that followed the usage
+//! would grow into every dip, and lose those keys at the next peak. So they stop growing when the usage reaches the target, and shrink only
+//! when it is well above.
+
+use super::{
+    CacheUsage, MEMORY_TARGET_PERCENT, OTHERS_WAIT_PERCENT, STEP_MAX_DIVISOR, excess_memory, is_fragmented,
+    is_half_full, step,
+};
+use crate::env::Mono;
+use crate::memory::Memory;
+use std::time::Duration;
+
+/// The memory that the evictable keys of all shards may take.
+#[derive(Debug, Default)]
+pub(crate) struct Level {
+    bytes: u64,
+    /// The caches may grow again from then on.
+    until: Mono,
+    checked_at: Mono,
+}
+
+impl Level {
+    /// Returns how much memory all shards together should free in their next step.
+    pub(crate) fn excess(&mut self, all: &CacheUsage, memory: &Memory, now: Mono) -> u64 {
+        let elapsed_ms = now.since(std::mem::replace(&mut self.checked_at, now)).as_millis() as u64;
+        let (size_bytes, above_target) = (all.evictable.memory_bytes, excess_memory(all, memory));
+        let used_percent = memory.used_bytes / memory.limits.percent(1).max(1);
+        if is_fragmented(memory) || above_target > 0 && used_percent >= OTHERS_WAIT_PERCENT {
+            (self.bytes, self.until) = (size_bytes, now + HOLD);
+            return memory.limits.percent(MEMORY_TARGET_PERCENT) / STEP_MAX_DIVISOR;
+        }
+        if above_target > 0 {
+            if now >= self.until {
+                self.bytes = size_bytes;
+            }
+            self.until = now + HOLD;
+            self.lower(size_bytes, used_percent.saturating_sub(TOLERATED_PERCENT), elapsed_ms);
+        } else if !is_half_full(memory) {
+            self.until = now;
+        }
+        if now < self.until { step(size_bytes, self.bytes) } else { 0 }
+    }
+
+    fn lower(&mut self, size_bytes: u64, percent_per_s: u64, elapsed_ms: u64) {
+        if percent_per_s > 0 {
+            // The caches may be far smaller already, after a flush for example. The margin is for the steps of several homes at once.
+            let from = self.bytes.min(size_bytes + size_bytes / 32);
+            self.bytes = from.saturating_sub((from * percent_per_s * elapsed_ms).div_ceil(100_000));
+        }
+    }
+}
+
+/// For how long after a peak the caches do not grow.
+const HOLD: Duration = Duration::from_secs(30);
+/// Caches shrink by 1 % a second for each percent of the memory limit that is used beyond this.
+const TOLERATED_PERCENT: u64 = MEMORY_TARGET_PERCENT + 5;
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{memory, usage};
+    use super::*;
+
+    /// Runs a cache for some minutes. It starts at 40 % of the memory limit, and its clients add 1 % a second. `other_bytes` returns what the
+    /// rest of the node uses in a given second. Returns the size of the cache after each second.
+    fn sizes(seconds: u64, other_bytes: impl Fn(u64) -> u64) -> Vec<u64> {
+        let (mut level, mut size) = (Level::default(), 40_000);
+        let second = |second: u64| {
+            for tick in 0..100 {
+                let now = Mono(0) + Duration::from_millis(second * 1000 + tick * 10);
+                size += 10;
+                size -= level.excess(&usage(8, size), &memory(size + other_bytes(second)), now).min(size);
+            }
+            size
+        };
+        (0..seconds).map(second).collect()
+    }
+
+    fn range(sizes: &[u64]) -> (u64, u64) {
+        (sizes.iter().min().unwrap() / 1000, sizes.iter().max().unwrap() / 1000)
+    }
+
+    /// A cache of collections used to lose two thirds of its keys this way.
+    #[test]
+    fn a_cache_does_not_grow_into_the_dips_of_other_memory() {
+        let sawtooth = |second| 10_000 + second % 20 * 1_000;
+        assert_eq!(range(&sizes(300, sawtooth)[20..]), (54, 55));
+    }
+
+    #[test]
+    fn a_cache_does_not_shrink_for_a_small_rise_or_a_short_peak() {
+        let small_rise = |second| if second < 30 { 20_000 } else { 25_000 };
+        assert_eq!(range(&sizes(300, small_rise)[25..]), (59, 60));
+        let short_peak = |second| if second == 30 { 28_000 } else { 20_000 };
+        assert_eq!(range(&sizes(300, short_peak)[25..]), (58, 60));
+    }
+
+    #[test]
+    fn a_cache_makes_room_for_other_data_and_takes_it_back() {
+        let sizes = sizes(200, |second| if (30..100).contains(&second) { 50_000 } else { 20_000 });
+        assert_eq!([29, 30, 99, 125, 199].map(|second| sizes[second] / 1000), [59, 43, 35, 35, 59]);
+    }
+
+    #[test]
+    fn a_cache_grows_at_once_when_half_of_the_memory_is_free() {
+        let sizes = sizes(40, |second| if second < 30 { 45_000 } else { 0 });
+        assert_eq!([29, 39].map(|second| sizes[second] / 1000), [40, 50]);
+    }
+
+    #[test]
+    fn a_fragmented_heap_makes_the_node_evict_below_the_target() {
+        let fragmented = Memory { headroom_bytes: 19_000, ..memory(60_000) };
+        assert_eq!(Level::default().excess(&usage(8, 50_000), &fragmented, Mono(0)), 800);
+    }
+}
