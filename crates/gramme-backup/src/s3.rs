@@ -7,6 +7,7 @@ mod http;
 #[cfg(test)]
 mod mock;
 mod settings;
+mod signature;
 mod upload;
 
 use super::storage::{Listing, MANIFEST, STARTED, Storage, Upload, range_of};
@@ -15,6 +16,7 @@ use credentials::Provider;
 use gramme_cli::failure::Failure;
 use http::{Error, Http, Limits, Request, Response};
 use hyper::{Method, StatusCode};
+use jiff::Timestamp;
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action};
 use std::path::Path;
@@ -45,8 +47,11 @@ impl S3 {
         Ok(S3 { bucket, provider, prefix: prefix.to_string(), http })
     }
 
-    /// Sends the request that `sign` makes, and once more if a role's credentials have expired on the way.
-    fn send(&self, sign: impl Fn(&Credentials) -> Request) -> Result<Response, Error> {
+    /// Signs and sends a request, and once more if a role's credentials have expired on the way.
+    fn send(&self, request: Request) -> Result<Response, Error> {
+        let sign = |credentials: &Credentials| {
+            signature::sign(&request, credentials, self.bucket.region(), Timestamp::now())
+        };
         let current = || self.provider.credentials(SystemTime::now()).map_err(Error::no_credentials);
         let credentials = current()?;
         match self.http.send(sign(&credentials)) {
@@ -71,31 +76,24 @@ impl S3 {
     }
 
     fn put(&self, file: &str, bytes: Bytes, only_if_new: bool) -> Result<(), Error> {
-        let key = self.key(file);
-        let response = self.send(|credentials| {
-            let url = self.bucket.put_object(Some(credentials), &key).sign(VALIDITY);
-            let request = Request { body: bytes.clone(), ..Request::new(Method::PUT, url) };
-            if only_if_new { request.header("if-none-match", "*") } else { request }
-        });
-        response.map(drop)
+        let request = Request { body: bytes, ..self.request(Method::PUT, file) };
+        self.send(if only_if_new { request.header("if-none-match", "*") } else { request }).map(drop)
     }
 
-    fn get_request(&self, credentials: &Credentials, file: &str) -> Request {
-        Request::new(Method::GET, self.bucket.get_object(Some(credentials), &self.key(file)).sign(VALIDITY))
+    fn request(&self, method: Method, file: &str) -> Request {
+        Request::new(method, self.bucket.object_url(&self.key(file)))
     }
 
     fn list_pages(&self) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         let mut token: Option<String> = None;
         for _ in 0..PAGES_MAX {
-            let response = self.send(|credentials| {
-                let mut list = self.bucket.list_objects_v2(Some(credentials));
-                list.with_prefix(self.prefix.as_str());
-                if let Some(token) = &token {
-                    list.with_continuation_token(token.as_str());
-                }
-                Request::new(Method::GET, list.sign(VALIDITY))
-            })?;
+            let mut list = self.bucket.list_objects_v2(None);
+            list.with_prefix(self.prefix.as_str());
+            if let Some(token) = &token {
+                list.with_continuation_token(token.as_str());
+            }
+            let response = self.send(Request::new(Method::GET, url(&list)))?;
             let page = ListObjectsV2::parse_response(&in_amazons_namespace(&response.text()))
                 .map_err(Error::unexpected)?;
             for object in page.contents {
@@ -130,7 +128,7 @@ impl Storage for S3 {
     }
 
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure> {
-        match self.send(|credentials| self.get_request(credentials, file)) {
+        match self.send(self.request(Method::GET, file)) {
             Ok(response) => Ok(Some(response.body)),
             Err(e) if e.code == "NoSuchKey" => Ok(None),
             Err(e) => Err(self.failure("read", file, &e)),
@@ -139,7 +137,7 @@ impl Storage for S3 {
 
     fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure> {
         let range = format!("bytes={offset}-{}", offset + len as u64 - 1);
-        match self.send(|credentials| self.get_request(credentials, file).header("range", &range)) {
+        match self.send(self.request(Method::GET, file).header("range", range)) {
             Ok(response) if response.is_partial => Ok(Some(response.body)),
             Ok(whole) => Ok(Some(range_of(&whole.body, offset, len))),
             Err(e) if e.status == Some(StatusCode::RANGE_NOT_SATISFIABLE) => Ok(Some(Bytes::new())),
@@ -149,11 +147,7 @@ impl Storage for S3 {
     }
 
     fn remove(&self, file: &str) -> Result<(), Failure> {
-        let key = self.key(file);
-        let deleted = self.send(|credentials| {
-            Request::new(Method::DELETE, self.bucket.delete_object(Some(credentials), &key).sign(VALIDITY))
-        });
-        match deleted {
+        match self.send(self.request(Method::DELETE, file)) {
             Err(e) if e.code != "NoSuchKey" => Err(self.failure("delete", file, &e)),
             _ => Ok(()),
         }
@@ -194,6 +188,11 @@ impl Storage for S3 {
     fn abandon(&self, _backup: &str) {}
 }
 
+/// Returns the URL of an action that has no credentials, and so gets no signature.
+fn url<'a>(action: &impl S3Action<'a>) -> String {
+    action.sign(Duration::ZERO).into()
+}
+
 /// The parser requires Amazon's XML namespace, and Google Cloud Storage has another.
 fn in_amazons_namespace(xml: &str) -> String {
     let replace = || {
@@ -206,8 +205,6 @@ fn in_amazons_namespace(xml: &str) -> String {
 
 /// A page has up to 1,000 objects.
 const PAGES_MAX: usize = 10_000;
-/// How long a signature is valid, which must cover all retries.
-const VALIDITY: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests {
@@ -225,8 +222,11 @@ mod tests {
         let s3 = S3::open_with("shop", "", &variables(&values)).unwrap();
         assert_eq!(s3.read("a").unwrap().unwrap(), "contents");
         for (request, key) in service.requests().iter().zip(["first", "second"]) {
-            assert!(request.contains(&format!("X-Amz-Credential={key}")), "{request}");
-            assert!(request.contains("X-Amz-Security-Token=session"), "{request}");
+            assert!(
+                request.contains(&format!("authorization: AWS4-HMAC-SHA256 Credential={key}")),
+                "{request}"
+            );
+            assert!(request.contains("x-amz-security-token: session"), "{request}");
         }
     }
 

@@ -1,10 +1,8 @@
 //! Sends requests to S3 or to a source of credentials, with timeouts and retries. The connections live on a thread of their own, so that callers can block.
 //!
-//! Invariant: no error contains a request's URL, because its signature grants access.
+//! Invariant: no error contains a request's headers or body, because they hold credentials.
 
 use super::connector::Connector;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_cli::tls;
@@ -15,7 +13,6 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioExecutor;
-use md5::{Digest, Md5};
 use rustls::{ClientConfig, RootCertStore};
 use std::borrow::Cow;
 use std::fmt;
@@ -53,6 +50,7 @@ impl Limits {
     };
 }
 
+#[derive(Clone)]
 pub(super) struct Request {
     pub(super) method: Method,
     pub(super) url: String,
@@ -165,10 +163,6 @@ async fn send_once(pool: &Pool, request: &Request, limits: Limits) -> Result<Res
     let mut builder = hyper::Request::builder().method(&request.method).uri(&request.url);
     if [Method::PUT, Method::POST].contains(&request.method) {
         builder = builder.header(CONTENT_LENGTH, request.body.len());
-    }
-    if request.method == Method::PUT {
-        // The signature does not cover the body, so this is what lets the service detect a damaged upload.
-        builder = builder.header("content-md5", STANDARD.encode(Md5::digest(&request.body)));
     }
     for (name, value) in &request.headers {
         builder = builder.header(*name, value);
@@ -288,10 +282,10 @@ mod tests {
 
     /// Sends a POST to a server that gives these responses in turn.
     fn post(responses: &[(u16, &str)]) -> Result<Response, Error> {
-        let url = format!("{}/shop/a?X-Amz-Signature=secret", Mock::serve(responses).url);
+        let url = format!("{}/shop/a", Mock::serve(responses).url);
         Http::start(&url.parse().unwrap(), None, None, Limits::S3)
             .unwrap()
-            .send(Request::new(Method::POST, url))
+            .send(Request::new(Method::POST, url).header("authorization", "secret"))
     }
 
     #[test]

@@ -1,12 +1,11 @@
 //! Uploads a large file in parts, so that only one part is in memory, and a retry repeats only that.
 
 use super::http::{Error, Request};
-use super::{S3, VALIDITY, in_amazons_namespace};
+use super::{S3, in_amazons_namespace, url};
 use crate::storage::{Storage, Upload};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use hyper::Method;
-use rusty_s3::S3Action;
 use rusty_s3::actions::CreateMultipartUpload;
 
 pub(super) struct Multipart<'s> {
@@ -21,12 +20,8 @@ pub(super) struct Multipart<'s> {
 impl Multipart<'_> {
     pub(super) fn begin(s3: &S3, file: String) -> Result<Multipart<'_>, Failure> {
         let key = s3.key(&file);
-        let created = s3.send(|credentials| {
-            Request::new(
-                Method::POST,
-                s3.bucket.create_multipart_upload(Some(credentials), &key).sign(VALIDITY),
-            )
-        });
+        let created =
+            s3.send(Request::new(Method::POST, url(&s3.bucket.create_multipart_upload(None, &key))));
         let created = created.and_then(|created| {
             CreateMultipartUpload::parse_response(&in_amazons_namespace(&created.text()))
                 .map_err(Error::unexpected)
@@ -41,13 +36,8 @@ impl Upload for Multipart<'_> {
         // The service refuses a part beyond the 10,000th.
         let (s3, number) = (self.s3, u16::try_from(self.etags.len() + 1).unwrap_or(u16::MAX));
         self.bytes += piece.len() as u64;
-        let response = s3.send(|credentials| {
-            let url = s3
-                .bucket
-                .upload_part(Some(credentials), &s3.key(&self.file), number, &self.id)
-                .sign(VALIDITY);
-            Request { body: piece.clone(), ..Request::new(Method::PUT, url) }
-        });
+        let url = url(&s3.bucket.upload_part(None, &s3.key(&self.file), number, &self.id));
+        let response = s3.send(Request { body: piece, ..Request::new(Method::PUT, url) });
         let etag = response
             .and_then(|response| response.etag.ok_or_else(|| Error::unexpected("a part has no ETag")));
         self.etags.push(etag.map_err(|e| s3.failure("write", &self.file, &e))?);
@@ -56,13 +46,9 @@ impl Upload for Multipart<'_> {
 
     fn finish(&mut self) -> Result<String, Failure> {
         let (s3, key, etags) = (self.s3, self.s3.key(&self.file), self.etags.iter().map(String::as_str));
-        let completed = s3.send(|credentials| {
-            let complete =
-                s3.bucket.complete_multipart_upload(Some(credentials), &key, &self.id, etags.clone());
-            let url = complete.sign(VALIDITY);
-            Request { body: complete.body().into(), ..Request::new(Method::POST, url) }
-        });
-        match completed {
+        let complete = s3.bucket.complete_multipart_upload(None, &key, &self.id, etags);
+        let request = Request::new(Method::POST, url(&complete));
+        match s3.send(Request { body: complete.body().into(), ..request }) {
             Ok(_) => {}
             // Some services say this to a retry, if the first attempt has succeeded and its reply was lost.
             Err(e)
@@ -79,10 +65,8 @@ impl Drop for Multipart<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
             let (s3, key) = (self.s3, self.s3.key(&self.file));
-            drop(s3.send(|credentials| {
-                let url = s3.bucket.abort_multipart_upload(Some(credentials), &key, &self.id).sign(VALIDITY);
-                Request::new(Method::DELETE, url)
-            }));
+            let abort = s3.bucket.abort_multipart_upload(None, &key, &self.id);
+            drop(s3.send(Request::new(Method::DELETE, url(&abort))));
         }
     }
 }
