@@ -89,7 +89,7 @@ impl<'r> Calls<'r> {
             {
                 Err(Abort::UndeclaredKey)
             }
-            ("keys", [pattern]) => self.keys(draft, pattern),
+            ("keys", pattern @ [_]) => self.keys(draft, pattern),
             ("scan", arguments) => self.scan(draft, arguments),
             ("dbsize", _) => self.count_keys(draft),
             ("randomkey", _) => self.random_key(draft),

@@ -69,10 +69,11 @@ impl Calls<'_> {
         Query { database: database.expect("scripts run in databases") as u8, words }
     }
 
-    pub(super) fn keys(&self, draft: &mut Draft<'_>, pattern: &Bytes) -> Result<Reply, Abort> {
-        match self.query_door(draft, "keys", std::slice::from_ref(pattern))? {
+    /// Runs KEYS. The first of the `arguments` is the pattern.
+    pub(super) fn keys(&self, draft: &mut Draft<'_>, arguments: &[Bytes]) -> Result<Reply, Abort> {
+        match self.query_door(draft, "keys", arguments)? {
             Reply::Array(mut names) => {
-                let mut written = self.written(draft, pattern, None);
+                let mut written = self.written(draft, &arguments[0], None);
                 names.iter().filter_map(key_name).for_each(|name| _ = written.remove(name));
                 self.drop_deleted(draft, &mut names);
                 names.extend(written.into_iter().map(Reply::Value));
@@ -112,7 +113,7 @@ impl Calls<'_> {
             Reply::Integer(count)
                 if (count as u64) < DBSIZE_COUNTED_MAX && draft.changed_keys().next().is_some() =>
             {
-                self.all_keys(draft).map(|names| Reply::Integer(names.len() as i64))
+                self.all_keys(draft, false).map(|names| Reply::Integer(names.len() as i64))
             }
             reply => Ok(reply),
         }
@@ -124,7 +125,7 @@ impl Calls<'_> {
         let mut names = vec![self.query_door(draft, "randomkey", &[self.random_keys.to_string().into()])?];
         self.drop_deleted(draft, &mut names);
         if names.is_empty() || names == [Reply::Null] && draft.changed_keys().next().is_some() {
-            names = self.all_keys(draft)?;
+            names = self.all_keys(draft, false)?;
         }
         Ok(draft
             .random()
@@ -132,8 +133,9 @@ impl Calls<'_> {
             .map_or(Reply::Null, |at| names.swap_remove(at as usize)))
     }
 
-    pub(super) fn all_keys(&self, draft: &mut Draft<'_>) -> Result<Vec<Reply>, Abort> {
-        match self.keys(draft, &"*".into())? {
+    /// Lists the database. For a flush, the query has the extra word `flush`, so that the door audits it. Release 0.2.0 ignores that word.
+    pub(super) fn all_keys(&self, draft: &mut Draft<'_>, is_flush: bool) -> Result<Vec<Reply>, Abort> {
+        match self.keys(draft, &["*".into(), "flush".into()][..=usize::from(is_flush)])? {
             Reply::Array(names) => Ok(names),
             _ => Err(failed("keys", "the keys cannot be listed")),
         }

@@ -84,11 +84,11 @@ impl Session {
         let (service, client_entry) = (&shard.service, ClientEntry::new(shard, address, door));
         let mut session = Session {
             subscriptions: Subscriptions::new(service, client_entry.client().id),
+            scope: Scope { client_id: client_entry.client().id, ..Scope::default() },
             client_entry,
             version: Version::Resp2,
             revision: service.cluster.users.revision(),
             who: None,
-            scope: Scope::default(),
             queue: None,
             watched: Watched::new(),
             waiting: None,
@@ -333,7 +333,7 @@ impl Session {
         let service = &shard.service;
         self.version = Version::Resp2;
         self.client_entry.client().state().user = DEFAULT.to_owned();
-        (self.scope, self.queue) = (Scope::default(), None);
+        (self.scope, self.queue) = (Scope { client_id: self.scope.client_id, ..Scope::default() }, None);
         self.set_who(service.cluster.users.anonymous(service.token.as_ref()));
         self.watched.clear();
         self.subscriptions.clear();

@@ -6,6 +6,8 @@ use gramme_core::bucket::Level;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Scope {
+    /// The connection's ID in CLIENT LIST.
+    pub(crate) client_id: i64,
     /// The number of the database that the client has selected.
     pub(crate) database: usize,
     /// Whether SELECT failed to prepare the database's bucket, so that this must be retried before a command uses it.

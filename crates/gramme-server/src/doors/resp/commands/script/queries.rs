@@ -6,6 +6,7 @@ use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::{cluster, command, help, server};
 use crate::doors::resp::word;
 use crate::keys::databases::{self, Closed};
+use crate::telemetry::audit;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_commands::script::{Query, scan_page};
@@ -82,7 +83,12 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         ("slowlog", Some(_)) => shard.redis.slow.slowlog(words),
         ("select", _) => open_database(shard, scope).await,
         ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
-        ("keys", Some(_)) => keyspace::keys(shard, scope, words).await,
+        ("keys", Some(_)) => {
+            if words.get(2).is_some_and(|purpose| purpose == "flush") {
+                audit_flush(shard, scope);
+            }
+            keyspace::keys(shard, scope, words).await
+        }
         ("scan", Some(_)) => keyspace::scan(shard, scope, words).await,
         ("dbsize", _) => keyspace::dbsize(shard, scope).await,
         ("randomkey", _) => keyspace::randomkey(shard, scope).await,
@@ -92,6 +98,14 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         ("command", _) => command::command(words),
         _ => unknown(),
     }
+}
+
+/// The script deletes the keys later, and may still fail.
+fn audit_flush(shard: &RespShard, scope: Scope) {
+    let Some(client) = shard.redis.clients.find(scope.client_id) else { return };
+    let (user, action) =
+        (client.state().user.clone(), format!("FLUSHDB in a script (database {})", scope.database));
+    audit::log(&user, client.address, &action, "requested");
 }
 
 /// Opens a database for a script's SELECT. Replies with the TTL that the database gives to new keys.
