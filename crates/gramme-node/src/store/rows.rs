@@ -239,7 +239,7 @@ pub(crate) fn decode_frontier(bytes: &[u8]) -> Result<Frontier, BadBytes> {
     decode_sealed(bytes, read_frontier)
 }
 
-pub(crate) fn encode_cache_frontiers(frontiers: &CacheFrontiers) -> Bytes {
+pub fn encode_cache_frontiers(frontiers: &CacheFrontiers) -> Bytes {
     encode_sealed(|w| write_cache_frontiers(w, frontiers))
 }
 

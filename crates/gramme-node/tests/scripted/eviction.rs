@@ -3,11 +3,14 @@
 use crate::rounds::{exchange, request_lock, round, wall_ms, wanted};
 use crate::world::*;
 use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
+use gramme_core::cache::{CacheFrontier, CacheFrontiers};
 use gramme_core::codec::encode_record;
-use gramme_core::{Content, Key, Record, Sibling, Stamp};
+use gramme_core::{Content, Frontier, Incarnation, Key, Record, Sibling, Stamp};
 use gramme_node::request::Request;
-use gramme_node::rows::{self, KIND_DUE};
-use gramme_node::{Memory, MemoryLimits, Probe};
+use gramme_node::rows::{self, KIND_CACHE_FRONTIERS, KIND_DUE};
+use gramme_node::{DataState, Memory, MemoryLimits, Probe};
+use gramme_storage::memory::MemoryEngine;
+use gramme_storage::{Batch, Engine};
 use gramme_wire::transact::{CacheRoom, Capacity, Latest, Read, Shortage, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
 
@@ -181,6 +184,27 @@ fn an_evicted_key_leaves_no_entry_for_its_expiry() {
     }
     evict(&harness, "k", u64::MAX).expect("the key is evicted");
     assert_eq!(far_entries(), 0);
+}
+
+/// The primary may have a value whose tombstone this home has removed. Only a read shows it the frontier.
+#[test]
+fn a_home_confirms_no_copy_of_a_primary_that_has_yet_to_purge() {
+    let check = |harness: &Harness| {
+        harness.peer_read("k");
+        harness.receive(harness.list[0], 1, 500_000, PeerRequest::Check { keys: vec![key("k")] });
+        harness.take_sent().pop().expect("the home replies").body
+    };
+    let checked = |latest| Body::Reply(PeerReply::Checked { latest: vec![latest] });
+    let memory = MemoryEngine::new();
+    let harness = Harness::open(1, memory.clone(), DataState::Complete);
+    assert_eq!(check(&harness), checked(Latest::Nothing));
+
+    let (mut frontiers, mut batch) = (CacheFrontiers::default(), Batch::new());
+    frontiers
+        .advance("b", &CacheFrontier { frontier: Frontier::from_bases([(Incarnation(7), 5)]), cutoff_ms: 0 });
+    batch.set(rows::row(PARTITION.0, KIND_CACHE_FRONTIERS, &[]), rows::encode_cache_frontiers(&frontiers));
+    drop(memory.commit(batch));
+    assert_eq!(check(&harness.restarted()), checked(Latest::Unknown));
 }
 
 #[test]

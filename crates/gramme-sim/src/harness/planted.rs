@@ -35,7 +35,7 @@ pub struct Hunt {
 ///   also find `SilenceIgnored`, the audit faults, and the faults in rounds that need a narrow race or that a second safeguard masks.
 /// - The faults in closing incarnations need a message that arrives many seconds after its sender crashed. The walk and the scripted tests
 ///   find them.
-/// - The walk also finds the other faults in reclaiming tombstones.
+/// - The walk also finds the other faults in reclaiming tombstones, those of caches included.
 pub const ALL: &[Planted] = &[
     of(Bug::AckBeforeSync, 1000),
     of(Bug::ReplicaAckBeforeSync, 2000),
@@ -133,8 +133,6 @@ pub const ALL: &[Planted] = &[
     within(Bug::EvictsWithoutTtl, "cache-healthy", 50),
     within(Bug::EvictsUnlocked, "cache-healthy", 500),
     within(Bug::CacheNotPurged, "cache-absent", 20),
-    within(Bug::StalePrimaryConfirmed, "cache-absent", 200),
-    within(Bug::CutoffIgnored, "regions-cache-apart", 20),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {
