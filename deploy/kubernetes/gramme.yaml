@@ -1,4 +1,4 @@
-# Three nodes on Kubernetes. docs/operations.md says how to make the image and the Secrets, and how to start it.
+# Three nodes on Kubernetes 1.29 or later. docs/operations.md says how to make the image and the Secrets.
 #
 # The nodes are named gramme-0 to gramme-2, as a StatefulSet names its pods. The Secret of each node holds the directory
 # that `gramme cluster init` wrote for it.
@@ -78,6 +78,47 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: { app: gramme }
+      # All pods share this template, so each must mount all three Secrets. Only this sidecar does, and it opens no port. It keeps a copy
+      # of the node's own files current; a mount with `subPathExpr` would never see a renewed certificate.
+      initContainers:
+        - name: own-files
+          image: busybox:1.37
+          restartPolicy: Always
+          command:
+            - sh
+            - -ec
+            - |
+              trap exit TERM
+              umask 077
+              mkdir -p "/etc/gramme/$POD_NAME"
+              while true; do
+                for file in "/secrets/$POD_NAME"/*; do
+                  copy="/etc/gramme/$POD_NAME/${file##*/}"
+                  cmp -s "$file" "$copy" || { cp "$file" /etc/gramme/next && mv -f /etc/gramme/next "$copy"; }
+                done
+                touch /etc/gramme/copied
+                sleep 2
+              done
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+          startupProbe:
+            exec: { command: [test, -e, /etc/gramme/copied] }
+            periodSeconds: 1
+            failureThreshold: 30
+          resources:
+            requests: { cpu: 10m, memory: 16Mi }
+            limits: { memory: 16Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: ["ALL"] }
+          volumeMounts:
+            - { name: own-files, mountPath: /etc/gramme }
+            - { name: gramme-0, mountPath: /secrets/gramme-0, readOnly: true }
+            - { name: gramme-1, mountPath: /secrets/gramme-1, readOnly: true }
+            - { name: gramme-2, mountPath: /secrets/gramme-2, readOnly: true }
       containers:
         - name: gramme
           # Yours: write the name here under which you have pushed the image.
@@ -129,10 +170,9 @@ spec:
             capabilities: { drop: ["ALL"] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/gramme }
-            - { name: gramme-0, mountPath: /etc/gramme/gramme-0, readOnly: true }
-            - { name: gramme-1, mountPath: /etc/gramme/gramme-1, readOnly: true }
-            - { name: gramme-2, mountPath: /etc/gramme/gramme-2, readOnly: true }
+            - { name: own-files, mountPath: /etc/gramme, readOnly: true }
       volumes:
+        - { name: own-files, emptyDir: { medium: Memory, sizeLimit: 4Mi } }
         - { name: gramme-0, secret: { secretName: gramme-0, defaultMode: 0440 } }
         - { name: gramme-1, secret: { secretName: gramme-1, defaultMode: 0440 } }
         - { name: gramme-2, secret: { secretName: gramme-2, defaultMode: 0440 } }
