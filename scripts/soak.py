@@ -4,6 +4,9 @@
 One node is down for the middle third of the time. No node may end, no write may be refused, no lasting write may be lost, and the cache
 must keep its size and hit rate and show no old value. At the end, the last backup is restored into a new cluster and compared.
 The backups are encrypted if age-keygen is installed.
+
+There is one exemption, from docs/guarantees.md: a script that changes more than 256 KiB may report `maybe_applied` if its node dies while it
+runs. Its document must then have that edit once or not at all.
 """
 
 import argparse
@@ -56,6 +59,8 @@ class Soak:
         self.cluster, self.ports = cluster, cluster.redis
         self.stop, self.faults = threading.Event(), list[str]()
         self.threads = list[threading.Thread]()
+        #: Whether the command that kills the victim has begun, and whether it has ended.
+        self.is_dying = self.has_died = False
         #: The cache's requests, as (time, hits, reads).
         self.reads = list[tuple[float, int, int]]()
         self.orders, self.jobs, self.done, self.edits = 0, 0, list[int](), collections.Counter[str]()
@@ -137,9 +142,19 @@ class Soak:
         redis.ask("SET", key, json.dumps({"edits": 0, "lines": ["x" * 96] * 10_000}))
 
         def step() -> None:
+            began_before_death = not self.has_died
+            try:
+                edits = redis.ask("EVAL", EDIT, 1, key)
+            except Refused as error:
+                if not (began_before_death and self.is_dying and "maybe_applied" in str(error)):
+                    raise
+                print(f"exempt, because the node died during the script on {key}: {error}", flush=True)
+                edits = json.loads(redis.ask("GET", key))["edits"]
+                if edits == self.edits[key]:
+                    return
             self.edits[key] += 1
-            if redis.ask("EVAL", EDIT, 1, key) != self.edits[key]:
-                raise ValueError(f"{key} has lost an edit")
+            if edits != self.edits[key]:
+                raise ValueError(f"{key} has {edits} edits instead of {self.edits[key]}")
 
         self.start("script", 4, step)
 
@@ -151,6 +166,12 @@ class Soak:
             self.orders += 1
 
         self.start("orders", 0.03, step)
+
+    def watch_size(self) -> list[int]:
+        """Returns a list that gets the cache's size every few seconds."""
+        redis, sizes = connect(self.ports[0], CACHE), list[int]()
+        self.start("size", 10, lambda: sizes.append(int(redis.ask("DBSIZE"))))
+        return sizes
 
     def hit_rate(self, seconds: float) -> float:
         recent = [(hits, reads) for at, hits, reads in self.reads if at > time.monotonic() - seconds]
@@ -187,19 +208,21 @@ def run(cluster: Local, minutes: float) -> None:
     soak.change_cache()
     soak.run_queue()
     soak.take_orders()
-    began, processes, samples = time.monotonic(), states(cluster), []
+    began, processes, sizes, hit_rates = time.monotonic(), states(cluster), soak.watch_size(), []
     backup, kill, start = [["backup", "create", backups]], [["dev", "kill", str(VICTIM)]], [["dev", "start", str(VICTIM)]]
     rotation = [["cluster", "secret", "begin", "gramme-dev"], ["cluster", "secret", "finish", "gramme-dev", "--wait"]]
     for sixth, commands in enumerate([backup, kill, backup + rotation, start, backup, []], start=1):
         time.sleep(max(0, began + sixth * third / 2 - time.monotonic()))
-        samples.append((soak.hit_rate(third / 4), int(connect(soak.ports[0], CACHE).ask("DBSIZE"))))
+        hit_rates.append(soak.hit_rate(third / 4))
         memory = info(soak.ports[0], "used_memory") >> 20
-        print(f"{sixth * minutes / 6:.1f} min: hit rate {samples[-1][0]:.1%}, {samples[-1][1]} keys, {memory} MiB", flush=True)
+        print(f"{sixth * minutes / 6:.1f} min: hit rate {hit_rates[-1]:.1%}, {sizes[-1]} keys, {memory} MiB", flush=True)
         if states(cluster) != processes:
             require(False, "no node has ended")
         for words in commands:
             print(f"{time.strftime('%X')} gramme {' '.join(words)}", flush=True)
+            soak.is_dying |= commands == kill
             cluster.order(*words)
+            soak.has_died = soak.is_dying
         processes = states(cluster) if commands in (kill, start) else processes
     soak.stop.set()
     for thread in soak.threads:
@@ -211,8 +234,8 @@ def run(cluster: Local, minutes: float) -> None:
         copy.order("restore", backups, "--anew")
         soak.check_lasting_data(copy.redis[0], "a new cluster with the last backup")
     require(not soak.faults, "no node has ended, no request has failed, and the cache has shown no old value")
-    (hit_rate, size), later = samples[1], samples[2:]
-    require(all(sample[0] > 0.9 * hit_rate and sample[1] > 0.9 * size for sample in later), "the cache has kept its hit rate and size")
+    require(min(hit_rates[2:]) > 0.9 * hit_rates[1], "the cache has kept its hit rate")
+    require(min(sizes) >= 0.9 * max(sizes), f"its size has stayed within 10 %, between {min(sizes)} and {max(sizes)} keys")
 
 
 def main() -> None:
