@@ -86,7 +86,7 @@ class Local:
 
     def __enter__(self):
         for _ in range(5):  # another process may take a port first
-            port = os.environ.get("PORT") or str(random.randrange(21100, 21900, 50))
+            port = os.environ.get("PORT") or str(random.randrange(20100, 21900, 100))
             command = [self.gramme, "dev", "--json", "--port", port, "--nodes", str(self.size), "--engine", self.engine, *self.options]
             self.running = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             ready = self.running.stdout.readline()
