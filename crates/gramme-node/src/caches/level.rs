@@ -78,7 +78,10 @@ mod tests {
     }
 
     fn range(sizes: &[u64]) -> (u64, u64) {
-        (sizes.iter().min().unwrap() / 1000, sizes.iter().max().unwrap() / 1000)
+        (
+            sizes.iter().min().expect("there are sizes") / 1000,
+            sizes.iter().max().expect("there are sizes") / 1000,
+        )
     }
 
     /// A cache of collections used to lose two thirds of its keys this way.
