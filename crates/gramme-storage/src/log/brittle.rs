@@ -3,7 +3,7 @@
 
 use super::Shared;
 use super::compact::SPARES;
-use super::disk::{Disk, DiskFile};
+use super::disk::{Append, Disk, DiskFile};
 use super::format::RECORD_BYTES;
 use super::index::Place;
 use super::recover::open;
@@ -15,7 +15,7 @@ use crate::read_pool::Tables;
 use bytes::Bytes;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -264,10 +264,18 @@ impl Disk for Brittle {
         file.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let state = FileState { durable: bytes.to_vec(), visible: bytes.to_vec(), ..FileState::default() };
-        self.files().insert(name.to_owned(), state);
-        Ok(())
+    fn save_streamed(
+        &self,
+        name: &str,
+        fill: impl FnOnce(Append<'_>) -> io::Result<bool>,
+    ) -> io::Result<bool> {
+        let mut bytes = Vec::new();
+        let is_filled = fill(&mut |piece| bytes.write_all(piece))?;
+        if is_filled {
+            let state = FileState { durable: bytes.clone(), visible: bytes, ..FileState::default() };
+            self.files().insert(name.to_owned(), state);
+        }
+        Ok(is_filled)
     }
 
     fn create(&self, name: &str, len: u64) -> io::Result<BrittleFile> {

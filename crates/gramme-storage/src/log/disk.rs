@@ -18,8 +18,17 @@ pub(super) trait Disk: Send + Sync + 'static {
     fn open(&self, name: &str) -> io::Result<Self::File>;
     /// Creates a file of this length and fills it with zeros, so that later syncs need not write metadata.
     fn create(&self, name: &str, len: u64) -> io::Result<Self::File>;
-    /// Replaces a file atomically: after a crash it has either the old contents or the new.
-    fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
+    /// Replaces a file atomically with what `fill` appends: after a crash it has either the old contents or the new. If `fill` returns
+    /// `false`, so does this, and the file stays as it was.
+    fn save_streamed(
+        &self,
+        name: &str,
+        fill: impl FnOnce(Append<'_>) -> io::Result<bool>,
+    ) -> io::Result<bool>;
+    #[cfg(test)]
+    fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.save_streamed(name, |append| append(bytes).map(|()| true)).map(drop)
+    }
     /// Removes a file. The removal is not durable until `sync_names` has returned.
     fn remove(&self, name: &str) -> io::Result<()>;
     fn sync_names(&self) -> io::Result<()>;
@@ -27,6 +36,8 @@ pub(super) trait Disk: Send + Sync + 'static {
     fn free_bytes(&self) -> Option<u64>;
     fn salt(&self) -> u64;
 }
+
+pub(super) type Append<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 /// An open file. Its length never changes.
 pub(super) trait DiskFile: Clone + Send + Sync + 'static {
@@ -88,14 +99,28 @@ impl Disk for Directory {
         filled.map(|()| Arc::new(file))
     }
 
-    fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+    fn save_streamed(
+        &self,
+        name: &str,
+        fill: impl FnOnce(Append<'_>) -> io::Result<bool>,
+    ) -> io::Result<bool> {
         let new = self.0.join(format!("{name}{NEW}"));
-        let mut file = File::create(&new)?;
-        for piece in bytes.chunks(PIECE_BYTES as usize) {
-            file.write_all(piece)?;
-            file.sync_data()?;
+        let (mut file, mut unsynced_bytes) = (File::create(&new)?, 0);
+        let is_filled = fill(&mut |bytes| {
+            unsynced_bytes += bytes.len() as u64;
+            file.write_all(bytes)?;
+            if unsynced_bytes >= PIECE_BYTES {
+                unsynced_bytes = 0;
+                file.sync_data()?;
+            }
+            Ok(())
+        });
+        if !matches!(is_filled, Ok(true)) {
+            let _ = fs::remove_file(&new);
+            return is_filled;
         }
-        fs::rename(&new, self.0.join(name))
+        file.sync_data()?;
+        fs::rename(&new, self.0.join(name)).map(|()| true)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

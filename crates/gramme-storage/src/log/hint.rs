@@ -4,12 +4,13 @@
 //! has it. If the hint file is missing, damaged or belongs to an older segment, recovery reads the segment itself.
 
 use super::Shared;
-use super::disk::{Disk, DiskFile};
+use super::disk::{Append, Disk, DiskFile};
 use super::format::{GROUP_BYTES, RECORD_BYTES};
 use super::group_reader::GroupReader;
 use super::segments::{End, FIRST_GROUP_AT, Segment};
 use std::io;
-use xxhash_rust::xxh3::xxh3_64;
+use std::ops::Range;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 const MAGIC: [u8; 8] = *b"GRAMHNT\x01";
 /// Magic, salt, the end of the groups, and the number of the next group.
@@ -17,6 +18,7 @@ const HEAD_BYTES: usize = 32;
 const ENTRY_BYTES: usize = 10;
 const SUM_BYTES: usize = 8;
 const REMOVED: u32 = u32::MAX;
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// A record of a segment, without its value.
 pub(super) struct HintEntry<'a> {
@@ -39,47 +41,126 @@ pub(super) fn name_of(segment: &str) -> String {
 
 /// Writes a segment's hint file for the groups up to `end`, which must be durable. The new file extends the previous one, so damage to
 /// groups that were already covered does not matter. Returns `false` if the store must first report a loss.
+///
+/// A hint file can be nearly as large as its segment, so it is never in memory as a whole.
 pub(super) fn write<D: Disk>(shared: &Shared<D>, segment: &Segment<D::File>, end: End) -> io::Result<bool> {
-    let disk = &shared.segments.disk;
-    let former = read(disk, segment).filter(|former| former.end.next <= end.next);
-    let (mut bytes, from) =
-        former.map_or_else(|| (vec![0; HEAD_BYTES], segment.begin()), |former| (former.bytes, former.end));
-    let mut groups = GroupReader::synced(segment, from, end);
-    let mut lost = None;
+    let (disk, name) = (&shared.segments.disk, name_of(&segment.name));
+    let (mut former, mut is_former_unusable) = (disk.open(&name).ok(), false);
+    loop {
+        let is_saved = disk.save_streamed(&name, |append| {
+            let mut output = Output { append, buffer: Vec::new(), sum: Xxh3Default::new() };
+            output.write(
+                &[MAGIC, segment.salt.to_le_bytes(), end.at.to_le_bytes(), end.next.to_le_bytes()].concat(),
+            )?;
+            let from = match former.take() {
+                Some(former) => copy_entries(&former, segment.salt, end, &mut output)?,
+                None => Some(segment.begin()),
+            };
+            is_former_unusable = from.is_none();
+            let Some(from) = from else { return Ok(false) };
+            let is_complete = add_entries(shared, segment, from..end, &mut output)?;
+            output.finish().map(|()| is_complete)
+        })?;
+        if !is_former_unusable {
+            return Ok(is_saved);
+        }
+    }
+}
+
+/// Copies the entries of a segment's previous hint file, and returns where they end. Returns `None` if that file is unusable, which may show
+/// only after all were copied.
+fn copy_entries(
+    former: &impl DiskFile,
+    salt: u64,
+    end: End,
+    output: &mut Output<'_>,
+) -> io::Result<Option<End>> {
+    let (mut head, mut expected) = ([0; HEAD_BYTES], [0; SUM_BYTES]);
+    let sum_at = former.len().unwrap_or(0).saturating_sub(SUM_BYTES as u64);
+    if sum_at < HEAD_BYTES as u64
+        || former.read_at(&mut head, 0).and(former.read_at(&mut expected, sum_at)).is_err()
+    {
+        return Ok(None);
+    }
+    let is_earlier = |&(of, from): &(u64, End)| of == salt && from.next <= end.next && from.at <= end.at;
+    let Some((_, from)) = parse_head(&head).filter(is_earlier) else { return Ok(None) };
+    let (mut sum, mut piece) = (Xxh3Default::new(), Vec::new());
+    sum.update(&head);
+    for at in (HEAD_BYTES as u64..sum_at).step_by(BUFFER_BYTES) {
+        piece.resize((sum_at - at).min(BUFFER_BYTES as u64) as usize, 0);
+        if former.read_at(&mut piece, at).is_err() {
+            return Ok(None);
+        }
+        sum.update(&piece);
+        output.write(&piece)?;
+    }
+    Ok((sum.digest().to_le_bytes() == expected).then_some(from))
+}
+
+/// Adds the records of these groups. Returns `false` if the store must first report a loss.
+fn add_entries<D: Disk>(
+    shared: &Shared<D>,
+    segment: &Segment<D::File>,
+    range: Range<End>,
+    output: &mut Output<'_>,
+) -> io::Result<bool> {
+    let (mut groups, mut lost) = (GroupReader::synced(segment, range.start, range.end), None);
     while let Some(group) = groups.next()? {
         for (at, record) in group.records() {
             let len = record.value.as_ref().map(|_| (record.end - at) as u32);
-            add(&mut bytes, &group.bytes[record.key.clone()], group.at as u32 + at as u32, len);
+            output.add(&group.bytes[record.key.clone()], group.at as u32 + at as u32, len)?;
         }
         if group.has_losses() {
             lost.get_or_insert(group.at);
         }
     }
-    if let Some(at) = lost {
-        // The lost records may include removals, so older versions of their rows could reappear.
-        if !shared.ensure_reported(segment.salt, at) {
-            return Ok(false);
-        }
-        // The keys are lost on disk, but the index still knows them.
-        let known = shared.index.keys_in_segment(segment.number);
-        let durable = known.iter().filter(|(_, place)| u64::from(place.at) < end.at);
-        durable.for_each(|(key, place)| add(&mut bytes, key.as_slice(), place.at, Some(place.len)));
+    let Some(at) = lost else { return Ok(true) };
+    // The lost records may include removals, so older versions of their rows could reappear.
+    if !shared.ensure_reported(segment.salt, at) {
+        return Ok(false);
     }
-    bytes[..8].copy_from_slice(&MAGIC);
-    bytes[8..16].copy_from_slice(&segment.salt.to_le_bytes());
-    bytes[16..24].copy_from_slice(&end.at.to_le_bytes());
-    bytes[24..32].copy_from_slice(&end.next.to_le_bytes());
-    let sum = xxh3_64(&bytes);
-    bytes.extend_from_slice(&sum.to_le_bytes());
-    disk.save(&name_of(&segment.name), &bytes)?;
-    Ok(true)
+    // The keys are lost on disk, but the index still knows them.
+    let known = shared.index.keys_in_segment(segment.number);
+    let mut durable = known.iter().filter(|(_, place)| u64::from(place.at) < range.end.at);
+    durable.try_for_each(|(key, place)| output.add(key.as_slice(), place.at, Some(place.len))).map(|()| true)
 }
 
-fn add(bytes: &mut Vec<u8>, key: &[u8], at: u32, len: Option<u32>) {
-    bytes.extend_from_slice(&at.to_le_bytes());
-    bytes.extend_from_slice(&len.unwrap_or(REMOVED).to_le_bytes());
-    bytes.extend_from_slice(&(key.len() as u16).to_le_bytes());
-    bytes.extend_from_slice(key);
+/// A hint file that is being written.
+struct Output<'a> {
+    append: Append<'a>,
+    buffer: Vec<u8>,
+    sum: Xxh3Default,
+}
+
+impl Output<'_> {
+    fn add(&mut self, key: &[u8], at: u32, len: Option<u32>) -> io::Result<()> {
+        self.buffer.extend_from_slice(&at.to_le_bytes());
+        self.buffer.extend_from_slice(&len.unwrap_or(REMOVED).to_le_bytes());
+        self.buffer.extend_from_slice(&(key.len() as u16).to_le_bytes());
+        self.write(key)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.sum.update(&self.buffer);
+            (self.append)(&self.buffer)?;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.sum.update(&self.buffer);
+        self.buffer.extend_from_slice(&self.sum.digest().to_le_bytes());
+        (self.append)(&self.buffer)
+    }
+}
+
+/// Returns the salt of the segment that a hint file describes, and the end of the groups that it covers.
+fn parse_head(bytes: &[u8]) -> Option<(u64, End)> {
+    let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
+    bytes.starts_with(&MAGIC).then_some((word(8)?, End { at: word(16)?, next: word(24)? }))
 }
 
 /// Reads the hint file of a segment; `None` if there is no usable one.
@@ -94,10 +175,9 @@ pub(super) fn read_any<D: Disk>(disk: &D, name: &str, segment_len: u64) -> Optio
     let len = usize::try_from(file.len().ok()?).ok()?;
     let mut bytes = vec![0; len];
     file.read_at(&mut bytes, 0).ok()?;
-    let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     let body = len.checked_sub(SUM_BYTES).filter(|body| *body >= HEAD_BYTES)?;
-    let is_valid = bytes[..8] == MAGIC && word(body)? == xxh3_64(&bytes[..body]);
-    let (salt, end) = (word(8)?, End { at: word(16)?, next: word(24)? });
+    let is_valid = bytes[body..] == xxh3_64(&bytes[..body]).to_le_bytes();
+    let (salt, end) = parse_head(&bytes)?;
     bytes.truncate(body);
     let hints = Hints { bytes, end };
     (is_valid && end.at <= segment_len && hints.records().all(|entry| entry.fits_before(end)))

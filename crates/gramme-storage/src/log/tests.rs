@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 mod ageing;
 mod full;
+mod hints;
 mod salvage;
 
 type Rows = BTreeMap<Bytes, Bytes>;
