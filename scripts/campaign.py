@@ -44,6 +44,8 @@ def parts(first, scale):
     return {
         "compiler": [
             ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--all-features"],
+            # Alone, a crate has only the features that it asks for.
+            ["cargo", "check", "--quiet", "-p", "gramme-core"],
             ["cargo", "check", "--quiet", "-p", "gramme-node"],
             ["cargo", "planted", "clippy", "--quiet", "-p", "gramme-node", "-p", "gramme-sim", "--all-targets", "--", "-D", "warnings"],
         ],
