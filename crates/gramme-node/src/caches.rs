@@ -28,6 +28,8 @@ pub struct CacheUsage {
     pub reserved_bytes: u64,
     /// The disk space that the live data of all buckets needs.
     pub stored_bytes: u64,
+    /// Whether the node is still indexing or fetching keys that the caches already have.
+    pub is_catching_up: bool,
 }
 
 impl CacheUsage {
@@ -54,6 +56,7 @@ impl Sum for CacheUsage {
             blocked_bytes: sum.blocked_bytes + usage.blocked_bytes,
             reserved_bytes: sum.reserved_bytes + usage.reserved_bytes,
             stored_bytes: sum.stored_bytes + usage.stored_bytes,
+            is_catching_up: sum.is_catching_up || usage.is_catching_up,
         })
     }
 }

@@ -40,6 +40,13 @@ impl Level {
         } else if !is_half_full(memory) {
             self.until = now;
         }
+        if all.is_catching_up {
+            // The keys that appear are not new. Holding the level would evict as many from all homes.
+            self.bytes = self.bytes.max(size_bytes);
+            return if used_percent > TOLERATED_PERCENT { above_target } else { 0 };
+        }
+        // Nor is a leap in size growth: a short scan can begin and end between two checks.
+        self.bytes = self.bytes.max(size_bytes - size_bytes / 16);
         if now < self.until { step(size_bytes, self.bytes) } else { 0 }
     }
 
@@ -109,6 +116,26 @@ mod tests {
     fn a_cache_grows_at_once_when_half_of_the_memory_is_free() {
         let sizes = sizes(40, |second| if second < 30 { 45_000 } else { 0 });
         assert_eq!([29, 39].map(|second| sizes[second] / 1000), [40, 50]);
+    }
+
+    /// A node that returned used to hold the size that it had when it crossed the target, and so cost the cache a fifth of its keys.
+    #[test]
+    fn keys_that_a_node_indexes_or_fetches_are_not_growth() {
+        let mut level = Level::default();
+        let mut excess = |size_bytes, used_bytes, is_catching_up| {
+            level.excess(&CacheUsage { is_catching_up, ..usage(8, size_bytes) }, &memory(used_bytes), Mono(0))
+        };
+        assert_eq!([excess(1_000, 82_000, true), excess(60_000, 84_000, true)], [0, 0]);
+        assert_eq!(excess(60_000, 90_000, true), 800, "memory that is really short is still freed");
+        assert_eq!([excess(60_000, 82_000, false), excess(60_500, 82_500, false)], [0, 500]);
+    }
+
+    #[test]
+    fn a_full_node_whose_bucket_becomes_a_cache_keeps_most_keys() {
+        let (mut level, mut size) = (Level::default(), 60_000);
+        level.excess(&usage(8, 0), &memory(82_000), Mono(0));
+        (0..100).for_each(|_| size -= level.excess(&usage(8, size), &memory(22_000 + size), Mono(0)));
+        assert_eq!(size / 1000, 56);
     }
 
     #[test]

@@ -58,6 +58,10 @@ impl Replica {
         !frontiers.is_empty() && frontiers.get(key.bucket()).is_some_and(|cache| !has_purged(cache))
     }
 
+    pub(crate) fn is_purging(&self) -> bool {
+        self.caches.borrow().purges.iter().any(|purge| purge.strong_count() > 0)
+    }
+
     /// Whether a home or a region of this partition was absent when the caches last needed to know.
     pub(crate) fn has_absent(&self) -> bool {
         self.caches.borrow().absence.has_absent()
@@ -133,8 +137,7 @@ impl Replica {
     /// Whether a new key of this bucket could be stale, so that it must be merged on the general path.
     pub(super) fn may_get_stale(&self, key: &Key) -> bool {
         let caches = self.caches.borrow();
-        !caches.frontiers.is_empty() && caches.frontiers.get(key.bucket()).is_some()
-            || caches.purges.iter().any(|purge| purge.strong_count() > 0)
+        !caches.frontiers.is_empty() && caches.frontiers.get(key.bucket()).is_some() || self.is_purging()
     }
 
     /// Voids the purges that merging `incoming` into `local` may undo.

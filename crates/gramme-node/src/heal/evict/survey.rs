@@ -62,6 +62,7 @@ impl Survey {
                 tombstone_bytes,
                 blocked_bytes: memory_bytes - evictable.memory_bytes - tombstone_bytes,
                 reserved_bytes: 0,
+                is_catching_up: !is_complete || home.is_incomplete() || home.is_purging(),
                 stored_bytes: stored_bytes(node, partition) + element_overhead_bytes(rows),
             };
             survey.usage = [survey.usage, usage].into_iter().sum();
