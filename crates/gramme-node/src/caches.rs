@@ -124,6 +124,12 @@ pub(crate) fn excess_memory(all: &CacheUsage, memory: &Memory) -> u64 {
     step(lasting_bytes, memory.limits.percent(MEMORY_TARGET_PERCENT))
 }
 
+/// Returns how much to free in the next step from a partition whose evictable keys take `evictable_bytes`, so that they fit a home that has
+/// `share_bytes` of its memory limit for the partition.
+pub(crate) fn excess_for_home(evictable_bytes: u64, share_bytes: u64) -> u64 {
+    step(evictable_bytes, share_bytes / 100 * MEMORY_TARGET_PERCENT)
+}
+
 /// Whether the process is close to a system limit. Eviction then continues below the target, until whole pages become free.
 pub(crate) fn is_fragmented(memory: &Memory) -> bool {
     memory.headroom_bytes < memory.limits.percent(HEADROOM_PERCENT)

@@ -111,7 +111,7 @@ impl MemoryLimits {
 
     /// The most memory that one collection may take. A full node must still be able to load it, to read or delete it.
     pub const fn collection_bytes(&self) -> u64 {
-        self.limit_bytes / 6
+        self.limit_bytes / COLLECTIONS_PER_LIMIT
     }
 
     /// The size of each of a shard's two caches of large collections, not counting collections in use.
@@ -129,6 +129,8 @@ impl MemoryLimits {
     }
 }
 
+/// How many collections of the maximum size fit into the memory limit.
+pub(crate) const COLLECTIONS_PER_LIMIT: u64 = 6;
 const HIGH_PERCENT: u64 = 75;
 const FULL_PERCENT: u64 = 90;
 const CRITICAL_PERCENT: u64 = 96;

@@ -66,7 +66,10 @@ impl Evictor {
         let mut survey = Survey::take(node);
         let (all, memory) = (env.share_cache_usage(survey.usage), env.memory());
         let memory_excess = self.level.excess(&all, &memory, env.now());
-        let wanted = caches::shortage(&survey.usage, &all, memory_excess, env.engine().usable_bytes());
+        let mut wanted = caches::shortage(&survey.usage, &all, memory_excess, env.engine().usable_bytes());
+        if wanted.is_empty() {
+            wanted = survey.excess_for_absent_homes(node);
+        }
         state.has_evictable_keys.set(!all.evictable.is_empty());
         state.is_short.set(!wanted.is_empty() || caches::excess_memory(&all, &memory) > 0);
         // The other homes must learn quickly that their writes must wait.

@@ -1,6 +1,6 @@
 //! Measures what the evictable keys of a shard's partitions use, and picks candidates among the oldest of them.
 
-use crate::caches::{CacheUsage, Space};
+use crate::caches::{self, CacheUsage, Space};
 use crate::heal::reclaim;
 use crate::replica::{Lru, Replica, Rows};
 use crate::shard::Node;
@@ -75,6 +75,35 @@ impl Survey {
 
     pub(super) fn skip(&mut self, is_skipped: impl Fn(PartitionId) -> bool) {
         self.partitions.retain(|partition| !is_skipped(partition.home.partition()));
+    }
+
+    /// Evicts on behalf of absent homes that have less memory than this node. Otherwise the caches would outgrow them, and flood them when
+    /// they return. Returns how much to free; if that is anything, skips all other partitions.
+    pub(super) fn excess_for_absent_homes(&mut self, node: &Node) -> Space {
+        let (layout, own_bytes) = (node.layout(), node.0.env.memory().limits.limit_bytes);
+        let is_smaller = |limit_bytes: u64| limit_bytes < own_bytes - own_bytes / 8;
+        let capacities = node.0.capacities.borrow();
+        let absent = capacities
+            .limits_bytes
+            .iter()
+            .filter(|&(&peer, &limit_bytes)| is_smaller(limit_bytes) && !node.reaches(peer));
+        let shares = Vec::from_iter(absent.filter_map(|(&peer, limit_bytes)| {
+            Some((peer, limit_bytes.checked_div(layout.slots_of(peer) as u64)?))
+        }));
+        let excess = |partition: &Partition| {
+            let homes = shares.iter().filter(|(peer, _)| layout.is_home(partition.home.partition(), *peer));
+            homes
+                .map(|&(_, share_bytes)| {
+                    caches::excess_for_home(partition.evictable.memory_bytes, share_bytes)
+                })
+                .max()
+                .unwrap_or(0)
+        };
+        let memory_bytes = self.partitions.iter().map(excess).sum();
+        if memory_bytes > 0 {
+            self.partitions.retain(|partition| excess(partition) > 0);
+        }
+        Space { memory_bytes, disk_bytes: 0 }
     }
 
     /// Returns old keys whose eviction frees about `wanted`, or less if one step cannot find enough. Visits the partitions by their

@@ -1,6 +1,7 @@
 //! What the peers have reported about their space.
 
 use crate::env::Mono;
+use crate::memory::COLLECTIONS_PER_LIMIT;
 use gramme_core::NodeId;
 use gramme_wire::transact::{CacheRoom, Capacity, Shortage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,8 @@ use std::time::Duration;
 pub(crate) struct Capacities {
     /// Each peer's last report, and when it arrived.
     reports: BTreeMap<NodeId, (Capacity, Mono)>,
+    /// The memory limit that each peer had at its last report, even if it has disconnected since.
+    pub(crate) limits_bytes: BTreeMap<NodeId, u64>,
     /// When the last report of a shortage expires.
     shortages_until: Mono,
     /// This node's last report to all peers, and when it was sent.
@@ -21,6 +24,7 @@ pub(crate) struct Capacities {
 impl Capacities {
     pub(crate) fn record(&mut self, peer: NodeId, capacity: Capacity, now: Mono) {
         self.reports.insert(peer, (capacity, now));
+        self.limits_bytes.insert(peer, capacity.collection_bytes_max.saturating_mul(COLLECTIONS_PER_LIMIT));
         if capacity.is_short() {
             self.shortages_until = now + SHORTAGE_LIFETIME;
         }
