@@ -77,8 +77,8 @@ impl Survey {
         self.partitions.retain(|partition| !is_skipped(partition.home.partition()));
     }
 
-    /// Evicts on behalf of absent homes that have less memory than this node. Otherwise the caches would outgrow them, and flood them when
-    /// they return. Returns how much to free; if that is anything, skips all other partitions.
+    /// Returns how much to free on behalf of absent homes that have less memory than this node. The caches would otherwise outgrow them,
+    /// and flood them when they return. If there is an excess, skips the partitions without one.
     pub(super) fn excess_for_absent_homes(&mut self, node: &Node) -> Space {
         let (layout, own_bytes) = (node.layout(), node.0.env.memory().limits.limit_bytes);
         let is_smaller = |limit_bytes: u64| limit_bytes < own_bytes - own_bytes / 8;
