@@ -91,7 +91,6 @@ mod tests {
         )
     }
 
-    /// A cache of collections used to lose two thirds of its keys this way.
     #[test]
     fn a_cache_does_not_grow_into_the_dips_of_other_memory() {
         let sawtooth = |second| 10_000 + second % 20 * 1_000;

@@ -1,6 +1,6 @@
 //! Tests how a primary reads the keys that it grants.
 
-use crate::rounds::{accept_term, find, granted_in, request_lock, round, run, wanted};
+use crate::rounds::{accept_term, exclusive_lock, find, granted_in, request_lock, round, run, wanted};
 use crate::world::*;
 use gramme_core::codec::encode_record;
 use gramme_core::locks::Owner;
@@ -8,7 +8,7 @@ use gramme_core::{Frontier, Key, NodeId, Record, Stamp};
 use gramme_node::env::Event;
 use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
-use gramme_wire::transact::{DoorCopy, Insist, Latest, Lock, Read, Transact};
+use gramme_wire::transact::{DoorCopy, Latest, Lock, Read, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest};
 use std::sync::Arc;
 
@@ -43,17 +43,7 @@ fn deliver(harness: &Harness, from: NodeId, message: Transact) {
 }
 
 fn shared_lock(owner: Owner, read: Read) -> Lock {
-    Lock {
-        owner,
-        exclusive: false,
-        is_slow: false,
-        insist: Insist::No,
-        r: None,
-        w: None,
-        bytes_max: 1 << 20,
-        returned_doors: Vec::new(),
-        keys: wanted(read, Latest::Unknown),
-    }
+    Lock { exclusive: false, ..exclusive_lock(owner, wanted(read, Latest::Unknown)) }
 }
 
 /// Returns the kinds of messages that a primary sends first for a run from the node at `door` in the preference list.

@@ -62,9 +62,8 @@ pub(crate) fn wanted(read: Read, latest: Latest) -> Vec<Wanted> {
     vec![Wanted { partition: PARTITION, key: key("k"), read, base: None, latest }]
 }
 
-/// Returns what the node has sent once it is the primary.
-pub(crate) fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, clock: Stamp) -> Vec<Sent> {
-    let lock = Lock {
+pub(crate) fn exclusive_lock(owner: Owner, keys: Vec<Wanted>) -> Lock {
+    Lock {
         owner,
         exclusive: true,
         is_slow: false,
@@ -74,7 +73,12 @@ pub(crate) fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, c
         bytes_max: 1 << 20,
         returned_doors: Vec::new(),
         keys,
-    };
+    }
+}
+
+/// Returns what the node has sent once it is the primary.
+pub(crate) fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, clock: Stamp) -> Vec<Sent> {
+    let lock = exclusive_lock(owner, keys);
     let request = PeerRequest::Transact { shard: 0, message: Box::new(Transact::Lock(lock)) };
     harness.receive(owner.executor.node, harness.world.now_ms(), 10_000_000, request);
     harness.pass_ms(1);
