@@ -5,6 +5,7 @@ import os
 import pathlib
 import random
 import socket
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -96,6 +97,7 @@ class Local:
                 self.redis = [int(node["resp"].rpartition(":")[2]) for node in nodes]
                 return self
             why = self.running.communicate()[1]
+            shutil.rmtree(self.directory / "gramme-dev", ignore_errors=True)  # it remembers the port
         sys.exit(f"gramme dev does not start: {why}")
 
     def __exit__(self, *_):
