@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Runs everything at once on three nodes of 256 MiB: a full cache, a queue, scripts, lasting data, backups and a rotation of the secret.
 
-One node is down for the middle third of the time. No node may end, no write may be refused, no lasting write may be lost, and the cache
-must keep its size and hit rate and show no old value. At the end, the last backup is restored into a new cluster and compared.
-The backups are encrypted if age-keygen is installed.
+The cache has strings and large hashes. One node is down for the middle third of the time. No node may end, no write may be refused, no
+lasting write may be lost, and the cache must keep its size and hit rate and show no old value. At the end, the last backup is restored into
+a new cluster and compared. The backups are encrypted if age-keygen is installed.
 
 There is one exemption, from docs/guarantees.md: a script that changes more than 256 KiB may report `maybe_applied` if its node dies while it
 runs. Its document must then have that edit once or not at all.
@@ -30,6 +30,9 @@ CACHE, QUEUE, DOCUMENTS, ORDERS = range(4)
 VICTIM = 2
 #: With the engine `log` only keys take memory, so long ones fill it sooner.
 KEY_BYTES = 600
+#: One of this many pages is a hash. The hashes then take about a third of the cache's memory.
+PAGES_PER_HASH = 250
+FIELDS = [word for number in range(500) for word in (b"field:%d" % number, b"x" * 20)]
 EDIT = """local document = cjson.decode(redis.call('GET', KEYS[1]))
 document.edits = document.edits + 1
 redis.call('SET', KEYS[1], cjson.encode(document))
@@ -50,8 +53,13 @@ def ask_all(redis: Redis, commands: list[list[bytes]]) -> list[Any]:
     return replies
 
 
-def page(number: int) -> bytes:
-    return b"page:%0*d" % (KEY_BYTES, number)
+def read_page(number: int) -> list[bytes]:
+    return [b"GET", b"page:%0*d" % (KEY_BYTES, number)] if number % PAGES_PER_HASH else [b"HGET", b"hash:%d" % number, FIELDS[0]]
+
+
+def write_page(number: int) -> list[bytes]:
+    key = read_page(number)[1]
+    return [b"SET", key, b"x" * 100] if number % PAGES_PER_HASH else [b"HSET", key, *FIELDS]
 
 
 class Soak:
@@ -85,7 +93,7 @@ class Soak:
         redis = connect(self.ports[0], CACHE)
         redis.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         for first in itertools.count(0, 200):
-            ask_all(redis, [[b"SET", page(number), b"x" * 100] for number in range(first, first + 200)])
+            ask_all(redis, [write_page(number) for number in range(first, first + 200)])
             if first % 2000 == 0 and info(self.ports[0], "evicted_keys") > 0:
                 break
         return int(redis.ask("DBSIZE"))
@@ -95,9 +103,9 @@ class Soak:
         redis = connect(self.ports[node], CACHE)
 
         def step() -> None:
-            names = [page(random.randrange(random.choice([keys // 10, keys * 100]))) for _ in range(40)]
-            values = ask_all(redis, [[b"GET", name] for name in names])
-            ask_all(redis, [[b"SET", name, b"x" * 100] for name, value in zip(names, values, strict=True) if value is None])
+            numbers = [random.randrange(random.choice([keys // 10, keys * 100])) for _ in range(40)]
+            values = ask_all(redis, [read_page(number) for number in numbers])
+            ask_all(redis, [write_page(number) for number, value in zip(numbers, values, strict=True) if value is None])
             self.reads.append((time.monotonic(), sum(value is not None for value in values), len(values)))
 
         self.start("cache", 0.05, step)
