@@ -12,7 +12,7 @@ mod transient;
 
 pub(crate) use element_rows::{changed_elements, may_have_elements};
 
-use super::rows::{KIND_DATA, KIND_HINT};
+use super::rows::{self, KIND_DATA, KIND_HINT};
 use super::{Store, StoredRecord};
 use crate::env::Mono;
 use crate::memory::Pressure;
@@ -24,7 +24,7 @@ use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::REQUEST_MS;
 use latest::Latest;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,9 @@ pub(super) struct Large {
     /// They only save peers from resending elements that this node already has.
     borrowed: Latest<Arc<Elements>>,
     transient: Transient,
+    /// How many collections have entered `own` or `borrowed` since the last sweep of `transient`, and their memory.
+    arrivals: (usize, u64),
+    bytes_max: u64,
     /// The rows that are being read from the engine, each with whether it has changed meanwhile.
     loads: BTreeMap<Bytes, Weak<Cell<bool>>>,
 }
@@ -51,7 +54,14 @@ impl Default for Large {
 impl Large {
     pub(super) fn new(seed: u64, bytes_max: u64) -> Large {
         let (own, borrowed) = (Latest::new(seed, bytes_max), Latest::new(seed, bytes_max));
-        Large { own, borrowed, transient: Transient::default(), loads: BTreeMap::new() }
+        Large {
+            own,
+            borrowed,
+            transient: Transient::default(),
+            arrivals: (0, 0),
+            bytes_max,
+            loads: BTreeMap::new(),
+        }
     }
 
     pub(super) fn latest(&mut self, row: &[u8]) -> Option<Rc<StoredRecord>> {
@@ -80,8 +90,23 @@ impl Large {
     }
 
     fn note(&mut self, row: &Bytes, stored: &Rc<StoredRecord>) -> Option<Rc<StoredRecord>> {
-        let bytes = stored.large_collections().map(|elements| collection_memory(elements)).max();
-        self.own.insert(row, stored.clone(), bytes.unwrap_or(0))
+        let bytes = stored.large_collections().map(|elements| collection_memory(elements)).max().unwrap_or(0);
+        let before = self.own.insert(row, stored.clone(), bytes);
+        if before.is_none() {
+            self.count_arrival(bytes);
+        }
+        before
+    }
+
+    /// Counts a collection that was not cached. When many pass through the caches, their transient states must leave soon after them.
+    fn count_arrival(&mut self, bytes: u64) {
+        self.arrivals = (self.arrivals.0 + 1, self.arrivals.1 + bytes);
+        if self.arrivals.0 >= SWEEP_ARRIVALS_MIN && self.arrivals.1 >= self.bytes_max / 4 {
+            self.arrivals = (0, 0);
+            let cached = self.own.all().map(|(row, _)| row).chain(self.borrowed.all().map(|(row, _)| row));
+            let keys: BTreeSet<Bytes> = cached.map(rows::rest).collect();
+            self.transient.sweep(|key| keys.contains(key));
+        }
     }
 
     /// Registers a load of a row. Returns a flag that is set when the row next changes.
@@ -163,9 +188,12 @@ impl Store {
         if is_own || large.borrowed.peek(row).is_some_and(|entry| entry.state == *elements) {
             return;
         }
-        if let Some(before) = large.borrowed.insert(row, elements.clone(), collection_memory(elements)) {
+        let bytes = collection_memory(elements);
+        if let Some(before) = large.borrowed.insert(row, elements.clone(), bytes) {
             large.borrowed.count_change(row, now);
             large.transient.keep(row, &before, now);
+        } else {
+            large.count_arrival(bytes);
         }
     }
 
@@ -202,3 +230,6 @@ pub(crate) fn has_summary(encoded: &Bytes) -> bool {
         None => decode_record(encoded).is_ok_and(|record| record.summaries().next().is_some()),
     }
 }
+
+/// This many fetches of several pages each can run at once without sweeping each other's states.
+const SWEEP_ARRIVALS_MIN: usize = 8;

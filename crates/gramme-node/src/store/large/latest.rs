@@ -1,4 +1,7 @@
 //! An LRU cache of the latest state of each large collection.
+//!
+//! It may exceed its size for collections that it has had to reload: if those evicted each other, every command would load an entire
+//! collection from disk. A scan, such as a backup or the catch-up of a peer, needs each collection once, and so gets no extra memory.
 
 use super::busy::ChangeRate;
 use crate::env::Mono;
@@ -6,7 +9,7 @@ use crate::store::cache::ByRow;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use gramme_core::limits::COLLECTIONS_IN_USE_TIMES;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 pub(super) struct Latest<T> {
     rows: ByRow<CacheEntry<T>>,
@@ -19,6 +22,9 @@ pub(super) struct Latest<T> {
     checked: u64,
     bytes: u64,
     bytes_max: u64,
+    /// The part of `bytes` that reloaded collections take.
+    reloaded_bytes: u64,
+    evicted: RecentlyEvicted,
 }
 
 pub(super) struct CacheEntry<T> {
@@ -28,13 +34,51 @@ pub(super) struct CacheEntry<T> {
     pub(super) rate: ChangeRate,
     bytes: u64,
     used: u64,
+    /// Whether the collection was needed again soon after it was evicted.
+    is_reloaded: bool,
+}
+
+/// The rows that a cache of the greatest allowed size would still have.
+struct RecentlyEvicted {
+    /// The number of each row's entries in `order`.
+    counts: ByRow<u32>,
+    /// The rows with their sizes, oldest first.
+    order: VecDeque<(Bytes, u64)>,
+    bytes: u64,
+}
+
+impl RecentlyEvicted {
+    fn push(&mut self, row: Bytes, bytes: u64, bytes_max: u64) {
+        *self.counts.entry(row.clone()).or_default() += 1;
+        self.order.push_back((row, bytes));
+        self.bytes += bytes;
+        while self.bytes > bytes_max {
+            let (oldest, bytes) = self.order.pop_front().expect("the bytes are those of the rows");
+            self.bytes -= bytes;
+            if let Some(count) = self.counts.remove(&oldest).filter(|count| *count > 1) {
+                self.counts.insert(oldest, count - 1);
+            }
+        }
+    }
 }
 
 impl<T> Latest<T> {
     /// Creates an empty cache of about `bytes_max` bytes.
     pub(super) fn new(seed: u64, bytes_max: u64) -> Latest<T> {
         let rows = ByRow::with_hasher(FixedState::with_seed(seed));
-        Latest { rows, used: BTreeMap::new(), uses: 0, aged: [0; 2], checked: 0, bytes: 0, bytes_max }
+        let counts = ByRow::with_hasher(FixedState::with_seed(seed));
+        let evicted = RecentlyEvicted { counts, order: VecDeque::new(), bytes: 0 };
+        Latest {
+            rows,
+            used: BTreeMap::new(),
+            uses: 0,
+            aged: [0; 2],
+            checked: 0,
+            bytes: 0,
+            bytes_max,
+            reloaded_bytes: 0,
+            evicted,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -65,10 +109,14 @@ impl<T> Latest<T> {
         let before = self.take(row);
         let (changed_at, rate) =
             before.as_ref().map(|entry| (entry.changed_at, entry.rate)).unwrap_or_default();
+        let is_reloaded =
+            before.as_ref().map_or_else(|| self.evicted.counts.contains_key(row), |entry| entry.is_reloaded);
         self.uses += 1;
         self.bytes += bytes;
+        self.reloaded_bytes += if is_reloaded { bytes } else { 0 };
         self.used.insert(self.uses, row.clone());
-        self.rows.insert(row.clone(), CacheEntry { state, changed_at, rate, bytes, used: self.uses });
+        self.rows
+            .insert(row.clone(), CacheEntry { state, changed_at, rate, bytes, used: self.uses, is_reloaded });
         self.trim();
         before.map(|entry| entry.state)
     }
@@ -84,6 +132,7 @@ impl<T> Latest<T> {
         let entry = if self.is_empty() { None } else { self.rows.remove(row) }?;
         self.used.remove(&entry.used);
         self.bytes -= entry.bytes;
+        self.reloaded_bytes -= if entry.is_reloaded { entry.bytes } else { 0 };
         Some(entry)
     }
 
@@ -104,15 +153,17 @@ impl<T> Latest<T> {
         self.trim();
     }
 
-    /// Evicts the least recently used collections. Those in active use get a higher limit: if they evicted each other, every command would
-    /// load an entire collection from disk.
+    /// Evicts the least recently used collections. Idle ones never get extra memory.
     fn trim(&mut self) {
+        let extra_bytes_max = (COLLECTIONS_IN_USE_TIMES - 1) * self.bytes_max;
         while let Some((&used, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > 1) {
-            let times = if used > self.aged[0] { COLLECTIONS_IN_USE_TIMES } else { 1 };
-            if self.bytes <= times * self.bytes_max {
+            let extra_bytes = if used > self.aged[0] { self.reloaded_bytes.min(extra_bytes_max) } else { 0 };
+            if self.bytes <= self.bytes_max + extra_bytes {
                 return;
             }
-            self.take(&oldest.clone());
+            let oldest = oldest.clone();
+            let bytes = self.take(&oldest).expect("each last use has its row").bytes;
+            self.evicted.push(oldest, bytes, self.bytes_max + extra_bytes_max);
         }
     }
 }
@@ -121,17 +172,40 @@ impl<T> Latest<T> {
 mod tests {
     use super::*;
 
+    fn row(number: u8) -> Bytes {
+        Bytes::from(vec![number])
+    }
+
+    /// Uses collections of 1000 bytes. Returns how many had to be loaded.
+    fn use_each(cache: &mut Latest<()>, numbers: impl IntoIterator<Item = u8>) -> usize {
+        let loads = |number: &u8| {
+            cache.get(&row(*number)).is_none() && cache.insert(&row(*number), (), 1000).is_none()
+        };
+        numbers.into_iter().filter(loads).count()
+    }
+
     #[test]
     fn collections_in_use_do_not_push_each_other_out() {
-        let mut large = Latest::new(1, 1000);
-        let row = |n: u8| Bytes::from(vec![n]);
-        for n in 0..6 {
-            large.insert(&row(n), (), 1000);
-        }
-        assert_eq!(large.rows.len() as u64, COLLECTIONS_IN_USE_TIMES);
-        large.age();
-        [3, 4].into_iter().for_each(|n| _ = large.get(&row(n)));
-        large.age();
-        assert_eq!(large.used.into_values().collect::<Vec<_>>(), [row(3), row(4)]);
+        let mut cache = Latest::new(1, 1000);
+        assert_eq!([(); 3].map(|()| use_each(&mut cache, 0..4)), [4, 3, 0]);
+        cache.age();
+        use_each(&mut cache, [1, 2]);
+        cache.age();
+        assert_eq!(cache.used.into_values().collect::<Vec<_>>(), [row(1), row(2)]);
+    }
+
+    /// The catch-up of a returning node used to fill four times the size, for which caches gave up a third of their keys.
+    #[test]
+    fn a_scan_gets_no_extra_memory() {
+        let mut cache = Latest::new(1, 3000);
+        use_each(&mut cache, (0..100).chain(0..100));
+        assert_eq!((cache.bytes, cache.evicted.order.len(), cache.evicted.counts.len()), (3000, 12, 12));
+    }
+
+    #[test]
+    fn reloaded_collections_get_at_most_four_times_the_size() {
+        let mut cache = Latest::new(1, 1000);
+        use_each(&mut cache, (0..5).cycle().take(50));
+        assert_eq!(cache.bytes, 4000);
     }
 }
