@@ -24,7 +24,7 @@ pub struct CacheUsage {
     pub tombstone_bytes: u64,
     /// The memory of keys and tombstones that cannot be freed for now, for example because a home is down.
     pub blocked_bytes: u64,
-    /// The memory that the cache of records has given up for the moment. Keys that took it would have to be evicted again.
+    /// The memory that the cache of records has yet to fill, or has given up for the moment. Keys that took it would have to be evicted again.
     pub reserved_bytes: u64,
     /// The disk space that the live data of all buckets needs.
     pub stored_bytes: u64,

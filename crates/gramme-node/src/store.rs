@@ -65,6 +65,7 @@ pub(crate) type BatchId = u64;
 pub(crate) struct Store {
     env: Env,
     admission: Rc<Admission>,
+    shards: usize,
     state: RefCell<State>,
     work: Signal,
     settled: Signal,
@@ -141,6 +142,7 @@ impl Store {
         Rc::new(Store {
             env,
             admission,
+            shards,
             state: RefCell::new(state),
             work: Signal::default(),
             settled: Signal::default(),
@@ -169,9 +171,10 @@ impl Store {
         self.recent.borrow_mut()
     }
 
-    /// See [`Cache::unfilled_bytes`].
+    /// See [`Cache::unfilled_bytes`]. A cache that is larger than the default, an eighth of the memory limit, may never fill.
     pub(crate) fn unfilled_cache_bytes(&self) -> u64 {
-        self.state.borrow().cache.unfilled_bytes() as u64
+        let expected_bytes = self.env.memory().limits.limit_bytes / 8 / self.shards as u64;
+        self.state.borrow().cache.unfilled_bytes(expected_bytes as usize) as u64
     }
 
     /// The keys that are known to have siblings.

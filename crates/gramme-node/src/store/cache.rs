@@ -40,9 +40,10 @@ impl Cache {
         self.bytes_max > 0
     }
 
-    /// How much the cache will grow before it drops a generation again; 0 if it has never filled one.
-    pub(crate) fn unfilled_bytes(&self) -> usize {
-        if self.old.is_empty() { 0 } else { (self.bytes_max / 2).saturating_sub(self.young_bytes) }
+    /// How much the cache will grow before it drops a generation. Until it has filled one, it is expected to reach only `expected_bytes`.
+    pub(crate) fn unfilled_bytes(&self, expected_bytes: usize) -> usize {
+        let bytes = if self.old.is_empty() { self.bytes_max.min(expected_bytes) } else { self.bytes_max / 2 };
+        bytes.saturating_sub(self.young_bytes)
     }
 
     /// Returns the record of a row, if the cache has it, and moves it to the young generation.
@@ -180,6 +181,18 @@ mod tests {
             let bytes: usize = cache.young.values().chain(cache.old.values()).map(|entry| entry.1).sum();
             assert!(bytes <= 1100, "{bytes} bytes after {n}");
         }
+    }
+
+    /// Beside a cache of large collections this one fills only slowly, and used to displace a seventh of their keys meanwhile.
+    #[test]
+    fn memory_that_was_never_filled_counts_as_unfilled() {
+        let mut cache = Cache::new(1000, 7);
+        assert_eq!([600, 5000].map(|expected| cache.unfilled_bytes(expected)), [600, 1000]);
+        let unfilled = [1, 2, 3, 4, 5, 6, 7].map(|n| {
+            cache.insert(&row(&n.to_string()), Rc::default(), 200);
+            cache.unfilled_bytes(5000)
+        });
+        assert_eq!(unfilled, [800, 600, 500, 300, 100, 500, 300]);
     }
 
     /// If the overhead is undercounted, 30-byte sessions take nearly twice the configured memory.
