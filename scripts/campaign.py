@@ -39,7 +39,7 @@ def parts(first, scale):
     previous = str(ROOT / f"target/releases/{PREVIOUS}/bin/gramme")
     # Without --release, since only then does the code check its sums for overflow.
     damaged = ["cargo", "test"]
-    for crate in ["gramme-core", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
+    for crate in ["gramme-core-tests", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
         damaged += ["-p", crate]
     return {
         "compiler": [
@@ -61,13 +61,13 @@ def parts(first, scale):
         + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(500_000), "--steps", "300", "--caches"]],
         "properties": [
             ["env", f"PROPTEST_RNG_SEED={first}", f"PROPTEST_CASES={runs(10_000)}", "cargo", "test", "--release"]
-            + ["-p", "gramme-core", "-p", "gramme-wire", "--test", "all"],
+            + ["-p", "gramme-core-tests", "-p", "gramme-wire", "--test", "all"],
         ],
-        "orders": [["env", "GRAMME_EXPLORE_EVENTS=7", "cargo", "test", "--release", "-p", "gramme-core", "--test", "all", "exhaustive"]],
+        "orders": [["env", "GRAMME_EXPLORE_EVENTS=7", "cargo", "test", "--release", "-p", "gramme-core-tests", "--test", "all", "exhaustive"]],
         "planted": [
             [SIM, "planted"],
             [*planted, "gramme-sim", "--test", "planted_walk"],
-            [*planted, "gramme-core", "-p", "gramme-node", "planted"],
+            [*planted, "gramme-core-tests", "-p", "gramme-node", "planted"],
         ],
         "input": [["env", f"GRAMME_DAMAGED_FIRST={first}", f"GRAMME_DAMAGED_INPUTS={runs(50_000)}", *damaged, "damaged"]],
         "instructions": [["scripts/instructions.py"]],

@@ -1,5 +1,5 @@
 //! A record is what a node stores under a key: siblings, and a clock that says what they have replaced.
-//! `docs/protocol.md#versions-and-contexts` explains the rules and why they are right; `tests/` checks their algebraic laws.
+//! `docs/protocol.md#versions-and-contexts` explains the rules and why they are right; `gramme-core-tests` checks their algebraic laws.
 //!
 //! Records are dotted version vector sets with interval clocks. Every write has its own dot, and a put drops exactly the siblings that its
 //! context covers. [`Record::join`] keeps a sibling if both sides have it, or if the other side's clock does not cover its dot.

@@ -173,7 +173,7 @@ fn bucket_bytes() -> Vec<u8> {
 
 /// Returns the golden file's bytes. With GRAMME_GOLDEN=write, it first creates a missing file from `bytes`.
 fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gramme-core/tests/golden").join(name);
     if std::env::var("GRAMME_GOLDEN").as_deref() == Ok("write") && !path.exists() {
         std::fs::write(&path, bytes).expect("the golden directory can be written");
     }

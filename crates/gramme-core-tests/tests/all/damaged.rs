@@ -26,7 +26,7 @@ use std::hash::Hasher;
 const SECRET: [u8; 16] = *b"0123456789abcdef";
 
 fn golden(name: &str) -> Vec<u8> {
-    let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../gramme-core/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
     std::fs::read(path).expect("a committed file")
 }
 
