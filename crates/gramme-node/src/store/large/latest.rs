@@ -1,6 +1,6 @@
 //! An LRU cache of the latest state of each large collection.
 //!
-//! It may exceed its size for collections that it has had to reload: if those evicted each other, every command would load an entire
+//! It may exceed its size for collections that it keeps reloading: if those evicted each other, every command would load an entire
 //! collection from disk. A scan, such as a backup or the catch-up of a peer, needs each collection once, and so gets no extra memory.
 
 use super::busy::ChangeRate;
@@ -34,25 +34,32 @@ pub(super) struct CacheEntry<T> {
     pub(super) rate: ChangeRate,
     bytes: u64,
     used: u64,
-    /// Whether the collection was needed again soon after it was evicted.
+    /// Whether the collection was needed again after it had been evicted twice in a short time.
     is_reloaded: bool,
 }
 
-/// The rows that a cache of the greatest allowed size would still have.
+/// The latest evictions since the last call of [`Latest::age`]: two rounds through a working set of the greatest allowed size.
 struct RecentlyEvicted {
     /// The number of each row's entries in `order`.
     counts: ByRow<u32>,
     /// The rows with their sizes, oldest first.
     order: VecDeque<(Bytes, u64)>,
     bytes: u64,
+    rows_max: usize,
 }
 
 impl RecentlyEvicted {
+    fn clear(&mut self) {
+        self.counts.clear();
+        self.order.clear();
+        self.bytes = 0;
+    }
+
     fn push(&mut self, row: Bytes, bytes: u64, bytes_max: u64) {
         *self.counts.entry(row.clone()).or_default() += 1;
         self.order.push_back((row, bytes));
         self.bytes += bytes;
-        while self.bytes > bytes_max {
+        while self.bytes > bytes_max || self.order.len() > self.rows_max {
             let (oldest, bytes) = self.order.pop_front().expect("the bytes are those of the rows");
             self.bytes -= bytes;
             if let Some(count) = self.counts.remove(&oldest).filter(|count| *count > 1) {
@@ -67,7 +74,7 @@ impl<T> Latest<T> {
     pub(super) fn new(seed: u64, bytes_max: u64) -> Latest<T> {
         let rows = ByRow::with_hasher(FixedState::with_seed(seed));
         let counts = ByRow::with_hasher(FixedState::with_seed(seed));
-        let evicted = RecentlyEvicted { counts, order: VecDeque::new(), bytes: 0 };
+        let evicted = RecentlyEvicted { counts, order: VecDeque::new(), bytes: 0, rows_max: usize::MAX };
         Latest {
             rows,
             used: BTreeMap::new(),
@@ -109,8 +116,9 @@ impl<T> Latest<T> {
         let before = self.take(row);
         let (changed_at, rate) =
             before.as_ref().map(|entry| (entry.changed_at, entry.rate)).unwrap_or_default();
-        let is_reloaded =
-            before.as_ref().map_or_else(|| self.evicted.counts.contains_key(row), |entry| entry.is_reloaded);
+        let is_reloaded = before
+            .as_ref()
+            .map_or_else(|| self.evicted.counts.get(row) >= Some(&2), |entry| entry.is_reloaded);
         self.uses += 1;
         self.bytes += bytes;
         self.reloaded_bytes += if is_reloaded { bytes } else { 0 };
@@ -148,9 +156,16 @@ impl<T> Latest<T> {
         }
     }
 
+    /// Sets whether extra memory would cost the node's evictable buckets their keys. If so, only a working set of a few collections gets
+    /// it. Those are large, and slow to reload. Repeated scans of many collections do not qualify.
+    pub(super) fn set_displaces_keys(&mut self, displaces_keys: bool) {
+        self.evicted.rows_max = if displaces_keys { 2 * FEW_COLLECTIONS } else { usize::MAX };
+    }
+
     pub(super) fn age(&mut self) {
         self.aged = [self.aged[1], self.uses];
         self.trim();
+        self.evicted.clear();
     }
 
     /// Evicts the least recently used collections. Idle ones never get extra memory.
@@ -163,10 +178,12 @@ impl<T> Latest<T> {
             }
             let oldest = oldest.clone();
             let bytes = self.take(&oldest).expect("each last use has its row").bytes;
-            self.evicted.push(oldest, bytes, self.bytes_max + extra_bytes_max);
+            self.evicted.push(oldest, bytes, 2 * COLLECTIONS_IN_USE_TIMES * self.bytes_max);
         }
     }
 }
+
+const FEW_COLLECTIONS: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -187,7 +204,7 @@ mod tests {
     #[test]
     fn collections_in_use_do_not_push_each_other_out() {
         let mut cache = Latest::new(1, 1000);
-        assert_eq!([(); 3].map(|()| use_each(&mut cache, 0..4)), [4, 3, 0]);
+        assert_eq!([(); 4].map(|()| use_each(&mut cache, 0..4)), [4, 4, 3, 0]);
         cache.age();
         use_each(&mut cache, [1, 2]);
         cache.age();
@@ -199,13 +216,36 @@ mod tests {
     fn a_scan_gets_no_extra_memory() {
         let mut cache = Latest::new(1, 3000);
         use_each(&mut cache, (0..100).chain(0..100));
-        assert_eq!((cache.bytes, cache.evicted.order.len(), cache.evicted.counts.len()), (3000, 12, 12));
+        assert_eq!((cache.bytes, cache.evicted.order.len(), cache.evicted.counts.len()), (3000, 24, 24));
+    }
+
+    #[test]
+    fn a_backup_of_few_collections_gets_no_extra_memory() {
+        let mut cache = Latest::new(1, 3000);
+        use_each(&mut cache, (0..9).chain(0..9));
+        cache.age();
+        use_each(&mut cache, 0..9);
+        assert_eq!(cache.bytes, 3000);
+    }
+
+    /// The second of two backups used to cost a cache a sixth of its keys.
+    #[test]
+    fn only_a_few_collections_may_displace_keys() {
+        let bytes_after_scans = |count: u8, displaces_keys| {
+            let mut cache = Latest::new(1, u64::from(count) * 500);
+            cache.set_displaces_keys(displaces_keys);
+            use_each(&mut cache, (0..count).cycle().take(500));
+            cache.bytes
+        };
+        assert_eq!([bytes_after_scans(40, false), bytes_after_scans(40, true)], [40_000, 20_000]);
+        assert_eq!(bytes_after_scans(16, true), 16_000);
     }
 
     #[test]
     fn reloaded_collections_get_at_most_four_times_the_size() {
         let mut cache = Latest::new(1, 1000);
-        use_each(&mut cache, (0..5).cycle().take(50));
-        assert_eq!(cache.bytes, 4000);
+        use_each(&mut cache, (0..4).cycle().take(16));
+        cache.insert(&row(3), (), 2000);
+        assert_eq!((cache.bytes, cache.rows.len()), (4000, 3));
     }
 }
