@@ -245,7 +245,7 @@ mod tests {
     fn reloaded_collections_get_at_most_four_times_the_size() {
         let mut cache = Latest::new(1, 1000);
         use_each(&mut cache, (0..4).cycle().take(16));
-        cache.insert(&row(3), (), 2000);
+        cache.insert(&row(0), (), 2000);
         assert_eq!((cache.bytes, cache.rows.len()), (4000, 3));
     }
 }
