@@ -44,6 +44,7 @@ async fn run(node: &Node) {
         }
     }
     env.share_cache_usage(CacheUsage::default());
+    node.0.store.set_collections_displace_keys(false);
 }
 
 #[derive(Default)]
@@ -71,6 +72,8 @@ impl Evictor {
             wanted = survey.excess_for_absent_homes(node);
         }
         state.has_evictable_keys.set(!all.evictable.is_empty());
+        let has_keys = !all.evictable.is_empty() || all.is_catching_up;
+        node.0.store.set_collections_displace_keys(has_keys && caches::is_half_full(&memory));
         state.is_short.set(!wanted.is_empty() || caches::excess_memory(&all, &memory) > 0);
         // The other homes must learn quickly that their writes must wait.
         transact::report_capacity(node);

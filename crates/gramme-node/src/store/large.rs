@@ -14,7 +14,6 @@ pub(crate) use element_rows::{changed_elements, may_have_elements};
 
 use super::rows::{self, KIND_DATA, KIND_HINT};
 use super::{Store, StoredRecord};
-use crate::caches;
 use crate::env::Mono;
 use crate::memory::Pressure;
 use bytes::Bytes;
@@ -211,13 +210,15 @@ impl Store {
         let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
         large.transient.expire(now);
         let is_in_use = large.own.take_was_used() | large.borrowed.take_was_used();
-        let memory = self.env.memory();
-        let displaces_keys = memory.evictable_bytes > 0 && caches::is_half_full(&memory);
-        large.own.set_displaces_keys(displaces_keys);
-        large.borrowed.set_displaces_keys(displaces_keys);
-        if memory.pressure >= Pressure::Full {
+        if self.env.memory().pressure >= Pressure::Full {
             large.evict(usize::from(is_in_use), now);
         }
+    }
+
+    /// Sets whether more memory for large collections would cost evicting buckets their keys.
+    pub(crate) fn set_collections_displace_keys(&self, displaces_keys: bool) {
+        let large = &mut self.state.borrow_mut().large;
+        (large.own.displaces_keys, large.borrowed.displaces_keys) = (displaces_keys, displaces_keys);
     }
 
     /// Marks the large collections that have not been used since the last call as idle, and evicts those that exceed the size limit.

@@ -1,7 +1,8 @@
 //! An LRU cache of the latest state of each large collection.
 //!
-//! It may exceed its size for collections that it keeps reloading: if those evicted each other, every command would load an entire
-//! collection from disk. A scan, such as a backup or the catch-up of a peer, needs each collection once, and so gets no extra memory.
+//! It may exceed its size for collections in active use: if those evicted each other, every command would load an entire collection from
+//! disk. Where that memory would displace the keys of evicting buckets, only a few collections that keep being reloaded get it. A scan,
+//! such as a backup or the catch-up of a peer, does not.
 
 use super::busy::ChangeRate;
 use crate::env::Mono;
@@ -24,7 +25,10 @@ pub(super) struct Latest<T> {
     bytes_max: u64,
     /// The part of `bytes` that reloaded collections take.
     reloaded_bytes: u64,
-    evicted: RecentlyEvicted,
+    /// The latest evicted rows since the last call of [`Latest::age`], with their sizes, newest first.
+    evicted: VecDeque<(Bytes, u64)>,
+    /// Whether extra memory would cost the node's evicting buckets their keys.
+    pub(super) displaces_keys: bool,
 }
 
 pub(super) struct CacheEntry<T> {
@@ -38,43 +42,10 @@ pub(super) struct CacheEntry<T> {
     is_reloaded: bool,
 }
 
-/// The latest evictions since the last call of [`Latest::age`]: two rounds through a working set of the greatest allowed size.
-struct RecentlyEvicted {
-    /// The number of each row's entries in `order`.
-    counts: ByRow<u32>,
-    /// The rows with their sizes, oldest first.
-    order: VecDeque<(Bytes, u64)>,
-    bytes: u64,
-    rows_max: usize,
-}
-
-impl RecentlyEvicted {
-    fn clear(&mut self) {
-        self.counts.clear();
-        self.order.clear();
-        self.bytes = 0;
-    }
-
-    fn push(&mut self, row: Bytes, bytes: u64, bytes_max: u64) {
-        *self.counts.entry(row.clone()).or_default() += 1;
-        self.order.push_back((row, bytes));
-        self.bytes += bytes;
-        while self.bytes > bytes_max || self.order.len() > self.rows_max {
-            let (oldest, bytes) = self.order.pop_front().expect("the bytes are those of the rows");
-            self.bytes -= bytes;
-            if let Some(count) = self.counts.remove(&oldest).filter(|count| *count > 1) {
-                self.counts.insert(oldest, count - 1);
-            }
-        }
-    }
-}
-
 impl<T> Latest<T> {
     /// Creates an empty cache of about `bytes_max` bytes.
     pub(super) fn new(seed: u64, bytes_max: u64) -> Latest<T> {
         let rows = ByRow::with_hasher(FixedState::with_seed(seed));
-        let counts = ByRow::with_hasher(FixedState::with_seed(seed));
-        let evicted = RecentlyEvicted { counts, order: VecDeque::new(), bytes: 0, rows_max: usize::MAX };
         Latest {
             rows,
             used: BTreeMap::new(),
@@ -84,7 +55,8 @@ impl<T> Latest<T> {
             bytes: 0,
             bytes_max,
             reloaded_bytes: 0,
-            evicted,
+            evicted: VecDeque::new(),
+            displaces_keys: false,
         }
     }
 
@@ -116,9 +88,8 @@ impl<T> Latest<T> {
         let before = self.take(row);
         let (changed_at, rate) =
             before.as_ref().map(|entry| (entry.changed_at, entry.rate)).unwrap_or_default();
-        let is_reloaded = before
-            .as_ref()
-            .map_or_else(|| self.evicted.counts.get(row) >= Some(&2), |entry| entry.is_reloaded);
+        let is_reloaded =
+            before.as_ref().map_or_else(|| self.was_evicted_twice(row), |entry| entry.is_reloaded);
         self.uses += 1;
         self.bytes += bytes;
         self.reloaded_bytes += if is_reloaded { bytes } else { 0 };
@@ -127,6 +98,16 @@ impl<T> Latest<T> {
             .insert(row.clone(), CacheEntry { state, changed_at, rate, bytes, used: self.uses, is_reloaded });
         self.trim();
         before.map(|entry| entry.state)
+    }
+
+    /// Looks back over two rounds through a working set of the greatest allowed size.
+    fn was_evicted_twice(&self, row: &Bytes) -> bool {
+        let mut total_bytes = 0;
+        let recent = self.evicted.iter().take_while(|(_, bytes)| {
+            total_bytes += bytes;
+            total_bytes <= 2 * COLLECTIONS_IN_USE_TIMES * self.bytes_max
+        });
+        recent.filter(|(evicted, _)| evicted == row).count() >= 2
     }
 
     pub(super) fn count_change(&mut self, row: &Bytes, now: Mono) {
@@ -156,12 +137,6 @@ impl<T> Latest<T> {
         }
     }
 
-    /// Sets whether extra memory would cost the node's evictable buckets their keys. If so, only a working set of a few collections gets
-    /// it. Those are large, and slow to reload. Repeated scans of many collections do not qualify.
-    pub(super) fn set_displaces_keys(&mut self, displaces_keys: bool) {
-        self.evicted.rows_max = if displaces_keys { 2 * FEW_COLLECTIONS } else { usize::MAX };
-    }
-
     pub(super) fn age(&mut self) {
         self.aged = [self.aged[1], self.uses];
         self.trim();
@@ -172,18 +147,24 @@ impl<T> Latest<T> {
     fn trim(&mut self) {
         let extra_bytes_max = (COLLECTIONS_IN_USE_TIMES - 1) * self.bytes_max;
         while let Some((&used, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > 1) {
-            let extra_bytes = if used > self.aged[0] { self.reloaded_bytes.min(extra_bytes_max) } else { 0 };
+            let extra_bytes = match () {
+                () if used <= self.aged[0] => 0,
+                () if self.displaces_keys => self.reloaded_bytes.min(extra_bytes_max),
+                () => extra_bytes_max,
+            };
             if self.bytes <= self.bytes_max + extra_bytes {
                 return;
             }
             let oldest = oldest.clone();
             let bytes = self.take(&oldest).expect("each last use has its row").bytes;
-            self.evicted.push(oldest, bytes, 2 * COLLECTIONS_IN_USE_TIMES * self.bytes_max);
+            self.evicted.push_front((oldest, bytes));
+            self.evicted.truncate(2 * RELOADED_COLLECTIONS_MAX);
         }
     }
 }
 
-const FEW_COLLECTIONS: usize = 16;
+/// The largest working set that may displace keys. The collections of a larger one are small, and so quick to reload.
+const RELOADED_COLLECTIONS_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -191,6 +172,10 @@ mod tests {
 
     fn row(number: u8) -> Bytes {
         Bytes::from(vec![number])
+    }
+
+    fn beside_a_full_bucket(bytes_max: u64) -> Latest<()> {
+        Latest { displaces_keys: true, ..Latest::new(1, bytes_max) }
     }
 
     /// Uses collections of 1000 bytes. Returns how many had to be loaded.
@@ -204,47 +189,36 @@ mod tests {
     #[test]
     fn collections_in_use_do_not_push_each_other_out() {
         let mut cache = Latest::new(1, 1000);
+        use_each(&mut cache, 0..6);
+        assert_eq!(cache.rows.len() as u64, COLLECTIONS_IN_USE_TIMES);
+        cache.age();
+        use_each(&mut cache, [3, 4]);
+        cache.age();
+        assert_eq!(cache.used.into_values().collect::<Vec<_>>(), [row(3), row(4)]);
+    }
+
+    /// The catch-up of a returning node used to cost a cache a third of its keys, and a backup a seventh.
+    #[test]
+    fn repeated_scans_do_not_displace_keys() {
+        let mut cache = beside_a_full_bucket(20_000);
+        use_each(&mut cache, (0..40).cycle().take(500));
+        assert_eq!(cache.bytes, 20_000);
+    }
+
+    #[test]
+    fn occasional_scans_of_few_collections_do_not_displace_keys() {
+        let mut cache = beside_a_full_bucket(3000);
+        for _ in 0..5 {
+            use_each(&mut cache, 0..9);
+            assert_eq!(cache.bytes, 3000);
+            cache.age();
+        }
+    }
+
+    #[test]
+    fn collections_that_keep_being_reloaded_displace_keys_up_to_the_limit() {
+        let mut cache = beside_a_full_bucket(1000);
         assert_eq!([(); 4].map(|()| use_each(&mut cache, 0..4)), [4, 4, 3, 0]);
-        cache.age();
-        use_each(&mut cache, [1, 2]);
-        cache.age();
-        assert_eq!(cache.used.into_values().collect::<Vec<_>>(), [row(1), row(2)]);
-    }
-
-    /// The catch-up of a returning node used to fill four times the size, for which caches gave up a third of their keys.
-    #[test]
-    fn a_scan_gets_no_extra_memory() {
-        let mut cache = Latest::new(1, 3000);
-        use_each(&mut cache, (0..100).chain(0..100));
-        assert_eq!((cache.bytes, cache.evicted.order.len(), cache.evicted.counts.len()), (3000, 24, 24));
-    }
-
-    #[test]
-    fn a_backup_of_few_collections_gets_no_extra_memory() {
-        let mut cache = Latest::new(1, 3000);
-        use_each(&mut cache, (0..9).chain(0..9));
-        cache.age();
-        use_each(&mut cache, 0..9);
-        assert_eq!(cache.bytes, 3000);
-    }
-
-    /// The second of two backups used to cost a cache a sixth of its keys.
-    #[test]
-    fn only_a_few_collections_may_displace_keys() {
-        let bytes_after_scans = |count: u8, displaces_keys| {
-            let mut cache = Latest::new(1, u64::from(count) * 500);
-            cache.set_displaces_keys(displaces_keys);
-            use_each(&mut cache, (0..count).cycle().take(500));
-            cache.bytes
-        };
-        assert_eq!([bytes_after_scans(40, false), bytes_after_scans(40, true)], [40_000, 20_000]);
-        assert_eq!(bytes_after_scans(16, true), 16_000);
-    }
-
-    #[test]
-    fn reloaded_collections_get_at_most_four_times_the_size() {
-        let mut cache = Latest::new(1, 1000);
-        use_each(&mut cache, (0..4).cycle().take(16));
         cache.insert(&row(0), (), 2000);
         assert_eq!((cache.bytes, cache.rows.len()), (4000, 3));
     }
