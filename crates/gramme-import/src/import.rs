@@ -9,6 +9,7 @@ mod redis;
 mod store;
 mod target;
 mod totals;
+mod window;
 
 use crate::rows;
 use crate::rows::{Format, Options, Reader, RowValue};
@@ -30,6 +31,7 @@ use std::path::{Path, PathBuf};
 use store::{RowResult, store};
 use tokio::task::JoinSet;
 use totals::Totals;
+use window::Window;
 
 #[derive(Args)]
 #[command(
@@ -71,7 +73,7 @@ pub struct Import {
     /// Run as the child process that parses a dump
     #[arg(long, hide = true)]
     parse_dump: bool,
-    /// How many rows to store concurrently
+    /// How many rows to store concurrently, at most
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     /// Print the totals as JSON, and no progress
@@ -215,7 +217,7 @@ impl Import {
         totals: &mut Totals,
         progress: &mut Progress,
     ) -> Result<(), String> {
-        let mut in_flight = InFlight::default();
+        let mut in_flight = InFlight::new(self.concurrency.into());
         let mut seen = KeySet::default();
         let mut result = Ok(());
         loop {
@@ -238,7 +240,7 @@ impl Import {
             };
             totals.repeated += u64::from(!seen.insert(&row.key));
             // A row must wait for an earlier row with the same key, or it would not see that row's write.
-            while in_flight.tasks.len() >= self.concurrency.into()
+            while in_flight.tasks.len() >= in_flight.window.rows(totals.failed_in_a_row)
                 || in_flight.bytes > IMPORT_BYTES_MAX
                 || in_flight.keys.contains(&row.key)
             {
@@ -273,14 +275,18 @@ impl Import {
 }
 
 /// The rows that are being stored.
-#[derive(Default)]
 struct InFlight {
     tasks: JoinSet<RowResult>,
     keys: BTreeSet<Vec<u8>>,
     bytes: usize,
+    window: Window,
 }
 
 impl InFlight {
+    fn new(rows_max: usize) -> InFlight {
+        InFlight { tasks: JoinSet::new(), keys: BTreeSet::new(), bytes: 0, window: Window::new(rows_max) }
+    }
+
     /// Waits for one row to succeed or fail. Returns false if none is in flight.
     async fn join_next(&mut self, totals: &mut Totals) -> bool {
         match self.tasks.join_next().await {
@@ -288,6 +294,9 @@ impl InFlight {
             Some(Ok(result)) => {
                 self.keys.remove(&result.key);
                 self.bytes -= result.bytes;
+                if let Ok(outcome) = &result.outcome {
+                    self.window.adapt(outcome);
+                }
                 totals.add_result(result);
             }
             Some(Err(error)) => totals.fail(format!("a row was lost: {error}")),
