@@ -67,7 +67,7 @@ pub const FETCH_PAGE_MS: u64 = 5000;
 /// Memory for large collections in each shard, unless its cache is larger. Beyond this limit, a shard evicts the least recently used ones,
 /// and rereads them from disk when needed. A single collection may take more.
 pub const COLLECTION_STATES_BYTES_MIN: u64 = 64 << 20;
-/// Collections in active use that had to be reloaded get a higher memory limit: the one above, multiplied by this factor.
+/// Collections in active use get a higher memory limit: the one above, multiplied by this factor.
 pub const COLLECTIONS_IN_USE_TIMES: u64 = 4;
 /// A collection counts as in use for at least this many milliseconds after a request.
 pub const COLLECTION_IDLE_MS: u64 = 60_000;

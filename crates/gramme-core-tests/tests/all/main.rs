@@ -1,5 +1,5 @@
 //! Core's integration and property tests. They are one binary, since linking each file separately took longer than running it.
-//! They are a package of their own, since test builds optimise `gramme-core`, and optimising its tests too would triple their build.
+//! They are a package of their own, since test builds optimise `gramme-core`, and optimising its tests too would take seven times as long.
 
 mod common;
 #[path = "common/rings.rs"]
