@@ -198,6 +198,10 @@ impl Node {
                 let set = async move |node: &Node| bucket_gossip::set_bucket(node, &name, settings).await;
                 Response::Bucket(self.task("settings", set).await?)
             }
+            Request::SetBucketDefault(name, settings) => {
+                let set = async move |node: &Node| bucket_gossip::set_default(node, &name, settings).await;
+                Response::Bucket(self.task("settings", set).await?)
+            }
             Request::Nodes => Response::Nodes(self.nodes_known()),
             Request::Ring => self.ring(),
             Request::Stage(wanted) => {

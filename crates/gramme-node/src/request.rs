@@ -87,6 +87,8 @@ pub enum Request {
     Bucket(String),
     /// Set a bucket's settings; shard 0 only.
     SetBucket(String, BucketSettings),
+    /// Like `SetBucket`, but any settings that an administrator makes win over these, even earlier ones that have not arrived yet.
+    SetBucketDefault(String, BucketSettings),
     /// Report the sizes of the buckets in this node's replica of a partition.
     Sizes(PartitionId),
     /// Report the status of this node and its peers.
@@ -131,7 +133,10 @@ impl Request {
     pub fn accesses_data(&self) -> bool {
         use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
         matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
-            || matches!(self, List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..))
+            || matches!(
+                self,
+                List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Request::SetBucketDefault(..)
+            )
             || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
     }
 

@@ -5,10 +5,10 @@ use crate::env::Fact;
 use crate::shard::Node;
 use crate::shard::state::bucket_row;
 use crate::store::disk;
-use gramme_core::NodeId;
 use gramme_core::bucket::{BucketFact, BucketSettings, Evict};
 use gramme_core::gossip::level::{EVICTION_FROM, REGIONS_FROM};
 use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS, N_MAX};
+use gramme_core::{NodeId, Stamp};
 use gramme_wire::{Failure, Message, PeerRequest};
 use std::time::Duration;
 
@@ -63,6 +63,29 @@ pub(crate) async fn set_bucket(
     name: &str,
     settings: BucketSettings,
 ) -> Result<BucketSettings, Failure> {
+    // The node that last set this bucket may have had a clock far ahead. Without a later stamp, its settings would win forever.
+    let before = node.0.buckets.borrow().facts().find(|fact| fact.0 == name).map(|fact| fact.1.stamp);
+    store_and_send(node, name, settings, node.stamp_after(before.unwrap_or_default())).await
+}
+
+/// Like [`set_bucket`], unless the bucket has settings. The stamp is the earliest possible, so these lose every merge.
+pub(crate) async fn set_default(
+    node: &Node,
+    name: &str,
+    settings: BucketSettings,
+) -> Result<BucketSettings, Failure> {
+    if node.0.buckets.borrow().is_configured(name) {
+        return Ok(node.settings(name));
+    }
+    store_and_send(node, name, settings, Stamp::default()).await
+}
+
+async fn store_and_send(
+    node: &Node,
+    name: &str,
+    settings: BucketSettings,
+    stamp: Stamp,
+) -> Result<BucketSettings, Failure> {
     gramme_core::id::check_bucket(name).map_err(Failure::invalid)?;
     settings.check(node.layout().n()).map_err(Failure::invalid)?;
     if settings.evict != Evict::None && node.0.cluster.known().level() < EVICTION_FROM {
@@ -80,9 +103,6 @@ pub(crate) async fn set_bucket(
             "{BUCKETS_MAX} buckets already have settings, which is the maximum"
         )));
     }
-    // The node that last set this bucket may have had a clock far ahead. Without a later stamp, its settings would win forever.
-    let before = node.0.buckets.borrow().facts().find(|fact| fact.0 == name).map(|fact| fact.1.stamp);
-    let stamp = node.stamp_after(before.unwrap_or_default());
     let fact = BucketFact { settings, stamp, author: node.id() };
     let appended = node.0.store.append_raw([bucket_row(name, &fact)]);
     let batch = appended.map_err(|cause| Failure::not_applied(disk(cause)))?;

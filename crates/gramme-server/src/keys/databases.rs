@@ -57,8 +57,9 @@ async fn prepare(service: &Service, number: usize) -> Result<(), Closed> {
             return Ok(());
         }
         if !buckets::is_used(service, bucket).await.map_err(Closed::Failed)? {
-            let request = Request::SetBucket(bucket.to_owned(), default_settings(bucket));
+            let request = Request::SetBucketDefault(bucket.to_owned(), default_settings(bucket));
             return match service.call(REQUEST_MS, request).await {
+                Response::Bucket(settings) if settings.mode != Mode::Lww => Err(Closed::Taken),
                 Response::Bucket(_) => {
                     let action = format!("SELECT {number}: give the unused bucket {bucket} the mode lww");
                     audit::log(audit::THIS_NODE, "a Redis client", &action, "done");

@@ -157,6 +157,20 @@ fn commands_in_needs_the_mode_too_if_no_client_has_selected_the_database() {
 }
 
 #[test]
+fn the_first_select_in_one_region_keeps_the_settings_that_the_other_has_made() {
+    let cluster = Local::start_regions(1);
+    let (us, eu) = (cluster.port, cluster.port + 10);
+    cluster.control(&["cut"]);
+    wait_for(&["exit status: 0"], || run(us, "bucket set redis-db-1 mode=lww commands_in=us"));
+    assert_eq!(redis(eu, "SELECT 1"), "+OK");
+
+    cluster.control(&["restore"]);
+    for port in [eu, us] {
+        wait_for(&["\"commands_in\":\"us\""], || run(port, "bucket get redis-db-1 --json").replace(' ', ""));
+    }
+}
+
+#[test]
 fn a_client_that_moves_reads_its_own_write_or_is_refused() {
     let cluster = Local::start_regions(1);
     let write = |value| {
