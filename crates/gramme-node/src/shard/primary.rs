@@ -8,7 +8,7 @@ use crate::memory::Pressure;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::limits::PING_MS;
 use gramme_core::locks::{Address, Owner};
-use gramme_core::{Key, NodeId, PartitionId, Stamp};
+use gramme_core::{Key, NodeId, PartitionId, RegionId, Stamp};
 use gramme_wire::PeerRequest;
 use std::time::Duration;
 
@@ -40,6 +40,12 @@ impl Node {
 
     pub fn keeps_siblings(&self, bucket: &str) -> bool {
         self.database_settings(bucket).mode == Mode::Siblings
+    }
+
+    /// Returns the region that runs a bucket's Redis commands, unless that is this one.
+    pub fn commands_region(&self, bucket: &str) -> Option<RegionId> {
+        let region = self.has_regions().then(|| self.settings(bucket).commands_in)??;
+        (region != self.region_id()).then_some(region)
     }
 
     /// Checks whether a peer that this shard has been waiting for still replies.

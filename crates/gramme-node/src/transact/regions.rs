@@ -22,12 +22,6 @@ use gramme_wire::{Failure, Handover, PeerReply, Reason, RegionReply, RegionReque
 use std::pin::pin;
 use std::time::Duration;
 
-/// Returns the region that runs a bucket's commands, unless that is this one.
-pub(super) fn other_region(node: &Node, bucket: &str) -> Option<RegionId> {
-    let region = node.has_regions().then(|| node.settings(bucket).commands_in)??;
-    (region != node.region_id()).then_some(region)
-}
-
 /// Returns the region that must run these commands, unless that is this one.
 pub(super) fn deciding_region(node: &Node, run: &Run) -> Result<Option<RegionId>, Failure> {
     if !node.has_regions() {
@@ -35,7 +29,7 @@ pub(super) fn deciding_region(node: &Node, run: &Run) -> Result<Option<RegionId>
     }
     let buckets = run.commands.iter().map(|command| command.bucket());
     let watched = run.watched.iter().map(|watched| watched.key.bucket());
-    let find = |bucket: &str| other_region(node, bucket);
+    let find = |bucket: &str| node.commands_region(bucket);
     let mut regions = watched.map(find).chain(buckets.map(find));
     let first = regions.next().flatten();
     match regions.all(|region| region == first) {

@@ -3,9 +3,9 @@
 //! A GET includes the primary in its quorum. Otherwise one GET could see a transaction's first key changed, and the next its second key
 //! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.
 
+use super::deposed;
 use super::door::submit;
 use super::forward::forward;
-use super::{deposed, regions};
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -34,7 +34,7 @@ pub(crate) async fn get(
         true => node.may_read_unlocked(partition, &key),
         false => !node.is_silent(primary) && !deposed::notify(node, primary),
     });
-    if skips_round && regions::other_region(node, key.bucket()).is_none() {
+    if skips_round && node.commands_region(key.bucket()).is_none() {
         let (_in_flight, resignations) = (node.track_in_flight(), node.0.locks.resignations.get());
         match coordinate::get_string(node, partition, get, primary, deadline).await {
             Ok(_) if primary == Some(node.id()) && node.0.locks.resignations.get() != resignations => {}
@@ -60,9 +60,7 @@ pub(crate) async fn set(
     put.request = RequestId::for_blind_set(node.0.env.random());
     let in_flight = node.track_in_flight();
     let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
-        _ if regions::other_region(node, put.key.bucket()).is_some() => {
-            Err(Failure::not_applied(Reason::Locked))
-        }
+        _ if node.commands_region(put.key.bucket()).is_some() => Err(Failure::not_applied(Reason::Locked)),
         None => match begin_as_primary(node, partition, &put, arrival, deadline).await {
             Ok(write) => write.finish().await.map(|done| Receipt::new(partition, &done)),
             Err(failure) => Err(failure),

@@ -171,6 +171,21 @@ fn the_first_select_in_one_region_keeps_the_settings_that_the_other_has_made() {
 }
 
 #[test]
+fn a_script_cannot_select_a_database_whose_commands_run_in_another_region() {
+    let cluster = Local::start_regions(1);
+    let (us, eu) = (cluster.port, cluster.port + 10);
+    wait_for(&["exit status: 0"], || run(us, "bucket set redis-db-1 mode=lww commands_in=us"));
+    wait_for(&["\"commands_in\":\"us\""], || run(eu, "bucket get redis-db-1 --json").replace(' ', ""));
+
+    let lock = "EVAL \"redis.call('select', 1) return redis.call('set', 'lock', 1, 'nx')\" 0";
+    for script in [lock, "EVAL \"return redis.call('flushall')\" 0"] {
+        let refusal = redis(eu, script);
+        assert!(refusal.contains("run in different regions"), "{refusal}");
+    }
+    assert_eq!(redis(us, lock), "+OK");
+}
+
+#[test]
 fn a_client_that_moves_reads_its_own_write_or_is_refused() {
     let cluster = Local::start_regions(1);
     let write = |value| {

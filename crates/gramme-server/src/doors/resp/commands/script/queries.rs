@@ -64,6 +64,12 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
             let reason = "a script can use other databases only if its own database has mode lww";
             return Reply::Unsupported(reason.into());
         }
+        if shard.node.commands_region(databases::BUCKETS[database])
+            != shard.node.commands_region(scope.bucket())
+        {
+            let reason = "the script uses databases whose commands run in different regions: give them the same commands_in";
+            return Reply::Unsupported(reason.into());
+        }
     }
     let scope = Scope { database, ..scope };
     let subcommand = words.get(1).map(word);
