@@ -101,6 +101,7 @@ impl Replica {
         let mut stored = if is_as_sent { incoming } else { StoredRecord::new(&joined) };
         stored.hint_for = homes;
         let batch = self.append(row, &local, Rc::new(stored), &joined, fresh).map_err(disk)?;
+        self.watch_merge(key, local.record(), &joined);
         Ok(Merged { batch })
     }
 

@@ -9,9 +9,10 @@ use crate::replica::Replica;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
-use gramme_core::Key;
+use gramme_core::bucket::Mode;
 use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_SLICE_BYTES};
 use gramme_core::notifications::database_of;
+use gramme_core::{Key, NodeId, Record};
 use gramme_storage::EngineError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,8 @@ pub(super) struct Timers {
     read_until_ms: u64,
     /// The earliest timer that was dropped for lack of capacity.
     dropped_ms: Option<u64>,
+    /// The keys whose expired value a merge has replaced before their timer fired, each with the author of that write.
+    replaced: Vec<(Key, NodeId)>,
 }
 
 impl Timers {
@@ -97,6 +100,30 @@ impl Replica {
         {
             self.set_timer(&key, at_ms);
         }
+    }
+
+    /// Called for each merge. If it replaces an expired value with a write of another region, this region has not sent the event yet.
+    pub(super) fn watch_merge(&self, key: &Key, before: &Record, after: &Record) {
+        let mut timers = self.timers.borrow_mut();
+        let Some(timers) = timers.as_mut().filter(|_| self.has_regions.get()) else { return };
+        let owes_event =
+            |record| self.env.notifications().owes_expired(record, Mode::Lww, self.env.past_ms(0));
+        if let Some(new) = after.siblings().iter().find(|sibling| before.sibling(sibling.dot).is_none())
+            && owes_event(before)
+            && !owes_event(after)
+            && timers.replaced.len() < timers.capacity
+        {
+            timers.replaced.push((key.clone(), new.author));
+        }
+    }
+
+    /// Takes the keys that [`Replica::watch_merge`] has found.
+    pub(crate) fn take_replaced(&self) -> Vec<(Key, NodeId)> {
+        self.timers
+            .borrow_mut()
+            .as_mut()
+            .map(|timers| std::mem::take(&mut timers.replaced))
+            .unwrap_or_default()
     }
 
     /// Pops the next key whose timer has fired.

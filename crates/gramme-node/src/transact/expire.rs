@@ -2,6 +2,9 @@
 //!
 //! When a timer fires, the primary locks the key, reads a majority of its homes, and replaces the value with a tombstone unless its TTL has
 //! been extended. The tombstone stops other nodes, and later writes, from publishing the event again.
+//!
+//! Each region sends the event to its own subscribers, even if the tombstone of another has arrived first. With `commands_in`, only the
+//! region that it names does.
 
 use super::takeover::{self, Role};
 use crate::coordinate::{self, within};
@@ -12,6 +15,7 @@ use futures_util::future::join_all;
 use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX};
 use gramme_core::notifications::Event;
 use gramme_core::{Key, PartitionId, Record};
+use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::Insist;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +31,7 @@ pub(crate) fn watch_expiry(node: &Node) {
     for (partition, home) in node.homes() {
         let is_first = node.first_reachable(partition, &[]) == Some(node.id()) || node.is_primary(partition);
         home.keep_timers((is_wanted && is_first).then_some(capacity));
+        publish_replaced(node, &home);
     }
     if !state.is_loading.replace(true) {
         node.spawn("load timers", async |node| {
@@ -39,6 +44,17 @@ pub(crate) fn watch_expiry(node: &Node) {
             expire_due(&node).await;
             node.0.expiring.is_tombstoning.set(false);
         });
+    }
+}
+
+/// Publishes the events of expired values that other regions have replaced. A member publishes those of its own writes.
+fn publish_replaced(node: &Node, home: &Replica) {
+    for (key, author) in home.take_replaced() {
+        if node.live().member(author).is_none() && node.commands_region(key.bucket()).is_none() {
+            for (channel, message) in node.0.env.notifications().flags.messages(&key, Event::Expired) {
+                node.0.env.publish(Subject::Channel, &channel, &message);
+            }
+        }
     }
 }
 
@@ -70,6 +86,9 @@ async fn expire_due(node: &Node) {
 
 /// Returns `None` if the key must be retried.
 async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
+    if node.commands_region(key.bucket()).is_some() {
+        return Some(());
+    }
     let (env, partition, settings) = (&node.0.env, home.partition(), node.settings(key.bucket()));
     let own = node.0.store.latest(&home.row(key)).await.ok()?;
     if !env.notifications().owes_expired(own.record(), settings.mode, now_ms) {
