@@ -6,6 +6,7 @@
 //!           the clocks that differ, and what the peer remembers about this node
 //! receive   the receiver's side of a pull session. It gets every record with a write that it has not seen, page by
 //!           page. Once all are durable, it adds the sender's seen clock to its own
+//! pages     how the receiver merges a page
 //! purge     what the receiver does besides, if the sender has removed tombstones of caches that it has not seen
 //! send      the sender's side of a pull session
 //! refill    after data loss, a home pulls everything from every other home until its replica is complete again
@@ -17,14 +18,16 @@
 //! Seen clocks cannot reveal a record that a disk has silently lost. Merkle trees find those ([`crate::heal::trees`]).
 
 mod compare;
+mod pages;
 mod purge;
 mod receive;
 pub(crate) mod refill;
 mod send;
 
 pub(crate) use compare::{on_digests, on_reply};
+pub(super) use pages::PullReceiver;
 pub(crate) use receive::pull;
-pub(super) use receive::{PullReceiver, waits_for_memory};
+pub(super) use receive::waits_for_memory;
 pub(crate) use send::{begin, begin_for_region, more};
 
 use crate::replica::Replica;

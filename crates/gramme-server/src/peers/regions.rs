@@ -9,83 +9,37 @@
 //!
 //! Invariant: a message from such a connection reaches the node only as [`Event::Region`], so it can never pass for one from a member.
 
+mod inbound;
+mod proxy;
+mod traffic;
+
+pub(super) use inbound::receive;
+pub(crate) use traffic::RegionTraffic;
+
 use super::connection::{Connection, Origin};
 use super::dial::connect;
 use super::handshake::{self, PeerError};
 use super::keyring::RETIRED_MAX;
-use super::{ClusterState, Peers, prepare, within_handshake_timeout};
+use super::{ClusterState, prepare, within_handshake_timeout};
 use crate::runtime::inbox::Inbox;
-use bytes::{Buf, BytesMut};
+use bytes::Buf;
 use gramme_core::NodeId;
-use gramme_core::context::Secret;
 use gramme_node::Event;
-use gramme_wire::block::{BLOCK_BYTES_MAX, BlockWriter, read_block};
+use gramme_wire::block::{BLOCK_BYTES_MAX, BlockWriter};
 #[cfg(doc)]
 use gramme_wire::hello::REGIONS;
-use gramme_wire::{Body, Failure, FrameReader, Kind, Message, Outgoing, PeerReply, Reason, WireError, peer};
+use gramme_wire::{Body, Failure, Message, Outgoing, PeerReply, Reason};
+use proxy::tunnel;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
-
-/// What all shards share about the connections to other regions.
-#[derive(Default)]
-pub(crate) struct RegionTraffic {
-    /// The HTTP proxy through which these connections go, as `host:port`.
-    proxy: OnceLock<String>,
-    compresses: AtomicBool,
-    destinations: Mutex<BTreeMap<String, Arc<Destination>>>,
-}
-
-/// One address in another region.
-#[derive(Default)]
-struct Destination {
-    sent_bytes: AtomicU64,
-    /// Why the last attempt to connect has failed; `None` if it has succeeded.
-    error: Mutex<Option<String>>,
-}
-
-impl Destination {
-    fn error(&self) -> MutexGuard<'_, Option<String>> {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl RegionTraffic {
-    pub(crate) fn configure(&self, proxy: Option<String>, compresses: bool) {
-        if let Some(proxy) = proxy {
-            self.proxy.get_or_init(|| proxy);
-        }
-        self.compresses.store(compresses, Ordering::Relaxed);
-    }
-
-    /// Returns how many bytes this process has sent to these addresses, and why it cannot connect to some of them.
-    pub(crate) fn to<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> (u64, Vec<String>) {
-        let destinations = self.destinations.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut sent_bytes, mut errors) = (0, Vec::new());
-        for (address, destination) in
-            addresses.into_iter().filter_map(|address| destinations.get_key_value(address))
-        {
-            sent_bytes += destination.sent_bytes.load(Ordering::Relaxed);
-            errors.extend(destination.error().as_ref().map(|error| format!("{address}: {error}")));
-        }
-        (sent_bytes, errors)
-    }
-
-    fn destination(&self, address: &str) -> Arc<Destination> {
-        let mut destinations = self.destinations.lock().unwrap_or_else(PoisonError::into_inner);
-        if destinations.len() >= DESTINATIONS_MAX {
-            destinations.retain(|_, destination| Arc::strong_count(destination) > 1);
-        }
-        destinations.entry(address.to_owned()).or_default().clone()
-    }
-}
+use tokio::time::sleep;
+use traffic::Destination;
 
 /// The connections that one shard has dialled, by address.
 pub(crate) struct RegionSender {
@@ -274,90 +228,6 @@ async fn write_blocks(
     writer.shutdown().await
 }
 
-/// Opens a connection through an HTTP proxy, with the method CONNECT.
-async fn tunnel(proxy: &str, address: &str) -> Result<TcpStream, PeerError> {
-    if !address.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(
-            io::Error::new(io::ErrorKind::InvalidInput, "the address is not of the form host:port").into()
-        );
-    }
-    let mut socket = connect(proxy).await?;
-    socket.write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    // Reads single bytes, since whatever follows the response belongs to the other node.
-    let mut response = Vec::new();
-    while !response.ends_with(b"\r\n\r\n") && response.len() < PROXY_RESPONSE_BYTES_MAX {
-        response.push(socket.read_u8().await?);
-    }
-    let status = String::from_utf8_lossy(response.split(|&byte| byte == b'\r').next().unwrap_or_default());
-    match status.split(' ').nth(1).and_then(|code| code.parse::<u16>().ok()) {
-        Some(200..300) => Ok(socket),
-        // Not `ConnectionRefused`, which counts as ordinary and is not logged.
-        _ => Err(io::Error::other(format!("the proxy {proxy} answers {status:?}")).into()),
-    }
-}
-
-/// Serves a connection from another region's node, until that node disconnects or the secret that has authenticated it is retired.
-pub(super) async fn receive(
-    peers: &Peers,
-    socket: impl AsyncRead + AsyncWrite,
-    secret: Secret,
-    read: BytesMut,
-) -> Result<(), PeerError> {
-    let (keyring, (reader, mut writer)) = (&peers.cluster.keyring, tokio::io::split(socket));
-    let _admission = keyring.admit(secret);
-    let retire = async {
-        keyring.retirement_of(secret).await;
-        let ask = async { writer.write_u8(RECONNECT).await.and(writer.flush().await) };
-        // An error means that the dialer has closed the connection already.
-        let _ = tokio::join!(timeout(RETIRED_MAX, ask), sleep(RETIRED_MAX));
-    };
-    tokio::select! {
-        ended = read_messages(peers, reader, read) => ended,
-        () = retire => Ok(()),
-    }
-}
-
-/// Reads messages, and routes each to its shard.
-async fn read_messages(
-    peers: &Peers,
-    mut socket: impl AsyncRead + Unpin,
-    mut read: BytesMut,
-) -> Result<(), PeerError> {
-    let (mut frames, mut stream) = (FrameReader::new(), BytesMut::new());
-    loop {
-        while let Some(frame) = frames.next(&mut stream)? {
-            let decoded = match frame.kind {
-                Kind::Message => peer::decode(frame.body),
-                other => Err(WireError::Unexpected(other)),
-            };
-            match decoded {
-                Ok(message) => route(peers, message),
-                Err(error) if error.is_skippable() => {
-                    tracing::debug!("a message from another region is skipped: {error}")
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        peers.inbox.wait_for_capacity().await;
-        stream.reserve(frames.missing(&stream));
-        while !read_block(&mut read, &mut stream)? {
-            read.reserve(READ_BYTES);
-            if socket.read_buf(&mut read).await? == 0 {
-                return Ok(());
-            }
-        }
-    }
-}
-
-fn route(peers: &Peers, message: Message) {
-    let (shard, event) = (message.shard(peers.shards.count()), Event::Region(message));
-    if shard == peers.shard {
-        peers.inbox.push(event);
-    } else {
-        peers.metrics.dropped.inc_by(peers.shards.post_events(shard, &mut vec![event]) as u64);
-    }
-}
-
 /// How many addresses a shard sends to at the same time: all members of four regions.
 const DESTINATIONS_MAX: usize = 4 * gramme_core::limits::MEMBERS_MAX;
 /// How many bytes may wait for one connection. A larger message is accepted if the queue is shorter than this.
@@ -368,33 +238,3 @@ const REQUESTS_KEPT: usize = 1024;
 const RECONNECT: u8 = 1;
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const REDIAL_PAUSE: Duration = Duration::from_millis(500);
-const PROXY_RESPONSE_BYTES_MAX: usize = 8 << 10;
-const READ_BYTES: usize = 16 << 10;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::net::TcpListener;
-
-    async fn tunnel_with_status(status: &str) -> Result<TcpStream, PeerError> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxy = listener.local_addr().unwrap().to_string();
-        let answer = async {
-            let (mut socket, _) = listener.accept().await.unwrap();
-            socket.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
-            socket
-        };
-        tokio::join!(tunnel(&proxy, "eu-1:7402"), answer).0
-    }
-
-    #[tokio::test]
-    async fn any_success_opens_a_tunnel_and_a_refusal_is_worth_logging() {
-        for status in ["200 Connection established", "204 No Content", "299"] {
-            assert!(tunnel_with_status(status).await.is_ok(), "{status}");
-        }
-        for status in ["302 Found", "407 Proxy Authentication Required", "2000"] {
-            let error = tunnel_with_status(status).await.unwrap_err();
-            assert!(error.to_string().contains(status) && !error.is_ordinary(), "{error}");
-        }
-    }
-}

@@ -1,0 +1,77 @@
+//! Serves the connections that the nodes of other regions have dialled.
+
+use super::RECONNECT;
+use crate::peers::Peers;
+use crate::peers::handshake::PeerError;
+use crate::peers::keyring::RETIRED_MAX;
+use bytes::BytesMut;
+use gramme_core::context::Secret;
+use gramme_node::Event;
+use gramme_wire::block::read_block;
+use gramme_wire::{FrameReader, Kind, Message, WireError, peer};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+/// Serves a connection from another region's node, until that node disconnects or the secret that has authenticated it is retired.
+pub(in crate::peers) async fn receive(
+    peers: &Peers,
+    socket: impl AsyncRead + AsyncWrite,
+    secret: Secret,
+    read: BytesMut,
+) -> Result<(), PeerError> {
+    let (keyring, (reader, mut writer)) = (&peers.cluster.keyring, tokio::io::split(socket));
+    let _admission = keyring.admit(secret);
+    let retire = async {
+        keyring.retirement_of(secret).await;
+        let ask = async { writer.write_u8(RECONNECT).await.and(writer.flush().await) };
+        // An error means that the dialer has closed the connection already.
+        let _ = tokio::join!(timeout(RETIRED_MAX, ask), sleep(RETIRED_MAX));
+    };
+    tokio::select! {
+        ended = read_messages(peers, reader, read) => ended,
+        () = retire => Ok(()),
+    }
+}
+
+/// Reads messages, and routes each to its shard.
+async fn read_messages(
+    peers: &Peers,
+    mut socket: impl AsyncRead + Unpin,
+    mut read: BytesMut,
+) -> Result<(), PeerError> {
+    let (mut frames, mut stream) = (FrameReader::new(), BytesMut::new());
+    loop {
+        while let Some(frame) = frames.next(&mut stream)? {
+            let decoded = match frame.kind {
+                Kind::Message => peer::decode(frame.body),
+                other => Err(WireError::Unexpected(other)),
+            };
+            match decoded {
+                Ok(message) => route(peers, message),
+                Err(error) if error.is_skippable() => {
+                    tracing::debug!("a message from another region is skipped: {error}")
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        peers.inbox.wait_for_capacity().await;
+        stream.reserve(frames.missing(&stream));
+        while !read_block(&mut read, &mut stream)? {
+            read.reserve(READ_BYTES);
+            if socket.read_buf(&mut read).await? == 0 {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn route(peers: &Peers, message: Message) {
+    let (shard, event) = (message.shard(peers.shards.count()), Event::Region(message));
+    if shard == peers.shard {
+        peers.inbox.push(event);
+    } else {
+        peers.metrics.dropped.inc_by(peers.shards.post_events(shard, &mut vec![event]) as u64);
+    }
+}
+
+const READ_BYTES: usize = 16 << 10;
