@@ -149,7 +149,7 @@ impl Peers {
         let Some(tls) = &self.cluster.tls else {
             let met = match within_handshake_timeout(handshake::accept(self, &mut socket)).await? {
                 Accepted::Peer(met) => *met,
-                Accepted::Region(secret, read) => return regions::receive(self, socket, secret, read).await,
+                Accepted::Region(peer, read) => return regions::receive(self, socket, peer, read).await,
             };
             self.links.wake_dialer(met.peer.node);
             if self.owns_connection(&met.peer) {
@@ -168,7 +168,7 @@ impl Peers {
         let (mut secured, met) = met.await?;
         let met = match met {
             Accepted::Peer(met) => *met,
-            Accepted::Region(secret, read) => return regions::receive(self, secured, secret, read).await,
+            Accepted::Region(peer, read) => return regions::receive(self, secured, peer, read).await,
         };
         self.links.wake_dialer(met.peer.node);
         if self.owns_connection(&met.peer) {

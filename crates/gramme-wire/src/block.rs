@@ -9,6 +9,9 @@ use miniz_oxide::inflate::decompress_to_vec_with_limit;
 /// The most bytes of the stream that one block holds. Small, since compressing a block pauses its shard.
 pub const BLOCK_BYTES_MAX: usize = 32 << 10;
 
+/// A block without content, which serves as a heartbeat.
+pub const EMPTY_BLOCK: [u8; HEADER_BYTES] = [PLAIN, 0, 0];
+
 /// Writes blocks, and compresses those for which it pays.
 #[derive(Debug)]
 pub struct BlockWriter {

@@ -388,7 +388,9 @@ pub const FAILOVER: u64 = 1 << 11;
 /// Feature bit: the node reports its capacity, stores committed changes in its reserve, and keeps copies of popped elements until their
 /// door has died.
 pub const SAFE_QUEUES: u64 = 1 << 12;
-pub const FEATURES: u64 = REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES;
+/// Feature bit: both sides of a connection between regions send heartbeats.
+pub const HEARTBEATS: u64 = 1 << 13;
+pub const FEATURES: u64 = REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES | HEARTBEATS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

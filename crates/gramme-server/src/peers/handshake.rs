@@ -31,8 +31,24 @@ pub(super) struct Established {
 /// Who has opened a connection to this node.
 pub(super) enum Accepted {
     Peer(Box<Established>),
-    /// A node of another region; carries the secret that has authenticated it, and the bytes that it has sent after the handshake.
-    Region(Secret, BytesMut),
+    /// A node of another region; with the bytes that it has sent after the handshake.
+    Region(RegionPeer, BytesMut),
+}
+
+/// A node of another region, after the handshake.
+#[derive(Clone, Copy)]
+pub(super) struct RegionPeer {
+    pub(super) node: NodeId,
+    /// The secret that has authenticated it.
+    pub(super) secret: Secret,
+    pub(super) has_heartbeats: bool,
+}
+
+impl RegionPeer {
+    fn new(met: &hello::Handshake) -> RegionPeer {
+        let has_heartbeats = met.agreed.features & hello::HEARTBEATS != 0;
+        RegionPeer { node: met.peer.node, secret: met.secret(), has_heartbeats }
+    }
 }
 
 /// Why a connection to a peer failed or ended.
@@ -181,7 +197,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let first = stream.read_frame().await?;
     if Hello::parse_unverified(&first).is_ok_and(|hello| hello.cluster == REGIONS) {
         let met = accept_region(&peers.cluster, &mut stream, &first).await;
-        return stream.end(met).await.map(|(secret, read)| Accepted::Region(secret, read));
+        return stream.end(met).await.map(|(peer, read)| Accepted::Region(peer, read));
     }
     let met = async {
         let (decommissioned, secrets) = (&peers.cluster.ring().decommissioned, peers.cluster.secrets());
@@ -209,29 +225,29 @@ fn established(((met, registration), read): ((Handshake, Registration), BytesMut
 pub(super) async fn dial_region<S: AsyncRead + AsyncWrite + Unpin>(
     cluster: &ClusterState,
     socket: &mut S,
-) -> Result<Secret, PeerError> {
+) -> Result<RegionPeer, PeerError> {
     let mut stream = HandshakeStream::new(socket);
     let met = async {
         let dialer = Dialer::start(region_hello(cluster), &mut stream.out);
         stream.flush().await?;
         let met = dialer.take_welcome(&stream.read_frame().await?, &BTreeSet::new(), cluster.secrets())?;
         met.remember(None, &mut stream.out);
-        stream.flush().await.map(|()| met.secret())
+        stream.flush().await.map(|()| RegionPeer::new(&met))
     };
     let met = met.await;
-    stream.end(met).await.map(|(secret, _)| secret)
+    stream.end(met).await.map(|(peer, _)| peer)
 }
 
 async fn accept_region<S: AsyncRead + AsyncWrite + Unpin>(
     cluster: &ClusterState,
     stream: &mut HandshakeStream<'_, S>,
     first: &Frame,
-) -> Result<Secret, PeerError> {
+) -> Result<RegionPeer, PeerError> {
     let mut met =
         hello::accept(&region_hello(cluster), first, &BTreeSet::new(), cluster.secrets(), &mut stream.out)?;
     stream.flush().await?;
     met.take_remembered(&stream.read_frame().await?)?;
-    Ok(met.secret())
+    Ok(RegionPeer::new(&met))
 }
 
 fn region_hello(cluster: &ClusterState) -> Hello {

@@ -9,6 +9,7 @@
 //!
 //! Invariant: a message from such a connection reaches the node only as [`Event::Region`], so it can never pass for one from a member.
 
+mod heartbeat;
 mod inbound;
 mod proxy;
 mod traffic;
@@ -25,10 +26,11 @@ use crate::runtime::inbox::Inbox;
 use bytes::Buf;
 use gramme_core::NodeId;
 use gramme_node::Event;
-use gramme_wire::block::{BLOCK_BYTES_MAX, BlockWriter};
+use gramme_wire::block::{BLOCK_BYTES_MAX, BlockWriter, EMPTY_BLOCK};
 #[cfg(doc)]
 use gramme_wire::hello::REGIONS;
 use gramme_wire::{Body, Failure, Message, Outgoing, PeerReply, Reason};
+use heartbeat::{HEARTBEAT, Silence};
 use proxy::tunnel;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -38,7 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use traffic::Destination;
 
 /// The connections that one shard has dialled, by address.
@@ -156,14 +158,14 @@ impl RegionSender {
         }
     }
 
-    /// Runs the handshake, and then sends until the connection is idle, its secret is retired, or the other side closes it.
+    /// Runs the handshake, and then sends until the connection is idle or dead, its secret is retired, or the other side closes it.
     async fn send_all(
         &self,
         mut socket: impl AsyncRead + AsyncWrite + Unpin,
         outbound: &Outbound,
     ) -> Result<(), PeerError> {
-        let secret = within_handshake_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
-        let _admission = self.cluster.keyring.admit(secret);
+        let peer = within_handshake_timeout(handshake::dial_region(&self.cluster, &mut socket)).await?;
+        let (_admission, silence) = (self.cluster.keyring.admit(peer.secret), Silence::default());
         outbound.is_established.set(true);
         outbound.destination.error().take();
         let (mut reader, writer) = tokio::io::split(socket);
@@ -180,12 +182,15 @@ impl RegionSender {
             std::future::pending().await
         };
         let finish_when_asked = async {
-            while reader.read_u8().await.is_ok() {
-                finish();
+            while let Ok(byte) = reader.read_u8().await {
+                silence.reset();
+                if byte != HEARTBEAT {
+                    finish();
+                }
             }
         };
         let finish_when_retired = async {
-            self.cluster.keyring.retirement_of(secret).await;
+            self.cluster.keyring.retirement_of(peer.secret).await;
             finish();
             sleep(RETIRED_MAX).await;
         };
@@ -200,6 +205,7 @@ impl RegionSender {
             () = finish_when_asked => {}
             () = finish_when_retired => {}
             () = finish_when_idle => {}
+            error = silence.watch(), if peer.has_heartbeats => return Err(error.into()),
         }
         Ok(())
     }
@@ -212,7 +218,12 @@ async fn write_blocks(
     mut writer: impl AsyncWrite + Unpin,
 ) -> io::Result<()> {
     let (connection, mut taken) = (&outbound.connection, Outgoing::new());
-    while connection.take(&mut taken).await {
+    loop {
+        match timeout(heartbeat::INTERVAL, connection.take(&mut taken)).await {
+            Ok(true) => {}
+            Ok(false) => break,
+            Err(_) => writer.write_all(&EMPTY_BLOCK).await?,
+        }
         while taken.has_remaining() {
             let mut block = Vec::new();
             blocks.write(&taken.copy_to_bytes(taken.remaining().min(BLOCK_BYTES_MAX)), &mut block);

@@ -1,35 +1,38 @@
 //! Serves the connections that the nodes of other regions have dialled.
 
 use super::RECONNECT;
+use super::heartbeat::Silence;
 use crate::peers::Peers;
-use crate::peers::handshake::PeerError;
+use crate::peers::handshake::{PeerError, RegionPeer};
 use crate::peers::keyring::RETIRED_MAX;
 use bytes::BytesMut;
-use gramme_core::context::Secret;
 use gramme_node::Event;
 use gramme_wire::block::read_block;
 use gramme_wire::{FrameReader, Kind, Message, WireError, peer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-/// Serves a connection from another region's node, until that node disconnects or the secret that has authenticated it is retired.
+/// Serves a connection from another region's node, until that node disconnects or goes silent, or the secret that has authenticated it is retired.
 pub(in crate::peers) async fn receive(
     peers: &Peers,
     socket: impl AsyncRead + AsyncWrite,
-    secret: Secret,
+    peer: RegionPeer,
     read: BytesMut,
 ) -> Result<(), PeerError> {
     let (keyring, (reader, mut writer)) = (&peers.cluster.keyring, tokio::io::split(socket));
-    let _admission = keyring.admit(secret);
-    let retire = async {
-        keyring.retirement_of(secret).await;
+    let (_admission, silence) = (keyring.admit(peer.secret), Silence::default());
+    let answer = async {
+        tokio::select! {
+            () = keyring.retirement_of(peer.secret) => {}
+            () = silence.answer(&mut writer), if peer.has_heartbeats => return,
+        }
         let ask = async { writer.write_u8(RECONNECT).await.and(writer.flush().await) };
         // An error means that the dialer has closed the connection already.
         let _ = tokio::join!(timeout(RETIRED_MAX, ask), sleep(RETIRED_MAX));
     };
     tokio::select! {
-        ended = read_messages(peers, reader, read) => ended,
-        () = retire => Ok(()),
+        ended = read_messages(peers, reader, read, &silence) => ended,
+        () = answer => Ok(()),
     }
 }
 
@@ -38,6 +41,7 @@ async fn read_messages(
     peers: &Peers,
     mut socket: impl AsyncRead + Unpin,
     mut read: BytesMut,
+    silence: &Silence,
 ) -> Result<(), PeerError> {
     let (mut frames, mut stream) = (FrameReader::new(), BytesMut::new());
     loop {
@@ -61,6 +65,7 @@ async fn read_messages(
             if socket.read_buf(&mut read).await? == 0 {
                 return Ok(());
             }
+            silence.reset();
         }
     }
 }
