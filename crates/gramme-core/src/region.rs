@@ -7,6 +7,7 @@
 pub mod catch_up;
 mod description;
 pub mod rules;
+pub mod window;
 
 pub use description::Description;
 

@@ -276,6 +276,11 @@ impl Env {
         }
     }
 
+    /// See [`Runtime::bulk_bytes_from`].
+    pub(crate) fn bulk_bytes_from(&self, address: &str) -> u64 {
+        self.runtime.bulk_bytes_from(address)
+    }
+
     /// See [`Runtime::send_to_region`].
     pub fn send_to_region(&self, address: &str, message: Message) -> bool {
         self.runtime.send_to_region(address, message)
@@ -423,6 +428,11 @@ pub trait Runtime: 'static {
     /// the message as [`Event::Region`].
     fn send_to_region(&self, _address: &str, _message: Message) -> bool {
         false
+    }
+
+    /// A counter that grows while large messages arrive from the node of another region at this address, even before they are complete.
+    fn bulk_bytes_from(&self, _address: &str) -> u64 {
+        0
     }
 
     /// Moves up to `max` events into `events`, in order of arrival; wakes the task once there are any.

@@ -20,6 +20,7 @@ pub mod env;
 mod events;
 pub mod executor;
 mod hosts;
+pub mod links;
 pub mod log;
 pub mod memory;
 pub mod net;
@@ -78,6 +79,7 @@ pub struct World {
     pub(crate) hosts: RefCell<Vec<Host>>,
     cores: RefCell<Vec<Core>>,
     pub(crate) net: RefCell<Net>,
+    pub links: RefCell<links::Links>,
     pub log: RefCell<Log>,
     pub traffic: RefCell<Traffic>,
     /// `None` unless a checker needs it.
@@ -162,6 +164,7 @@ impl World {
             hosts: RefCell::new((0..hosts).map(host).collect()),
             cores: RefCell::default(),
             net: RefCell::new(Net::new(seed, hosts, net)),
+            links: RefCell::default(),
             log: RefCell::new(Log::new(trace)),
             traffic: RefCell::default(),
             truth: RefCell::default(),
@@ -348,9 +351,11 @@ impl World {
         self.note("send", ((from as u64) << 32) | to as u64, hash ^ arrivals.len() as u64, || {
             format!("{} to {}, {} copies: {message:?}", name(from), name(to), arrivals.len())
         });
+        let regions = self.net.borrow().regions;
+        let queued = self.links.borrow_mut().transmit((from, to), regions, message, frame.len(), self.now());
         for delay in arrivals {
             self.schedule(
-                delay.max(stall),
+                queued + delay.max(stall),
                 ScheduledEvent::Frame(Flight { from, to, connection }, frame.clone()),
             );
         }

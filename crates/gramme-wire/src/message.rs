@@ -31,6 +31,7 @@ pub use request::PeerRequest;
 use crate::hello::{FAILOVER, SAFE_QUEUES};
 use crate::transact::Transact;
 use gramme_core::PartitionId;
+use gramme_core::limits::BULK_BYTES_MIN;
 
 /// One message between two nodes, sent as one frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,6 +86,16 @@ impl From<PeerReply> for Body {
 }
 
 impl Body {
+    /// Whether a message to another region has so much data that others should overtake it. The order of such messages never matters.
+    pub fn is_bulk(&self) -> bool {
+        match self {
+            Body::Reply(PeerReply::Pull(page)) => Pulled::bytes_of_all(&page.pulled) > BULK_BYTES_MIN,
+            Body::Reply(PeerReply::Fetch { page }) => page.len() > BULK_BYTES_MIN,
+            Body::Request(PeerRequest::Region(call)) => call.request.is_bulk(),
+            _ => false,
+        }
+    }
+
     /// Returns the features beyond [`crate::hello::REQUIRED`] that a peer needs in order to read the message correctly.
     pub fn required_features(&self) -> u64 {
         match self {

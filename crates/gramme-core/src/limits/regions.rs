@@ -33,7 +33,19 @@ pub const PUSH_BYTES_MAX: usize = 256 << 10;
 pub const PUSHES_UNCONFIRMED_BYTES_MAX: u64 = 16 << 20;
 /// What each record counts towards that limit beyond its own size, for the memory that it takes on both sides.
 pub const PUSHED_RECORD_COST_BYTES: u64 = 512;
-/// How many partitions one shard pulls from other regions at the same time.
+/// A message with more data than this many bytes is *bulk*. It travels on a connection of its own, so that smaller ones overtake it.
+pub const BULK_BYTES_MIN: usize = 8 << 10;
+/// How long a push may wait for the link, in milliseconds. Then it is dropped, before a pull would fetch the same writes.
+pub const PUSH_WAIT_MS: u64 = 2000;
+/// How long a shard waits for a reply while other bulk data keeps arriving from the same node, in milliseconds.
+pub const BULK_WAIT_MS: u64 = 10 * 60 * 1000;
+/// How many partitions one shard pulls from other regions at the same time, at most.
 pub const REGION_PULLS_MAX: usize = 8;
 /// The default time in which all partitions are audited against each other region once, in milliseconds.
 pub const REGION_AUDIT_MS: u64 = 24 * 3_600_000;
+
+/// Returns how long this many bytes may take to reach another region, in milliseconds. Many shards can share a slow link, so it assumes
+/// only 16 kB a second.
+pub fn transfer_ms(bytes: u64) -> u64 {
+    (bytes / 16).min(BULK_WAIT_MS)
+}

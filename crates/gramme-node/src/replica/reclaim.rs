@@ -14,7 +14,7 @@ use bytes::Bytes;
 use gramme_core::bucket::Evict;
 use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::counter::RUNS_KEPT;
-use gramme_core::limits::{CLOCK_INTERVALS_KEPT, PULL_LEASE_MS, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
+use gramme_core::limits::{CLOCK_INTERVALS_KEPT, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
 use gramme_core::region::rules::may_prune;
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
@@ -105,10 +105,10 @@ impl Replica {
     }
 
     /// Notes that a pull session is reading from this home, and may continue for the length of its lease.
-    pub(crate) fn serve_session(&self, session: u64, now: Mono) {
+    pub(crate) fn serve_session(&self, session: u64, now: Mono, lease: Duration) {
         let mut leases = self.reclaim.leases.borrow_mut();
         leases.retain(|_, until| now < *until);
-        leases.insert(session, now + Duration::from_millis(PULL_LEASE_MS));
+        leases.insert(session, now + lease);
     }
 
     /// Notes that a pull session has read its last page.

@@ -7,9 +7,10 @@ use crate::env::Mono;
 use crate::peers::refused;
 use crate::request::Contact;
 use crate::shard::Node;
-use crate::shard::state::Remote;
-use gramme_core::limits::REGION_REQUEST_MS;
+use crate::shard::state::{PendingCall, Remote};
+use gramme_core::limits::{BULK_WAIT_MS, REGION_REQUEST_MS};
 use gramme_core::region::LinkState;
+use gramme_core::region::window::Transfer;
 use gramme_core::{Key, PartitionId, RegionId};
 use gramme_wire::{Failure, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
 use std::collections::BTreeSet;
@@ -133,7 +134,8 @@ impl Node {
         self.call_region(remote, partition, request, deadline).await.map_err(|failure| failure.reason)
     }
 
-    /// Like [`Node::ask_region`], with a deadline. Also says whether a request that has failed may have been served.
+    /// Like [`Node::ask_region`], with a deadline. Also says whether a request that has failed may have been served. A request for a page
+    /// has no deadline: it times out once no data arrives.
     pub(crate) async fn call_region(
         &self,
         remote: &Remote,
@@ -141,11 +143,16 @@ impl Node {
         request: RegionRequest,
         deadline: Mono,
     ) -> Result<PeerReply, Failure> {
+        let reply_may_be_bulk = matches!(
+            request,
+            RegionRequest::Pull { .. } | RegionRequest::PullMore { .. } | RegionRequest::Fetch { .. }
+        );
         let call =
             RegionCall { from: self.region_id(), to: remote.region, reply_to: self.own_address(), request };
         let message = self.0.routes.new_message(partition, PeerRequest::Region(Box::new(call)), deadline);
         let guard = self.0.regions.remotes.register(message.correlation);
         let reply = match self.0.env.send_to_region(&remote.address, message) {
+            true if reply_may_be_bulk => self.wait_while_receiving(remote, &guard.call).await,
             true => self.wait_until(deadline, &guard.call.replied, || guard.call.reply.take()).await,
             false => Some(refused(Reason::Unsuitable)),
         };
@@ -154,6 +161,27 @@ impl Node {
             Some(PeerReply::Refused { failure }) => Err(*failure),
             reply => reply.ok_or_else(|| Failure::maybe_applied(Reason::Unavailable)),
         }
+    }
+
+    /// Waits for a reply as long as bulk data keeps arriving from its sender. On a slow link, asking again would only add to the queue.
+    async fn wait_while_receiving(&self, remote: &Remote, call: &PendingCall) -> Option<PeerReply> {
+        let env = &self.0.env;
+        for _ in 0..BULK_WAIT_MS / REGION_REQUEST_MS {
+            let (bytes, until) =
+                (env.bulk_bytes_from(&remote.address), env.now() + Duration::from_millis(REGION_REQUEST_MS));
+            let reply = self.wait_until(until, &call.replied, || call.reply.take()).await;
+            if reply.is_some() || env.bulk_bytes_from(&remote.address) == bytes {
+                return reply;
+            }
+        }
+        None
+    }
+
+    /// Describes a transfer to or from a region that ends now.
+    pub(crate) fn transfer(&self, region: RegionId, size: u64, began: Mono) -> Transfer {
+        let round_trip =
+            self.0.regions.contacts().get(&region).map_or(Duration::ZERO, |contact| contact.round_trip);
+        Transfer { size, began: began.0, ended: self.0.env.now().0, round_trip: round_trip.as_nanos() as u64 }
     }
 
     /// The address at which other regions reach this node.

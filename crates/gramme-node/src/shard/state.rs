@@ -36,7 +36,7 @@ pub(crate) use former_home::FormerHome;
 pub(crate) use holes::Holes;
 pub(crate) use layout_switch::LayoutSwitch;
 pub(crate) use locks::{LocalLock, Locks, Tenure, Unconfirmed};
-pub(crate) use regions::{Missed, PartitionLink, Postponed, RegionLinks, Remote, Source};
+pub(crate) use regions::{Missed, PartitionLink, PendingCall, Postponed, RegionLinks, Remote, Source};
 pub(crate) use repairs::Repairs;
 pub(crate) use ring_change::RingChange;
 pub(crate) use rounds::{

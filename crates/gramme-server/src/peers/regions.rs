@@ -1,8 +1,9 @@
 //! Connections to the nodes of other regions. They use the peer port, TLS and the peer handshake, but name [`REGIONS`] in place of a
 //! cluster, and remember nothing about the other node.
 //!
-//! A connection carries messages in one direction only. Each shard dials the addresses that it sends to, and closes a connection that has
-//! been idle for a while. The shard that accepts a connection routes each message to the shard that it is for.
+//! A connection carries messages in one direction only. Each shard dials the addresses that it sends to, with a second connection for
+//! [bulk](Body::is_bulk) messages, and closes a connection that has been idle for a while.
+//! The shard that accepts a connection routes each message to the shard that it is for.
 //!
 //! When its secret is rotated out, the dialer sends what it has queued, and uses a new connection for the rest. If the acceptor learns of
 //! the rotation first, it asks for that with a single byte.
@@ -43,15 +44,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use traffic::Destination;
 
-/// The connections that one shard has dialled, by address.
+/// The connections that one shard has dialled.
 pub(crate) struct RegionSender {
     cluster: Arc<ClusterState>,
     inbox: Rc<Inbox>,
-    connections: RefCell<BTreeMap<String, Rc<Outbound>>>,
+    /// By address: the connections for small messages, and those for bulk.
+    connections: [RefCell<BTreeMap<String, Rc<Outbound>>>; 2],
 }
 
 struct Outbound {
     address: String,
+    is_bulk: bool,
     connection: Rc<Connection>,
     destination: Arc<Destination>,
     /// The correlation ids of the latest requests. If the connection fails, they fail at once instead of timing out.
@@ -62,12 +65,12 @@ struct Outbound {
 
 impl RegionSender {
     pub(crate) fn new(cluster: Arc<ClusterState>, inbox: Rc<Inbox>) -> Rc<RegionSender> {
-        Rc::new(RegionSender { cluster, inbox, connections: RefCell::default() })
+        Rc::new(RegionSender { cluster, inbox, connections: Default::default() })
     }
 
     /// Queues a message, and dials the address if there is no connection. Returns `false` if the queue is full, or dialling has just failed.
     pub(crate) fn send(self: &Rc<Self>, address: &str, message: &Message) -> bool {
-        let Some(outbound) = self.outbound(address) else { return false };
+        let Some(outbound) = self.outbound(address, message.body.is_bulk()) else { return false };
         let (connection, mut requests) = (&outbound.connection, outbound.requests.borrow_mut());
         let is_queued = connection.queue(message);
         connection.was_used.set(true);
@@ -80,13 +83,19 @@ impl RegionSender {
         is_queued
     }
 
-    fn outbound(self: &Rc<Self>, address: &str) -> Option<Rc<Outbound>> {
-        let mut connections = self.connections.borrow_mut();
+    /// See [`gramme_node::Runtime::bulk_bytes_from`].
+    pub(crate) fn bulk_bytes_from(&self, address: &str) -> u64 {
+        self.cluster.regions.bulk_bytes_from(address)
+    }
+
+    fn outbound(self: &Rc<Self>, address: &str, is_bulk: bool) -> Option<Rc<Outbound>> {
+        let mut connections = self.connections[usize::from(is_bulk)].borrow_mut();
         if !connections.contains_key(address) && connections.len() < DESTINATIONS_MAX {
             let mut connection = Connection::new(0, NodeId::default(), u64::MAX, Origin::default());
             connection.queue_bytes_max = QUEUE_BYTES_MAX;
             let outbound = Rc::new(Outbound {
                 address: address.to_owned(),
+                is_bulk,
                 connection: Rc::new(connection),
                 destination: self.cluster.regions.destination(address),
                 requests: RefCell::default(),
@@ -135,7 +144,7 @@ impl RegionSender {
 
     /// Lets the next message to this address open a new connection.
     fn forget(&self, outbound: &Outbound) {
-        let mut connections = self.connections.borrow_mut();
+        let mut connections = self.connections[usize::from(outbound.is_bulk)].borrow_mut();
         if connections.get(&outbound.address).is_some_and(|known| std::ptr::eq(&**known, outbound)) {
             connections.remove(&outbound.address);
         }
@@ -168,6 +177,7 @@ impl RegionSender {
         let (_admission, silence) = (self.cluster.keyring.admit(peer.secret), Silence::default());
         outbound.is_established.set(true);
         outbound.destination.error().take();
+        outbound.destination.node.store(peer.node.0, Ordering::Relaxed);
         let (mut reader, writer) = tokio::io::split(socket);
         let finish = || {
             self.forget(outbound);

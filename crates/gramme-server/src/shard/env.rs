@@ -108,6 +108,10 @@ impl Runtime for TokioEnv {
         self.regions.send(address, &message)
     }
 
+    fn bulk_bytes_from(&self, address: &str) -> u64 {
+        self.regions.bulk_bytes_from(address)
+    }
+
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()> {
         self.inbox.poll_take(cx, events, max)
     }

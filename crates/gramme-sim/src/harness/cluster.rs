@@ -73,6 +73,7 @@ impl Cluster {
         let layouts: Vec<_> =
             (0..options.region_count()).map(|region| Arc::new(first_layout(options, region))).collect();
         world.net.borrow_mut().regions = options.region_count();
+        world.links.borrow_mut().bytes_per_s = options.regions.map_or(0, |regions| regions.link_bytes_per_s);
         let hosts = (0..options.machines())
             .map(|host| Machine {
                 nodes: vec![None; options.shards],

@@ -55,6 +55,7 @@ pub(super) const CUT: Scenario = Scenario {
         let count = rng.pick(&[2, 3]);
         set_regions(options, rng, count);
         (options.mix, options.length_ms, options.think_ms) = (Mix::Churn, 40_000, 500);
+        options.regions.iter_mut().for_each(|regions| regions.link_bytes_per_s = 125_000);
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 16_000)),
     must_cover: &["region pulled", "region push dropped"],

@@ -3,6 +3,8 @@
 //! network partition.
 
 mod load;
+#[cfg(test)]
+mod slow_link;
 
 use super::scale::{call, options};
 use crate::harness::cluster::Cluster;

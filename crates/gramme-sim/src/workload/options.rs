@@ -157,6 +157,9 @@ pub struct RegionOptions {
     /// Whether each region runs Redis commands on the same keys: see [`crate::workload::active_active`].
     #[serde(default)]
     pub is_active_active: bool,
+    /// The bandwidth between two regions in each direction, or 0 for no limit.
+    #[serde(default)]
+    pub link_bytes_per_s: u64,
 }
 
 /// How the homes of a key converge after the faults.

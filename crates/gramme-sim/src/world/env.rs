@@ -91,8 +91,12 @@ impl Runtime for SimEnv {
     }
 
     fn send_to_region(&self, address: &str, message: Message) -> bool {
-        let number = address.strip_prefix('n').and_then(|rest| rest.split(':').next()?.parse().ok());
-        number.is_some_and(|number| self.send(NodeId(number), &message))
+        node_at(address).is_some_and(|node| self.send(node, &message))
+    }
+
+    fn bulk_bytes_from(&self, address: &str) -> u64 {
+        let from = node_at(address).and_then(super::host_of);
+        from.map_or(0, |from| self.world.links.borrow().bulk_progress(from, self.host, self.world.now()))
     }
 
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()> {
@@ -182,4 +186,8 @@ impl Runtime for SimEnv {
         });
         self.world.log.borrow_mut().count(event);
     }
+}
+
+fn node_at(address: &str) -> Option<NodeId> {
+    address.strip_prefix('n')?.split(':').next()?.parse().ok().map(NodeId)
 }

@@ -9,6 +9,7 @@ use gramme_core::bucket::BucketFact;
 use gramme_core::closed::Closed;
 use gramme_core::collection::fetch::Wanted;
 use gramme_core::gossip::Entry;
+use gramme_core::limits::BULK_BYTES_MIN;
 use gramme_core::region::rules::Report;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Clock, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, RegionId, Seen};
@@ -120,6 +121,20 @@ pub enum RegionRequest {
     IsFilled,
     /// Within a region: the receiver of a push passes this part of it on to the other homes. There is no reply.
     Overwritten(Vec<Overwritten>),
+}
+
+impl RegionRequest {
+    /// See [`super::Body::is_bulk`].
+    pub fn is_bulk(&self) -> bool {
+        let bytes = match self {
+            RegionRequest::Push { records, .. } => Pulled::bytes_of_all(records),
+            RegionRequest::Verify { siblings, .. } => {
+                siblings.iter().map(|(key, _)| key.as_bytes().len() + size_of::<Dot>()).sum()
+            }
+            _ => 0,
+        };
+        bytes > BULK_BYTES_MIN
+    }
 }
 
 /// Writes to a key that were overwritten before they could be pushed.

@@ -77,6 +77,13 @@ pub enum PullSource {
     FormerHome,
 }
 
+impl Pulled {
+    /// The total size of these keys and records.
+    pub fn bytes_of_all(records: &[Pulled]) -> usize {
+        records.iter().map(|pulled| pulled.key.as_bytes().len() + pulled.record.len()).sum()
+    }
+}
+
 /// A page of a pull session: records in order of key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PullPage {

@@ -17,12 +17,16 @@ use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use bytes::Bytes;
 use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
-use gramme_core::limits::{PULL_KEYS_MAX, PULL_PAGE_BYTES_MAX, PULL_PAGE_RECORDS_MAX, PULL_SCAN_BYTES_MAX};
+use gramme_core::limits::{
+    PULL_KEYS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_PAGE_RECORDS_MAX, PULL_SCAN_BYTES_MAX,
+    transfer_ms,
+};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, RegionId, Seen};
 use gramme_storage::{EngineError, Scan};
 use gramme_wire::{Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Purge, Reason};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Opens a session for a peer. `request` is a [`PeerRequest::Pull`].
 pub(crate) async fn begin(
@@ -67,7 +71,7 @@ pub(crate) async fn begin(
         return Err(Reason::Overloaded);
     }
     let number = node.0.env.random();
-    replica.serve_session(number, now);
+    replica.serve_session(number, now, LEASE);
     if is_home {
         replica.note_member(from, theirs, replica.bases_of(&seen));
     }
@@ -86,6 +90,7 @@ pub(crate) async fn begin(
     let seen = (!full).then_some(seen);
     let mut session = Session {
         receiver: from,
+        is_remote: false,
         replica,
         _reading: reading,
         partition,
@@ -114,11 +119,12 @@ pub(crate) async fn begin_for_region(
     if !node.0.exchange.may_serve(now) {
         return Err(Reason::Overloaded);
     }
-    replica.serve_session(number, now);
+    replica.serve_session(number, now, LEASE);
     let (frontier, caches) = (replica.frontier(), replica.cache_frontiers().beyond(&replica.bases_of(&seen)));
     let (generation, sender_seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
     let mut session = Session {
         receiver: NodeId(region.0),
+        is_remote: true,
         replica,
         _reading: None,
         partition,
@@ -176,11 +182,13 @@ async fn page(
         Some(rows) => page_from_rows(node, &session, rows, after.as_ref()).await,
         None => page_from_scan(node, &session, after.as_ref()).await,
     };
-    let PageBuilder { pulled, kept, next, unreadable } = batch.map_err(disk)?;
+    let PageBuilder { pulled, bytes, kept, next, unreadable } = batch.map_err(disk)?;
     let now = node.0.env.now();
     if next.is_some() {
-        session.replica.serve_session(number, now);
-        node.0.exchange.keep_session(number, &session, now);
+        let lease =
+            LEASE + Duration::from_millis(if session.is_remote { transfer_ms(bytes as u64) } else { 0 });
+        session.replica.serve_session(number, now, lease);
+        node.0.exchange.keep_session(number, &session, now + lease);
     } else {
         session.replica.end_session(number);
         node.0.exchange.end_session(number);
@@ -201,14 +209,16 @@ async fn page(
 #[derive(Default)]
 struct PageBuilder {
     pulled: Vec<Pulled>,
+    /// The size of the records, with the elements that the receiver may fetch.
+    bytes: usize,
     kept: Vec<(Key, Outline)>,
     next: Option<Key>,
     unreadable: u32,
 }
 
 impl PageBuilder {
-    fn is_full(&self, bytes: usize, records_max: usize) -> bool {
-        bytes >= PULL_PAGE_BYTES_MAX || self.pulled.len() >= records_max
+    fn is_full(&self, records_max: usize) -> bool {
+        self.bytes >= PULL_PAGE_BYTES_MAX || self.pulled.len() >= records_max
     }
 }
 
@@ -219,7 +229,7 @@ async fn page_from_rows(
     rows: &BTreeSet<Bytes>,
     after: Option<&Key>,
 ) -> Result<PageBuilder, EngineError> {
-    let (mut page, mut bytes) = (PageBuilder::default(), 0);
+    let mut page = PageBuilder::default();
     let records_max = pace::page_records_max(node, session.receiver);
     let after = after.map(|key| rows::key_row(session.partition, session.kind, key));
     let mut remaining = rows.iter().filter(|row| after.as_ref().is_none_or(|after| *row > after)).peekable();
@@ -228,14 +238,14 @@ async fn page_from_rows(
         pace::yield_for_row(node, page.pulled.len()).await;
         match node.0.store.durable(row).await {
             Ok(stored) if session.wants(stored.record()) => {
-                bytes += stored.encoded.len() + stored.element_bytes();
+                page.bytes += stored.encoded.len() + stored.element_bytes();
                 page.pulled.push(Pulled { key: key.clone(), record: stored.encoded.clone() });
             }
             Ok(_) => {}
             Err(EngineError::Corrupt(_)) => page.unreadable += 1,
             Err(cause) => return Err(cause),
         }
-        if page.is_full(bytes, records_max) && remaining.peek().is_some() {
+        if page.is_full(records_max) && remaining.peek().is_some() {
             page.next = Some(key);
             break;
         }
@@ -249,7 +259,7 @@ async fn page_from_scan(
     session: &Session,
     after: Option<&Key>,
 ) -> Result<PageBuilder, EngineError> {
-    let (mut page, mut bytes) = (PageBuilder::default(), 0);
+    let mut page = PageBuilder::default();
     let scan = Scan {
         prefix: rows::row(session.partition.0, session.kind, &[]),
         after: after.map(|key| rows::key_row(session.partition, session.kind, key)),
@@ -295,7 +305,7 @@ async fn page_from_scan(
                     // The record was removed in the meantime.
                     Ok((record, _)) if record.is_empty() => {}
                     Ok((record, elements)) => {
-                        bytes += record.len() + elements;
+                        page.bytes += record.len() + elements;
                         page.pulled.push(Pulled { key: key.clone(), record });
                     }
                     Err(EngineError::Corrupt(_)) => page.unreadable += 1,
@@ -311,7 +321,7 @@ async fn page_from_scan(
                 page.unreadable += 1;
             }
         }
-        if page.is_full(bytes, PULL_PAGE_RECORDS_MAX) || index + 1 == last {
+        if page.is_full(PULL_PAGE_RECORDS_MAX) || index + 1 == last {
             page.next = (scanned.more || index + 1 < last).then_some(key);
             break;
         }
@@ -325,3 +335,5 @@ fn decode(kind: u8, value: Bytes) -> Option<(Record, Bytes)> {
     }
     decode_record(&value).ok().map(|record| (record, value))
 }
+
+const LEASE: Duration = Duration::from_millis(PULL_LEASE_MS);

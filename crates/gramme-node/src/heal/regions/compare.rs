@@ -156,6 +156,9 @@ fn want_missed(node: &Node, region: RegionId) {
         missed.stalled_rounds = if is_progressing { 0 } else { missed.stalled_rounds + 1 };
         if missed.stalled_rounds >= ahead.len() * STALLED_ROUNDS {
             node.0.regions.pulls.enqueue(partition, region);
+        } else {
+            // A home ahead may have started since. On a slow link the queue is long, and both would fetch the same records.
+            node.0.regions.pulls.dequeue(partition, region);
         }
     }
 }

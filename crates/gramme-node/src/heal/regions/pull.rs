@@ -14,7 +14,7 @@ use crate::shard::state::{Remote, Source};
 use crate::store::{disk, element_bytes};
 use gramme_core::limits::{PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, REGION_PULLS_MAX};
 use gramme_core::{Frontier, PartitionId, RegionId};
-use gramme_wire::{PeerReply, PullSource, Reason, RegionRequest};
+use gramme_wire::{PeerReply, PullSource, Pulled, Reason, RegionRequest};
 use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
@@ -118,9 +118,11 @@ pub(super) async fn pull_records<'a>(
     let mut request = RegionRequest::Pull { seen };
     loop {
         receiver.pace().await;
+        let began = node.0.env.now();
         let PeerReply::Pull(mut page) = node.ask_region(remote, replica.partition(), request).await? else {
             return Err(Reason::Unavailable);
         };
+        let mut transfer = node.transfer(remote.region, 1, began);
         // The region has forgotten more since its last report. The next report has the new frontier.
         if known.as_ref().is_some_and(|known| !known.reaches(&page.frontier)) && !page.frontier.is_full() {
             return Err(Reason::Stale);
@@ -130,9 +132,15 @@ pub(super) async fn pull_records<'a>(
         }
         receiver.has_unreadable |= page.unreadable > 0;
         let records = receiver.merge_page(&page, &Frontier::none()).await?;
-        let elements = records.values().flatten().map(element_bytes);
-        limit_bandwidth(node, page.pulled.iter().map(|pulled| pulled.record.len()).chain(elements).sum())
-            .await;
+        let element_bytes: usize = records.values().flatten().map(element_bytes).sum();
+        if element_bytes > 0 {
+            // The merge has fetched the elements of large collections, with a round trip for each at least.
+            transfer.ended = node.0.env.now().0;
+            transfer.round_trip *= 1 + records.len() as u64;
+        }
+        node.0.regions.pulls.note_page(transfer);
+        start_wanted(node);
+        limit_bandwidth(node, Pulled::bytes_of_all(&page.pulled) + element_bytes).await;
         node.0.store.wait_all().await.map_err(disk)?;
         let Some(after) = page.next else { return Ok(receiver) };
         request = RegionRequest::PullMore { session: page.session, after };

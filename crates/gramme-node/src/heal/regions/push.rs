@@ -1,7 +1,7 @@
 //! Pushes the writes that this shard has coordinated to the linked regions. The store logs the dots of recent writes anyway, so a write
 //! does nothing for its push: a few milliseconds later this task reads the log, and sends the current records of the new writes' keys.
 //!
-//! A push is only a shortcut. If it fails, or too many are unconfirmed, it is dropped, and the other region pulls what it lacks.
+//! A push is only a shortcut. If it fails, or the link has no room for it, it is dropped, and the other region pulls what it lacks.
 //!
 //! Invariant: a record leaves only once it is durable here.
 
@@ -16,7 +16,10 @@ use crate::store::Standing::Requested;
 use crate::store::rows;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use gramme_core::limits::{PUSH_BYTES_MAX, PUSH_MS, PUSHED_RECORD_COST_BYTES, PUSHES_UNCONFIRMED_BYTES_MAX};
+use gramme_core::limits::{
+    PUSH_BYTES_MAX, PUSH_MS, PUSH_WAIT_MS, PUSHED_RECORD_COST_BYTES, PUSHES_UNCONFIRMED_BYTES_MAX,
+    REGION_REQUEST_MS, transfer_ms,
+};
 use gramme_core::{Dot, Frontier, Key, PartitionId, RegionId};
 use gramme_wire::{Overwritten, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::collections::BTreeMap;
@@ -133,13 +136,23 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
 async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
     let cost = |write: &Write| write.record.record.len() as u64 + PUSHED_RECORD_COST_BYTES;
     let (region, bytes) = (remote.region, writes.iter().map(cost).sum::<u64>());
-    let number = node.0.regions.pushes.begin(region, began, bytes);
     let records = writes.iter().map(|write| write.record.clone()).collect();
     let overwritten = writes.iter().filter_map(|write| write.overwritten.clone()).collect();
     let request = RegionRequest::Push { records, sender_frontier: Frontier::none(), overwritten };
-    let is_stored = is_confirmed(node.ask_region(&remote, shard, request).await);
-    let now = node.0.env.now();
-    node.0.regions.pushes.end(region, number, is_stored.then_some(now));
+    let (env, pushes) = (&node.0.env, &node.0.regions.pushes);
+    let (push, mut transfer, mut is_stored) =
+        (pushes.begin(region, began, bytes, request.is_bulk()), None, false);
+    let give_up_at = env.now() + Duration::from_millis(PUSH_WAIT_MS);
+    if node.wait_until(give_up_at, &pushes.room, || pushes.try_send(push).then_some(())).await.is_some() {
+        let (sent_at, timeout) = (env.now(), Duration::from_millis(REGION_REQUEST_MS + transfer_ms(bytes)));
+        let reply = node.call_region(&remote, shard, request, sent_at + timeout).await;
+        (transfer, is_stored) = (
+            Some(node.transfer(region, bytes, sent_at)),
+            is_confirmed(reply.map_err(|failure| failure.reason)),
+        );
+    }
+    pushes.end(push, transfer, is_stored);
+    let now = env.now();
     if !is_stored {
         note_unpushed(node, region, writes.iter().map(|write| (write.partition, write.dot)), began);
     }

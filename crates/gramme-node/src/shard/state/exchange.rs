@@ -4,7 +4,7 @@ use crate::env::Mono;
 use crate::replica::{HintGuard, Replica};
 use bytes::Bytes;
 use gramme_core::cache::CacheFrontiers;
-use gramme_core::limits::{PULL_LEASE_MS, PULLS_RUNNING_MAX, PULLS_SERVED_MAX, REMEMBER_MS};
+use gramme_core::limits::{PULLS_RUNNING_MAX, PULLS_SERVED_MAX, REMEMBER_MS};
 use gramme_core::{Frontier, NodeId, PartitionId, Record, Seen};
 use gramme_wire::{Compared, Generation, PullSource};
 use std::cell::{Cell, RefCell};
@@ -161,8 +161,7 @@ impl Exchange {
     }
 
     /// Keeps a session for a while, so that its receiver can request the next page.
-    pub(crate) fn keep_session(&self, number: u64, session: &Rc<Session>, now: Mono) {
-        let until = now + Duration::from_millis(PULL_LEASE_MS);
+    pub(crate) fn keep_session(&self, number: u64, session: &Rc<Session>, until: Mono) {
         self.serving.borrow_mut().insert(number, (session.clone(), until));
     }
 
@@ -232,6 +231,8 @@ pub(crate) struct Behind {
 /// The sender's state of a pull session, kept from one page to the next.
 pub(crate) struct Session {
     pub(crate) receiver: NodeId,
+    /// Whether the receiver is in another region, where a page can take long to arrive.
+    pub(crate) is_remote: bool,
     pub(crate) replica: Rc<Replica>,
     pub(crate) _reading: Option<HintGuard>,
     pub(crate) partition: PartitionId,

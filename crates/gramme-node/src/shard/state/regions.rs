@@ -13,6 +13,7 @@ use gramme_core::region::rules::Report;
 use gramme_core::{Dot, Frontier, NodeId, PartitionId, RegionId, Seen};
 use pulls::Pulls;
 use pushes::Pushes;
+pub(crate) use remotes::PendingCall;
 use remotes::Remotes;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};

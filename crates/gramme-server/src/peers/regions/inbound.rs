@@ -6,9 +6,12 @@ use crate::peers::Peers;
 use crate::peers::handshake::{PeerError, RegionPeer};
 use crate::peers::keyring::RETIRED_MAX;
 use bytes::BytesMut;
+use gramme_core::NodeId;
+use gramme_core::limits::BULK_BYTES_MIN;
 use gramme_node::Event;
 use gramme_wire::block::read_block;
 use gramme_wire::{FrameReader, Kind, Message, WireError, peer};
+use std::sync::atomic::Ordering;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +34,7 @@ pub(in crate::peers) async fn receive(
         let _ = tokio::join!(timeout(RETIRED_MAX, ask), sleep(RETIRED_MAX));
     };
     tokio::select! {
-        ended = read_messages(peers, reader, read, &silence) => ended,
+        ended = read_messages(peers, peer.node, reader, read, &silence) => ended,
         () = answer => Ok(()),
     }
 }
@@ -39,11 +42,13 @@ pub(in crate::peers) async fn receive(
 /// Reads messages, and routes each to its shard.
 async fn read_messages(
     peers: &Peers,
+    from: NodeId,
     mut socket: impl AsyncRead + Unpin,
     mut read: BytesMut,
     silence: &Silence,
 ) -> Result<(), PeerError> {
     let (mut frames, mut stream) = (FrameReader::new(), BytesMut::new());
+    let bulk_bytes = peers.cluster.regions.bulk_counter(from);
     loop {
         while let Some(frame) = frames.next(&mut stream)? {
             let decoded = match frame.kind {
@@ -62,10 +67,14 @@ async fn read_messages(
         stream.reserve(frames.missing(&stream));
         while !read_block(&mut read, &mut stream)? {
             read.reserve(READ_BYTES);
-            if socket.read_buf(&mut read).await? == 0 {
+            let bytes = socket.read_buf(&mut read).await?;
+            if bytes == 0 {
                 return Ok(());
             }
             silence.reset();
+            if read.len() + stream.len() + frames.missing(&stream) > BULK_BYTES_MIN {
+                bulk_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            }
         }
     }
 }

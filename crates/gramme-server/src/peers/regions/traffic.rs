@@ -1,6 +1,7 @@
 //! The settings and counters of the connections to other regions.
 
 use super::DESTINATIONS_MAX;
+use gramme_core::NodeId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,11 +13,15 @@ pub(crate) struct RegionTraffic {
     pub(super) proxy: OnceLock<String>,
     pub(super) compresses: AtomicBool,
     destinations: Mutex<BTreeMap<String, Arc<Destination>>>,
+    /// How many bytes of large messages have arrived from each node.
+    bulk_bytes: Mutex<BTreeMap<NodeId, Arc<AtomicU64>>>,
 }
 
 /// One address in another region.
 #[derive(Default)]
 pub(super) struct Destination {
+    /// The id of the node that last answered there.
+    pub(super) node: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
     /// Why the last attempt to connect has failed; `None` if it has succeeded.
     error: Mutex<Option<String>>,
@@ -47,6 +52,22 @@ impl RegionTraffic {
             errors.extend(destination.error().as_ref().map(|error| format!("{address}: {error}")));
         }
         (sent_bytes, errors)
+    }
+
+    /// Returns how many bytes of large messages have arrived from the node at this address.
+    pub(super) fn bulk_bytes_from(&self, address: &str) -> u64 {
+        let node = NodeId(self.destination(address).node.load(Ordering::Relaxed));
+        let counters = self.bulk_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        counters.get(&node).map_or(0, |bytes| bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns the counter for [`RegionTraffic::bulk_bytes_from`].
+    pub(super) fn bulk_counter(&self, node: NodeId) -> Arc<AtomicU64> {
+        let mut counters = self.bulk_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        if counters.len() >= DESTINATIONS_MAX {
+            counters.retain(|_, counter| Arc::strong_count(counter) > 1);
+        }
+        counters.entry(node).or_default().clone()
     }
 
     pub(super) fn destination(&self, address: &str) -> Arc<Destination> {

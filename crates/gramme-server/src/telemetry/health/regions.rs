@@ -132,8 +132,10 @@ fn state_problem(region: &Region, state: &State, known: &[Region]) -> Option<Pro
 fn unreachable(region: &Region) -> Problem {
     let (name, since) = (&region.name, span(region.unchanged_ms / 1000));
     let error = region.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+    let filling =
+        if region.filling_partitions > 0 { "; this region has not fetched all its data yet" } else { "" };
     problem(
-        format!("it has been unreachable for {since}{error}{}", backlog(region)),
+        format!("it has been unreachable for {since}{error}{}{filling}", backlog(region)),
         format!(
             "check its nodes and the network; it catches up by itself once it is back. If it will be away for days, gramme cluster region park {name}"
         ),

@@ -1,7 +1,9 @@
 //! Which partitions a shard pulls from other regions, and how fast.
 
 use crate::env::Mono;
+use gramme_core::limits::REGION_PULLS_MAX;
 use gramme_core::region::catch_up::Pace;
+use gramme_core::region::window::{Transfer, Window};
 use gramme_core::{PartitionId, RegionId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -11,6 +13,8 @@ use std::time::Duration;
 pub(crate) struct Pulls {
     wanted: RefCell<BTreeSet<(PartitionId, RegionId)>>,
     running: RefCell<BTreeSet<PartitionId>>,
+    /// How many pulls the link can take, each with one page in flight. `None` before the first page, and after the last.
+    window: RefCell<Option<Window>>,
     next_page_at: Cell<Mono>,
     catching_up_until: Cell<Mono>,
     pace: RefCell<Pace>,
@@ -21,20 +25,34 @@ impl Pulls {
         self.wanted.borrow_mut().insert((partition, region));
     }
 
-    /// Starts the next queued pull, if fewer than `max` run. Drops those that cannot start: the next comparison queues them again. A
+    pub(crate) fn dequeue(&self, partition: PartitionId, region: RegionId) {
+        self.wanted.borrow_mut().remove(&(partition, region));
+    }
+
+    /// Starts the next queued pull, if fewer than `max` run and the link has room. Drops those that cannot start: the next comparison queues them again. A
     /// partition is pulled from one region at a time, since the next often has the same writes.
     pub(crate) fn start_next(
         &self,
         max: usize,
         may_start: impl Fn(PartitionId) -> bool,
     ) -> Option<(PartitionId, RegionId)> {
-        while self.running.borrow().len() < max {
+        if self.running.borrow().is_empty() && self.wanted.borrow().is_empty() {
+            self.window.take();
+        }
+        let window = self.window.borrow().as_ref().map_or(FIRST_WINDOW.size(), Window::size);
+        while self.running.borrow().len() < max.min(window as usize) {
             let (partition, region) = self.wanted.borrow_mut().pop_first()?;
             if may_start(partition) && self.running.borrow_mut().insert(partition) {
                 return Some((partition, region));
             }
         }
         None
+    }
+
+    /// Adjusts the number of pulls to how long a page has taken.
+    pub(crate) fn note_page(&self, transfer: Transfer) {
+        let running = self.running.borrow().len() as u64;
+        self.window.borrow_mut().get_or_insert(FIRST_WINDOW).adjust(transfer, running);
     }
 
     pub(super) fn end(&self, partition: PartitionId) {
@@ -64,3 +82,5 @@ impl Pulls {
         self.pace.borrow_mut().next_turn(now.0, writes).map(Mono)
     }
 }
+
+const FIRST_WINDOW: Window = Window::new(2, 1..=REGION_PULLS_MAX as u64);

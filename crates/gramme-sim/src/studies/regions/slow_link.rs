@@ -1,0 +1,96 @@
+//! Two regions with four shards in each node, over a link of 10 Mbit/s and 100 ms.
+
+use super::{SECOND_NS, SETTLE_S, call, region_options};
+use crate::harness::cluster::Cluster;
+use crate::workload::nemesis::Fault;
+use crate::world::log::Trace;
+use crate::world::{World, WorldOptions};
+use gramme_core::record::Content;
+use gramme_core::ring::partition_of;
+use gramme_core::{Key, RequestId};
+use gramme_node::request::{Request, Response};
+use gramme_node::rows;
+use gramme_wire::Put;
+
+const BYTES_PER_S: u64 = 1_250_000;
+
+fn start() -> Cluster {
+    let mut options = region_options(2);
+    (options.shards, options.partitions) = (4, 32);
+    options.regions.iter_mut().for_each(|regions| regions.link_bytes_per_s = BYTES_PER_S);
+    let (hosts, net, disk) = (options.hosts, options.net.clone(), options.disk.clone());
+    let world =
+        World::new(WorldOptions { seed: 0, schedule: 0, hosts, shards: 4, net, disk, trace: Trace::Off });
+    let cluster = Cluster::new(world.clone(), &options);
+    (0..hosts).for_each(|host| cluster.start(host));
+    world.run_until(2 * SETTLE_S * SECOND_NS);
+    cluster
+}
+
+fn on_link(cluster: &Cluster, fault: impl Fn(usize, usize) -> Fault) {
+    let pairs = (0..6).flat_map(|from| (0..6).map(move |to| (from, to)));
+    pairs.filter(|(from, to)| from % 2 != to % 2).for_each(|(from, to)| cluster.inject(fault(from, to)));
+}
+
+/// Writes values in the first region, and returns their keys.
+fn write(cluster: &Cluster, count: u64, value_bytes: u64) -> Vec<Key> {
+    let value = bytes::Bytes::from(vec![b'v'; value_bytes as usize]);
+    let write_one = |number: u64| {
+        let (client, key) =
+            (cluster.clone(), Key::new("photos", number.to_string().as_bytes()).expect("a valid key"));
+        let put = Put::new(key.clone(), Content::Value(value.clone()), RequestId((number + 1).into()));
+        let written =
+            async move { call(&client, 2 * (number as usize % 3), Request::Put(Box::new(put))).await };
+        assert!(matches!(cluster.world().run_for(SECOND_NS, written), Some(Some(Response::Done(_)))));
+        key
+    };
+    (0..count).map(write_one).collect()
+}
+
+/// Runs until the second region has all keys. Returns the time and the bytes that this took, in per cent of what their values need.
+fn deliver(cluster: &Cluster, mut keys: Vec<Key>, value_bytes: u64, began: u64) -> (u64, u64) {
+    let (world, bytes) = (cluster.world(), keys.len() as u64 * value_bytes);
+    let has_arrived = |key: &Key| {
+        let row = rows::key_row(partition_of(key, cluster.options().partitions), rows::KIND_DATA, key);
+        [1, 3, 5].into_iter().any(|host| !world.with_disk(host, |disk| disk.knows_absent(&row)))
+    };
+    while !keys.is_empty() && world.now() - began < 100 * SECOND_NS {
+        world.run_until(world.now() + SECOND_NS / 4);
+        keys.retain(|key| !has_arrived(key));
+    }
+    let figures = (
+        (world.now() - began) * BYTES_PER_S / bytes * 100 / SECOND_NS,
+        world.links.borrow().carried_bytes * 100 / bytes,
+    );
+    assert_eq!((keys.len(), world.fatal_error()), (0, None));
+    world.end();
+    figures
+}
+
+/// Pages used to time out in the queue of the link, and were sent again behind the others: 80 MB delivered 5.
+#[test]
+fn a_catch_up_fills_the_link_and_sends_each_value_once() {
+    for (count, value_bytes) in [(30, 1_000_000), (1000, 20_000)] {
+        let cluster = start();
+        on_link(&cluster, |from, to| Fault::Cut { from, to });
+        cluster.world().run_until(cluster.world().now() + 6 * SECOND_NS);
+        let keys = write(&cluster, count, value_bytes);
+        cluster.world().run_until(cluster.world().now() + SECOND_NS);
+        on_link(&cluster, |from, to| Fault::Mend { from, to });
+        cluster.world().links.borrow_mut().carried_bytes = 0;
+        let (time, bytes) = deliver(&cluster, keys, value_bytes, cluster.world().now());
+        assert!(
+            time <= 125 && bytes <= 120,
+            "values of {value_bytes} bytes: {time} % of the time, {bytes} % of the bytes"
+        );
+    }
+}
+
+#[test]
+fn a_burst_of_writes_is_not_sent_by_both_pushes_and_pulls() {
+    let cluster = start();
+    cluster.world().links.borrow_mut().carried_bytes = 0;
+    let began = cluster.world().now();
+    let (_, bytes) = deliver(&cluster, write(&cluster, 600, 50_000), 50_000, began);
+    assert!(bytes <= 120, "{bytes} % of the bytes");
+}
