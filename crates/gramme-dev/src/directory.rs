@@ -35,6 +35,8 @@ pub(super) struct DevCluster {
     pub(super) is_new: bool,
     /// The round trip time between regions.
     pub(super) region_delay: Duration,
+    /// The bandwidth into each region.
+    pub(super) region_bytes_per_s: Option<u64>,
 }
 
 /// The contents of `dev.toml`: how the cluster was created, and which nodes were added and removed since.
@@ -107,13 +109,15 @@ fn read(start: &Start) -> Result<DevCluster, Failure> {
         }
         Err(e) => return Err(Failure::io("cannot read", &dir.join(DEV_FILE), &e)),
     };
-    if start.region_delay.is_some() && spec.regions.is_empty() {
-        return Err(Failure::usage(
-            "--region-delay is for a cluster with regions: add --regions us,eu, or leave it out",
-        ));
+    let link_flag =
+        start.region_delay.map(|_| "--region-delay").or(start.region_bandwidth.map(|_| "--region-bandwidth"));
+    if let Some(flag) = link_flag.filter(|_| spec.regions.is_empty()) {
+        return Err(Failure::usage(format!(
+            "{flag} is for a cluster with regions: add --regions us,eu, or leave it out"
+        )));
     }
     let region_delay = Duration::from_millis(start.region_delay.or(spec.region_delay_ms).unwrap_or(0).into());
-    Ok(DevCluster { dir, spec, is_new, region_delay })
+    Ok(DevCluster { dir, spec, is_new, region_delay, region_bytes_per_s: start.region_bandwidth })
 }
 
 /// Locks the directory until this process exits.
@@ -385,6 +389,7 @@ pub(super) mod tests {
             engine: None,
             regions: Vec::new(),
             region_delay: None,
+            region_bandwidth: None,
             place: GlobalOptions { dir: dir.to_path_buf(), json: false },
         }
     }

@@ -53,6 +53,9 @@ struct Start {
     /// The round trip time between regions, such as 100ms [default: as when the cluster was created, or 0]
     #[arg(long, value_name = "TIME", value_parser = regions::parse_delay)]
     region_delay: Option<u32>,
+    /// The bandwidth into each region, such as 10mbit [default: no limit]
+    #[arg(long, value_name = "RATE", value_parser = regions::parse_bandwidth)]
+    region_bandwidth: Option<u64>,
     #[command(flatten)]
     place: GlobalOptions,
 }
@@ -148,7 +151,7 @@ impl Dev {
         let Some(command) = self.order else { return self.start.run() };
         if self.start.has_creation_flags() {
             return Err(Failure::usage(
-                "--nodes, --port, --engine, --regions and --region-delay only apply when starting a cluster: leave them out of a command to a running one",
+                "--nodes, --port, --engine, --regions, --region-delay and --region-bandwidth only apply when starting a cluster: leave them out of a command to a running one",
             ));
         }
         let options = &self.start.place;
@@ -174,6 +177,7 @@ impl Start {
             || self.engine.is_some()
             || !self.regions.is_empty()
             || self.region_delay.is_some()
+            || self.region_bandwidth.is_some()
     }
 
     fn run(self) -> Result<(), Failure> {

@@ -1,12 +1,13 @@
 //! The link between the regions of a development cluster: an HTTP proxy through which their nodes reach each other (`regions.proxy`). It
-//! delays all bytes, and can be cut.
+//! delays all bytes, can limit their rate, and can be cut.
 //!
 //! Invariant: the proxy connects only to the peer ports of nodes that this process has started.
 
 use bytes::BytesMut;
 use gramme_cli::failure::Failure;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -21,8 +22,27 @@ pub(super) struct Link {
 #[derive(Default)]
 struct State {
     is_cut: bool,
-    /// The peer addresses to which the proxy connects.
-    peers: BTreeSet<String>,
+    /// The peer addresses to which the proxy connects, each with its region.
+    peers: BTreeMap<String, String>,
+    bytes_per_s: Option<u64>,
+    /// By the region to which they lead.
+    directions: BTreeMap<String, Arc<Bandwidth>>,
+}
+
+/// The bandwidth that all connections to one region share.
+struct Bandwidth {
+    bytes_per_s: u64,
+    busy_until: Mutex<Instant>,
+}
+
+impl Bandwidth {
+    /// Queues bytes behind those of the other connections, and returns when they have been transmitted.
+    fn reserve(&self, bytes: usize) -> Instant {
+        let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let takes = Duration::from_micros(bytes as u64 * 1_000_000 / self.bytes_per_s);
+        *busy_until = (*busy_until).max(Instant::now()) + takes;
+        *busy_until
+    }
 }
 
 impl Link {
@@ -48,9 +68,22 @@ impl Link {
         Link { state }
     }
 
+    /// Limits the bytes per second that reach each region. Call this before [`Link::admit`].
+    pub(super) fn limited_to(self, bytes_per_s: Option<u64>) -> Link {
+        self.state.send_modify(|state| state.bytes_per_s = bytes_per_s);
+        self
+    }
+
     /// Lets the proxy connect to a node's peer address.
-    pub(super) fn admit(&self, peer: String) {
-        self.state.send_modify(|state| _ = state.peers.insert(peer));
+    pub(super) fn admit(&self, peer: String, region: &str) {
+        self.state.send_modify(|state| {
+            state.peers.insert(peer, region.to_owned());
+            if let Some(bytes_per_s) = state.bytes_per_s {
+                let bandwidth =
+                    || Arc::new(Bandwidth { bytes_per_s, busy_until: Mutex::new(Instant::now()) });
+                state.directions.entry(region.to_owned()).or_insert_with(bandwidth);
+            }
+        });
     }
 
     pub(super) fn is_cut(&self) -> bool {
@@ -66,7 +99,11 @@ impl Link {
 /// Serves one CONNECT request, until either side closes its connection or the link is cut.
 async fn tunnel(mut dialer: TcpStream, mut state: watch::Receiver<State>, delay: Duration) -> io::Result<()> {
     let target = timeout(REQUEST_TIMEOUT, read_target(&mut dialer)).await??;
-    let target = target.filter(|target| state.borrow().peers.contains(target));
+    let target = target.filter(|target| state.borrow().peers.contains_key(target));
+    let bandwidth = target.as_ref().and_then(|target| {
+        let state = state.borrow();
+        state.directions.get(&state.peers[target]).cloned()
+    });
     let is_cut = state.borrow().is_cut;
     let connected = match target {
         None => Err("403 Not a node of this cluster"),
@@ -82,8 +119,8 @@ async fn tunnel(mut dialer: TcpStream, mut state: watch::Receiver<State>, delay:
     tokio::select! {
         biased;
         _ = state.wait_for(|state| state.is_cut) => Ok(()),
-        ended = forward(from_dialer, to_acceptor, delay) => ended,
-        ended = forward(from_acceptor, to_dialer, delay) => ended,
+        ended = forward(from_dialer, to_acceptor, delay, bandwidth) => ended,
+        ended = forward(from_acceptor, to_dialer, delay, None) => ended,
     }
 }
 
@@ -99,12 +136,30 @@ async fn read_target(socket: &mut TcpStream) -> io::Result<Option<String>> {
 }
 
 /// Forwards bytes in one direction. It keeps reading while earlier chunks are delayed, so that the delay does not limit the throughput.
-async fn forward(mut reader: ReadHalf<'_>, mut writer: WriteHalf<'_>, delay: Duration) -> io::Result<()> {
+async fn forward(
+    mut reader: ReadHalf<'_>,
+    mut writer: WriteHalf<'_>,
+    delay: Duration,
+    bandwidth: Option<Arc<Bandwidth>>,
+) -> io::Result<()> {
     let (in_flight, mut arrivals) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
     let read = async move {
         let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
         while reader.read_buf(&mut buffer).await? > 0 {
-            in_flight.send((Instant::now() + delay, buffer.split())).await.map_err(io::Error::other)?;
+            while !buffer.is_empty() {
+                let (chunk, transmitted_at) = match &bandwidth {
+                    Some(bandwidth) => {
+                        let chunk = buffer.split_to(buffer.len().min(LIMITED_CHUNK_BYTES));
+                        let transmitted_at = bandwidth.reserve(chunk.len());
+                        (chunk, transmitted_at)
+                    }
+                    None => (buffer.split(), Instant::now()),
+                };
+                in_flight.send((transmitted_at + delay, chunk)).await.map_err(io::Error::other)?;
+                if transmitted_at > Instant::now() + QUEUED_MAX {
+                    sleep_until(transmitted_at - QUEUED_MAX).await;
+                }
+            }
             buffer.reserve(CHUNK_BYTES / 4);
         }
         Ok::<(), io::Error>(())
@@ -125,6 +180,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_BYTES_MAX: usize = 1 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
+/// Connections take turns in chunks of this size.
+const LIMITED_CHUNK_BYTES: usize = 4 << 10;
+/// A connection queues its next chunk this early, so that the granularity of timers leaves no gaps.
+const QUEUED_MAX: Duration = Duration::from_millis(5);
 const CHUNKS_IN_FLIGHT_MAX: usize = 512;
 
 #[cfg(test)]
@@ -149,12 +208,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn connections_to_one_region_share_its_bandwidth() {
+        let ((socket, proxy), (node, peer)) = (listener().await, listener().await);
+        let link = Link::serve(socket, Duration::ZERO).limited_to(Some(1_000_000));
+        link.admit(peer.clone(), "eu");
+        let mut dialers = [connect(&proxy, &peer).await.0, connect(&proxy, &peer).await.0];
+        let sent_at = Instant::now();
+        for dialer in &mut dialers {
+            dialer.write_all(&[7; 20_000]).await.unwrap();
+        }
+        for _ in &dialers {
+            node.accept().await.unwrap().0.read_exact(&mut [0; 20_000]).await.unwrap();
+        }
+        assert!(sent_at.elapsed() >= Duration::from_millis(40));
+    }
+
+    #[tokio::test]
     async fn the_link_reaches_only_admitted_nodes_and_only_while_it_is_not_cut() {
         let ((socket, proxy), (node, peer)) = (listener().await, listener().await);
         let link = Link::serve(socket, Duration::from_millis(20));
         assert_eq!(connect(&proxy, &peer).await.1, "403");
 
-        link.admit(peer.clone());
+        link.admit(peer.clone(), "eu");
         let (mut dialer, _) = connect(&proxy, &peer).await;
         let sent_at = Instant::now();
         dialer.write_u8(7).await.unwrap();

@@ -107,6 +107,14 @@ pub(super) fn parse_delay(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "write a round trip time of at most 1s, such as 100ms".to_string())
 }
 
+/// Parses a bandwidth, such as `10mbit` or `0.5mbit`, into bytes per second.
+pub(super) fn parse_bandwidth(text: &str) -> Result<u64, String> {
+    let mbit = text.to_lowercase().strip_suffix("mbit").and_then(|number| number.parse::<f64>().ok());
+    let bytes_per_s =
+        mbit.filter(|mbit| (0.1..=10_000.0).contains(mbit)).map(|mbit| (mbit * 125_000.0) as u64);
+    bytes_per_s.ok_or_else(|| "write a bandwidth from 0.1mbit to 10000mbit, such as 10mbit".to_string())
+}
+
 pub(super) const NO_REGIONS: &str =
     "this cluster has no regions: create one that has with `gramme dev --regions us,eu`, in another --dir";
 const DELAY_MS_MAX: f64 = 1000.0;

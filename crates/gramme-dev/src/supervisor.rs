@@ -79,7 +79,9 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, lock: DirectoryLo
     let nodes = (0..cluster.nodes()).map(|node| Node::new(state(node))).collect();
     let initial_nodes = cluster.initial_nodes();
     let link = match cluster.spec.link() {
-        Some(address) => Some(Link::listen(&address, cluster.region_delay).await?),
+        Some(address) => {
+            Some(Link::listen(&address, cluster.region_delay).await?.limited_to(cluster.region_bytes_per_s))
+        }
         None => None,
     };
     let mut supervisor = Supervisor { cluster, initial_nodes, json, nodes, link, events: event_sender };
@@ -125,7 +127,7 @@ impl Supervisor {
     fn start(&mut self, node: usize) -> Result<(), Failure> {
         let (process, mut child) = Process::start(&self.cluster.node_dir(node), node, self.nodes.len())?;
         if let Some(link) = &self.link {
-            link.admit(self.cluster.peer(node));
+            link.admit(self.cluster.peer(node), self.cluster.spec.region_of(node).unwrap_or_default());
         }
         let generation = self.nodes[node].generation + 1;
         self.nodes[node].generation = generation;
