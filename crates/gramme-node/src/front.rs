@@ -187,7 +187,14 @@ impl Node {
             }
             Request::Restore(restore) => {
                 let restored = async move |node: &Node| {
-                    coordinate::restore(node, *restore, None, &Frontier::none(), deadline).await
+                    coordinate::restore(
+                        node,
+                        *restore,
+                        None,
+                        (&Frontier::none(), Default::default()),
+                        deadline,
+                    )
+                    .await
                 };
                 Response::Restored(self.task("restore", restored).await?)
             }

@@ -23,8 +23,8 @@ pub use message::{
     Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
 };
 pub use message::{
-    Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest,
-    SurveyReport,
+    Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
+    RegionRequest, SurveyReport,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

@@ -17,8 +17,8 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use region::{
-    Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest,
-    SurveyReport,
+    Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
+    RegionRequest, SurveyReport,
 };
 pub use relay::{Relay, Relayed};
 pub use replica::{

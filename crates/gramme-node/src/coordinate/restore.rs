@@ -13,18 +13,20 @@ use crate::request::Restore;
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
+use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Outcome, Verdict};
 use gramme_wire::{Acks, Failure, Reason};
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once `w` nodes have the record,
-/// by default the bucket's W. `sender_frontier` is the frontier that the record is sent with.
+/// by default the bucket's W. `sender_frontier` is the frontier that the record is sent with, and `changes` the delta of a large
+/// collection, if it came with one.
 pub(crate) async fn restore(
     node: &Node,
     restore: Restore,
     w: Option<Level>,
-    sender_frontier: &Frontier,
+    (sender_frontier, changes): (&Frontier, Bytes),
     deadline: Mono,
 ) -> Result<Acks, Failure> {
     let w = w.unwrap_or_else(|| node.settings(restore.key.bucket()).w);
@@ -35,8 +37,9 @@ pub(crate) async fn restore(
     for elements in restore.record.large_collections().filter(|elements| !elements.is_summary()) {
         node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
     }
-    let record = StoredRecord::new(&restore.record).encode_with_elements(FETCH_PAGE_BYTES_MAX);
-    let parts = (partition, restore.key, Sent::without_delta(record));
+    let inline_bytes_max = if changes.is_empty() { FETCH_PAGE_BYTES_MAX } else { 0 };
+    let record = StoredRecord::new(&restore.record).encode_with_elements(inline_bytes_max);
+    let parts = (partition, restore.key, Sent { changes, ..Sent::without_delta(record) });
     let is_home = live.is_home(partition, node.id());
     let counted = (live, quorum);
     let mut spread = Spread::new(node, parts, gather, counted, false, Explain::new(node, false));

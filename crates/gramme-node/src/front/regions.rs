@@ -98,9 +98,9 @@ async fn serve(
         | RegionRequest::IsFilled
         | RegionRequest::Overwritten(_) => Err(Reason::Unsuitable),
         RegionRequest::Compare { digests } => compare::answer(node, digests).await,
-        RegionRequest::Push { records, sender_frontier, overwritten } => {
+        RegionRequest::Push { records, sender_frontier, overwritten, deltas } => {
             let from = Remote { region: from, address: reply_to.into() };
-            Ok(push::receive(node, from, records, &sender_frontier, overwritten, deadline).await)
+            Ok(push::receive(node, from, (records, deltas), &sender_frontier, overwritten, deadline).await)
         }
         RegionRequest::Pull { seen } => exchange::begin_for_region(node, from, partition, seen).await,
         RegionRequest::PullMore { session, after } => {

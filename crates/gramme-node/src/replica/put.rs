@@ -242,6 +242,9 @@ impl Replica {
         self.store.recent().note(dot, &row);
         let mut stored = StoredRecord::new(&record);
         stored.hint_for = hint_for;
+        if self.has_regions.get() && self.role == Role::Home {
+            self.store.note_push_base(&row, local, &stored);
+        }
         let stored = Rc::new(stored);
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
         let (sent, context) = (Sent::new(&stored, local), self.context_after(&saw, &record, dot));

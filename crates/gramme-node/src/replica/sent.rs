@@ -21,16 +21,16 @@ pub(crate) struct Sent {
 
 impl Sent {
     pub(super) fn new(stored: &StoredRecord, before: &StoredRecord) -> Sent {
-        let (after, mut changes) = (mark_of(&before.encoded), Writer::new());
         let olds: Vec<&Arc<Elements>> = before.large_collections().collect();
+        Sent { after: mark_of(&before.encoded), ..Sent::since(stored, &olds) }
+    }
+
+    /// Builds what a node needs that has these states of the key's large collections.
+    pub(crate) fn since(stored: &StoredRecord, olds: &[&Arc<Elements>]) -> Sent {
+        let mut changes = Writer::new();
         for new in stored.large_collections().filter(|new| !olds.contains(new)) {
             let nearest = match olds[..] {
-                [] => {
-                    return Sent {
-                        after,
-                        ..Sent::without_delta(stored.encode_with_elements(COLLECTION_SENT_BYTES_MAX))
-                    };
-                }
+                [] => return Sent::without_delta(stored.encode_with_elements(COLLECTION_SENT_BYTES_MAX)),
                 [only] => Some(only),
                 _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
             };
@@ -38,7 +38,7 @@ impl Sent {
         }
         let changes =
             if changes.len() > COLLECTION_SENT_BYTES_MAX { Bytes::new() } else { changes.into_bytes() };
-        Sent { record: stored.encoded.clone(), after, changes }
+        Sent { record: stored.encoded.clone(), after: None, changes }
     }
 
     /// Sends the record without a delta, so that it does not depend on what the other homes hold.

@@ -8,6 +8,7 @@
 mod busy;
 mod element_rows;
 mod latest;
+mod push_bases;
 mod transient;
 
 pub(crate) use element_rows::{changed_elements, may_have_elements};
@@ -23,6 +24,7 @@ use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::REQUEST_MS;
 use latest::Latest;
+use push_bases::PushBases;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
@@ -38,6 +40,7 @@ pub(super) struct Large {
     /// They only save peers from resending elements that this node already has.
     borrowed: Latest<Arc<Elements>>,
     transient: Transient,
+    push_bases: PushBases,
     /// How many collections have entered `own` or `borrowed` since the last sweep of `transient`, and their memory.
     arrivals: (usize, u64),
     bytes_max: u64,
@@ -58,6 +61,7 @@ impl Large {
             own,
             borrowed,
             transient: Transient::default(),
+            push_bases: PushBases::default(),
             arrivals: (0, 0),
             bytes_max,
             loads: BTreeMap::new(),
@@ -209,6 +213,7 @@ impl Store {
     pub(crate) fn expire_states(&self) {
         let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
         large.transient.expire(now);
+        large.push_bases.expire(now);
         let is_in_use = large.own.take_was_used() | large.borrowed.take_was_used();
         if self.env.memory().pressure >= Pressure::Full {
             large.evict(usize::from(is_in_use), now);

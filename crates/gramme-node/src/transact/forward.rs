@@ -80,7 +80,8 @@ async fn finish_unanswered(node: &Node, partition: PartitionId, put: &Put) -> Re
         put.find_in(&record).filter(|&dot| dot == Dot::default() || is_current(dot)).ok_or_else(locked)?;
     let (restore, deadline) =
         (Restore { key: put.key.clone(), record }, env.now() + node.timeouts().request());
-    let acks = coordinate::restore(node, restore, put.w, &Frontier::none(), deadline).await;
+    let acks =
+        coordinate::restore(node, restore, put.w, (&Frontier::none(), Default::default()), deadline).await;
     let copies = acks.map_err(|_| Failure::maybe_applied(Reason::Unavailable))?.total();
     Ok(Receipt {
         partition,

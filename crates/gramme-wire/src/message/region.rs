@@ -51,6 +51,7 @@ pub enum RegionRequest {
         /// For a repair by an audit, what the sender had seen; otherwise empty. See `sender_frontier` in [`super::PeerRequest::Merge`].
         sender_frontier: Frontier,
         overwritten: Vec<Overwritten>,
+        deltas: Deltas,
     },
     /// A home starts a pull session. The reply is `Pull`, as within a cluster.
     Pull {
@@ -127,7 +128,10 @@ impl RegionRequest {
     /// See [`super::Body::is_bulk`].
     pub fn is_bulk(&self) -> bool {
         let bytes = match self {
-            RegionRequest::Push { records, .. } => Pulled::bytes_of_all(records),
+            RegionRequest::Push { records, deltas, .. } => {
+                Pulled::bytes_of_all(records)
+                    + deltas.0.iter().map(|(_, changes)| changes.len()).sum::<usize>()
+            }
             RegionRequest::Verify { siblings, .. } => {
                 siblings.iter().map(|(key, _)| key.as_bytes().len() + size_of::<Dot>()).sum()
             }
@@ -136,6 +140,10 @@ impl RegionRequest {
         bytes > BULK_BYTES_MIN
     }
 }
+
+/// For some keys of a push, what has changed in their large collections since a state that the receiver probably has.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Deltas(pub Vec<(Key, Bytes)>);
 
 /// Writes to a key that were overwritten before they could be pushed.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,7 +4,7 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
-    Generation, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, Pulled, RegionCall,
+    Deltas, Generation, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, Pulled, RegionCall,
     RegionReply, RegionRequest, SurveyReport,
 };
 use crate::outgoing::FrameWriter;
@@ -30,7 +30,7 @@ enums! {
         1 => Greet { known, description },
         2 => Settings { buckets, users },
         3 => Compare { digests },
-        4 => Push { records, sender_frontier, overwritten },
+        4 => Push { records, sender_frontier, overwritten, deltas },
         5 => Pull { seen },
         6 => PullMore { session, after },
         7 => Fetch { key, state, wanted },
@@ -70,6 +70,22 @@ impl Field for Handover {
 
     fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
         Ok(if r.r.skip_if(CONFIRMED) { Handover::Confirmed } else { Handover::Unconfirmed })
+    }
+}
+
+/// The byte that begins the optional last part of a push. Release 0.2.0 skips that part, and fetches the elements.
+const DELTAS_FOLLOW: u8 = 128;
+
+impl Field for Deltas {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        if !self.0.is_empty() {
+            w.u8(DELTAS_FOLLOW);
+            self.0.write(w);
+        }
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        Ok(Deltas(if r.r.skip_if(DELTAS_FOLLOW) { Field::read(r)? } else { Vec::new() }))
     }
 }
 

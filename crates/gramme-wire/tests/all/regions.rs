@@ -63,6 +63,7 @@ fn requests() -> Vec<(&'static str, Body)> {
                 records: vec![Pulled { key: key(), record: "record".into() }],
                 sender_frontier: up_to(5),
                 overwritten: vec![overwritten.clone()],
+                deltas: Default::default(),
             },
         ),
         ("pull", RegionRequest::Pull { seen: seen() }),

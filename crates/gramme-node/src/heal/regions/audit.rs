@@ -49,7 +49,8 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
             if !record.is_empty() && node.is_complete(&replica) {
                 node.0.env.probe(Probe::RegionRepairSent);
                 let records = vec![Pulled { key: key.clone(), record }];
-                let repair = RegionRequest::Push { records, sender_frontier, overwritten: Vec::new() };
+                let (overwritten, deltas) = Default::default();
+                let repair = RegionRequest::Push { records, sender_frontier, overwritten, deltas };
                 node.ask_region(&remote, partition, repair).await?;
                 let deadline = node.0.env.now() + Duration::from_millis(REGION_REQUEST_MS);
                 // A key that cannot be read must not hold up the audit of the others.

@@ -3,17 +3,20 @@
 //!
 //! A push is only a shortcut. If it fails, or the link has no room for it, it is dropped, and the other region pulls what it lacks.
 //!
+//! A large collection crosses as a delta. If the receiver lacks the state on which that builds, it fetches the elements.
+//!
 //! Invariant: a record leaves only once it is durable here.
 
 use super::{overwritten, reply};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::probe::Probe;
+use crate::replica::Sent;
 use crate::request::Restore;
 use crate::shard::state::{Remote, Source};
 use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
-use crate::store::rows;
+use crate::store::{StoredRecord, rows};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::limits::{
@@ -21,7 +24,7 @@ use gramme_core::limits::{
     REGION_REQUEST_MS, transfer_ms,
 };
 use gramme_core::{Dot, Frontier, Key, PartitionId, RegionId};
-use gramme_wire::{Overwritten, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
+use gramme_wire::{Deltas, Overwritten, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
@@ -33,6 +36,8 @@ struct Write {
     partition: PartitionId,
     dot: Dot,
     record: Pulled,
+    /// The delta of a large collection.
+    changes: Bytes,
     overwritten: Option<Overwritten>,
 }
 
@@ -89,16 +94,25 @@ async fn push_rows(node: &Node, rows: WrittenRows, began: Mono) {
     let mut writes = Vec::with_capacity(rows.len());
     for (row, (partition, dots)) in rows {
         // If the record cannot be read, a pull brings it once it has been repaired.
-        if let (Ok(key), Ok(record)) = (Key::from_joined(rows::rest(&row)), durable_record(node, &row).await)
-            && !record.is_empty()
+        if let (Ok(key), Ok(stored)) = (Key::from_joined(rows::rest(&row)), node.0.store.durable(&row).await)
+            && !stored.encoded.is_empty()
         {
+            let Sent { record, changes, .. } = with_delta(node, &row, &stored);
             let record = Pulled { key, record };
             let overwritten = overwritten::find(node, partition, &record, &dots);
-            writes.push(Write { partition, dot: dots[dots.len() - 1], record, overwritten });
+            writes.push(Write { partition, dot: dots[dots.len() - 1], record, changes, overwritten });
         }
     }
     let batches = open.into_iter().flat_map(|region| batches(node, region, &writes));
     join_all(batches.map(|(remote, shard, writes)| send(node, remote, shard, writes, began))).await;
+}
+
+/// Returns what to push of a record.
+pub(super) fn with_delta(node: &Node, row: &Bytes, stored: &StoredRecord) -> Sent {
+    match node.0.store.replace_push_base(row, stored) {
+        Some(bases) => Sent::since(stored, &Vec::from_iter(&bases)),
+        None => Sent::without_delta(stored.encoded.clone()),
+    }
 }
 
 /// Returns a row's record once it is durable. Keeps the state of a large collection for a while, since the receiver will fetch it.
@@ -122,7 +136,7 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
         let (bytes, batch) = open.entry((remote.clone(), shard)).or_default();
         for write in writes {
             batch.push(write.clone());
-            *bytes += write.record.record.len();
+            *bytes += write.record.record.len() + write.changes.len();
             if *bytes > PUSH_BYTES_MAX {
                 full.push((remote.clone(), shard, std::mem::take(batch)));
                 *bytes = 0;
@@ -134,11 +148,14 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
 }
 
 async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
-    let cost = |write: &Write| write.record.record.len() as u64 + PUSHED_RECORD_COST_BYTES;
+    let cost =
+        |write: &Write| (write.record.record.len() + write.changes.len()) as u64 + PUSHED_RECORD_COST_BYTES;
     let (region, bytes) = (remote.region, writes.iter().map(cost).sum::<u64>());
     let records = writes.iter().map(|write| write.record.clone()).collect();
     let overwritten = writes.iter().filter_map(|write| write.overwritten.clone()).collect();
-    let request = RegionRequest::Push { records, sender_frontier: Frontier::none(), overwritten };
+    let changed = writes.iter().filter(|write| !write.changes.is_empty());
+    let deltas = Deltas(changed.map(|write| (write.record.key.clone(), write.changes.clone())).collect());
+    let request = RegionRequest::Push { records, sender_frontier: Frontier::none(), overwritten, deltas };
     let (env, pushes) = (&node.0.env, &node.0.regions.pushes);
     let (push, mut transfer, mut is_stored) =
         (pushes.begin(region, began, bytes, request.is_bulk()), None, false);
@@ -184,17 +201,19 @@ fn note_unpushed(
 pub(crate) async fn receive(
     node: &Node,
     from: Remote,
-    records: Vec<Pulled>,
+    (records, deltas): (Vec<Pulled>, Deltas),
     sender_frontier: &Frontier,
     overwritten: Vec<Overwritten>,
     deadline: Mono,
 ) -> PeerReply {
-    let mut is_stored = true;
+    let (mut is_stored, mut deltas) = (true, BTreeMap::from_iter(deltas.0));
     let together = (records.len() / 4).clamp(*STORED_TOGETHER.start(), *STORED_TOGETHER.end());
     for records in records.chunks(together) {
         let singles = coordinate::restore_batch(node, records, sender_frontier, deadline).await;
-        let stored =
-            singles.into_iter().map(|record| store(node, &from, record.clone(), sender_frontier, deadline));
+        let stored = singles.into_iter().map(|record| {
+            let changes = deltas.remove(&record.key).unwrap_or_default();
+            store(node, &from, record.clone(), (sender_frontier, changes), deadline)
+        });
         is_stored &= join_all(stored).await.iter().all(Result::is_ok);
     }
     overwritten::spread(node, overwritten, deadline);
@@ -206,7 +225,7 @@ pub(super) async fn store(
     node: &Node,
     from: &Remote,
     pulled: Pulled,
-    sender_frontier: &Frontier,
+    (sender_frontier, changes): (&Frontier, Bytes),
     deadline: Mono,
 ) -> Result<(), Reason> {
     let (Pulled { key, record }, options) = (pulled, &node.0.options);
@@ -215,9 +234,10 @@ pub(super) async fn store(
         return Err(Reason::Unsuitable);
     }
     let incoming =
-        fetch::receive(Requested, node, Source::Region(from.clone()), partition, &key, &record, &[]).await?;
+        fetch::receive(Requested, node, Source::Region(from.clone()), partition, &key, &record, &changes)
+            .await?;
     let restore = Restore { key, record: incoming.record().clone() };
-    coordinate::restore(node, restore, None, sender_frontier, deadline)
+    coordinate::restore(node, restore, None, (sender_frontier, changes), deadline)
         .await
         .map(drop)
         .map_err(|failure| failure.reason)

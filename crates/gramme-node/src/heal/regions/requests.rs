@@ -5,6 +5,7 @@ use super::{fill, push};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::probe::Probe;
+use crate::replica::Sent;
 use crate::request::{Get, Got};
 use crate::shard::Node;
 use crate::store::StoredRecord;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use gramme_core::bucket::Level;
 use gramme_core::{Clock, Context, Dot, Frontier, Key, PartitionId, Record, RegionId};
-use gramme_wire::{Failure, PeerReply, Pulled, Reason, RegionRequest};
+use gramme_wire::{Deltas, Failure, PeerReply, Pulled, Reason, RegionRequest};
 use std::time::Duration;
 
 /// Reads a key, with the help of the other regions if this one is behind.
@@ -63,7 +64,14 @@ pub(super) async fn read_from(
     let request = RegionRequest::Read { key: key.clone(), min, needs_all_homes: false };
     match node.call_region(&remote, partition, request, deadline).await.map_err(|failure| failure.reason)? {
         PeerReply::Read { record: Some(record), .. } => {
-            push::store(node, &remote, Pulled { key: key.clone(), record }, &Frontier::none(), deadline).await
+            push::store(
+                node,
+                &remote,
+                Pulled { key: key.clone(), record },
+                (&Frontier::none(), Bytes::new()),
+                deadline,
+            )
+            .await
         }
         _ => Err(Reason::Stale),
     }
@@ -122,12 +130,16 @@ async fn send_to_regions(node: &Node, key: Key, dot: Dot, needed: usize, deadlin
     }
     let read =
         get_at_least(node, partition, Get { min: Some(written), r, ..Get::new(key.clone()) }, deadline).await;
-    let Some(record) = read.ok().and_then(|got| encode(node, partition, &key, &got.record)) else {
-        return Vec::new();
+    let Some(got) = read.ok().filter(|got| !got.record.is_empty()) else { return Vec::new() };
+    let Sent { record, changes, .. } =
+        push::with_delta(node, &rows::key_row(partition, KIND_DATA, &key), &StoredRecord::new(&got.record));
+    let request = RegionRequest::Push {
+        deltas: Deltas(Vec::from_iter((!changes.is_empty()).then(|| (key.clone(), changes)))),
+        records: vec![Pulled { key, record }],
+        sender_frontier: Frontier::none(),
+        overwritten: Vec::new(),
     };
-    let send = |region| {
-        send_to(node, region, partition, Pulled { key: key.clone(), record: record.clone() }, deadline)
-    };
+    let send = |region| send_to(node, region, partition, &request, deadline);
     let mut sending: FuturesUnordered<_> = node.connected_regions().into_iter().map(send).collect();
     let mut confirmed = Vec::new();
     while confirmed.len() < needed
@@ -143,7 +155,7 @@ async fn send_to(
     node: &Node,
     region: RegionId,
     partition: PartitionId,
-    record: Pulled,
+    request: &RegionRequest,
     deadline: Mono,
 ) -> Option<RegionId> {
     let hedge_delay = 2 * node.contact(region).round_trip + HEDGE_DELAY_EXTRA;
@@ -151,20 +163,17 @@ async fn send_to(
         if position > 0 {
             node.0.env.sleep_until(deadline.min(node.0.env.now() + hedge_delay * position)).await;
         }
-        let request = RegionRequest::Push {
-            records: vec![record.clone()],
-            sender_frontier: Frontier::none(),
-            overwritten: Vec::new(),
-        };
         node.0.env.now() < deadline
             && push::is_confirmed(
-                node.call_region(&remote, partition, request, deadline)
+                node.call_region(&remote, partition, request.clone(), deadline)
                     .await
                     .map_err(|failure| failure.reason),
             )
     };
-    let attempts: FuturesUnordered<_> =
-        (0u32..).zip(node.remote_homes(region, partition)).map(send).collect();
+    // The home that gets this node's other pushes has the state on which a delta builds.
+    let (mut homes, usual) = (node.remote_homes(region, partition), node.push_target(region, partition));
+    homes.sort_by_key(|home| Some(home) != usual.as_ref());
+    let attempts: FuturesUnordered<_> = (0u32..).zip(homes).map(send).collect();
     attempts.any(std::future::ready).await.then_some(region)
 }
 

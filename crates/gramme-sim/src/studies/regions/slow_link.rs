@@ -5,12 +5,14 @@ use crate::harness::cluster::Cluster;
 use crate::workload::nemesis::Fault;
 use crate::world::log::Trace;
 use crate::world::{World, WorldOptions};
+use gramme_core::bucket::{BucketSettings, Mode};
+use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, RequestId};
 use gramme_node::request::{Request, Response};
 use gramme_node::rows;
-use gramme_wire::Put;
+use gramme_wire::{Op, Put};
 
 const BYTES_PER_S: u64 = 1_250_000;
 
@@ -93,4 +95,31 @@ fn a_burst_of_writes_is_not_sent_by_both_pushes_and_pulls() {
     let began = cluster.world().now();
     let (_, bytes) = deliver(&cluster, write(&cluster, 600, 50_000), 50_000, began);
     assert!(bytes <= 120, "{bytes} % of the bytes");
+}
+
+/// The receiver used to fetch each state in several round trips, one state after another, and fell behind by seconds.
+#[test]
+fn the_writes_to_a_large_hash_reach_the_other_region_in_one_round_trip() {
+    let cluster = start();
+    let (world, key) = (cluster.world(), Key::new("users", b"names").expect("a valid key"));
+    let ask = |request| {
+        let (client, began) = (cluster.clone(), world.now());
+        let response = world.run_for(2 * SECOND_NS, async move { call(&client, 0, request).await }).flatten();
+        assert!(matches!(response, Some(Response::Done(_) | Response::Bucket(_))), "{response:?}");
+        (world.now() - began) / 1_000_000
+    };
+    let set_fields = |fields: std::ops::Range<u64>| {
+        let edit =
+            |field: u64| Edit { name: field.to_string().into(), to: EditOp::Value(vec![b'v'; 100].into()) };
+        let edits = Edits { kind: Kind::Hash, clears: false, list: fields.clone().map(edit).collect() };
+        ask(Request::Put(Box::new(Put::with_op(key.clone(), Op::edit(edits), RequestId(fields.end.into())))))
+    };
+    let settings = BucketSettings { mode: Mode::Lww, regions: 1, ..BucketSettings::default_for("users") };
+    ask(Request::SetBucket("users".to_owned(), settings));
+    world.run_until(world.now() + 2 * SECOND_NS);
+    set_fields(0..1000);
+
+    let slowest_ms = (1000..1020).map(|field| set_fields(field..field + 1)).max();
+    assert!(slowest_ms < Some(150), "{slowest_ms:?} ms");
+    world.end();
 }
