@@ -5,6 +5,8 @@
 //! A controller sees only its own shard's latencies. But a node's shards share one disk, so if another shard loads it, this shard's
 //! requests slow down too, and its controller notices.
 //!
+//! Transfers need no slices while the shard is [idle](Admission::is_idle).
+//!
 //! Every eighth slice goes to the work that has waited longest, whatever its kind, so urgent work cannot starve the rest.
 
 use crate::env::{Env, Mono};
@@ -14,7 +16,7 @@ use crate::signal::Signal;
 use crate::window::{PART, Window};
 use gramme_core::admission::{BudgetController, Measurements};
 use gramme_core::limits::SLICES_WAITING_MAX;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,6 +27,8 @@ pub struct Admission {
     env: Env,
     state: RefCell<State>,
     requested: Signal,
+    /// The requests of clients since [`State::counted_at`], including those that peers coordinate.
+    requests: Cell<u64>,
 }
 
 #[derive(Default)]
@@ -33,6 +37,8 @@ struct State {
     foreground: Window,
     syncs: Window,
     rotated_at: Mono,
+    counted_at: Mono,
+    busy_until: Mono,
     /// The bytes that background work used in each part of the window, newest first.
     drawn: VecDeque<u64>,
     last: Measurements,
@@ -54,7 +60,12 @@ impl Admission {
     pub(crate) fn new(env: Env) -> Rc<Admission> {
         let now = env.now();
         let state = State { rotated_at: now, filled_at: now, drawn: VecDeque::from([0]), ..State::default() };
-        Rc::new(Admission { env, state: RefCell::new(state), requested: Signal::default() })
+        Rc::new(Admission {
+            env,
+            state: RefCell::new(state),
+            requested: Signal::default(),
+            requests: Cell::new(0),
+        })
     }
 
     /// Waits until background work may read, send or write about `bytes` bytes. Callers ask before each bounded step
@@ -77,6 +88,23 @@ impl Admission {
         self.env.probe(Probe::Slice { work, bytes });
     }
 
+    /// Like [`Admission::slice`], but returns at once if the shard is idle.
+    pub(crate) async fn slice_unless_idle(&self, work: Work, bytes: u64) {
+        if !self.is_idle() {
+            self.slice(work, bytes).await;
+        }
+    }
+
+    /// Whether the shard has had next to no clients for a second, so that there is no latency to protect.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.requests.get() < BUSY_REQUESTS && self.env.now() >= self.state.borrow().busy_until
+    }
+
+    /// Counts a request of a client, here or at a peer.
+    pub(crate) fn count_request(&self) {
+        self.requests.set(self.requests.get() + 1);
+    }
+
     /// Grants slices at the rate of the budget, for as long as the shard lives.
     pub(crate) async fn run_loop(self: Rc<Self>) {
         loop {
@@ -91,6 +119,7 @@ impl Admission {
 
     /// Records the latency of a client's read or write.
     pub(crate) fn record_foreground(&self, latency: Duration) {
+        self.count_request();
         self.state.borrow_mut().foreground.record(latency);
     }
 
@@ -110,6 +139,12 @@ impl Admission {
         let now = self.env.now();
         let budget = {
             let mut state = self.state.borrow_mut();
+            if now.since(state.counted_at) >= COUNTING_INTERVAL {
+                state.counted_at = now;
+                if self.requests.take() >= BUSY_REQUESTS {
+                    state.busy_until = now + IDLE_AFTER;
+                }
+            }
             if now.since(state.rotated_at) < PART {
                 return;
             }
@@ -203,3 +238,7 @@ const BURSTS_PER_S: u64 = 20;
 const PAUSE_MS_MAX: u64 = 1000;
 const FAIR_EVERY: u64 = 8;
 const DRAWN_PARTS: usize = 12;
+/// A shard is busy if it has this many requests in one [`COUNTING_INTERVAL`].
+const BUSY_REQUESTS: u64 = 3;
+const COUNTING_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_AFTER: Duration = Duration::from_secs(1);

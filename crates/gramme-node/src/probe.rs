@@ -142,6 +142,8 @@ pub enum Probe {
     PullServedByKeys,
     /// This shard has served a pull session by reading the whole partition.
     PullServedByScan,
+    /// This shard has served a full pull session without its values, because the receiver had the same Merkle root.
+    PullServedByRoot,
     /// A home replica has lost data and starts a new generation.
     Mistrusted,
     /// A home replica has pulled everything from every other home, so its "not found" counts again.

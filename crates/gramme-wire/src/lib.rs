@@ -19,8 +19,8 @@ pub mod transact;
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, TimeReport};
 pub use message::{
-    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Purge,
-    Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
+    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
+    Pulled, Purge, Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
 };
 pub use message::{
     Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,

@@ -22,8 +22,8 @@ pub use region::{
 };
 pub use relay::{Relay, Relayed};
 pub use replica::{
-    Compared, Difference, Digest, Entry, Generation, PullPage, PullSource, Pulled, Purge, Remembered,
-    Replicated, TimeReport, TreeRoot,
+    Compared, Difference, Digest, Entry, Generation, PullOptions, PullPage, PullSource, Pulled, Purge,
+    Remembered, Replicated, TimeReport, TreeRoot,
 };
 pub use reply::PeerReply;
 pub use request::PeerRequest;

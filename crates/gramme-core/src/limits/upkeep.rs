@@ -71,6 +71,8 @@ pub const CHECK_MS: u64 = 2000;
 pub const REMEMBER_MS: u64 = 10_000;
 /// Records in one page of a pull session. The limit is low because a shard does little else while it builds or merges a page.
 pub const PULL_PAGE_RECORDS_MAX: usize = 128;
+/// The same for a sender without clients.
+pub const PULL_LARGE_PAGE_RECORDS_MAX: usize = 1024;
 /// Bytes after which a page of a pull session ends. The page includes the record that reaches the limit.
 pub const PULL_PAGE_BYTES_MAX: usize = 256 << 10;
 /// Bytes that the sender may scan to fill one page. The scan resumes with the next page.

@@ -41,6 +41,9 @@ pub(crate) fn serve(
     if let PeerRequest::Read { key, .. } = &request {
         node.touch(partition, key);
     }
+    if is_for_client(&request) {
+        node.admission().count_request();
+    }
     if needs_primary(&request) {
         transact::requested(node, from);
     }
@@ -225,6 +228,20 @@ pub(crate) fn serve(
         PeerRequest::Relay(relay) => super::relay::receive(node, from, partition, *relay),
         PeerRequest::AuditDone => roots::done(node, partition, from),
     }
+}
+
+/// Whether a client waits for this request, and this shard does not coordinate it.
+fn is_for_client(request: &PeerRequest) -> bool {
+    use PeerRequest::{Check, Merge, MergeBatch, MergeCommitted, Read, ReadPrimary};
+    matches!(
+        request,
+        Read { .. }
+            | ReadPrimary { .. }
+            | Check { .. }
+            | Merge { .. }
+            | MergeBatch { .. }
+            | MergeCommitted { .. }
+    )
 }
 
 /// Whether a request asks this node to act as a primary. Reports do not: a peer that hears nobody goes on sending those.

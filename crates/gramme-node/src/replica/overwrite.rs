@@ -1,7 +1,7 @@
 //! Overwrites a record that has one sibling, without decoding it and without a join.
 //!
 //! A home does so with a record from another node, if the coordinator built that record on exactly the local one. A coordinator does so
-//! for a blind SET. Both cases cover nearly all writes of strings.
+//! for a blind SET. Both cases cover nearly all writes of strings. A pull stores the strings of new keys in the same way.
 
 use crate::memory::Pressure;
 use crate::replica::{Decided, Footprint, Minted, Replica, Role, Sent};
@@ -10,8 +10,9 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{Mark, RecordPeek, check_record, encode_overwrite, peek_verified};
 use gramme_core::limits::CLOCK_INTERVALS_KEPT;
-use gramme_core::{Context, Key, concat_bytes};
-use gramme_wire::{Op, Put, Reason};
+use gramme_core::{Context, Frontier, Key, concat_bytes};
+use gramme_wire::{Op, Pulled, Put, Reason};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 impl Replica {
@@ -48,6 +49,49 @@ impl Replica {
             self.observe(new.stamp);
         }
         Some(self.append_over(key, row, old.as_ref(), &new, concat_bytes(&[encoded])))
+    }
+
+    /// Stores the pulled strings whose keys have no record here. Returns for each record whether it was stored; the others need a merge.
+    pub(crate) fn store_absent(&self, records: &[Pulled], sender_frontier: &Frontier) -> Vec<bool> {
+        if self.role != Role::Home || !self.can_grow(Pressure::Critical) {
+            return vec![false; records.len()];
+        }
+        // Below these frontiers, a record from this sender would be a late copy.
+        let mut ahead = self.reclaim.filling();
+        ahead.push(self.frontier());
+        ahead.retain(|frontier| !sender_frontier.reaches(frontier));
+        let (now_ms, mut changed) = (self.env.time_ms(), BTreeSet::new());
+        let store = |Pulled { key, record }: &Pulled| {
+            let row = self.row(key);
+            let is_eligible = |new: &RecordPeek<'_>| {
+                new.value.is_some()
+                    && new.expires_ms().is_none_or(|at_ms| at_ms > now_ms)
+                    && new.intervals() <= CLOCK_INTERVALS_KEPT
+                    && new.last_of(self.incarnation()) == 0
+                    && !self.ended.closed().is_void(new.dot)
+                    && !ahead.iter().any(|frontier| frontier.covers(new.dot))
+                    && !self.may_get_stale(key)
+            };
+            let is_absent = self.store.cached_for_write(&row).is_some_and(|current| current.is_empty());
+            let Some(new) = is_absent.then(|| peek_verified(record)).flatten().filter(is_eligible) else {
+                return false;
+            };
+            if new.stamp > self.hlc.borrow().last() {
+                self.observe(new.stamp);
+            }
+            changed.extend(self.note_dot(new.dot).then_some(new.dot.incarnation));
+            self.append_seen(key, row, None, &new, concat_bytes(&[record]), None);
+            true
+        };
+        let are_stored = records.iter().map(store).collect();
+        // A pull leaves many gaps in the seen clock, so its rows are large, and are encoded only once. Should they land in the next batch,
+        // a crash leaves records that do not count as seen, and are pulled again.
+        if !changed.is_empty() {
+            self.store
+                .append_raw(changed.into_iter().map(|incarnation| self.seen_row(incarnation)))
+                .expect("the store was checked");
+        }
+        are_stored
     }
 
     /// Coordinates a blind SET, with the same result as [`Replica::put`]. Returns `None`, without changing anything, unless the key is new
@@ -114,6 +158,19 @@ impl Replica {
         encoded: Bytes,
     ) -> BatchId {
         let seen = self.note_dot(new.dot).then(|| self.seen_row(new.dot.incarnation));
+        self.append_seen(key, row, old, new, encoded, seen)
+    }
+
+    /// Like [`Replica::append_over`], once the dot is in the seen clock. `seen` is the row of that clock to store with the record.
+    fn append_seen(
+        &self,
+        key: &Key,
+        row: Bytes,
+        old: Option<&RecordPeek<'_>>,
+        new: &RecordPeek<'_>,
+        encoded: Bytes,
+        seen: Option<(Bytes, Bytes)>,
+    ) -> BatchId {
         self.store.recent().note(new.dot, &row);
         let due = self.entry_after(&row, old, new);
         self.index_overwrite(key, old, new);

@@ -12,6 +12,7 @@ use crate::replica::watched::TreeState;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_CACHE_FRONTIERS, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA};
 use bytes::Bytes;
+use gramme_core::merkle::Item;
 use gramme_core::reclaim;
 use gramme_core::{Frontier, Incarnation, NodeId, Record, Seen};
 use gramme_storage::EngineError;
@@ -60,6 +61,21 @@ impl Replica {
         self.copy.borrow().awaited(co_homes)
     }
 
+    /// The Merkle root with which another home can prove that this one has all its values. `None` until this home has pulled everything
+    /// from one home, since that session also settles the rows from before.
+    pub(crate) fn root_after_first_pull(&self) -> Option<Item> {
+        let trees = self.trees.get().filter(|_| !self.copy.borrow().pulled_from.is_empty())?;
+        trees.with(self.partition, |tree| tree.proven_root())?
+    }
+
+    /// Whether this home has a Merkle tree with this root, and could read all its rows.
+    pub(crate) fn has_root(&self, root: Item) -> bool {
+        let is_same = |state: &mut TreeState| {
+            state.corrupt == 0 && state.tree().is_some_and(|tree| tree.root() == root)
+        };
+        self.trees.get().is_some_and(|trees| trees.with(self.partition, is_same) == Some(true))
+    }
+
     /// Begins a refill because the node's data directory was lost, unless this copy was refilled since.
     pub(crate) fn directory_was_lost(&self) -> Result<(), EngineError> {
         let is_lost = self.copy.borrow().never_lost_anything();
@@ -69,6 +85,10 @@ impl Replica {
     /// Starts a refill after data loss. The new generation number is greater than both the old one and `other`.
     pub(crate) fn begin_refill(&self, other: u64) -> Result<(), EngineError> {
         let state = if self.is_filling() { DataState::Filling } else { DataState::Refilling };
+        self.trees
+            .get()
+            .into_iter()
+            .for_each(|trees| _ = trees.with(self.partition, TreeState::suspect_loss));
         self.begin_generation(state, other)?;
         self.env.probe(Probe::Mistrusted);
         Ok(())

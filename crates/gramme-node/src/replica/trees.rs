@@ -6,6 +6,7 @@
 use crate::by_partition::ByPartition;
 use crate::env::Env;
 use crate::replica::watched::{AuditState, Footprint, TreeState};
+use crate::signal::Signal;
 use crate::store::rows::{self, KIND_SIZES, KIND_TREE};
 use bytes::Bytes;
 use gramme_core::limits::TREE_SHARD_BYTES_MAX;
@@ -19,6 +20,8 @@ use std::cell::RefCell;
 #[derive(Default)]
 pub(crate) struct Trees {
     partitions: RefCell<ByPartition<Box<TreeState>>>,
+    /// Notified when a partition is added.
+    pub(crate) added: Signal,
 }
 
 impl Trees {
@@ -31,6 +34,7 @@ impl Trees {
             Err(_) => TreeState::default(),
         };
         self.partitions.borrow_mut().insert(partition, Box::new(watched));
+        self.added.notify();
         Ok(())
     }
 

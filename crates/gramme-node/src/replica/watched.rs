@@ -26,6 +26,8 @@ pub(crate) struct TreeState {
     /// Whether a checkpoint is stored, equal or not. The next change must clear it.
     has_checkpoint: bool,
     dirty: bool,
+    /// Whether the tree is older than this process or the last refill, so that it may count rows that the disk has lost.
+    may_count_lost_rows: bool,
     /// The result of the audits with each other home.
     pub(crate) audits: BTreeMap<NodeId, AuditState>,
     /// When the last scan of the whole partition ended.
@@ -85,8 +87,9 @@ impl Scanning {
 impl TreeState {
     /// Starts from a checkpoint. If that has no sizes, requests a scan.
     pub(crate) fn from_checkpoint(sizes: Option<BucketSizes>, tree: Tree) -> TreeState {
-        let (tree, scan_wanted) = (Some(tree), sizes.is_none());
+        let (may_count_lost_rows, tree, scan_wanted) = (tree.keys() > 0, Some(tree), sizes.is_none());
         TreeState {
+            may_count_lost_rows,
             tree,
             sizes,
             checkpointed: true,
@@ -104,6 +107,17 @@ impl TreeState {
     /// The tree, if it has been built.
     pub(crate) fn tree(&self) -> Option<&Tree> {
         self.tree.as_ref()
+    }
+
+    /// The root, if it proves that this home has the same values as another home with that root.
+    pub(crate) fn proven_root(&self) -> Option<Item> {
+        self.tree.as_ref().filter(|_| !self.may_count_lost_rows && self.corrupt == 0).map(Tree::root)
+    }
+
+    /// Notes that the disk may have lost rows.
+    pub(crate) fn suspect_loss(&mut self) {
+        self.may_count_lost_rows |=
+            self.keys_scanned() > 0 || self.tree.as_ref().is_some_and(|tree| tree.keys() > 0);
     }
 
     /// Updates the trees and sizes for a key that has changed. Returns whether a stored checkpoint must be cleared.

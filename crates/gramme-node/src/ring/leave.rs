@@ -102,7 +102,7 @@ pub(super) async fn offer(
     if homes.is_empty() {
         return confirmed;
     }
-    node.admission().slice(Work::Handoff, OFFER_BYTES * homes.len() as u64).await;
+    node.admission().slice_unless_idle(Work::Handoff, OFFER_BYTES * homes.len() as u64).await;
     // The offer leaves out void writes, because no home will ever have them.
     let seen = replica.ended().without_void(&replica.seen()).into_owned();
     let deadline = node.0.env.now() + Duration::from_millis(OFFER_MS);

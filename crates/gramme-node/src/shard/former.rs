@@ -46,7 +46,7 @@ pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<P
     let page = pages.next(|scan| node.0.store.scan(scan)).await?;
     if let Some(page) = &page {
         let cost = |(row, value): &(Bytes, Bytes)| (row.len() + value.len()) as u64 + ROW_COST_BYTES;
-        node.admission().slice(Work::Handoff, page.rows.iter().map(cost).sum()).await;
+        node.admission().slice_unless_idle(Work::Handoff, page.rows.iter().map(cost).sum()).await;
     }
     Ok(page)
 }

@@ -318,7 +318,13 @@ fn a_page_with_a_damaged_place_is_told_and_proves_nothing() {
         harness.list[1],
         5,
         500_000,
-        PeerRequest::Pull { generation, seen, source: PullSource::Home, full: true },
+        PeerRequest::Pull {
+            generation,
+            seen,
+            source: PullSource::Home,
+            full: true,
+            options: Default::default(),
+        },
     );
     match &harness.take_sent()[0].body {
         Body::Reply(PeerReply::Pull(PullPage { unreadable, pulled, .. })) => {
@@ -359,6 +365,7 @@ fn the_rows_that_a_damaged_page_hides_are_found_by_the_keys_of_the_other_homes()
         seen: gramme_core::Seen::new(),
         source: PullSource::Home,
         full: true,
+        options: Default::default(),
     };
     harness.receive(harness.list[1], 5, 500_000, pull);
     harness.take_sent();

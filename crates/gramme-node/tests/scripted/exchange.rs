@@ -1,5 +1,6 @@
 //! Tests anti-entropy: homes compare seen clocks, and pull what they lack.
 
+mod bulk;
 mod refill;
 
 use crate::world::*;
@@ -54,6 +55,8 @@ fn page(pulled: Vec<Pulled>, next: Option<&str>, sender_seen: Option<Seen>) -> P
         generation: generation(5),
         unreadable: 0,
         purge: None,
+        is_sender_idle: false,
+        has_same_root: false,
     })
 }
 
@@ -70,7 +73,7 @@ fn start_pull(peer: usize, seen: Seen, full: bool, source: PullSource, harness: 
         harness.list[peer],
         50,
         500_000,
-        PeerRequest::Pull { generation: generation(5), seen, source, full },
+        PeerRequest::Pull { generation: generation(5), seen, source, full, options: Default::default() },
     );
     only(harness, "pull reply").body
 }
@@ -182,6 +185,7 @@ fn the_sender_says_what_it_had_seen_once_that_is_durable_and_sends_what_was_not(
         seen: up_to(1),
         source: PullSource::Home,
         full: false,
+        options: Default::default(),
     };
     harness.receive(harness.list[1], 50, 500_000, pull);
     assert!(harness.take_sent().is_empty(), "a crash could still take the third back");
@@ -263,7 +267,13 @@ fn a_home_pulls_a_hint_store_as_it_pulls_a_home() {
         harness.list[4],
         51,
         500_000,
-        PeerRequest::Pull { generation, seen: Seen::new(), source: PullSource::Hints, full: false },
+        PeerRequest::Pull {
+            generation,
+            seen: Seen::new(),
+            source: PullSource::Hints,
+            full: false,
+            options: Default::default(),
+        },
     );
     only(&harness, "refused");
 }
@@ -304,7 +314,13 @@ fn a_home_that_has_just_started_gives_nobody_everything_before_the_others_have_s
     let harness = Harness::unverified(MemoryEngine::new());
     let pull = || {
         let generation = Generation { number: 7, complete: false };
-        let pull = PeerRequest::Pull { generation, seen: Seen::new(), source: PullSource::Home, full: true };
+        let pull = PeerRequest::Pull {
+            generation,
+            seen: Seen::new(),
+            source: PullSource::Home,
+            full: true,
+            options: Default::default(),
+        };
         harness.receive(harness.list[1], 5, 500_000, pull);
         harness.take_kinds().into_iter().rfind(|(to, _)| *to == harness.list[1]).map(|(_, word)| word)
     };

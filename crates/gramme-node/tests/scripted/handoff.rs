@@ -195,6 +195,8 @@ fn a_home_pulls_what_it_lacks_of_an_offer_and_then_says_that_it_has_it() {
         generation: Generation { number: 1, complete: false },
         unreadable: 0,
         purge: None,
+        is_sender_idle: false,
+        has_same_root: false,
     });
     harness.reply(&asked[0], page);
     harness.pass_ms(50);
@@ -238,6 +240,7 @@ fn a_store_that_a_home_is_pulling_is_not_destroyed_under_it() {
         seen: Seen::new(),
         source: PullSource::Hints,
         full: true,
+        options: Default::default(),
     };
     harness.receive(harness.list[1], 5, 1_000_000, pull);
     let reply =

@@ -188,6 +188,8 @@ fn anti_entropy_under_full_memory_brings_deletes_at_once_and_values_later() {
         generation: GENERATION,
         unreadable: 0,
         purge: None,
+        is_sender_idle: false,
+        has_same_root: false,
     });
 
     set_pressure(&harness, Pressure::Critical);

@@ -123,6 +123,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::NodeFactOutdone => "node fact outdone",
         Probe::PullEnded { whole: true } => "pull whole",
         Probe::PullEnded { whole: false } => "pull broken",
+        Probe::PullServedByRoot => "pull by root",
         Probe::PullServedByKeys => "pull by keys",
         Probe::PullServedByScan => "pull by scan",
         Probe::Mistrusted => "mistrusted",

@@ -10,7 +10,7 @@ use crate::world::rng::Rng;
 pub(super) const D14: Scenario = Scenario {
     set: |options, rng| ring(options, rng, 2),
     shape: |_, clients| clients.iter_mut().flatten().for_each(strict_quorums),
-    must_cover: &["ring committed", "home came", "home left", "left wiped"],
+    must_cover: &["ring committed", "home came", "pull by root", "home left", "left wiped"],
     ..scenario("D14", "members come and go while the network is partitioned and nodes crash", |s| {
         let admin = s.rng.index(3);
         s.change(

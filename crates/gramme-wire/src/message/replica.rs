@@ -107,6 +107,19 @@ pub struct PullPage {
     pub unreadable: u32,
     /// Present in every page of a session if the sender has removed tombstones of caches that the requester has not seen.
     pub purge: Option<Box<Purge>>,
+    /// Whether the sending shard has no clients, so that the requester need not pace the session for its sake.
+    pub is_sender_idle: bool,
+    /// Whether the sender's Merkle root equals [`PullOptions::root`]. The session then leaves out the values that the requester has seen.
+    pub has_same_root: bool,
+}
+
+/// The part of a pull request that release 0.2.0 skips.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PullOptions {
+    /// Whether a page may have up to [`gramme_core::limits::PULL_LARGE_PAGE_RECORDS_MAX`] records.
+    pub accepts_large_pages: bool,
+    /// In a full session: the requester's Merkle root, if it already has everything from another home.
+    pub root: Option<gramme_core::merkle::Item>,
 }
 
 /// What the requester of a pull session needs to purge its copy of some caches (`docs/protocol.md#caches`).

@@ -1,7 +1,7 @@
 //! All requests between nodes: which node sends each one, when and why. Read this file for an introduction to the
 //! protocol.
 
-use super::{Digest, Generation, PullSource, Put, Reconcile, Replicated, TreeRoot};
+use super::{Digest, Generation, PullOptions, PullSource, Put, Reconcile, Replicated, TreeRoot};
 use crate::transact::Transact;
 use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
@@ -168,6 +168,7 @@ pub enum PeerRequest {
         source: PullSource,
         /// Whether to send all records, even those that the requester has seen. A refill needs this.
         full: bool,
+        options: PullOptions,
     },
     /// A home asks for the next page of its pull session.
     PullMore {

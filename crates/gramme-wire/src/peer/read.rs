@@ -7,7 +7,9 @@ use super::source::Source;
 use super::tags::*;
 use crate::frame::WireError;
 use crate::message::{Body, Entry, PeerReply, PeerRequest, TimeReport};
-use crate::message::{Compared, Difference, Digest, PullPage, PullSource, Pulled, Remembered, TreeRoot};
+use crate::message::{
+    Compared, Difference, Digest, PullOptions, PullPage, PullSource, Pulled, Remembered, TreeRoot,
+};
 use bytes::Bytes;
 use gramme_core::bucket::read_bucket_fact;
 use gramme_core::closed::read_closed;
@@ -15,7 +17,7 @@ use gramme_core::codec::{BadBytes, Mark};
 use gramme_core::collection::fetch::Wanted;
 use gramme_core::frontier::Frontier;
 use gramme_core::limits::{
-    AUDIT_LEAVES_MAX, PARTITIONS_MAX, PULL_PAGE_RECORDS_MAX, SURVEY_MAX, TREE_KEYS_MAX, TREE_NODES_MAX,
+    AUDIT_LEAVES_MAX, PARTITIONS_MAX, PULL_LARGE_PAGE_RECORDS_MAX, SURVEY_MAX, TREE_KEYS_MAX, TREE_NODES_MAX,
 };
 use gramme_core::limits::{BUCKETS_MAX, FETCH_RANGES_MAX, LIST_PAGE_KEYS_MAX};
 use gramme_core::merkle::FAN_OUT;
@@ -117,6 +119,10 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             source: read_pull_source(r)?,
             full: r.flag()?,
             seen: r.seen()?,
+            options: PullOptions {
+                accepts_large_pages: r.r.skip_if(LARGE_PAGES),
+                root: r.r.skip_if(ROOT_FOLLOWS).then(|| r.r.u128()).transpose()?,
+            },
         },
         PULL_MORE => PeerRequest::PullMore { session: r.r.u64()?, after: r.key()? },
         OFFER => PeerRequest::Offer { seen: r.seen()?, former_home: r.r.remaining() > 0 && r.flag()? },
@@ -243,7 +249,7 @@ fn read_pull_reply(r: &mut Source<'_>) -> Result<PeerReply, WireError> {
     let next = if r.flag()? { Some(r.key()?) } else { None };
     let frontier = r.frontier()?;
     let sender_seen = if r.flag()? { Some(Box::new(r.seen()?)) } else { None };
-    let count = r.r.count(PULL_PAGE_RECORDS_MAX)?;
+    let count = r.r.count(PULL_LARGE_PAGE_RECORDS_MAX)?;
     let mut pulled = Vec::with_capacity(count);
     for _ in 0..count {
         pulled.push(Pulled { key: r.key()?, record: r.bytes()? });
@@ -258,6 +264,8 @@ fn read_pull_reply(r: &mut Source<'_>) -> Result<PeerReply, WireError> {
         generation,
         unreadable,
         purge,
+        is_sender_idle: r.r.skip_if(SENDER_IDLE),
+        has_same_root: r.r.skip_if(SAME_ROOT),
     }))
 }
 

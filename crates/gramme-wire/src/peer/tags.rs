@@ -72,3 +72,9 @@ pub(super) const FORWARD_FAILED: u8 = 1;
 
 /// The byte that begins the optional last part of a `PullReply` or a `CopyReply`.
 pub(super) const CACHES_FOLLOW: u8 = 128;
+/// The optional bytes at the end of a `Pull`.
+pub(super) const LARGE_PAGES: u8 = 129;
+pub(super) const ROOT_FOLLOWS: u8 = 130;
+/// The optional bytes at the end of a `PullReply`.
+pub(super) const SENDER_IDLE: u8 = 129;
+pub(super) const SAME_ROOT: u8 = 130;

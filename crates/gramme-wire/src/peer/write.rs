@@ -216,11 +216,18 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.u64(digest.seen);
             }
         }
-        PeerRequest::Pull { generation, seen, source: of, full } => {
+        PeerRequest::Pull { generation, seen, source: of, full, options } => {
             write_generation(w, *generation);
             w.u8(pull_byte(*of));
             w.u8((*full).into());
             w.core(|w| write_seen(w, seen));
+            if options.accepts_large_pages {
+                w.u8(LARGE_PAGES);
+            }
+            if let Some(root) = options.root {
+                w.u8(ROOT_FOLLOWS);
+                w.u128(root);
+            }
         }
         PeerRequest::PullMore { session, after } => {
             w.u64(*session);
@@ -326,6 +333,8 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             generation,
             unreadable,
             purge,
+            is_sender_idle,
+            has_same_root,
         }) => {
             w.u64(*session);
             write_generation(w, *generation);
@@ -344,6 +353,12 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             if let Some(purge) = purge {
                 w.u8(CACHES_FOLLOW);
                 purge.write(w);
+            }
+            if *is_sender_idle {
+                w.u8(SENDER_IDLE);
+            }
+            if *has_same_root {
+                w.u8(SAME_ROOT);
             }
         }
         PeerReply::Offer { covered } => w.u8((*covered).into()),

@@ -23,6 +23,8 @@ fn messages() -> [(&'static str, Body); 3] {
         generation: Generation { number: 2, complete: true },
         unreadable: 0,
         purge: Some(Box::new(Purge { frontiers: caches.clone(), kept })),
+        is_sender_idle: false,
+        has_same_root: false,
     };
     let copy = PeerReply::Copy {
         complete: true,

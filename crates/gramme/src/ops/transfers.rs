@@ -228,8 +228,8 @@ impl TransferReports {
 
 impl Node {
     fn new(report: transfers::Transfers, replica_bytes: Option<u64>) -> Node {
-        // Each home sends its whole copy of a partition.
-        let copies: usize = report.incoming.iter().map(|partition| partition.pending.len()).sum();
+        // The first home sends its whole copy of a partition, and the others usually nothing.
+        let copies = report.incoming.iter().filter(|partition| partition.done.is_empty()).count();
         Node { remaining_bytes: replica_bytes.map(|bytes| bytes * copies as u64), report }
     }
 
@@ -352,11 +352,11 @@ mod tests {
         let expected = "\
             NODE  PARTITIONS RECEIVED  BYTES    RATE       LEFT        WAITING FOR     HANDING OVER  STATE\n\
             n1    -                    0 B      -          -           -               3, to n4 (3)  paused\n\
-            n4    48/50 [####.]        3.0 MiB  1.0 KiB/s  about 24 s  n2 (2), n3 (1)  -             filling";
+            n4    48/50 [####.]        3.0 MiB  1.0 KiB/s  about 16 s  n2 (2), n3 (1)  -             filling";
         assert_eq!(sample_reports().render(), expected);
         assert_eq!(
             sample_reports().nodes[1].message(),
-            "filling  3.0 MiB, 1.0 KiB/s  about 24 s left  waiting for n2 (2), n3 (1)"
+            "filling  3.0 MiB, 1.0 KiB/s  about 16 s left  waiting for n2 (2), n3 (1)"
         );
     }
 
@@ -391,7 +391,7 @@ mod tests {
         let json = sample_reports().json();
         assert_eq!(
             (&json["nodes"][1]["left_bytes"], &json["nodes"][1]["left_s"]),
-            (&24_576.into(), &24.into())
+            (&16_384.into(), &16.into())
         );
         assert_eq!(json["nodes"][0]["left_s"], Json::Null);
         assert_eq!(json["silent"], json!([]));

@@ -9,7 +9,7 @@ use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
 use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
-use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, RECORD_COST_BYTES};
+use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, PULL_PAGE_RECORDS_MAX, RECORD_COST_BYTES};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
 use gramme_wire::{PeerReply, PeerRequest, PullPage, Pulled, Reason};
 use std::collections::BTreeMap;
@@ -43,6 +43,9 @@ pub(in crate::heal) struct PullReceiver<'a> {
     pub(super) purge: Option<Rc<PurgeGuard>>,
     /// The key after which the next page begins.
     after: Option<Key>,
+    /// The keys of the last page that had no record here, and were stored as they came. Sorted.
+    stored: Vec<Key>,
+    is_sender_idle: bool,
     pub(in crate::heal) stats: PullStats,
 }
 
@@ -60,15 +63,26 @@ impl<'a> PullReceiver<'a> {
             unsaved: false,
             purge: None,
             after: None,
+            stored: Vec::new(),
+            is_sender_idle: true,
             stats: PullStats::default(),
         }
     }
 
     /// Waits until the background budget allows another page.
     pub(in crate::heal) async fn pace(&self) {
-        if !self.is_urgent() {
-            self.node.admission().slice(self.work, PULL_PAGE_BYTES_MAX as u64 / 4).await;
+        self.charge(PULL_PAGE_BYTES_MAX as u64 / 4).await;
+    }
+
+    async fn charge(&self, bytes: u64) {
+        if self.is_paced() {
+            self.node.admission().slice(self.work, bytes).await;
         }
+    }
+
+    /// Whether the session must leave room for clients, here or at the sender.
+    fn is_paced(&self) -> bool {
+        !(self.is_sender_idle && self.node.admission().is_idle() || self.is_urgent())
     }
 
     /// Whether this home needs the session to free memory. Until it ends, stale values and all new tombstones stay.
@@ -86,13 +100,14 @@ impl<'a> PullReceiver<'a> {
         }
     }
 
-    /// Merges a page, and purges its range of keys if the sender asks for that. Returns its records by key; `None` stands for a record that
-    /// could not be decoded.
+    /// Merges a page, and purges its range of keys if the sender asks for that. Returns the records that needed a merge, by key;
+    /// `None` stands for a record that could not be decoded.
     pub(in crate::heal) async fn merge_page(
         &mut self,
         page: &PullPage,
         frontier: &Frontier,
     ) -> Result<BTreeMap<Key, Option<Record>>, Reason> {
+        self.is_sender_idle = page.is_sender_idle;
         if let Some(purge) = page.purge.as_ref().filter(|_| self.purge.is_none()) {
             self.purge = Some(self.replica.begin_purge(purge.frontiers.clone()));
         }
@@ -108,63 +123,83 @@ impl<'a> PullReceiver<'a> {
         frontier: &Frontier,
     ) -> Result<BTreeMap<Key, Option<Record>>, Reason> {
         pace::note_page(self.node, &self.sender, pulled.len());
-        let mut records = BTreeMap::new();
-        let mut unpaid_bytes = 0;
-        for Pulled { key, record } in pulled {
-            let key = key.clone();
-            // A refill or a handoff restores redundancy, so it is not slowed down.
-            if self.work == Work::Exchange && !self.replica.is_incomplete() && !self.is_urgent() {
-                pace::wait_for_record(self.node).await;
+        let (mut records, mut unpaid_bytes) = (BTreeMap::new(), 0);
+        self.stored.clear();
+        for chunk in pulled.chunks(if self.is_paced() { PACED_RECORDS } else { PULL_PAGE_RECORDS_MAX }) {
+            for Pulled { record, .. } in chunk {
+                // A refill or a handoff restores redundancy, so only the budget slows it down.
+                if self.work == Work::Exchange && !self.replica.is_incomplete() && !self.is_urgent() {
+                    pace::wait_for_record(self.node).await;
+                }
+                unpaid_bytes += record.len() as u64 + RECORD_COST_BYTES;
             }
-            unpaid_bytes += if self.is_urgent() { 0 } else { record.len() as u64 + RECORD_COST_BYTES };
             if unpaid_bytes >= SLICE_BYTES {
-                self.node.admission().slice(self.work, unpaid_bytes).await;
-                unpaid_bytes = 0;
+                self.charge(std::mem::take(&mut unpaid_bytes)).await;
             }
-            let decoded = decode_record(record).ok();
-            let local_bytes =
-                self.node.0.store.base(&self.replica.row(&key)).map_or(0, |base| base.bytes() as usize);
-            let merged = self.merge(&key, record, &self.frontier_of(&key, frontier)).await;
-            // Fetched elements are charged to the budget only afterwards. Waiting first could outlast the sender's short-lived snapshot of
-            // them.
-            let fetched = decoded
-                .as_ref()
-                .filter(|decoded_record| decoded_record.summaries().next().is_some())
-                .map_or(0, element_bytes);
-            if fetched > local_bytes {
-                self.node.admission().slice(self.work, (fetched - local_bytes) as u64).await;
-            }
-            if let Err(Reason::OutOfMemory(_)) = merged {
-                self.node
-                    .0
-                    .exchange
-                    .out_of_memory_at
-                    .borrow_mut()
-                    .insert(self.partition, self.node.0.env.now());
-            }
-            self.void |= matches!(merged, Err(Reason::Void));
-            match (merged, &decoded) {
-                (Ok(()), _) => {
+            // A purge needs all records decoded.
+            let are_stored = if self.purge.is_none() {
+                self.replica.store_absent(chunk, frontier)
+            } else {
+                vec![false; chunk.len()]
+            };
+            for (Pulled { key, record }, is_stored) in chunk.iter().zip(are_stored) {
+                if is_stored {
                     self.stats.records += 1;
                     self.stats.bytes += record.len() as u64;
-                }
-                (Err(Reason::Overloaded), _) => return Err(Reason::Overloaded),
-                (Err(cause), _) if self.node.0.store.broken().is_some() => return Err(cause),
-                // The record has a void write, or is damaged, or could not be stored. The writes in its clock do not
-                // count as seen.
-                (Err(cause), broken) => {
-                    self.stats.broken += 1;
-                    self.unsaved |= broken.is_some()
-                        && matches!(cause, Reason::Disk(_) | Reason::OutOfMemory(_) | Reason::Unavailable);
-                    self.has_unreadable |= broken.is_none();
-                    if let Some(broken) = broken {
-                        self.sender_seen.remove(&broken.clock);
-                    }
+                    self.stored.push(key.clone());
+                } else {
+                    records.insert(key.clone(), self.merge_and_count(key, record, frontier).await?);
                 }
             }
-            records.insert(key, decoded);
         }
+        self.stored.sort_unstable();
         Ok(records)
+    }
+
+    /// Merges one record, and returns it decoded. An error ends the session.
+    async fn merge_and_count(
+        &mut self,
+        key: &Key,
+        record: &bytes::Bytes,
+        frontier: &Frontier,
+    ) -> Result<Option<Record>, Reason> {
+        let decoded = decode_record(record).ok();
+        let local_bytes =
+            self.node.0.store.base(&self.replica.row(key)).map_or(0, |base| base.bytes() as usize);
+        let merged = self.merge(key, record, &self.frontier_of(key, frontier)).await;
+        // Fetched elements are charged to the budget only afterwards. Waiting first could outlast the sender's short-lived snapshot of
+        // them.
+        let fetched = decoded
+            .as_ref()
+            .filter(|decoded_record| decoded_record.summaries().next().is_some())
+            .map_or(0, element_bytes);
+        if fetched > local_bytes {
+            self.charge((fetched - local_bytes) as u64).await;
+        }
+        if let Err(Reason::OutOfMemory(_)) = merged {
+            self.node.0.exchange.out_of_memory_at.borrow_mut().insert(self.partition, self.node.0.env.now());
+        }
+        self.void |= matches!(merged, Err(Reason::Void));
+        match (merged, &decoded) {
+            (Ok(()), _) => {
+                self.stats.records += 1;
+                self.stats.bytes += record.len() as u64;
+            }
+            (Err(Reason::Overloaded), _) => return Err(Reason::Overloaded),
+            (Err(cause), _) if self.node.0.store.broken().is_some() => return Err(cause),
+            // The record has a void write, or is damaged, or could not be stored. The writes in its clock do not
+            // count as seen.
+            (Err(cause), broken) => {
+                self.stats.broken += 1;
+                self.unsaved |= broken.is_some()
+                    && matches!(cause, Reason::Disk(_) | Reason::OutOfMemory(_) | Reason::Unavailable);
+                self.has_unreadable |= broken.is_none();
+                if let Some(broken) = broken {
+                    self.sender_seen.remove(&broken.clock);
+                }
+            }
+        }
+        Ok(decoded)
     }
 
     /// Merges one record, retrying after a pause while the store is overloaded.
@@ -206,6 +241,9 @@ impl<'a> PullReceiver<'a> {
                 if to.is_some_and(|to| key > *to) {
                     return Ok(());
                 }
+                if self.stored.binary_search(&key).is_ok() {
+                    continue;
+                }
                 // `settle` removes nothing if it is given an empty frontier. That is right if the sender's record
                 // arrived broken, or may be missing only because the sender could not read it.
                 let nothing = Frontier::none();
@@ -230,3 +268,5 @@ const SLICE_BYTES: u64 = 64 << 10;
 /// How often a merge is attempted while the store is overloaded, and the pause between attempts.
 const OVERLOAD_TRIES: usize = 200;
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(20);
+/// How many records a paced session merges at once.
+const PACED_RECORDS: usize = 8;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The receiver skips a broken record, and does not count the writes in its clock as seen. A shard runs only a few sessions at a time, and
-//! at most one per partition, peer and [`PullSource`]. Each page waits for a slice of the background budget.
+//! one per partition from other homes. If either side has clients, each page waits for a slice of the background budget.
 
 use super::pages::{PullReceiver, PullStats};
 use crate::heal::closing;
@@ -19,7 +19,7 @@ use crate::replica::Replica;
 use crate::shard::Node;
 use crate::store::disk;
 use gramme_core::{Key, NodeId, PartitionId};
-use gramme_wire::{PeerRequest, PullSource, Reason};
+use gramme_wire::{PeerRequest, PullOptions, PullSource, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) fn next(node: &Node) {
         return;
     }
     let exchange = &node.0.exchange;
-    while let Some((partition, peer)) = exchange.next_wanted(node.0.eviction.is_enabled()) {
+    while let Some((partition, peer)) = exchange.next_wanted() {
         let Some(replica) = node.home(partition) else { continue };
         let full = replica.is_incomplete();
         if full && !replica.awaited(&node.co_homes(partition)).contains(&peer) {
@@ -134,10 +134,27 @@ async fn run(
     let mut receiver = PullReceiver::new(node, replica, peer.into());
     receiver.work = work;
     let _filling = full.then(|| FillGuard { replica, peer });
-    let mut request = PeerRequest::Pull { generation, seen, source, full };
+    let begin = |root| PeerRequest::Pull {
+        generation,
+        seen: seen.clone(),
+        source,
+        full,
+        options: PullOptions { accepts_large_pages: true, root },
+    };
+    let mut root = replica.root_after_first_pull().filter(|_| full);
+    let mut request = begin(root);
     let mut after: Option<Key> = None;
     let frontier = loop {
         let mut page = receiver.page(peer, request).await?;
+        if page.has_same_root
+            && after.is_none()
+            && (root.is_none() || root != replica.root_after_first_pull())
+        {
+            // A value has arrived meanwhile. It may be a late copy, which only a comparison of all rows removes.
+            root.take().ok_or(Reason::Unavailable)?;
+            request = begin(None);
+            continue;
+        }
         if let Some(sender_seen) = page.sender_seen.take() {
             receiver.sender_seen = *sender_seen;
             if source == PullSource::Home {
@@ -152,6 +169,8 @@ async fn run(
         let records = receiver.merge_page(&page, &page.frontier).await?;
         if full {
             node.0.transfers.record_page(partition, &page.pulled, node.0.env.now());
+        }
+        if full && !page.has_same_root {
             // `settle` scans the engine, which shows the merged records only once they are durable.
             node.0.store.wait_all().await.map_err(disk)?;
             let is_intact = page.unreadable == 0;

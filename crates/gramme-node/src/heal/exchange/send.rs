@@ -18,8 +18,8 @@ use bytes::Bytes;
 use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{
-    PULL_KEYS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_PAGE_RECORDS_MAX, PULL_SCAN_BYTES_MAX,
-    transfer_ms,
+    PULL_KEYS_MAX, PULL_LARGE_PAGE_RECORDS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_SCAN_BYTES_MAX,
+    RECLAIM_AGAIN_MS, transfer_ms,
 };
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, RegionId, Seen};
 use gramme_storage::{EngineError, Scan};
@@ -35,7 +35,7 @@ pub(crate) async fn begin(
     partition: PartitionId,
     request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
-    let PeerRequest::Pull { generation: theirs, seen, source, full } = request else {
+    let PeerRequest::Pull { generation: theirs, seen, source, full, options } = request else {
         return Err(Reason::Unsuitable);
     };
     let live = node.live();
@@ -82,15 +82,18 @@ pub(crate) async fn begin(
         _ => Frontier::none(),
     };
     let caches = replica.cache_frontiers().beyond(&replica.bases_of(&seen));
+    let has_same_root = full && caches.is_empty() && options.root.is_some_and(|root| replica.has_root(root));
     let directory = if is_home { node.0.directory.get() } else { DataState::Unverified };
     // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
     // all.
     let (generation, sender_seen) = replica.durably_seen(directory).await.map_err(disk)?;
     let kind = if source == PullSource::Hints { KIND_HINT } else { KIND_DATA };
-    let seen = (!full).then_some(seen);
+    let seen = (!full || has_same_root).then_some(seen);
     let mut session = Session {
         receiver: from,
         is_remote: false,
+        has_same_root,
+        accepts_large_pages: options.accepts_large_pages,
         replica,
         _reading: reading,
         partition,
@@ -102,7 +105,11 @@ pub(crate) async fn begin(
         generation,
     };
     session.rows = lacking_rows(node, &session, &sender_seen);
-    node.0.env.probe(if session.rows.is_some() { Probe::PullServedByKeys } else { Probe::PullServedByScan });
+    node.0.env.probe(match session.rows {
+        _ if has_same_root => Probe::PullServedByRoot,
+        Some(_) => Probe::PullServedByKeys,
+        None => Probe::PullServedByScan,
+    });
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
@@ -125,6 +132,8 @@ pub(crate) async fn begin_for_region(
     let mut session = Session {
         receiver: NodeId(region.0),
         is_remote: true,
+        has_same_root: false,
+        accepts_large_pages: false,
         replica,
         _reading: None,
         partition,
@@ -139,9 +148,15 @@ pub(crate) async fn begin_for_region(
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
-/// Returns the rows that the receiver lacks, if the log of recent writes has them all. A full pull and a purge always need a scan.
+/// Returns the rows that the receiver lacks, if the log of recent writes has them all. A full pull and a purge need a scan, and so do
+/// the tombstones for a receiver with the same root.
 fn lacking_rows(node: &Node, session: &Session, sender_seen: &Seen) -> Option<BTreeSet<Bytes>> {
-    let seen = session.seen.as_ref().filter(|_| session.caches.is_empty())?;
+    let may_have_tombstones = || {
+        let (due, soon_ms) = (session.replica.due(), node.0.env.time_ms() + RECLAIM_AGAIN_MS);
+        !due.is_complete() || due.has_due((soon_ms / 1000) as u32)
+    };
+    let needs_scan = !session.caches.is_empty() || session.has_same_root && may_have_tombstones();
+    let seen = session.seen.as_ref().filter(|_| !needs_scan)?;
     let prefix = rows::row(session.partition.0, session.kind, &[]);
     node.0.store.recent().rows_of(seen.lacking(sender_seen), &prefix, PULL_KEYS_MAX)
 }
@@ -158,6 +173,8 @@ fn empty_session(node: &Node) -> PeerReply {
         generation: Generation { number: 0, complete: false },
         unreadable: 0,
         purge: None,
+        is_sender_idle: node.admission().is_idle(),
+        has_same_root: false,
     })
 }
 
@@ -203,7 +220,16 @@ async fn page(
         unreadable,
         purge: (!session.caches.is_empty())
             .then(|| Box::new(Purge { frontiers: session.caches.clone(), kept })),
+        is_sender_idle: node.admission().is_idle(),
+        has_same_root: session.has_same_root,
     }))
+}
+
+fn records_max(node: &Node, session: &Session) -> usize {
+    match session.accepts_large_pages && node.admission().is_idle() {
+        true => PULL_LARGE_PAGE_RECORDS_MAX,
+        false => pace::page_records_max(node, session.receiver),
+    }
 }
 
 #[derive(Default)]
@@ -216,12 +242,6 @@ struct PageBuilder {
     unreadable: u32,
 }
 
-impl PageBuilder {
-    fn is_full(&self, records_max: usize) -> bool {
-        self.bytes >= PULL_PAGE_BYTES_MAX || self.pulled.len() >= records_max
-    }
-}
-
 /// Makes a page of the records in these rows.
 async fn page_from_rows(
     node: &Node,
@@ -230,7 +250,7 @@ async fn page_from_rows(
     after: Option<&Key>,
 ) -> Result<PageBuilder, EngineError> {
     let mut page = PageBuilder::default();
-    let records_max = pace::page_records_max(node, session.receiver);
+    let records_max = records_max(node, session);
     let after = after.map(|key| rows::key_row(session.partition, session.kind, key));
     let mut remaining = rows.iter().filter(|row| after.as_ref().is_none_or(|after| *row > after)).peekable();
     while let Some(row) = remaining.next() {
@@ -245,7 +265,9 @@ async fn page_from_rows(
             Err(EngineError::Corrupt(_)) => page.unreadable += 1,
             Err(cause) => return Err(cause),
         }
-        if page.is_full(records_max) && remaining.peek().is_some() {
+        if (page.bytes >= PULL_PAGE_BYTES_MAX || page.pulled.len() >= records_max)
+            && remaining.peek().is_some()
+        {
             page.next = Some(key);
             break;
         }
@@ -263,8 +285,9 @@ async fn page_from_scan(
     let scan = Scan {
         prefix: rows::row(session.partition.0, session.kind, &[]),
         after: after.map(|key| rows::key_row(session.partition, session.kind, key)),
-        rows_max: pace::page_records_max(node, session.receiver),
-        bytes_max: PULL_SCAN_BYTES_MAX,
+        rows_max: records_max(node, session),
+        // A session that wants every row would read the rest again for its next page.
+        bytes_max: if session.seen.is_none() { PULL_PAGE_BYTES_MAX } else { PULL_SCAN_BYTES_MAX },
     };
     let scanned = node.0.store.scan(scan).await?;
     let last = scanned.rows.len();
@@ -321,7 +344,7 @@ async fn page_from_scan(
                 page.unreadable += 1;
             }
         }
-        if page.is_full(PULL_PAGE_RECORDS_MAX) || index + 1 == last {
+        if page.bytes >= PULL_PAGE_BYTES_MAX || index + 1 == last {
             page.next = (scanned.more || index + 1 < last).then_some(key);
             break;
         }

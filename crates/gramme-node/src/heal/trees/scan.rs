@@ -22,7 +22,7 @@ pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     while node.0.store.broken().is_none() {
         let Some((partition, work)) = next(&node) else {
-            env.sleep_until(env.now() + POLL_INTERVAL).await;
+            node.wait_until(env.now() + POLL_INTERVAL, &node.0.trees.added, || next(&node)).await;
             continue;
         };
         if scan(&node, partition, work).await.is_err() {

@@ -5,6 +5,7 @@ use crate::replica::{HintGuard, Replica};
 use bytes::Bytes;
 use gramme_core::cache::CacheFrontiers;
 use gramme_core::limits::{PULLS_RUNNING_MAX, PULLS_SERVED_MAX, REMEMBER_MS};
+use gramme_core::reclaim::is_dead;
 use gramme_core::{Frontier, NodeId, PartitionId, Record, Seen};
 use gramme_wire::{Compared, Generation, PullSource};
 use std::cell::{Cell, RefCell};
@@ -138,12 +139,12 @@ impl Exchange {
         }
     }
 
-    /// Takes the next session out of the queue, if one more may run. With `one_per_partition`, a partition waits for its running session,
-    /// whose purge a second one could void.
-    pub(crate) fn next_wanted(&self, one_per_partition: bool) -> Option<(PartitionId, NodeId)> {
+    /// Takes the next session out of the queue, if one more may run. A partition waits for its running session: a second one would
+    /// fetch the same records, and could void its purge.
+    pub(crate) fn next_wanted(&self) -> Option<(PartitionId, NodeId)> {
         let (pulling, mut wanted) = (self.pulling.borrow(), self.wanted.borrow_mut());
         let is_running = |partition| pulling.iter().any(|id| (id.0, id.2) == (partition, PullSource::Home));
-        let next = wanted.iter().position(|&(partition, _)| !(one_per_partition && is_running(partition)));
+        let next = wanted.iter().position(|&(partition, _)| !is_running(partition));
         wanted.remove(next.filter(|_| pulling.len() < PULLS_RUNNING_MAX)?)
     }
 
@@ -239,6 +240,9 @@ pub(crate) struct Session {
     pub(crate) kind: u8,
     /// What the receiver had seen; `None` if it needs everything.
     pub(crate) seen: Option<Seen>,
+    /// Whether the receiver needs everything, but its Merkle root shows that it has all values. The tree leaves out tombstones.
+    pub(crate) has_same_root: bool,
+    pub(crate) accepts_large_pages: bool,
     /// The rows that the receiver lacks, if they are known without a full scan.
     pub(crate) rows: Option<BTreeSet<Bytes>>,
     pub(crate) frontier: Frontier,
@@ -251,7 +255,7 @@ impl Session {
     /// Whether a record has anything that the receiver lacks.
     pub(crate) fn wants(&self, record: &Record) -> bool {
         match &self.seen {
-            Some(seen) => record.is_new_to(seen),
+            Some(seen) => record.is_new_to(seen) || self.has_same_root && is_dead(record, 0),
             None => !record.is_empty(),
         }
     }
@@ -268,7 +272,7 @@ mod tests {
             (0..3).for_each(|partition| exchange.want(PartitionId(partition), NodeId(peer)));
         }
         let order =
-            std::iter::from_fn(|| exchange.next_wanted(false)).map(|(partition, peer)| (partition.0, peer.0));
+            std::iter::from_fn(|| exchange.next_wanted()).map(|(partition, peer)| (partition.0, peer.0));
         assert_eq!(order.collect::<Vec<_>>(), [(0, 1), (0, 2), (1, 1), (1, 2), (2, 1), (2, 2)]);
     }
 }

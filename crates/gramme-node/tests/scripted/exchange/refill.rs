@@ -3,7 +3,7 @@
 use super::*;
 
 /// Replies to a refill's pull with everything that the peer has.
-fn serve_refill(harness: &Harness, pull: &Sent, pulled: Vec<Pulled>, frontier: Frontier) {
+pub(super) fn serve_refill(harness: &Harness, pull: &Sent, pulled: Vec<Pulled>, frontier: Frontier) {
     let sender_seen = Some(Box::new(up_to(1)));
     let body = PeerReply::Pull(PullPage {
         session: 4,
@@ -14,12 +14,14 @@ fn serve_refill(harness: &Harness, pull: &Sent, pulled: Vec<Pulled>, frontier: F
         generation: generation(5),
         unreadable: 0,
         purge: None,
+        is_sender_idle: false,
+        has_same_root: false,
     });
     harness.reply(pull, body);
 }
 
 /// Replies to surveys that no incarnation has ended, and returns the full pulls that the node then starts.
-fn full_pulls(harness: &Harness) -> Vec<Sent> {
+pub(super) fn full_pulls(harness: &Harness) -> Vec<Sent> {
     let mut sent = harness.take_sent();
     for asked in sent.iter().filter(|sent| kind_of(&sent.body) == "survey") {
         harness.reply(asked, nothing_ended());
@@ -28,6 +30,20 @@ fn full_pulls(harness: &Harness) -> Vec<Sent> {
     sent.into_iter()
         .filter(|sent| matches!(sent.body, Body::Request(PeerRequest::Pull { full: true, .. })))
         .collect()
+}
+
+/// Returns the next full pull. A partition is pulled from one home at a time.
+pub(super) fn next_pull(harness: &Harness) -> Sent {
+    let mut pulls = full_pulls(harness);
+    assert_eq!(pulls.len(), 1, "{pulls:?}");
+    pulls.remove(0)
+}
+
+/// Replies to the full pulls from both other homes in the same way.
+fn serve_both(harness: &Harness, pulled: &[Pulled], frontier: &Frontier) {
+    for _ in 0..2 {
+        serve_refill(harness, &next_pull(harness), pulled.to_vec(), frontier.clone());
+    }
 }
 
 fn nothing_ended() -> PeerReply {
@@ -44,17 +60,18 @@ fn a_home_of_which_others_remember_more_begins_a_new_generation_and_is_refilled_
     assert!(harness.peer_read("k").0);
     let bases = Frontier::from_bases([(Incarnation(9), 100)]);
     digest_round(&harness, 1, up_to(1), Some(Remembered { generation: before.number, bases }));
-    let pulls = full_pulls(&harness);
-    assert_eq!(pulls.iter().map(|sent| sent.to).collect::<Vec<_>>(), harness.list[1..3]);
+    let first = next_pull(&harness);
     let (after, seen) = harness.seen();
     assert!(after.number > before.number && !after.complete && seen.is_empty());
     assert_eq!(harness.peer_read("mine"), (false, mine), "it stays, as the word of a stranger");
 
     let value = foreign(9, 1, "theirs");
-    serve_refill(&harness, &pulls[0], vec![pulled_record("k", &value)], Frontier::none());
+    serve_refill(&harness, &first, vec![pulled_record("k", &value)], Frontier::none());
+    let second = next_pull(&harness);
+    assert_eq!([first.to, second.to], harness.list[1..3]);
     assert_eq!(harness.peer_read("k"), (false, value), "one of two is not enough");
     assert_eq!(harness.node.status().refilling[0].from, harness.list[2..3]);
-    serve_refill(&harness, &pulls[1], vec![], Frontier::none());
+    serve_refill(&harness, &second, vec![], Frontier::none());
     assert!(harness.peer_read("none").0);
     assert!(harness.node.status().refilling.is_empty());
     let (refilled, seen) = harness.seen();
@@ -71,14 +88,7 @@ fn a_home_that_has_pulled_every_other_one_whole_waits_for_nobodys_word_any_more(
     let digests = harness.digests_to(harness.list[1]).expect("at once");
     let remembered = Some(Remembered { generation, bases: Frontier::none() });
     harness.reply(&digests, difference_reply(&digests, up_to(1), remembered));
-    let mut pulls = full_pulls(&harness);
-    while pulls.len() < 2 && harness.world.now_ms() < began + CHECK_MS - 100 {
-        harness.pass_ms(100);
-        pulls.extend(full_pulls(&harness));
-    }
-    for pull in pulls {
-        serve_refill(&harness, &pull, vec![], Frontier::none());
-    }
+    serve_both(&harness, &[], &Frontier::none());
     assert!(harness.seen().0.complete);
     assert!(harness.world.now_ms() < began + CHECK_MS, "it has not waited");
     assert!(harness.peer_read("k").0);
@@ -90,7 +100,7 @@ fn a_loss_that_a_full_disk_cannot_store_is_refilled_by_every_home_all_the_same()
     let harness = Harness::at_home();
     harness.post(Event::Fact(Fact::Directory(DataState::Refilling)));
     harness.pass_ms(100);
-    full_pulls(&harness).iter().for_each(|pull| serve_refill(&harness, pull, vec![], Frontier::none()));
+    serve_both(&harness, &[], &Frontier::none());
     assert!(harness.node.status().refilling.is_empty());
     harness.post(Event::Fact(Fact::Directory(DataState::Complete)));
 
@@ -107,9 +117,9 @@ fn a_refill_begins_again_if_this_homes_own_disk_has_refused_a_record() {
     let harness = Harness::at_home();
     let generation = harness.seen().0.number + 1_000;
     digest_round(&harness, 1, up_to(1), Some(Remembered { generation, bases: Frontier::none() }));
-    let theirs = || vec![pulled_record("theirs", &foreign(9, 1, "theirs"))];
+    let theirs = [pulled_record("theirs", &foreign(9, 1, "theirs"))];
     harness.world.disk.break_reads(Some(EngineError::Io("input/output error".to_string())));
-    full_pulls(&harness).iter().for_each(|pull| serve_refill(&harness, pull, theirs(), Frontier::none()));
+    serve_both(&harness, &theirs, &Frontier::none());
     harness.world.disk.break_reads(None);
     assert!(!harness.peer_read("theirs").0, "its \"not found\" does not count yet");
     assert_eq!(harness.node.status().refilling[0].from, harness.list[1..3]);
@@ -126,9 +136,7 @@ fn a_refilled_home_does_not_show_the_old_value_of_a_row_that_is_damaged_on_its_d
 
     let generation = harness.seen().0.number + 1_000;
     digest_round(&harness, 1, up_to(1), Some(Remembered { generation, bases: Frontier::none() }));
-    for pull in full_pulls(&harness) {
-        serve_refill(&harness, &pull, vec![], Frontier::from_bases([(Incarnation(9), 2)]));
-    }
+    serve_both(&harness, &[], &Frontier::from_bases([(Incarnation(9), 2)]));
     harness.take_sent();
     harness.receive(harness.list[1], 6, 500_000, PeerRequest::read(key("overwritten")));
     let reply = only(&harness, "refused").body;
@@ -154,7 +162,7 @@ fn what_came_late_just_before_a_session_is_judged_by_it_though_it_is_not_durable
     serve_refill(&harness, &pulls[0], vec![], all_have_seen.clone());
     harness.world.disk.hold_commits(false);
     harness.world.run();
-    serve_refill(&harness, &pulls[1], vec![], all_have_seen);
+    serve_refill(&harness, &next_pull(&harness), vec![], all_have_seen);
     assert_eq!(harness.peer_read("k"), (true, Record::new()));
 }
 
@@ -223,6 +231,8 @@ fn what_is_late_for_a_member_is_not_taken_while_that_refills_a_home() {
             generation: generation(5),
             unreadable: 0,
             purge: None,
+            is_sender_idle: false,
+            has_same_root: false,
         })
     };
     let alive = Pulled { key: key("alive"), record: encode_record(&foreign(9, 2, "alive")) };

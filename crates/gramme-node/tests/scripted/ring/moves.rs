@@ -15,7 +15,8 @@ fn seen(n: u64) -> Seen {
 /// Replies to every survey, and to every full pull with `record`, for all peers but `except`. Returns the peers that were pulled from.
 fn fill(harness: &Harness, record: Option<&gramme_core::Record>, except: Option<NodeId>) -> Vec<NodeId> {
     let mut served = Vec::new();
-    for _ in 0..40 {
+    // The homes take turns, so the silent one delays the next until its timeout.
+    for _ in 0..70 {
         harness.pass_ms(100);
         for sent in harness.take_sent() {
             if Some(sent.to) == except {
@@ -53,6 +54,8 @@ fn page_of(record: Option<&gramme_core::Record>) -> PullPage {
         generation: generation(),
         unreadable: 0,
         purge: None,
+        is_sender_idle: false,
+        has_same_root: false,
     }
 }
 
@@ -105,6 +108,7 @@ fn a_source_that_has_not_heard_of_the_layout_lets_nobody_pull() {
         seen: Seen::new(),
         source: PullSource::Home,
         full: true,
+        options: Default::default(),
     };
     harness.receive(new_home, 71, 500_000, pull.clone());
     let reply = |harness: &Harness| {

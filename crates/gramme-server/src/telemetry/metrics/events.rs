@@ -50,6 +50,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::PullEnded { whole: true } => "pull_whole",
         Probe::PullEnded { whole: false } => "pull_broken",
         Probe::PullServedByKeys => "pull_served_by_keys",
+        Probe::PullServedByRoot => "pull_served_by_root",
         Probe::PullServedByScan => "pull_served_by_scan",
         Probe::Mistrusted => "mistrusted",
         Probe::Refilled => "refilled",

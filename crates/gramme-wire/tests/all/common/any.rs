@@ -186,7 +186,7 @@ fn exchange() -> impl Strategy<Value = Body> {
         vec(digest, 0..20).prop_map(|digests| Body::Request(PeerRequest::Digests { digests })),
         vec(compared, 0..9).prop_map(|compared| Body::Reply(PeerReply::Digests { compared })),
         (generation(), seen(), pull_source(), any::<bool>()).prop_map(|(generation, seen, source, full)| {
-            Body::Request(PeerRequest::Pull { generation, seen, source, full })
+            Body::Request(PeerRequest::Pull { generation, seen, source, full, options: Default::default() })
         }),
         (any::<u64>(), key())
             .prop_map(|(session, after)| Body::Request(PeerRequest::PullMore { session, after })),
@@ -203,6 +203,8 @@ fn exchange() -> impl Strategy<Value = Body> {
                     generation,
                     unreadable,
                     purge: None,
+                    is_sender_idle: false,
+                    has_same_root: false,
                 }))
             }
         ),

@@ -151,9 +151,8 @@ fn estimate(plan: &Plan, own: LocalStats) -> Estimate {
     let mut receivers: BTreeMap<NodeId, u64> = BTreeMap::new();
     let new_homes = plan.moves().iter().map(|one| &one.to).chain(plan.added());
     new_homes.for_each(|&home| *receivers.entry(home).or_default() += 1);
-    // A new home fetches a full copy from each old home.
-    let for_added = (plan.n_before()..plan.last().n()).sum::<usize>() * plan.last().partitions();
-    let copies = (plan.moves().len() * plan.n_before() + for_added) as u64;
+    // A new home fetches one copy. The other old homes usually have nothing more to send.
+    let copies: u64 = receivers.values().sum();
     let bytes = own.bytes_per_replica.map(|bytes| bytes * copies);
     let bytes_per_s = own.bytes_per_s * receivers.len() as u64;
     // The budget charges a fixed cost per record, on top of its bytes.
@@ -245,7 +244,7 @@ mod tests {
         );
         assert_eq!(
             body["estimate"],
-            json!({ "bytes": 3 * 48_000, "bytes_per_replica": 1000, "receivers": 1, "bytes_per_s": 100, "seconds": 3 * (48_000 + 2 * 48 * RECORD_COST_BYTES) / 100 + 2 })
+            json!({ "bytes": 48_000, "bytes_per_replica": 1000, "receivers": 1, "bytes_per_s": 100, "seconds": (48_000 + 2 * 48 * RECORD_COST_BYTES) / 100 + 2 })
         );
         assert_eq!(body["zones"], json!({ "before": 3, "after": 3, "of": 3 }));
         assert_eq!(body["live_homes_kept"], 2);
