@@ -6,6 +6,7 @@ pub(crate) mod flush;
 pub(crate) mod gramme;
 pub(crate) mod keyspace;
 pub(crate) mod publish;
+pub(crate) mod scan;
 pub(crate) mod script;
 pub(crate) mod transaction;
 pub(crate) mod wait;

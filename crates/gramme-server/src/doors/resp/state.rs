@@ -1,6 +1,7 @@
 //! The state that the Redis connections of all shards share.
 
 pub(crate) mod clients;
+pub(super) mod remainders;
 pub(crate) mod slow_log;
 pub(crate) mod stats;
 
@@ -36,6 +37,7 @@ impl Deref for RespShard {
 pub(crate) struct Shared {
     pub(super) clients: Clients,
     pub(super) slow: SlowLog,
+    pub(super) remainders: remainders::Remainders,
     pub(super) stats: InfoStats,
     /// Locked while SCRIPT LOAD compiles a long script on another thread.
     pub(super) compiling: tokio::sync::Mutex<()>,

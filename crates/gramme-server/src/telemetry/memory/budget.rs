@@ -100,6 +100,11 @@ impl Budget {
         self.buffer_bytes(RESP_COMMAND_BYTES_MAX)
     }
 
+    /// The limit on the keys that SCAN keeps between calls.
+    pub(crate) fn scan_bytes(&self) -> usize {
+        self.buffer_bytes(64 << 20) / 4
+    }
+
     /// The limit on unread replies across all Redis clients. A reply that is still being built counts at the maximum size.
     pub(crate) fn unread_bytes(&self) -> usize {
         self.fraction(3, UNREAD_BYTES_MAX).max(4 * UNREAD_PAUSE_BYTES)

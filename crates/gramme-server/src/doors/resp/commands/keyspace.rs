@@ -1,154 +1,18 @@
-//! Keyspace commands: SCAN, KEYS, RANDOMKEY and DBSIZE.
-//!
-//! SCAN visits the partitions in order, and each partition's keys in hash order. A key keeps its position when others are added or deleted.
-//! So any node can resume from a cursor, and SCAN returns every key that exists throughout the scan.
+//! Keyspace commands: KEYS, RANDOMKEY and DBSIZE.
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::word;
 use crate::keys::Listing;
 use crate::service::Service;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::glob::{self, Pattern};
-use gramme_commands::numbers::integer;
-use gramme_commands::type_name;
-use gramme_core::collection::elements_of;
 use gramme_core::limits::DBSIZE_COUNTED_MAX;
 use gramme_core::{PartitionId, Record};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::hash_slot;
-use md5::{Digest, Md5};
 use std::cell::Cell;
-use std::collections::BTreeSet;
-
-/// `SCAN cursor [MATCH pattern] [COUNT n] [TYPE type]`.
-pub(crate) async fn scan(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
-    let service = &shard.service;
-    let (mut position, options) =
-        match ScanPosition::parse(&args[1]).and_then(|at| Ok((at, Options::parse(&args[2..])?))) {
-            Ok(read) => read,
-            Err(error) => return error,
-        };
-    let mut found = Vec::new();
-    let mut scanned = 0;
-    while position.partition < service.partitions() {
-        // A call also stops after PARTITIONS_MAX partitions. In a small database most of them are empty, so a limit on keys alone would let
-        // one call scan them all.
-        if found.len() >= options.count || scanned == PARTITIONS_MAX {
-            return page(Some(position), found);
-        }
-        scanned += 1;
-        let mut next =
-            NextKeys { from: position.hash, limit: options.count.max(KEYS_MIN), ..NextKeys::default() };
-        let collect = |key: Bytes, record: &Record| {
-            let has_type = options.kind.as_ref().is_none_or(|kind| kind == kind_name(record));
-            if has_type && options.pattern.matches(&key) {
-                next.take(key);
-            }
-        };
-        if let Err(failure) = each_key(service, scope, position.partition, &options.prefix, collect).await {
-            return Reply::Failed(failure);
-        }
-        found.extend(next.keys.into_iter().map(|(_, key)| Reply::Value(key)));
-        position = match next.cutoff {
-            Some(hash) => ScanPosition { hash, ..position },
-            None => ScanPosition { partition: position.partition + 1, hash: 0 },
-        };
-    }
-    page(None, found)
-}
-
-fn page(next: Option<ScanPosition>, found: Vec<Reply>) -> Reply {
-    let cursor = next.map_or(0, |position| (position.partition as u64) << HASH_BITS | position.hash);
-    Reply::Array(vec![Reply::Text(cursor.to_string()), Reply::Array(found)])
-}
-
-/// The position from which a scan continues.
-#[derive(Clone, Copy)]
-struct ScanPosition {
-    partition: usize,
-    /// The first hash in the partition that has not been returned yet.
-    hash: u64,
-}
-
-impl ScanPosition {
-    fn parse(cursor: &[u8]) -> Result<ScanPosition, Reply> {
-        let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok());
-        let cursor = cursor.ok_or_else(|| Reply::err("invalid cursor"))?;
-        Ok(ScanPosition { partition: (cursor >> HASH_BITS) as usize, hash: cursor & ((1 << HASH_BITS) - 1) })
-    }
-}
-
-/// Collects the next keys of a partition, in hash order.
-#[derive(Default)]
-struct NextKeys {
-    from: u64,
-    limit: usize,
-    keys: BTreeSet<(u64, Bytes)>,
-    /// The smallest hash whose keys were left out. The next call starts there.
-    cutoff: Option<u64>,
-}
-
-impl NextKeys {
-    fn take(&mut self, key: Bytes) {
-        let hash = hash(&key);
-        if hash < self.from || self.cutoff.is_some_and(|cutoff| hash >= cutoff) {
-            return;
-        }
-        self.keys.insert((hash, key));
-        let Some(&(last, _)) = self.keys.last() else { return };
-        // Keys with the same hash stay together, since a cursor cannot tell them apart.
-        if self.keys.len() > self.limit && last > self.from {
-            self.keys.split_off(&(last, Bytes::new()));
-            self.cutoff = Some(last);
-        }
-    }
-}
-
-fn hash(key: &[u8]) -> u64 {
-    let digest: [u8; 16] = Md5::digest(key).into();
-    // Any bits of this digest would do: the partition depends on another digest, that of bucket and key together.
-    digest[8..].iter().fold(0, |hash, &byte| hash << 8 | u64::from(byte)) >> (64 - HASH_BITS)
-}
-
-struct Options {
-    pattern: Pattern,
-    /// The prefix shared by all keys that match the pattern.
-    prefix: Bytes,
-    count: usize,
-    /// The type that the client wants, as TYPE names it.
-    kind: Option<String>,
-}
-
-impl Options {
-    fn parse(args: &[Bytes]) -> Result<Options, Reply> {
-        let mut options =
-            Options { pattern: Pattern::parse(b"*")?, prefix: Bytes::new(), count: 10, kind: None };
-        for pair in args.chunks(2) {
-            match (&*word(&pair[0]), pair.get(1)) {
-                ("match", Some(pattern)) => {
-                    options.pattern = Pattern::parse(pattern)?;
-                    options.prefix = Bytes::copy_from_slice(glob::prefix(pattern));
-                }
-                ("count", Some(count)) => {
-                    let count = usize::try_from(integer(count)?).ok().filter(|&count| count > 0);
-                    options.count = count.ok_or_else(|| Reply::err("syntax error"))?.min(COUNT_MAX);
-                }
-                ("type", Some(kind)) => options.kind = Some(word(kind)),
-                _ => return Err(Reply::err("syntax error")),
-            }
-        }
-        Ok(options)
-    }
-}
-
-/// Returns a key's type, as TYPE names it.
-fn kind_name(record: &Record) -> &'static str {
-    let elements = record.last_written().and_then(elements_of);
-    type_name(elements.map(|elements| elements.kind()))
-}
 
 /// `KEYS pattern`.
 pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
@@ -281,8 +145,13 @@ pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Fa
     })
 }
 
+/// Returns how many partitions to read at once, after finding this many keys in this many. Reading ahead pays only while they are small.
+pub(super) fn partitions_ahead(keys: usize, partitions: usize) -> usize {
+    if keys < partitions * SMALL_PARTITION_KEYS { PARTITIONS_AHEAD } else { 1 }
+}
+
 /// Calls `take` for each key of a partition that begins with the prefix.
-async fn each_key(
+pub(super) async fn each_key(
     service: &Service,
     scope: Scope,
     partition: usize,
@@ -293,38 +162,8 @@ async fn each_key(
     listing.each(service, PartitionId(partition as u16), take).await
 }
 
-/// The number of hash bits in a cursor. With the partition number that makes at most 53 bits, which JavaScript can represent exactly.
-const HASH_BITS: u32 = 40;
-/// The minimum limit on a reply's keys from one partition. It overrides a smaller COUNT, because each call has to read the whole partition.
-const KEYS_MIN: usize = 1024;
-/// The most keys that a client can ask for at once.
-const COUNT_MAX: usize = 16_384;
-/// How many partitions one call of SCAN reads.
-const PARTITIONS_MAX: usize = 64;
 /// How many partitions are read concurrently.
 const PARTITIONS_AHEAD: usize = 8;
+const SMALL_PARTITION_KEYS: usize = 128;
 /// The memory that a key takes in a reply, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partition_is_told_in_parts_each_key_once() {
-        let all: BTreeSet<Bytes> = (0..1000).map(|i| Bytes::from(format!("key{i}"))).collect();
-        let (mut from, mut returned) = (0, Vec::new());
-        loop {
-            let mut next = NextKeys { from, limit: 64, ..NextKeys::default() };
-            all.iter().for_each(|key| next.take(key.clone()));
-            assert!(next.keys.len() <= 64);
-            returned.extend(next.keys.into_iter().map(|(_, key)| key));
-            match next.cutoff {
-                Some(cutoff) => from = cutoff,
-                None => break,
-            }
-        }
-        assert_eq!(returned.len(), all.len());
-        assert_eq!(returned.into_iter().collect::<BTreeSet<_>>(), all);
-    }
-}

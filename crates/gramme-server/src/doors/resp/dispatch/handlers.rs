@@ -1,7 +1,9 @@
 //! The handlers of the commands that the door runs itself: those with `Run::Door` in the command table.
 
 use crate::doors::resp::RespShard;
-use crate::doors::resp::commands::{acl, conflicts, flush, gramme, keyspace, publish, script, transaction};
+use crate::doors::resp::commands::{
+    acl, conflicts, flush, gramme, keyspace, publish, scan, script, transaction,
+};
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session;
 use crate::doors::resp::session::{Session as Client, cluster, sentinel, server};
@@ -36,7 +38,7 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
     Some(match entry.name {
         "flushdb" => Server(|shard, scope, args| Box::pin(flush::flushdb(shard, scope, args))),
         "flushall" => Server(|shard, _, args| Box::pin(flush::flushall(shard, args))),
-        "scan" => Server(|shard, scope, args| Box::pin(keyspace::scan(shard, scope, args))),
+        "scan" => Server(|shard, scope, args| Box::pin(scan::scan(shard, scope, args))),
         "keys" => Server(|shard, scope, args| Box::pin(keyspace::keys(shard, scope, args))),
         "randomkey" => Server(|shard, scope, _| Box::pin(keyspace::randomkey(shard, scope))),
         "dbsize" => Server(|shard, scope, _| Box::pin(keyspace::dbsize(shard, scope))),

@@ -1,7 +1,7 @@
 //! Runs a script's commands that must query other nodes, such as SCAN and PUBSUB. The script is then rerun with the replies.
 
 use crate::doors::resp::RespShard;
-use crate::doors::resp::commands::{keyspace, publish};
+use crate::doors::resp::commands::{keyspace, publish, scan};
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::{cluster, command, help, server};
 use crate::doors::resp::word;
@@ -95,7 +95,7 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
             }
             keyspace::keys(shard, scope, words).await
         }
-        ("scan", Some(_)) => keyspace::scan(shard, scope, words).await,
+        ("scan", Some(_)) => scan::scan(shard, scope, words).await,
         ("dbsize", _) => keyspace::dbsize(shard, scope).await,
         ("randomkey", _) => keyspace::randomkey(shard, scope).await,
         ("info", _) => server::info(None, shard, scope, words).await,
