@@ -303,6 +303,8 @@ pub struct Listed {
     pub mode: Mode,
     /// See [`Got::now_ms`].
     pub now_ms: u64,
+    /// How many keys the bucket has in the whole partition, if a home has counted them. Includes expired ones until they are removed.
+    pub stored_keys: Option<u64>,
 }
 
 /// One page of everything in one partition: all buckets, tombstones and expired values included.

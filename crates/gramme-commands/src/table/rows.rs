@@ -203,7 +203,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("randomkey", 1, READ, (NONE, Needs::Database(Read)), ("generic", "1.0.0", "Returns a random key."),
         "Not every key is equally likely.", Door),
     row("dbsize", 1, READ, (NONE, Needs::Database(Read)), ("server", "1.0.0", "Returns the number of keys in the database, counted or estimated."),
-        "Exact up to 10,000 keys, apart from concurrent changes. Above that, an estimate from a sample of partitions, within a few percent.", Door),
+        "Exact, apart from concurrent changes. Above 10,000 keys, it estimates from a sample how many have expired but are not removed yet.", Door),
 
     row("multi", 1, QUEUES, (NONE, ANYONE), ("transactions", "1.2.0", "Starts a transaction: the commands that follow are queued."),
         TRANSACTIONS, Door),

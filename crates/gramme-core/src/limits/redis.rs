@@ -66,7 +66,7 @@ pub const SCRIPT_MS: u64 = 5000;
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
 /// Distinct calls of commands like SCAN and PUBSUB in one script. Each such call causes the script to be rerun.
 pub const SCRIPT_QUERIES_MAX: usize = 256;
-/// DBSIZE and INFO count keys exactly up to this number, and estimate beyond it.
+/// DBSIZE and INFO list keys up to this number, and use the homes' running counts beyond it.
 pub const DBSIZE_COUNTED_MAX: u64 = 10_000;
 /// Bytes of messages queued for one subscriber. A node disconnects a subscriber with more, as Redis does.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;

@@ -27,17 +27,21 @@ pub(crate) async fn list(node: &Node, page: ListPage, deadline: Mono) -> Result<
     let elapsed = node.0.env.now().since(began);
     node.coordinated(Operation::List, elapsed, result.is_ok());
     let settings = node.settings(&page.bucket);
-    let (mut joined, next_after) = result?;
+    let ((mut joined, next_after), stored_keys) = result?;
     let now_ms = node.reading_ms();
     joined.retain(|_, record| record.has_visible_value(settings.mode, now_ms));
-    Ok(Listed { entries: joined.into_iter().collect(), next_after, mode: settings.mode, now_ms })
+    Ok(Listed { entries: joined.into_iter().collect(), next_after, mode: settings.mode, now_ms, stored_keys })
 }
 
+/// Records by key, and the key after which the next page starts.
+type RecordPage = (BTreeMap<Bytes, Record>, Option<Bytes>);
+
+/// Returns a page, and [`Listed::stored_keys`].
 async fn list_page(
     node: &Node,
     page: &ListPage,
     deadline: Mono,
-) -> Result<(BTreeMap<Bytes, Record>, Option<Bytes>), Failure> {
+) -> Result<(RecordPage, Option<u64>), Failure> {
     let need = page.r.unwrap_or(node.settings(&page.bucket).r);
     need.resolve(node.layout().n()).map_err(|e| Failure::invalid(format!("r: {e}")))?;
     gramme_core::id::check_bucket(&page.bucket).map_err(Failure::invalid)?;
@@ -51,7 +55,8 @@ async fn list_page(
     };
     let joined = gather_page(node, page.partition, &body, need, deadline).await?;
     let key_of = |name: &Bytes| Key::new(&page.bucket, name);
-    joined.finish(node, page.partition, keys_max as usize, key_of).await
+    let stored_keys = joined.stored_keys;
+    Ok((joined.finish(node, page.partition, keys_max as usize, key_of).await?, stored_keys))
 }
 
 /// Requests a page of a partition's rows from its homes, until `need` of them have replied.
@@ -149,6 +154,8 @@ pub(super) struct MergedPages {
     caches: BTreeMap<NodeId, CacheFrontiers>,
     /// The smallest last key of all truncated pages; `None` if none was truncated.
     horizon: Option<Bytes>,
+    /// The largest count of keys from a complete replica.
+    stored_keys: Option<u64>,
     /// For a backup: one hash from each home, of the writes that it had seen.
     seen: Vec<u64>,
     /// Whether a home has refused, because this node may be using an old layout.
@@ -162,7 +169,8 @@ pub(super) struct MergedPages {
 impl MergedPages {
     fn take(&mut self, quorum: &mut Quorum, from: NodeId, reply: PeerOutcome) {
         let (complete, entries, more, frontier) = match reply {
-            PeerOutcome::Replied(PeerReply::List { complete, entries, more, frontier }) => {
+            PeerOutcome::Replied(PeerReply::List { complete, entries, more, frontier, stored_keys }) => {
+                self.stored_keys = self.stored_keys.max(stored_keys.filter(|_| complete));
                 (complete, entries, more, frontier)
             }
             PeerOutcome::Replied(PeerReply::Copy { complete, entries, more, frontier, seen, caches }) => {
@@ -231,7 +239,7 @@ impl MergedPages {
         partition: PartitionId,
         keys_max: usize,
         key_of: impl Fn(&Bytes) -> Result<Key, BadKey>,
-    ) -> Result<(BTreeMap<Bytes, Record>, Option<Bytes>), Failure> {
+    ) -> Result<RecordPage, Failure> {
         let mut keys: BTreeSet<&Bytes> = self.pages.iter().flat_map(|(page, ..)| page.keys()).collect();
         // Pages with different keys may together have more than `keys_max` keys. Then the joined page ends earlier.
         if keys.len() > keys_max

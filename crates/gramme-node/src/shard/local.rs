@@ -323,8 +323,24 @@ pub(crate) async fn rows_here(
     }
     Ok(match seen {
         Some(seen) => PeerReply::Copy { complete, entries, more, frontier, seen, caches },
-        None => PeerReply::List { complete, entries, more, frontier },
+        None => PeerReply::List {
+            complete,
+            entries,
+            more,
+            frontier,
+            stored_keys: stored_keys(node, partition, request),
+        },
     })
+}
+
+/// Returns how many keys of a listing's bucket this home has in a partition, if it has counted them.
+fn stored_keys(node: &Node, partition: PartitionId, request: &PeerRequest) -> Option<u64> {
+    let PeerRequest::List { bucket, .. } = request else { return None };
+    let size = node.0.trees.with(partition, |state| {
+        let sizes = state.sizes().filter(|sizes| !sizes.has_overflowed())?;
+        Some(sizes.iter().find(|(name, _)| name == bucket).map(|(_, size)| size).unwrap_or_default())
+    })??;
+    Some(size.visible_keys(node.settings(bucket).mode))
 }
 
 /// Strips an encoded record down to what a key listing needs.

@@ -13,7 +13,7 @@ fn entry(name: &'static str, n: u64) -> Entry {
 
 fn reply(names: &[(&'static str, u64)], more: bool) -> PeerReply {
     let entries = names.iter().map(|&(name, n)| entry(name, n)).collect();
-    PeerReply::List { complete: true, entries, more, frontier: Frontier::none() }
+    PeerReply::List { complete: true, entries, more, frontier: Frontier::none(), stored_keys: None }
 }
 
 fn keys(listed: &Listed) -> Vec<String> {

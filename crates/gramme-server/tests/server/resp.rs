@@ -181,6 +181,24 @@ fn keys_are_found_by_going_from_node_to_node() {
 }
 
 #[test]
+fn a_small_database_takes_one_scan_and_a_large_one_is_counted_exactly() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    let mut write = |from: usize, to: usize| {
+        let command =
+            format!("MSET {}", (from..to).map(|n| format!("cart:{n} 1")).collect::<Vec<_>>().join(" "));
+        assert_eq!(redis.call(&command), "+OK");
+    };
+    write(0, 10);
+    let (found, calls) = scan(&cluster, 1, "");
+    assert_eq!((found.len(), calls), (10, 1));
+
+    (0..24).for_each(|batch| write(batch * 500, batch * 500 + 501));
+    assert_eq!(redis.call("DBSIZE"), ":12001");
+    assert_eq!(scan(&cluster, 1, "").0.len(), 12_001);
+}
+
+#[test]
 fn clients_of_one_node_that_append_to_one_key_lose_nothing() {
     let cluster = Cluster::start(&ONE);
     std::thread::scope(|scope| {

@@ -63,6 +63,8 @@ pub enum PeerReply {
         more: bool,
         /// The replica's reclaim frontier; see `Read`.
         frontier: Frontier,
+        /// The replica's running count of the bucket's keys, which includes expired ones until they are removed.
+        stored_keys: Option<u64>,
     },
     /// Reply to `Copy`. The entries' keys include their buckets.
     Copy {

@@ -174,7 +174,8 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         },
         LIST_REPLY => {
             let (complete, entries, more, frontier) = read_page(r)?;
-            PeerReply::List { complete, entries, more, frontier }
+            let stored_keys = r.r.skip_if(COUNT_FOLLOWS).then(|| r.r.varint()).transpose()?;
+            PeerReply::List { complete, entries, more, frontier, stored_keys }
         }
         COPY_REPLY => {
             let seen = r.r.u64()?;

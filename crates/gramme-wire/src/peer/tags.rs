@@ -78,3 +78,5 @@ pub(super) const ROOT_FOLLOWS: u8 = 130;
 /// The optional bytes at the end of a `PullReply`.
 pub(super) const SENDER_IDLE: u8 = 129;
 pub(super) const SAME_ROOT: u8 = 130;
+/// The byte that begins the optional last part of a `ListReply`.
+pub(super) const COUNT_FOLLOWS: u8 = 128;

@@ -294,8 +294,12 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
                 write_failure(w, failure);
             }
         },
-        PeerReply::List { complete, entries, more, frontier } => {
+        PeerReply::List { complete, entries, more, frontier, stored_keys } => {
             write_page(w, *complete, entries, *more, frontier);
+            if let Some(keys) = stored_keys {
+                w.u8(COUNT_FOLLOWS);
+                w.varint(*keys);
+            }
         }
         PeerReply::Copy { complete, entries, more, frontier, seen, caches } => {
             w.u64(*seen);

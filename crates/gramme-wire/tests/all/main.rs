@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod blocks;
+mod bulk;
 mod caches;
 mod common;
 mod damaged;

@@ -205,6 +205,7 @@ fn a_message_larger_than_a_frame_is_not_framed_and_leaves_no_byte_behind() {
         entries: vec![entry.clone(), entry],
         more: false,
         frontier: Frontier::none(),
+        stored_keys: None,
     }));
     let mut out = Outgoing::new();
     peer::queue(&without_partition(Body::Request(PeerRequest::Ping)), &mut out).unwrap();

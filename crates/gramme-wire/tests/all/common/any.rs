@@ -96,7 +96,7 @@ fn body() -> impl Strategy<Value = Body> {
         (any::<bool>(), vec((short(), value()), 0..20), any::<bool>(), frontier()).prop_map(
             |(complete, entries, more, frontier)| {
                 let entries = entries.into_iter().map(|(key, record)| Entry { key, record }).collect();
-                Body::Reply(PeerReply::List { complete, entries, more, frontier })
+                Body::Reply(PeerReply::List { complete, entries, more, frontier, stored_keys: None })
             }
         ),
         (option::of(short()), any::<u32>())

@@ -163,6 +163,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 ],
                 more: true,
                 frontier: frontier.clone(),
+                stored_keys: None,
             }),
         ),
         (

@@ -5,6 +5,7 @@ use crate::doors::resp::conn::scope::Scope;
 use crate::keys::Listing;
 use crate::service::Service;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::glob::{self, Pattern};
 use gramme_core::limits::DBSIZE_COUNTED_MAX;
@@ -31,7 +32,7 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
                 keys.push(Reply::Value(key));
             }
         };
-        each_key(service, scope, partition, prefix, take).await.map(|()| keys)
+        each_key(service, scope, partition, prefix, take).await.map(|_| keys)
     });
     let mut partitions = std::pin::pin!(partitions.buffered(PARTITIONS_AHEAD));
     let mut found = Vec::new();
@@ -52,7 +53,7 @@ pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
     let service = &shard.service;
     let count = service.partitions();
     let first = shard.random.word() as usize % count;
-    let partitions = stream::iter(first..first + count).map(async |at| {
+    let choose = async |at: usize| {
         let (mut chosen, mut seen) = (None, 0);
         let take = |key, _: &Record| {
             seen += 1;
@@ -60,9 +61,10 @@ pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
                 chosen = Some(key);
             }
         };
-        each_key(service, scope, at % count, b"", take).await.map(|()| chosen)
-    });
-    let mut partitions = std::pin::pin!(partitions.buffered(PARTITIONS_AHEAD));
+        each_key(service, scope, at % count, b"", take).await.map(|_| chosen)
+    };
+    let others = stream::iter(first + 1..first + count).map(&choose).buffered(PARTITIONS_AHEAD);
+    let mut partitions = std::pin::pin!(stream::once(choose(first)).chain(others));
     while let Some(chosen) = partitions.next().await {
         match chosen {
             Ok(None) => {}
@@ -87,7 +89,7 @@ pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) ->
     let counts = stream::iter(0..service.partitions()).map(async |partition| {
         let mut count = 0;
         let take = |key: Bytes, _: &Record| count += i64::from(hash_slot(&key) == slot);
-        each_key(service, scope, partition, b"", take).await.map(|()| count)
+        each_key(service, scope, partition, b"", take).await.map(|_| count)
     });
     let mut counts = std::pin::pin!(counts.buffered(PARTITIONS_AHEAD));
     let mut all = 0;
@@ -109,40 +111,64 @@ pub(crate) struct Size {
     pub(crate) ttl_ms: u64,
 }
 
-/// Counts keys partition by partition, until there are enough to estimate the rest. Up to [`DBSIZE_COUNTED_MAX`] keys the result is exact,
-/// apart from concurrent changes. Beyond that it is an estimate within a few percent.
+/// Counts keys partition by partition, up to [`DBSIZE_COUNTED_MAX`]. For the other partitions it asks the homes for their running counts.
+/// Those include expired keys, so it scales them by the share of live keys in the sample.
 pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Failure>> {
-    let partitions = service.partitions() as u64;
-    let now_ms = service.cluster.time_ms();
-    let counts = stream::iter(0..service.partitions()).map(async |partition| {
-        let mut counted = Size::default();
-        let take = |_, record: &Record| {
-            counted.keys += 1;
-            if let Some(at) = record.expires_ms() {
-                counted.expires += 1;
-                counted.ttl_ms += at.saturating_sub(now_ms);
-            }
-        };
-        each_key(service, scope, partition, b"", take).await.map(|()| counted)
-    });
-    let mut counts = std::pin::pin!(counts.buffered(PARTITIONS_AHEAD));
-    let (mut seen, mut visited) = (Size::default(), 0);
-    while let Some(counted) = counts.next().await {
-        let counted = counted?;
-        seen.keys += counted.keys;
-        seen.expires += counted.expires;
-        seen.ttl_ms = seen.ttl_ms.saturating_add(counted.ttl_ms);
-        visited += 1;
-        if seen.keys >= DBSIZE_COUNTED_MAX {
-            break;
+    let (partitions, mut visited) = (service.partitions(), 0);
+    let (mut sample, mut stored_in_sample) = (Size::default(), Some(0));
+    while visited < partitions && sample.keys < DBSIZE_COUNTED_MAX {
+        let end = partitions.min(visited + partitions_ahead(sample.keys as usize, visited));
+        for counted in join_all((visited..end).map(|partition| count(service, scope, partition))).await {
+            let (size, stored) = counted?;
+            sample.keys += size.keys;
+            sample.expires += size.expires;
+            sample.ttl_ms = sample.ttl_ms.saturating_add(size.ttl_ms);
+            stored_in_sample = stored_in_sample.zip(stored).map(|(sum, stored)| sum + stored);
         }
+        visited = end;
     }
-    let estimate = |seen: u64| seen * partitions / visited.max(1);
+    let (sampled, all) = match stored_in_sample.zip(stored_keys(service, scope, visited).await?) {
+        Some((sampled, others)) if sampled > 0 => (sampled, sampled + others),
+        // A home is still counting, or runs release 0.2.0.
+        _ => (visited as u64, partitions as u64),
+    };
+    let scale = |count: u64| (u128::from(count) * u128::from(all) / u128::from(sampled)) as u64;
     Ok(Size {
-        keys: estimate(seen.keys),
-        expires: estimate(seen.expires),
-        ttl_ms: seen.ttl_ms / seen.expires.max(1),
+        keys: scale(sample.keys),
+        expires: scale(sample.expires),
+        ttl_ms: sample.ttl_ms / sample.expires.max(1),
     })
+}
+
+/// Counts the keys of a partition, with the sum of their TTLs. Also returns the homes' running count.
+async fn count(
+    service: &Service,
+    scope: Scope,
+    partition: usize,
+) -> Result<(Size, Option<u64>), Box<Failure>> {
+    let (mut size, now_ms) = (Size::default(), service.cluster.time_ms());
+    let take = |_, record: &Record| {
+        size.keys += 1;
+        if let Some(at) = record.expires_ms() {
+            size.expires += 1;
+            size.ttl_ms = size.ttl_ms.saturating_add(at.saturating_sub(now_ms));
+        }
+    };
+    let stored = each_key(service, scope, partition, b"", take).await?;
+    Ok((size, stored))
+}
+
+/// Adds up the homes' running counts, from this partition to the last.
+async fn stored_keys(service: &Service, scope: Scope, first: usize) -> Result<Option<u64>, Box<Failure>> {
+    let listing = &Listing { keys_max: 1, r: scope.r, ..Listing::new(scope.bucket()) };
+    let pages = stream::iter(first..service.partitions())
+        .map(|partition| listing.page(service, PartitionId(partition as u16), None));
+    let (mut pages, mut sum) = (std::pin::pin!(pages.buffer_unordered(PARTITIONS_AHEAD)), 0);
+    while let Some(page) = pages.next().await {
+        let Some(keys) = page?.stored_keys else { return Ok(None) };
+        sum += keys;
+    }
+    Ok(Some(sum))
 }
 
 /// Returns how many partitions to read at once, after finding this many keys in this many. Reading ahead pays only while they are small.
@@ -150,14 +176,14 @@ pub(super) fn partitions_ahead(keys: usize, partitions: usize) -> usize {
     if keys < partitions * SMALL_PARTITION_KEYS { PARTITIONS_AHEAD } else { 1 }
 }
 
-/// Calls `take` for each key of a partition that begins with the prefix.
+/// Calls `take` for each key of a partition that begins with the prefix. Returns the homes' running count of all its keys.
 pub(super) async fn each_key(
     service: &Service,
     scope: Scope,
     partition: usize,
     prefix: &[u8],
     take: impl FnMut(Bytes, &Record),
-) -> Result<(), Box<Failure>> {
+) -> Result<Option<u64>, Box<Failure>> {
     let listing = Listing { prefix, r: scope.r, ..Listing::new(scope.bucket()) };
     listing.each(service, PartitionId(partition as u16), take).await
 }

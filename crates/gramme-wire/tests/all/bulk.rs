@@ -1,0 +1,66 @@
+//! Tests the optional parts that release 0.3.0 has appended to pulls, pushes and listings.
+
+use crate::common::{framed, golden};
+use gramme_core::{Frontier, Key, PartitionId, RegionId, Seen};
+use gramme_wire::frame::HEADER_BYTES;
+use gramme_wire::{
+    Body, Deltas, Generation, Message, PeerReply, PeerRequest, PullOptions, PullPage, PullSource, Pulled,
+    RegionCall, RegionRequest, peer,
+};
+
+fn messages() -> Vec<(&'static str, Body)> {
+    let (generation, frontier) = (Generation { number: 2, complete: true }, Frontier::none());
+    let options = PullOptions { accepts_large_pages: true, root: Some(0x0102) };
+    let pull =
+        PeerRequest::Pull { generation, seen: Seen::new(), source: PullSource::Home, full: true, options };
+    let page = PullPage {
+        session: 5,
+        pulled: Vec::new(),
+        next: None,
+        sender_seen: None,
+        frontier: frontier.clone(),
+        generation,
+        unreadable: 0,
+        purge: None,
+        is_sender_idle: true,
+        has_same_root: true,
+    };
+    let list = PeerReply::List {
+        complete: true,
+        entries: Vec::new(),
+        more: false,
+        frontier,
+        stored_keys: Some(300),
+    };
+    let key = Key::new("pages", b"home").unwrap();
+    let request = RegionRequest::Push {
+        records: vec![Pulled { key: key.clone(), record: "record".into() }],
+        sender_frontier: Frontier::none(),
+        overwritten: Vec::new(),
+        deltas: Deltas(vec![(key, "changes".into())]),
+    };
+    let push = PeerRequest::Region(Box::new(RegionCall {
+        from: RegionId(1),
+        to: RegionId(2),
+        reply_to: "a:1".into(),
+        request,
+    }));
+    vec![
+        ("push_with_deltas", push.into()),
+        ("pull_with_root", pull.into()),
+        ("pull_reply_with_same_root", PeerReply::Pull(page).into()),
+        ("list_reply_with_count", list.into()),
+    ]
+}
+
+#[test]
+fn the_optional_parts_keep_their_bytes() {
+    let message =
+        |body| Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body };
+    let messages: Vec<_> = messages().into_iter().map(|(name, body)| (name, message(body))).collect();
+    let current: Vec<_> =
+        messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
+    for ((name, bytes), (_, message)) in golden("bulk.txt", &current).into_iter().zip(messages) {
+        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
+    }
+}
