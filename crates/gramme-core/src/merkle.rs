@@ -171,6 +171,13 @@ impl Tree {
         Some(differing)
     }
 
+    /// Whether a key's leaf is the same in both trees, which must have the same depth.
+    pub fn agrees_on(&self, other: &Tree, key: &[u8]) -> bool {
+        assert!(self.depth == other.depth, "trees are folded to the same depth before they are compared");
+        let leaf = |tree: &Tree| tree.leaves.get(leaf_of(key, self.depth) as usize).copied().unwrap_or(0);
+        leaf(self) == leaf(other)
+    }
+
     /// Returns the leaves, or none if all of them are empty.
     fn nonempty_leaves(&self) -> &[Item] {
         if self.leaves.iter().all(|leaf| *leaf == 0) { &[] } else { &self.leaves }

@@ -129,6 +129,8 @@ pub enum Probe {
     RegionCheckPostponed,
     /// An audit has sent another region a record with a sibling that the region lacks.
     RegionRepairSent,
+    /// An audit has found the same Merkle root in another region.
+    RegionAuditEqual,
     /// A read has fetched a key from another region, because its client had seen more than this region had, or this region is still filling.
     RegionRead,
     /// This node has run Redis commands for a door in another region.

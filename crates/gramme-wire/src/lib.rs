@@ -19,12 +19,12 @@ pub mod transact;
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, TimeReport};
 pub use message::{
-    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
-    Pulled, Purge, Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
+    Appended, Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
+    RegionRequest, SurveyReport,
 };
 pub use message::{
-    Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
-    RegionRequest, SurveyReport,
+    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
+    Pulled, Purge, Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

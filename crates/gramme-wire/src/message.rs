@@ -17,7 +17,7 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use region::{
-    Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
+    Appended, Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
     RegionRequest, SurveyReport,
 };
 pub use relay::{Relay, Relayed};

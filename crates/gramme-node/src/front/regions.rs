@@ -109,8 +109,8 @@ async fn serve(
         RegionRequest::Fetch { key, state, wanted } => {
             fetch::serve_fetch(node, partition, &key, state, &wanted).await
         }
-        RegionRequest::Verify { frontier, siblings } => {
-            verify::answer(node, partition, &frontier, siblings).await
+        RegionRequest::Verify { frontier, siblings, root } => {
+            verify::answer(node, partition, &frontier, siblings, root.0).await
         }
         RegionRequest::Read { key, .. } if node.partition_of(&key) != partition => Err(Reason::Unsuitable),
         RegionRequest::Read { key, min, needs_all_homes } => {

@@ -26,6 +26,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::RegionPulled { whole: false } => "region pull broken",
         Probe::RegionCheckPostponed => "region check postponed",
         Probe::RegionDeleteApplied { .. } => "region delete applied",
+        Probe::RegionAuditEqual => "region audit equal",
         Probe::RegionRepairSent => "region repair sent",
         Probe::RegionOverwrittenSeen => "region overwritten seen",
         Probe::RegionRead => "region read",

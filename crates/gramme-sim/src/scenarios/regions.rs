@@ -225,7 +225,7 @@ pub(super) const LOST_ROWS: Scenario = Scenario {
         (options.classes, options.cache_bytes, options.think_ms) = (vec![FaultClass::SilentLoss], 0, 200);
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 6_000)),
-    must_cover: &["lost in silence", "region repair sent"],
+    must_cover: &["lost in silence", "region repair sent", "region audit equal"],
     ..scenario(
         "regions-lost-rows",
         "a disk silently loses rows just before another region pulls from it",

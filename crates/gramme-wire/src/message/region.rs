@@ -10,6 +10,7 @@ use gramme_core::closed::Closed;
 use gramme_core::collection::fetch::Wanted;
 use gramme_core::gossip::Entry;
 use gramme_core::limits::BULK_BYTES_MIN;
+use gramme_core::merkle::Item;
 use gramme_core::region::rules::Report;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Clock, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, RegionId, Seen};
@@ -72,6 +73,8 @@ pub enum RegionRequest {
     Verify {
         frontier: Frontier,
         siblings: Vec<(Key, Dot)>,
+        /// At the start of an audit: the depth and the root of the sender's Merkle tree.
+        root: Appended<(u8, Item)>,
     },
     /// A coordinator whose own region lacks what a client has already seen has the receiver read the key, and so does a home that
     /// repairs a damaged row. The reply is `Read`.
@@ -141,6 +144,10 @@ impl RegionRequest {
     }
 }
 
+/// An optional last part of a message, which release 0.2.0 skips.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Appended<T>(pub Option<T>);
+
 /// For some keys of a push, what has changed in their large collections since a state that the receiver probably has.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Deltas(pub Vec<(Key, Bytes)>);
@@ -177,6 +184,8 @@ pub enum RegionReply {
     /// The positions in the request of the siblings that the receiver lacks.
     Verified {
         lacking: Vec<u32>,
+        /// If the request had a root: the encoded Merkle tree of the receiver, at most as deep. Empty if the roots are equal.
+        tree: Appended<Bytes>,
     },
     Ends {
         ends: Closed,

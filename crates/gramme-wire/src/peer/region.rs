@@ -4,8 +4,8 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
-    Deltas, Generation, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, Pulled, RegionCall,
-    RegionReply, RegionRequest, SurveyReport,
+    Appended, Deltas, Generation, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, Pulled,
+    RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 use crate::outgoing::FrameWriter;
 use crate::pubsub::Subject;
@@ -34,7 +34,7 @@ enums! {
         5 => Pull { seen },
         6 => PullMore { session, after },
         7 => Fetch { key, state, wanted },
-        8 => Verify { frontier, siblings },
+        8 => Verify { frontier, siblings, root },
         9 => Read { key, min, needs_all_homes },
         10 => Ends,
         11 => Survey { about, regions },
@@ -51,7 +51,7 @@ enums! {
         1 => Greeted(greeting),
         3 => Compared { shards, linked, unanswered, reports },
         4 => Pushed { shards, is_stored },
-        8 => Verified { lacking },
+        8 => Verified { lacking, tree },
         10 => Ends { ends },
         11 => Surveyed { reports },
         13 => Ran { taken, ran, handover },
@@ -73,19 +73,32 @@ impl Field for Handover {
     }
 }
 
-/// The byte that begins the optional last part of a push. Release 0.2.0 skips that part, and fetches the elements.
-const DELTAS_FOLLOW: u8 = 128;
+/// The byte that begins the optional last part of a message.
+const MORE_FOLLOWS: u8 = 128;
+
+impl<T: Field> Field for Appended<T> {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        if let Some(part) = &self.0 {
+            w.u8(MORE_FOLLOWS);
+            part.write(w);
+        }
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        r.r.skip_if(MORE_FOLLOWS).then(|| T::read(r)).transpose().map(Appended)
+    }
+}
 
 impl Field for Deltas {
     fn write(&self, w: &mut FrameWriter<'_>) {
         if !self.0.is_empty() {
-            w.u8(DELTAS_FOLLOW);
+            w.u8(MORE_FOLLOWS);
             self.0.write(w);
         }
     }
 
     fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
-        Ok(Deltas(if r.r.skip_if(DELTAS_FOLLOW) { Field::read(r)? } else { Vec::new() }))
+        Ok(Deltas(if r.r.skip_if(MORE_FOLLOWS) { Field::read(r)? } else { Vec::new() }))
     }
 }
 

@@ -1,11 +1,11 @@
-//! Tests the optional parts that release 0.3.0 has appended to pulls, pushes and listings.
+//! Tests the optional parts that release 0.3.0 has appended to pulls, pushes, listings and audits.
 
 use crate::common::{framed, golden};
 use gramme_core::{Frontier, Key, PartitionId, RegionId, Seen};
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::{
-    Body, Deltas, Generation, Message, PeerReply, PeerRequest, PullOptions, PullPage, PullSource, Pulled,
-    RegionCall, RegionRequest, peer,
+    Appended, Body, Deltas, Generation, Message, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
+    Pulled, RegionCall, RegionReply, RegionRequest, peer,
 };
 
 fn messages() -> Vec<(&'static str, Body)> {
@@ -39,17 +39,27 @@ fn messages() -> Vec<(&'static str, Body)> {
         overwritten: Vec::new(),
         deltas: Deltas(vec![(key, "changes".into())]),
     };
-    let push = PeerRequest::Region(Box::new(RegionCall {
-        from: RegionId(1),
-        to: RegionId(2),
-        reply_to: "a:1".into(),
-        request,
-    }));
+    let call = |request| {
+        PeerRequest::Region(Box::new(RegionCall {
+            from: RegionId(1),
+            to: RegionId(2),
+            reply_to: "a:1".into(),
+            request,
+        }))
+    };
+    let verify = RegionRequest::Verify {
+        frontier: Frontier::none(),
+        siblings: Vec::new(),
+        root: Appended(Some((2, 0x0102))),
+    };
+    let verified = RegionReply::Verified { lacking: Vec::new(), tree: Appended(Some("tree".into())) };
     vec![
-        ("push_with_deltas", push.into()),
+        ("push_with_deltas", call(request).into()),
         ("pull_with_root", pull.into()),
         ("pull_reply_with_same_root", PeerReply::Pull(page).into()),
         ("list_reply_with_count", list.into()),
+        ("verify_with_root", call(verify).into()),
+        ("verified_with_tree", PeerReply::Region(Box::new(verified)).into()),
     ]
 }
 

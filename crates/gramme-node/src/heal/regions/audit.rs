@@ -1,8 +1,9 @@
 //! Audits partitions against other regions, once a day by default. Seen clocks cannot show a record that a disk had silently lost when
 //! another region pulled from it: that region then counts the write as seen, but has no copy.
 //!
-//! A partition's first healthy home lists its siblings below the other region's frontier, as for a [verification](super::verify), and pushes
-//! the records of those that the region lacks. Each region audits its own values, so both directions are covered. The home then merges that
+//! A partition's first healthy home compares Merkle trees with a home there. For the leaves that differ, it lists its siblings below the
+//! other region's frontier, as for a [verification](super::verify), and pushes the records of those that the region lacks.
+//! Each region audits its own values, so both directions are covered. The home then merges that
 //! region's record too: a read repair may have dropped the sibling there as a retry's duplicate, which leaves no dot for a pull to find.
 //!
 //! Invariant: a repair carries what this home had seen before it read the record. The receiver accepts it only if that reaches its own
@@ -12,10 +13,13 @@ use super::verify::{DoubtfulPages, lacking_at};
 use super::{complete_home, healthy_homes_ahead, push, requests};
 use crate::probe::Probe;
 use crate::shard::Node;
+use crate::shard::state::Remote;
 use crate::store::disk;
+use gramme_core::codec::Reader;
 use gramme_core::limits::REGION_REQUEST_MS;
-use gramme_core::{Clock, PartitionId, RegionId};
-use gramme_wire::{Pulled, Reason, RegionRequest};
+use gramme_core::merkle::{Tree, read_tree};
+use gramme_core::{Clock, Frontier, Key, PartitionId, RegionId};
+use gramme_wire::{Appended, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::time::Duration;
 
 /// Audits this shard's partitions one after another, forever. It starts at a random one, so that restarts do not starve any.
@@ -39,8 +43,16 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
     let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
     let reported = node.0.regions.links().get(&(region, partition)).map(|link| link.frontier.clone());
     let frontier = reported.filter(|frontier| !frontier.is_none()).ok_or(Reason::Stale)?;
+    let trees = match compare_trees(node, &remote, partition, &frontier).await? {
+        Trees::Equal => return Ok(()),
+        Trees::Different(own, theirs) => Some((own, theirs)),
+        Trees::Unknown => None,
+    };
+    let may_differ =
+        |key: &Key| trees.as_ref().is_none_or(|(own, theirs)| !own.agrees_on(theirs, key.as_bytes()));
     let mut pages = DoubtfulPages::new(&replica, &frontier);
-    while let Some(siblings) = pages.next(node).await? {
+    while let Some(mut siblings) = pages.next(node).await? {
+        siblings.retain(|(key, _)| may_differ(key));
         let lacking = lacking_at(node, &remote, partition, siblings, &frontier).await?;
         for siblings in lacking.chunk_by(|one, next| one.0 == next.0) {
             let (key, sender_frontier) = (siblings[0].0.clone(), replica.bases_of(&replica.seen()));
@@ -61,3 +73,39 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
     }
     Ok(())
 }
+
+enum Trees {
+    Equal,
+    /// This home's tree and the other one, at the same depth.
+    Different(Tree, Tree),
+    /// One of them is not built yet, or the other home runs release 0.2.0.
+    Unknown,
+}
+
+async fn compare_trees(
+    node: &Node,
+    remote: &Remote,
+    partition: PartitionId,
+    frontier: &Frontier,
+) -> Result<Trees, Reason> {
+    let Some(own) = node.0.trees.tree(partition, |tree| tree.folded(DEPTH_MAX)) else {
+        return Ok(Trees::Unknown);
+    };
+    let root = Appended(Some((own.depth(), own.root())));
+    let request = RegionRequest::Verify { frontier: frontier.clone(), siblings: Vec::new(), root };
+    let PeerReply::Region(reply) = node.ask_region(remote, partition, request).await? else {
+        return Err(Reason::Unavailable);
+    };
+    let RegionReply::Verified { tree: Appended(Some(encoded)), .. } = *reply else {
+        return Ok(Trees::Unknown);
+    };
+    if encoded.is_empty() {
+        node.0.env.probe(Probe::RegionAuditEqual);
+        return Ok(Trees::Equal);
+    }
+    let theirs = read_tree(&mut Reader::new(&encoded)).map_err(|_| Reason::Unavailable)?;
+    Ok(Trees::Different(own.folded(theirs.depth()), theirs.folded(own.depth())))
+}
+
+/// 4,096 leaves, or 64 KiB. The writes that are in flight between the regions change only a few of them.
+const DEPTH_MAX: u8 = 3;

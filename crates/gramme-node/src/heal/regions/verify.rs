@@ -13,12 +13,14 @@ use crate::replica::Replica;
 use crate::shard::Node;
 use crate::shard::state::Remote;
 use crate::store::{disk, rows};
-use gramme_core::codec::decode_record;
+use bytes::Bytes;
+use gramme_core::codec::{Writer, decode_record};
 use gramme_core::limits::ROW_COST_BYTES;
+use gramme_core::merkle::{Item, write_tree};
 use gramme_core::region::rules::doubtful;
 use gramme_core::{Dot, Frontier, Key, PartitionId};
 use gramme_storage::Scan;
-use gramme_wire::{PeerReply, Reason, RegionReply, RegionRequest};
+use gramme_wire::{Appended, PeerReply, Reason, RegionReply, RegionRequest};
 
 /// Returns the siblings here that a region with these homes and this frontier has deleted.
 pub(super) async fn find_deleted(
@@ -83,11 +85,15 @@ pub(super) async fn lacking_at(
     if siblings.is_empty() {
         return Ok(siblings);
     }
-    let request = RegionRequest::Verify { frontier: frontier.clone(), siblings: siblings.clone() };
+    let request = RegionRequest::Verify {
+        frontier: frontier.clone(),
+        siblings: siblings.clone(),
+        root: Appended(None),
+    };
     let PeerReply::Region(answer) = node.ask_region(home, partition, request).await? else {
         return Err(Reason::Unavailable);
     };
-    let RegionReply::Verified { lacking } = *answer else { return Err(Reason::Unavailable) };
+    let RegionReply::Verified { lacking, .. } = *answer else { return Err(Reason::Unavailable) };
     Ok(lacking.into_iter().filter_map(|position| siblings.get(position as usize).cloned()).collect())
 }
 
@@ -115,6 +121,7 @@ pub(crate) async fn answer(
     partition: PartitionId,
     frontier: &Frontier,
     siblings: Vec<(Key, Dot)>,
+    root: Option<(u8, Item)>,
 ) -> Result<PeerReply, Reason> {
     let has_seen_all =
         || complete_home(node, partition).filter(|home| home.bases_of(&home.seen()).reaches(frontier));
@@ -127,7 +134,17 @@ pub(crate) async fn answer(
         }
     }
     has_seen_all().ok_or(Reason::Stale)?;
-    Ok(reply(RegionReply::Verified { lacking }))
+    let tree = Appended(root.and_then(|root| encode_tree(node, &replica, root)));
+    Ok(reply(RegionReply::Verified { lacking, tree }))
+}
+
+/// Encodes this home's Merkle tree for an audit. It is empty if it has this root, and `None` if it is not built yet.
+fn encode_tree(node: &Node, replica: &Replica, (depth, root): (u8, Item)) -> Option<Bytes> {
+    let mut w = Writer::new();
+    if !replica.has_root(root) {
+        write_tree(&mut w, &node.0.trees.tree(replica.partition(), |tree| tree.folded(depth))?);
+    }
+    Some(w.into_bytes())
 }
 
 /// How many homes of the other region must lack a sibling.
